@@ -37,7 +37,7 @@ impl Leader {
 
     /// The known log end of a follower, for the simulation's check of rule L3.
     pub(crate) fn position_of(&self, id: BrokerId) -> Option<Offset> {
-        self.followers.get(&id)?.log_end
+        self.follower(id)?.log_end
     }
 }
 
