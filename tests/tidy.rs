@@ -21,7 +21,7 @@ use source::{Source, read_tree, test_modules};
 const LAYERS: &[(&str, u8)] = &[
     ("sys", 0),
     ("types", 0),
-    ("telemetry", 0),
+    ("telemetry", 1),
     ("security", 1),
     ("config", 2),
     ("protocol", 2),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::types::quota::Usage;
+use crate::types::throttle::Throttle;
 
 /// Most topics created for one request.
 const REQUEST_MAX: usize = 100;
@@ -16,7 +16,7 @@ const BURST: Duration = Duration::from_secs(25);
 
 /// Counts the topics that this broker creates automatically. All requests share it.
 #[derive(Debug, Default)]
-pub struct AutoCreations(Mutex<Usage>);
+pub struct AutoCreations(Mutex<Throttle>);
 
 impl AutoCreations {
     /// How many of `wanted` topics one request may create at `now`, a time of [`crate::types::Clock::elapsed`]. They count as created.
@@ -25,7 +25,7 @@ impl AutoCreations {
         let mut created = self.0.lock();
         let free = PER_SECOND * BURST.as_secs_f64() - created.left(now);
         let taken = wanted.min(REQUEST_MAX).min(free as usize);
-        created.add(taken as f64, PER_SECOND, BURST, now);
+        created.add(taken as f64, PER_SECOND, now);
         taken
     }
 }

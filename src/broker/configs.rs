@@ -25,17 +25,7 @@ pub struct ConfigChange {
     /// Removes the values of all keys that are not in `keys` (AlterConfigs, which is deprecated).
     pub replace: bool,
     /// The changes of single keys.
-    pub keys: Vec<KeyChange>,
-}
-
-/// A change of one key: a [`Change`] that owns its strings.
-#[derive(Debug, Clone)]
-pub struct KeyChange {
-    pub name: String,
-    /// The operation.
-    pub op: AlterOp,
-    /// The value; `None` for a deletion.
-    pub value: Option<String>,
+    pub keys: Vec<Change>,
 }
 
 /// A change that is not valid. For a broker, Kafka returns INVALID_REQUEST in all cases (KAFKA-13609); clients expect it.
@@ -63,14 +53,14 @@ impl ConfigChange {
         entity: &ConfigEntity,
         current: &BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, String>, AlterError> {
-        let mut changes: Vec<Change<'_>> = self
-            .keys
-            .iter()
-            .map(|key| Change { name: &key.name, op: key.op, value: key.value.as_deref() })
-            .collect();
+        let mut changes = self.keys.clone();
         if self.replace {
             let others = current.keys().filter(|name| self.keys.iter().all(|key| key.name != **name));
-            changes.extend(others.map(|name| Change { name, op: AlterOp::Delete, value: None }));
+            changes.extend(others.map(|name| Change {
+                name: name.clone(),
+                op: AlterOp::Delete,
+                value: None,
+            }));
         }
         let owner = match entity {
             ConfigEntity::Topic(_) => Owner::Topic,

@@ -17,7 +17,8 @@ use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, SelectedTopics};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::replication::reassignment;
-use crate::telemetry::replication::{self as numbers, Won};
+use crate::telemetry::events;
+use crate::telemetry::labels::Won;
 use crate::types::random;
 
 /// Changes decided from one image.
@@ -139,10 +140,10 @@ async fn carry_out(broker: &Broker, tasks: &[Task], changes: Vec<PartitionChange
                 written += 1;
                 match task.kind {
                     TaskKind::CompleteReassignment => {
-                        numbers::reassigned();
+                        events::COMPLETED_REASSIGNMENTS.count();
                         info!(topic = %task.topic, partition = task.partition, "reassignment complete");
                     }
-                    TaskKind::PreferLeader => numbers::elected(Won::HandOver),
+                    TaskKind::PreferLeader => events::elected(Won::HandOver),
                     TaskKind::TidyElr => {}
                 }
             }

@@ -116,7 +116,7 @@ impl CoordinatorLog for LedLog {
         max_bytes: usize,
     ) -> MaybeFuture<Result<Vec<Bytes>, LogRefused>> {
         let options = ReadOptions { max_bytes, min_one_batch: true, end, cursor: None };
-        self.0.read(from, options).map(|read| match read {
+        self.0.log().read(from, options).map(|read| match read {
             Ok(read) => Ok(read.chunks.into_vec()),
             Err(error) => Err(LogRefused::Unusable(error.to_string().into())),
         })

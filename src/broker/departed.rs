@@ -140,7 +140,7 @@ impl Departed {
         Box::pin(async move {
             let mut all = true;
             for (partition, deleted) in logs {
-                if let Err(cause) = deleted.wait().await {
+                if let Err(cause) = deleted.await {
                     error!(%partition, %cause, "cannot delete the log of a replica that this broker no longer hosts");
                     all = false;
                 }

@@ -92,9 +92,9 @@ fn check_replicas(broker: &Broker) -> bool {
 fn open_again(partition: &Arc<Partition>) {
     let partition = Arc::clone(partition);
     tokio::spawn(async move {
-        let opened = partition.log().settled().wait().await;
+        let opened = partition.log().settled().await;
         // The partition's role may have waited for the log.
-        let begun = if opened.is_ok() { partition.ready().wait().await } else { opened };
+        let begun = if opened.is_ok() { partition.ready().await } else { opened };
         if let Err(cause) = begun {
             debug!(partition = %partition.name(), %cause, "a log still cannot be opened");
         }

@@ -13,7 +13,8 @@ use crate::protocol::error::ErrorCode;
 use crate::replication::election::{self, ElectionRules};
 use crate::replication::record::At;
 use crate::replication::{members, reassignment, restored};
-use crate::telemetry::replication::{self as numbers, Won};
+use crate::telemetry::events;
+use crate::telemetry::labels::Won;
 use tracing::warn;
 
 /// Kind of a requested election.
@@ -51,9 +52,9 @@ impl Broker {
         if elected > 0 {
             for (ask, _) in asks.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
                 match kind {
-                    ElectionKind::Preferred => numbers::elected(Won::HandOver),
+                    ElectionKind::Preferred => events::elected(Won::HandOver),
                     ElectionKind::Unclean => {
-                        numbers::elected(Won::Unclean);
+                        events::elected(Won::Unclean);
                         warn!(
                             topic = %ask.topic,
                             partition = ask.partition,

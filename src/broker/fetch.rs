@@ -375,12 +375,12 @@ async fn read_with_aborted(
     let log = partition.log();
     loop {
         let seen = log.segments_seen();
-        let read = partition.read(from, options).wait().await?;
+        let read = log.read(from, options).await?;
         if !read_committed || read.size_bytes == 0 {
             return Ok((read, Vec::new()));
         }
         let to = read.cursor.map_or(options.end, |cursor| cursor.offset());
-        let aborted = log.aborted_transactions(from, to).wait().await?;
+        let aborted = log.aborted_transactions(from, to).await?;
         // Otherwise a cleaning may have removed the transactions after their records were read.
         if log.has_segments(&seen) {
             return Ok((read, aborted));

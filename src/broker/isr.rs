@@ -14,7 +14,7 @@ use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::Partition;
-use crate::telemetry::replication as numbers;
+use crate::telemetry::events;
 use crate::types::LeaderEpoch;
 
 /// Bounds of the interval at which every led partition is checked for followers that lag.
@@ -66,15 +66,16 @@ async fn send(broker: Arc<Broker>, taken: Vec<SentChange>) {
     let image = broker.image();
     let moves: Vec<_> = taken.iter().map(|(.., change)| moves(&image, change)).collect();
     let changes = taken.iter().map(|(.., change)| change.clone()).collect();
-    let outcomes = broker.metadata().change_isrs(changes).await;
+    let outcomes = broker.metadata().change_partitions(changes).await;
     let mut again = Vec::new();
     for (((partition, epoch, change), outcome), (left, joined)) in taken.into_iter().zip(&outcomes).zip(moves)
     {
         partition.isr_outcome(epoch, change.read, outcome);
         if matches!(outcome, PartitionOutcome::Written(_)) {
-            numbers::isr_changed(left, joined);
+            events::ISR_SHRINKS.add(left.into());
+            events::ISR_EXPANDS.add(joined.into());
         } else {
-            numbers::isr_change_failed();
+            events::ISR_FAILED_CHANGES.count();
             debug!(partition = %partition.name(), ?outcome, "ISR change not made");
             again.push(partition);
         }

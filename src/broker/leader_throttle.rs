@@ -5,36 +5,9 @@
 
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
 use super::Broker;
 use crate::metadata::image::ReplicaEntry;
 use crate::replication::Partition;
-use crate::types::quota::Usage;
-
-/// What this broker has sent of the partitions in `leader.replication.throttled.replicas`.
-#[derive(Default)]
-pub struct LeaderThrottle(Mutex<Sent>);
-
-#[derive(Default)]
-struct Sent {
-    bytes_per_second: f64,
-    usage: Usage,
-}
-
-impl LeaderThrottle {
-    /// Sets `leader.replication.throttled.rate`.
-    pub fn set_rate(&self, bytes_per_second: u64) {
-        self.0.lock().bytes_per_second = bytes_per_second as f64;
-    }
-
-    /// Counts sent bytes. Returns how long the rate is exceeded.
-    fn add(&self, bytes: usize, burst: Duration, now: Duration) -> Duration {
-        let mut sent = self.0.lock();
-        let bytes_per_second = sent.bytes_per_second;
-        sent.usage.add(bytes as f64, bytes_per_second, burst, now)
-    }
-}
 
 impl Broker {
     fn is_throttled(&self, partition: &Partition) -> bool {
@@ -44,7 +17,7 @@ impl Broker {
 
     fn count_sent(&self, bytes: usize) -> Duration {
         let burst = self.broker_config().quotas.replication_burst();
-        self.leader_throttle.add(bytes, burst, self.clock.elapsed())
+        self.leader_throttle.add(bytes, Some(burst), self.clock.elapsed())
     }
 
     /// How long `follower` gets no records of a partition; `None`: it gets them now.
@@ -64,24 +37,5 @@ impl Broker {
         if bytes > 0 && self.is_throttled(partition) {
             self.count_sent(bytes);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn records_wait_until_the_rate_allows_for_sent_bytes() {
-        let (throttle, burst) = (LeaderThrottle::default(), Duration::from_secs(10));
-        let at = Duration::from_secs;
-        assert_eq!(throttle.add(0, burst, at(0)), burst, "a rate of 0 allows nothing");
-        throttle.set_rate(u64::MAX);
-        assert_eq!(throttle.add(1 << 40, burst, at(0)), Duration::ZERO);
-        throttle.set_rate(100);
-        assert_eq!(throttle.add(0, burst, at(100)), Duration::ZERO);
-        throttle.add(1_200, burst, at(100));
-        assert_eq!(throttle.add(0, burst, at(100)), Duration::from_secs(2));
-        assert_eq!(throttle.add(0, burst, at(102)), Duration::ZERO);
     }
 }

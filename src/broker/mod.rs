@@ -74,6 +74,7 @@ use crate::replication::{IsrCheckQueue, Partition, PartitionError};
 use crate::security::Principal;
 use crate::security::client::ClientSecurity;
 use crate::telemetry::line_limit::LineLimit;
+use crate::types::throttle::SharedThrottle;
 use crate::types::{BrokerId, Clock, TopicId, TopicPartition};
 
 use errors::Refusal;
@@ -101,7 +102,8 @@ pub struct Broker {
     /// Partitions whose ISR must be checked.
     isr_checks: Arc<IsrCheckQueue>,
     fetchers: fetcher::Fetchers,
-    leader_throttle: leader_throttle::LeaderThrottle,
+    /// What this broker has sent of the partitions in `leader.replication.throttled.replicas`.
+    leader_throttle: SharedThrottle,
     creating: internal::Creating,
     replica_counts: Mutex<ReplicaCounts>,
     /// The limit of topics that Metadata requests create.
@@ -142,7 +144,7 @@ impl Broker {
         let replication = config.broker().replication.clone();
         let fetchers = fetcher::Fetchers::new(metadata.broker_id(), replication, Arc::clone(&security));
         fetchers.set_copy_rate(config.copy_rate(&Dynamic::default()));
-        let leader_throttle = leader_throttle::LeaderThrottle::default();
+        let leader_throttle = SharedThrottle::default();
         leader_throttle.set_rate(config.send_rate(&Dynamic::default()));
         let sessions = sessions::FetchSessions::new(
             config.broker().max_incremental_fetch_session_cache_slots,

@@ -8,77 +8,55 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 
 use super::{Broker, strays};
-use crate::log::{DamagedLog, DirectoryHealth, LogHealth, Stray};
+use crate::log::{DamagedLog, DirectoryInfo, LogHealth, Stray};
 use crate::metadata::keys::Key;
 use crate::metadata::{EtcdDatabase, SessionState};
 use crate::replication::{Partition, Role, Stage, Withdrawal, members};
-use crate::types::BrokerId;
+use crate::types::{BrokerId, enumeration};
 
 /// The entry of the broker's configuration that lists its problems: a JSON array of objects with `kind`, `count` and `text`.
 pub const CONFIG_ENTRY: &str = "ketcd.problems";
 
-macro_rules! kinds {
-    ($($(#[$about:meta])* $kind:ident = $name:literal,)*) => {
-        /// A kind of problem. Its name is stable, because alerts use it.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-        pub enum Kind {
-            $($(#[$about])* $kind,)*
-        }
-
-        impl Kind {
-            pub const ALL: [Self; [$($name),*].len()] = [$(Self::$kind),*];
-
-            /// Name in metrics and in JSON.
-            pub const fn as_str(self) -> &'static str {
-                match self {
-                    $(Self::$kind => $name,)*
-                }
-            }
-        }
-    };
-}
-
-kinds! {
-    /// Log directories are offline after an I/O error, or could not be opened.
-    LogDirectoryFailed = "log_directory_failed",
-    /// Log directories take no records because their disk is full.
-    LogDirectoryFull = "log_directory_full",
-    /// Logs cannot be opened although their directories work.
-    LogsNotOpened = "logs_not_opened",
-    /// etcd does not respond.
-    EtcdUnreachable = "etcd_unreachable",
-    /// etcd's database has reached its limit: etcd rejects every write.
-    EtcdFull = "etcd_full",
-    /// etcd's database is near its limit.
-    EtcdNearlyFull = "etcd_nearly_full",
-    /// This broker's session in etcd has ended: other brokers may take over its partitions.
-    Fenced = "fenced",
-    /// Replicas have newer leader epochs than etcd, which was restored from a backup.
-    EtcdRolledBack = "etcd_rolled_back",
-    /// This broker runs with `etcd.accept.rollback`: it would also accept an etcd that lost everything.
-    RollbackAccepted = "rollback_accepted",
-    /// Values in etcd cannot be read.
-    EtcdUnreadable = "etcd_unreadable",
-    /// Logs of topics that etcd does not contain are kept and not served.
-    StrayLogs = "stray_logs",
-    /// Records are damaged and not served.
-    DamagedRecords = "damaged_records",
-    /// Logs are damaged, no other replica has their records, and they are not served.
-    DamagedLogs = "damaged_logs",
-    /// Logs of compacted topics are not compacted.
-    NotCompacted = "not_compacted",
-    /// No replica has some committed records any more.
-    LostRecords = "lost_records",
-    /// Logs are missing, and the number of their records is unknown.
-    LostLogs = "lost_logs",
-}
-
-impl Serialize for Kind {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.as_str())
+enumeration! {
+    /// A kind of problem. Its name is stable, because alerts use it.
+    #[derive(Serialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Kind {
+        /// Log directories are offline after an I/O error, or could not be opened.
+        LogDirectoryFailed => "log_directory_failed",
+        /// Log directories take no records because their disk is full.
+        LogDirectoryFull => "log_directory_full",
+        /// Logs cannot be opened although their directories work.
+        LogsNotOpened => "logs_not_opened",
+        /// etcd does not respond.
+        EtcdUnreachable => "etcd_unreachable",
+        /// etcd's database has reached its limit: etcd rejects every write.
+        EtcdFull => "etcd_full",
+        /// etcd's database is near its limit.
+        EtcdNearlyFull => "etcd_nearly_full",
+        /// This broker's session in etcd has ended: other brokers may take over its partitions.
+        Fenced => "fenced",
+        /// Replicas have newer leader epochs than etcd, which was restored from a backup.
+        EtcdRolledBack => "etcd_rolled_back",
+        /// This broker runs with `etcd.accept.rollback`: it would also accept an etcd that lost everything.
+        RollbackAccepted => "rollback_accepted",
+        /// Values in etcd cannot be read.
+        EtcdUnreadable => "etcd_unreadable",
+        /// Logs of topics that etcd does not contain are kept and not served.
+        StrayLogs => "stray_logs",
+        /// Records are damaged and not served.
+        DamagedRecords => "damaged_records",
+        /// Logs are damaged, no other replica has their records, and they are not served.
+        DamagedLogs => "damaged_logs",
+        /// Logs of compacted topics are not compacted.
+        NotCompacted => "not_compacted",
+        /// No replica has some committed records any more.
+        LostRecords => "lost_records",
+        /// Logs are missing, and the number of their records is unknown.
+        LostLogs => "lost_logs",
     }
 }
 
@@ -93,10 +71,16 @@ pub struct Problem {
     pub text: String,
 }
 
+impl Problem {
+    fn new(kind: Kind, count: usize, text: String) -> Self {
+        Self { kind, count: count as u64, text }
+    }
+}
+
 impl Broker {
     /// Returns the problems of this broker. May wait for a disk. Cost: one check of each partition on this broker.
     pub fn problems(&self) -> Vec<Problem> {
-        let mut problems = failed_or_full_directories(&self.log_dirs().health());
+        let mut problems = failed_or_full_directories(&self.log_dirs().directories());
         problems.extend(self.logs_not_opened());
         problems.extend(ended_session(&self.metadata().session()));
         problems.extend(full_database(self.metadata().etcd_database()));
@@ -115,13 +99,10 @@ impl Broker {
     fn logs_not_opened(&self) -> Option<Problem> {
         let partitions = self.partitions().all();
         let count = partitions.iter().filter(|one| one.log().health() == LogHealth::NotOpened).count();
-        (count > 0).then(|| Problem {
-            kind: Kind::LogsNotOpened,
-            count: count as u64,
-            text: format!(
-                "the logs of {count} partitions cannot be opened and are tried again: see this broker's log"
-            ),
-        })
+        let text = format!(
+            "the logs of {count} partitions cannot be opened and are tried again: see this broker's log"
+        );
+        (count > 0).then(|| Problem::new(Kind::LogsNotOpened, count, text))
     }
 
     fn damaged(&self) -> Option<Problem> {
@@ -136,7 +117,7 @@ impl Broker {
              at them with ketcd log repair",
             damaged.len()
         );
-        Some(Problem { kind: Kind::DamagedLogs, count: damaged.len() as u64, text })
+        Some(Problem::new(Kind::DamagedLogs, damaged.len(), text))
     }
 
     fn not_compacted(&self) -> Option<Problem> {
@@ -157,7 +138,7 @@ impl Broker {
         let text = format!(
             "the logs of {count} partitions of compacted topics keep all old records and grow, the first is {first}, because {repair}"
         );
-        Some(Problem { kind: Kind::NotCompacted, count: count as u64, text })
+        Some(Problem::new(Kind::NotCompacted, count, text))
     }
 
     fn lost(&self) -> Vec<Problem> {
@@ -199,14 +180,11 @@ impl Broker {
 
     fn rolled_back(&self) -> Option<Problem> {
         let count = self.rolled_back_replicas();
-        (count > 0).then(|| Problem {
-            kind: Kind::EtcdRolledBack,
-            count: count as u64,
-            text: format!(
-                "{count} replicas have newer leader epochs than etcd, which was restored from a backup, and are not served: `ketcd meta \
+        let text = format!(
+            "{count} replicas have newer leader epochs than etcd, which was restored from a backup, and are not served: `ketcd meta \
                  restore` brings the newer metadata back, or accepts the older (also etcd.accept.rollback=true)"
-            ),
-        })
+        );
+        (count > 0).then(|| Problem::new(Kind::EtcdRolledBack, count, text))
     }
 
     /// Partitions without a leader because of a restore.
@@ -226,35 +204,31 @@ impl Broker {
             waiting.len(),
             if away.is_empty() { "none".to_owned() } else { away.join(", ") }
         );
-        Some(Problem { kind: Kind::EtcdRolledBack, count: waiting.len() as u64, text })
+        Some(Problem::new(Kind::EtcdRolledBack, waiting.len(), text))
     }
 }
 
 fn accepted_rollback(is_accepted: bool) -> Option<Problem> {
-    is_accepted.then(|| Problem {
-        kind: Kind::RollbackAccepted,
-        count: 1,
-        text: "etcd.accept.rollback is set, so this broker would also follow an empty etcd: when all brokers have started with it, remove \
-               it and restart them"
-            .to_owned(),
-    })
+    let text = "etcd.accept.rollback is set, so this broker would also follow an empty etcd: when all brokers have started with it, remove \
+                it and restart them";
+    is_accepted.then(|| Problem::new(Kind::RollbackAccepted, 1, text.to_owned()))
 }
 
-fn failed_or_full_directories(directories: &[DirectoryHealth]) -> Vec<Problem> {
+fn failed_or_full_directories(directories: &[DirectoryInfo]) -> Vec<Problem> {
     let failed = directories.iter().filter_map(|one| {
         let reason = one.failed.as_ref()?;
         let text = format!(
             "log directory {} is offline ({reason}): replace or repair the disk, then restart the broker",
             one.path.display()
         );
-        Some(Problem { kind: Kind::LogDirectoryFailed, count: 1, text })
+        Some(Problem::new(Kind::LogDirectoryFailed, 1, text))
     });
     let full = directories.iter().filter(|one| one.failed.is_none() && one.full).map(|one| {
         let text = format!(
             "log directory {} is full and takes no records: free space, shorten the retention of topics, or add a disk",
             one.path.display()
         );
-        Problem { kind: Kind::LogDirectoryFull, count: 1, text }
+        Problem::new(Kind::LogDirectoryFull, 1, text)
     });
     failed.chain(full).collect()
 }
@@ -265,7 +239,7 @@ fn unreadable_values(keys: &BTreeSet<Key>) -> Option<Problem> {
         "{} values in etcd cannot be read, the first is that of {first}: correct them, and see this broker's log for the reasons",
         keys.len()
     );
-    Some(Problem { kind: Kind::EtcdUnreadable, count: keys.len() as u64, text })
+    Some(Problem::new(Kind::EtcdUnreadable, keys.len(), text))
 }
 
 fn stray_logs(strays: &[Stray]) -> Option<Problem> {
@@ -277,7 +251,7 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
         strays.len(),
         first.directory.display()
     );
-    Some(Problem { kind: Kind::StrayLogs, count: strays.len() as u64, text })
+    Some(Problem::new(Kind::StrayLogs, strays.len(), text))
 }
 
 fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
@@ -291,7 +265,7 @@ fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
         first.until,
         first.reason
     );
-    Some(Problem { kind: Kind::DamagedRecords, count: damaged.len() as u64, text })
+    Some(Problem::new(Kind::DamagedRecords, damaged.len(), text))
 }
 
 fn ended_session(session: &SessionState) -> Option<Problem> {
@@ -321,7 +295,7 @@ fn ended_session(session: &SessionState) -> Option<Problem> {
             },
         ),
     };
-    Some(Problem { kind, count: 1, text })
+    Some(Problem::new(kind, 1, text))
 }
 
 fn full_database(database: EtcdDatabase) -> Option<Problem> {
@@ -339,7 +313,7 @@ fn full_database(database: EtcdDatabase) -> Option<Problem> {
     } else {
         return None;
     };
-    Some(Problem { kind, count: 1, text })
+    Some(Problem::new(kind, 1, text))
 }
 
 #[cfg(test)]
@@ -366,10 +340,11 @@ mod tests {
 
     #[test]
     fn failed_directory_is_not_also_reported_as_full() {
-        let directory = |path: &str, failed: Option<&str>, full| DirectoryHealth {
+        let directory = |path: &str, failed: Option<&str>, full| DirectoryInfo {
             path: PathBuf::from(path),
             failed: failed.map(str::to_owned),
             full,
+            ..DirectoryInfo::default()
         };
         let problems = failed_or_full_directories(&[
             directory("/a", None, false),

@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use super::Broker;
 use super::errors::Refusal;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
-use crate::types::quota::{Quota, QuotaEntity, QuotaName, Usage};
+use crate::types::quota::{Quota, QuotaEntity, QuotaName};
+use crate::types::throttle::Throttle;
 
 /// Up to this number of clients with quotas, none is forgotten.
 const CLIENTS_KEPT: usize = 10_000;
@@ -39,7 +40,7 @@ pub struct Quotas(Mutex<Clients>);
 #[derive(Default)]
 struct Clients {
     /// By the hash of quota and group: clients choose the length of their ids.
-    usage: HashMap<u64, Usage>,
+    usage: HashMap<u64, Throttle>,
     hasher: RandomState,
     /// The number of clients at which those that have used nothing recently are forgotten.
     forgets_at: usize,
@@ -55,7 +56,7 @@ impl Quotas {
             *forgets_at = usage.len() * 2;
         }
         let usage = usage.entry(hasher.hash_one((limit.quota, &limit.group))).or_default();
-        usage.add(amount, limit.per_second, limit.burst, now)
+        usage.add_with_burst(amount, limit.per_second, limit.burst, now)
     }
 }
 

@@ -39,12 +39,9 @@ impl Broker {
         let all: Vec<String> = changed.take(LISTED_MAX).map(|(ask, _)| describe(ask)).collect();
         let written = outcomes.iter().filter(|outcome| matches!(outcome, Ok(true))).count();
         if written > 0 {
-            let more = if written > all.len() {
-                format!(" and {} more", written - all.len())
-            } else {
-                String::new()
-            };
-            self.audit(who, format!("reassigned {}{more}", all.join(", ")), self.image().revision);
+            let more = (written > all.len()).then(|| format!(" and {} more", written - all.len()));
+            let what = format!("reassigned {}{}", all.join(", "), more.unwrap_or_default());
+            self.audit(who, what, self.image().revision);
         }
         outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
     }

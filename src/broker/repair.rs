@@ -80,7 +80,7 @@ async fn repair(broker: &Broker, partition: &Partition, damaged: &DamagedLog) {
         Ok(Stage::LastCopy | Stage::Pending) => return partition.rejoin(),
         Err(_) => return,
     }
-    match partition.log().cut_damage().wait().await {
+    match partition.log().cut_damage().await {
         Ok(end) => {
             info!(partition = %name, from = %damaged.from, %end, "damaged records are truncated and fetched again from the leader");
             partition.rejoin();
@@ -102,7 +102,7 @@ async fn truncate_later(broker: &Broker, partition: &Partition, damaged: &Damage
         if !is_held || partition.withdrawn().is_none() || partition.log().damage().is_some() {
             return;
         }
-        match partition.log().cut_from(damaged.segment).wait().await {
+        match partition.log().cut_from(damaged.segment).await {
             Ok(_) => return partition.rejoin(),
             Err(cause) => {
                 debug!(partition = %partition.name(), %cause, "damaged records still cannot be truncated")

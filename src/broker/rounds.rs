@@ -1,6 +1,6 @@
 //! Partition changes that a client requested. They are decided and sent, and decided again if another change was written first.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
 
 use super::Broker;
@@ -10,7 +10,7 @@ use crate::metadata::txn::partitions::PartitionChange;
 use crate::metadata::{MetadataError, PartitionOutcome};
 
 /// Most attempts for one partition.
-const ROUNDS: usize = 8;
+const ROUNDS: u32 = 8;
 /// How long an attempt waits for a newer image before the next one.
 const NEWER_IMAGE: Duration = Duration::from_millis(200);
 
@@ -29,47 +29,31 @@ impl Broker {
         for round in 1..=ROUNDS {
             let image = self.image();
             let (mut sent, mut changes) = (Vec::new(), Vec::new());
-            for (index, ask) in
-                asks.iter().enumerate().filter(|(index, _)| !done.contains_key(index)).collect::<Vec<_>>()
-            {
+            for (index, ask) in asks.iter().enumerate() {
+                let Entry::Vacant(outcome) = done.entry(index) else { continue };
                 match decide(&image, ask) {
                     Ok(Some(change)) => {
                         sent.push(index);
                         changes.push(change);
                     }
-                    Ok(None) => {
-                        done.insert(index, Ok(false));
-                    }
-                    Err(refused) => {
-                        done.insert(index, Err(refused));
-                    }
+                    unchanged => drop(outcome.insert(unchanged.map(|_| false))),
                 }
             }
-            if changes.is_empty() {
-                break;
-            }
-            let mut rejected = false;
             for (index, outcome) in sent.into_iter().zip(self.metadata().change_partitions(changes).await) {
-                match outcome {
+                let what = "change of a partition".to_owned();
+                let outcome = match outcome {
                     PartitionOutcome::Written(at) => {
                         revision = revision.max(at.get());
-                        done.insert(index, Ok(true));
+                        Ok(true)
                     }
-                    PartitionOutcome::Rejected if round < ROUNDS => rejected = true,
-                    PartitionOutcome::Rejected => {
-                        let what = "change of a partition".to_owned();
-                        done.insert(index, Err(MetadataError::Conflict { what, attempts: 8 }.into()));
-                    }
-                    PartitionOutcome::Unknown { why } => {
-                        let what = "change of a partition".to_owned();
-                        done.insert(index, Err(MetadataError::UnknownOutcome { what, why }.into()));
-                    }
-                    PartitionOutcome::NotSent(cause) => {
-                        done.insert(index, Err(cause.into()));
-                    }
-                }
+                    PartitionOutcome::Rejected if round < ROUNDS => continue,
+                    PartitionOutcome::Rejected => Err(MetadataError::Conflict { what, attempts: ROUNDS }),
+                    PartitionOutcome::Unknown { why } => Err(MetadataError::UnknownOutcome { what, why }),
+                    PartitionOutcome::NotSent(cause) => Err(cause),
+                };
+                done.insert(index, outcome.map_err(Refusal::from));
             }
-            if !rejected {
+            if done.len() == asks.len() {
                 break;
             }
             let _ = self.metadata().wait_for(image.revision + 1, NEWER_IMAGE).await;

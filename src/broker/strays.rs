@@ -130,7 +130,7 @@ impl Broker {
     async fn find_strays(self: &Arc<Self>) -> ClusterStrays {
         let _turn = self.stray_search.lock().await;
         let here = Arc::clone(self);
-        let own = self.log_dirs().on_storage_thread(move || here.stray_logs()).wait().await;
+        let own = self.log_dirs().on_storage_thread(move || here.stray_logs()).await;
         let mut found = ClusterStrays::default();
         found.logs.extend(own.into_iter().map(|stray| (self.id(), stray)));
         for (id, strays) in self.lists_of_others::<StrayLog>(CLIENT_ID, CONFIG_ENTRY).await {

@@ -57,7 +57,7 @@ pub(super) fn repair(broker: &Arc<Broker>, partitions: &[Arc<Partition>], tasks:
             } else {
                 None
             };
-            match partition.log().accept_damage(skip_to).wait().await {
+            match partition.log().accept_damage(skip_to).await {
                 Ok(missing) => {
                     match missing {
                         Some(missing) if stage == Stage::LastCopy => partition.note_lost(missing),

@@ -11,38 +11,37 @@ use super::load::Config;
 use super::merge::{family_of, key_of_listener};
 use super::registry::{BROKER_KEYS, GROUP_KEYS, Scope, TOPIC_KEYS};
 use super::value::{self, Value};
+use crate::types::enumeration;
 
-/// What to do with a key, with the numbers of `AlterConfigOp.OpType`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(i8)]
-pub enum AlterOp {
-    /// Give it a value.
-    Set = 0,
-    /// Take its value away.
-    Delete = 1,
-    /// Add entries to a list.
-    Append = 2,
-    /// Take entries out of a list.
-    Subtract = 3,
-}
-
-impl AlterOp {
-    /// Returns the operation of a code in the protocol.
-    pub fn from_code(code: i8) -> Option<Self> {
-        let all = [Self::Set, Self::Delete, Self::Append, Self::Subtract];
-        all.into_iter().find(|op| *op as i8 == code)
+enumeration! {
+    /// What to do with a key, with the numbers of `AlterConfigOp.OpType`.
+    pub enum AlterOp {
+        /// Give it a value.
+        Set = 0,
+        /// Take its value away.
+        Delete = 1,
+        /// Add entries to a list.
+        Append = 2,
+        /// Take entries out of a list.
+        Subtract = 3,
     }
 }
 
 /// One change of one key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Change<'a> {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
     /// The key.
-    pub name: &'a str,
+    pub name: String,
     /// What to do.
     pub op: AlterOp,
     /// The value; needed for everything but [`AlterOp::Delete`].
-    pub value: Option<&'a str>,
+    pub value: Option<String>,
+}
+
+impl Change {
+    pub fn new(name: &str, op: AlterOp, value: Option<&str>) -> Self {
+        Self { name: name.to_owned(), op, value: value.map(str::to_owned) }
+    }
 }
 
 /// What has a dynamic configuration.
@@ -113,7 +112,7 @@ pub fn validate_change(
     dynamic: &Dynamic<'_>,
     owner: Owner,
     current: &BTreeMap<String, String>,
-    changes: &[Change<'_>],
+    changes: &[Change],
 ) -> Result<BTreeMap<String, String>, AlterError> {
     let under = |key: &Key| match owner {
         Owner::Topic | Owner::Group => config.topic_default(key, dynamic),
@@ -134,8 +133,8 @@ pub fn validate_topic_configs<'a>(
     dynamic: &Dynamic<'_>,
     entries: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<BTreeMap<String, String>, AlterError> {
-    let changes: Vec<Change<'_>> =
-        entries.into_iter().map(|(name, value)| Change { name, op: AlterOp::Set, value }).collect();
+    let changes: Vec<Change> =
+        entries.into_iter().map(|(name, value)| Change::new(name, AlterOp::Set, value)).collect();
     validate_change(config, dynamic, Owner::Topic, &BTreeMap::new(), &changes)
 }
 
@@ -156,7 +155,7 @@ fn may_change(owner: Owner, key: &Key) -> Result<(), AlterError> {
 /// Rules across keys, and those that Kafka has only for requests.
 fn check_broker(
     current: &BTreeMap<String, String>,
-    changes: &[Change<'_>],
+    changes: &[Change],
     after: &BTreeMap<String, String>,
 ) -> Result<(), AlterError> {
     for name in WITH_RULES.into_iter().filter(|name| after.get(*name) != current.get(*name)) {
@@ -166,11 +165,11 @@ fn check_broker(
         }
     }
     // As in Kafka, only the broker's file can end compaction this way. An earlier version may have stored it.
-    let ends_compaction = |change: &&Change<'_>| {
-        change.name == "log.cleaner.threads" && after.get(change.name).is_some_and(|threads| threads == "0")
+    let ends_compaction = |change: &&Change| {
+        change.name == "log.cleaner.threads" && after.get(&change.name).is_some_and(|threads| threads == "0")
     };
     if let Some(change) = changes.iter().find(ends_compaction) {
-        return Err(AlterError::invalid(change.name, "0", "must be at least 1"));
+        return Err(AlterError::invalid(&change.name, "0", "must be at least 1"));
     }
     Ok(())
 }
@@ -178,31 +177,27 @@ fn check_broker(
 fn apply(
     owner: Owner,
     current: &BTreeMap<String, String>,
-    changes: &[Change<'_>],
+    changes: &[Change],
     under: impl Fn(&Key) -> Option<Value>,
 ) -> Result<BTreeMap<String, String>, AlterError> {
     let mut after = current.clone();
     let mut seen = BTreeSet::new();
-    for change in changes {
-        if !seen.insert(change.name) {
-            return Err(AlterError::Request(format!(
-                "configuration {} occurs twice in the request",
-                change.name
-            )));
+    for Change { name, op, value } in changes {
+        if !seen.insert(name) {
+            return Err(AlterError::Request(format!("configuration {name} occurs twice in the request")));
         }
         // As in Kafka, an unknown key can be deleted: tools delete keys that only older versions had.
-        if change.op == AlterOp::Delete {
-            after.remove(change.name);
+        if *op == AlterOp::Delete {
+            after.remove(name);
             continue;
         }
-        let Some(key) = owner.keys().0.get(change.name) else { return Err(unknown(owner, change.name)) };
-        let text = change.value.ok_or_else(|| {
-            let name = change.name;
+        let Some(key) = owner.keys().0.get(name) else { return Err(unknown(owner, name)) };
+        let text = value.as_deref().ok_or_else(|| {
             AlterError::Request(format!("configuration {name} has no value: only a deletion may have none"))
         })?;
         may_change(owner, key)?;
-        let value = match change.op {
-            AlterOp::Append | AlterOp::Subtract => changed_list(key, change.op, text, &after, &under)?,
+        let value = match *op {
+            AlterOp::Append | AlterOp::Subtract => changed_list(key, *op, text, &after, &under)?,
             AlterOp::Set | AlterOp::Delete => checked(key, text)?,
         };
         let text = value.to_text();

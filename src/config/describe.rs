@@ -9,54 +9,31 @@ use super::key::{Key, Kind, Update};
 use super::load::Config;
 use super::registry::{BROKER_KEYS, GROUP_KEYS, TOPIC_KEYS};
 use crate::types::BrokerId;
+use crate::types::enumeration;
 
-/// Where a value comes from, by Kafka's numbers (`DescribeConfigsResponse.ConfigSource`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-#[repr(i8)]
-pub enum ConfigSource {
-    /// Another source, or one that an old broker does not name.
-    Other = 0,
-    /// The topic's own configuration.
-    Topic = 1,
-    /// The dynamic configuration of this broker.
-    Broker = 2,
-    /// The dynamic configuration of all brokers.
-    AllBrokers = 3,
-    /// File, environment or flags.
-    Start = 4,
-    /// The key's default.
-    Default = 5,
-    /// The group's own configuration.
-    Group = 8,
+enumeration! {
+    /// Where a value comes from, by Kafka's numbers (`DescribeConfigsResponse.ConfigSource`).
+    #[derive(Serialize)]
+    #[serde(rename_all = "kebab-case")]
+    pub enum ConfigSource {
+        /// Another source, or one that an old broker does not name.
+        Other = 0 => "other",
+        /// The topic's own configuration.
+        Topic = 1 => "topic",
+        /// The dynamic configuration of this broker.
+        Broker = 2 => "broker",
+        /// The dynamic configuration of all brokers.
+        AllBrokers = 3 => "all brokers",
+        /// File, environment or flags.
+        Start = 4 => "broker's start",
+        /// The key's default.
+        Default = 5 => "default",
+        /// The group's own configuration.
+        Group = 8 => "group",
+    }
 }
 
 impl ConfigSource {
-    const ALL: [Self; 6] =
-        [Self::Topic, Self::Broker, Self::AllBrokers, Self::Start, Self::Default, Self::Group];
-
-    /// The number on the wire.
-    pub const fn code(self) -> i8 {
-        self as i8
-    }
-
-    pub fn from_code(code: i8) -> Self {
-        Self::ALL.into_iter().find(|source| source.code() == code).unwrap_or(Self::Other)
-    }
-
-    /// The source in words.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Topic => "topic",
-            Self::Group => "group",
-            Self::Broker => "broker",
-            Self::AllBrokers => "all brokers",
-            Self::Start => "broker's start",
-            Self::Default => "default",
-            Self::Other => "other",
-        }
-    }
-
     /// Whether the value is set at run time, for this resource or for all brokers.
     pub const fn is_dynamic(self) -> bool {
         matches!(self, Self::Topic | Self::Group | Self::Broker | Self::AllBrokers)

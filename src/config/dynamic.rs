@@ -114,18 +114,18 @@ impl Config {
     }
 
     /// `follower.replication.throttled.rate`: bytes per second.
-    pub fn copy_rate(&self, dynamic: &Dynamic<'_>) -> u64 {
-        self.effective("follower.replication.throttled.rate", dynamic).into()
+    pub fn copy_rate(&self, dynamic: &Dynamic<'_>) -> f64 {
+        u64::from(self.effective("follower.replication.throttled.rate", dynamic)) as f64
     }
 
     /// `leader.replication.throttled.rate`: bytes per second.
-    pub fn send_rate(&self, dynamic: &Dynamic<'_>) -> u64 {
-        self.effective("leader.replication.throttled.rate", dynamic).into()
+    pub fn send_rate(&self, dynamic: &Dynamic<'_>) -> f64 {
+        u64::from(self.effective("leader.replication.throttled.rate", dynamic)) as f64
     }
 
     /// `replica.alter.log.dirs.io.max.bytes.per.second`.
-    pub fn move_rate(&self, dynamic: &Dynamic<'_>) -> u64 {
-        self.effective("replica.alter.log.dirs.io.max.bytes.per.second", dynamic).into()
+    pub fn move_rate(&self, dynamic: &Dynamic<'_>) -> f64 {
+        u64::from(self.effective("replica.alter.log.dirs.io.max.bytes.per.second", dynamic)) as f64
     }
 
     pub fn cordoned_log_dirs(&self, dynamic: &Dynamic<'_>) -> Vec<String> {

@@ -2,58 +2,33 @@
 
 use std::fmt;
 
-/// The type of a value, as Kafka's `ConfigDef.Type`. The numbers are those of `DescribeConfigsResponse.ConfigType`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(i8)]
-pub enum Kind {
-    /// `true` or `false`.
-    Boolean = 1,
-    /// Any text.
-    String = 2,
-    /// 32 bits, signed.
-    Int = 3,
-    /// 16 bits, signed.
-    Short = 4,
-    /// 64 bits, signed.
-    Long = 5,
-    /// A floating point number.
-    Double = 6,
-    /// Texts separated by commas.
-    List = 7,
-    /// The name of a Java class.
-    Class = 8,
-    /// A secret text, which is never shown.
-    Password = 9,
+use crate::types::enumeration;
+
+enumeration! {
+    /// The type of a value, as Kafka's `ConfigDef.Type`. The numbers are those of `DescribeConfigsResponse.ConfigType`.
+    pub enum Kind {
+        /// `true` or `false`.
+        Boolean = 1 => "boolean",
+        /// Any text.
+        String = 2 => "string",
+        /// 32 bits, signed.
+        Int = 3 => "int",
+        /// 16 bits, signed.
+        Short = 4 => "short",
+        /// 64 bits, signed.
+        Long = 5 => "long",
+        /// A floating point number.
+        Double = 6 => "double",
+        /// Texts separated by commas.
+        List = 7 => "list",
+        /// The name of a Java class.
+        Class = 8 => "class",
+        /// A secret text, which is never shown.
+        Password = 9 => "password",
+    }
 }
 
 impl Kind {
-    /// The number of the type in DescribeConfigs.
-    pub const fn code(self) -> i8 {
-        self as i8
-    }
-
-    /// The name of the type as Kafka's documentation writes it.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Boolean => "boolean",
-            Self::String => "string",
-            Self::Int => "int",
-            Self::Short => "short",
-            Self::Long => "long",
-            Self::Double => "double",
-            Self::List => "list",
-            Self::Class => "class",
-            Self::Password => "password",
-        }
-    }
-
-    /// Returns the type called `name`.
-    pub(super) fn named(name: &str) -> Option<Self> {
-        use Kind::{Boolean, Class, Double, Int, List, Long, Password, Short, String};
-        let all = [Boolean, String, Int, Short, Long, Double, List, Class, Password];
-        all.into_iter().find(|kind| kind.name() == name)
-    }
-
     /// Whether values are numbers.
     pub const fn is_number(self) -> bool {
         matches!(self, Self::Int | Self::Short | Self::Long | Self::Double)
@@ -112,17 +87,18 @@ pub fn short_class(name: &str) -> &str {
     name.rsplit('.').next().unwrap_or(name)
 }
 
-/// What a number counts. Values may then have a unit: `7d`, `1GiB`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unit {
-    /// A plain number.
-    None,
-    /// Milliseconds.
-    Millis,
-    Seconds,
-    Minutes,
-    Hours,
-    Bytes,
+enumeration! {
+    /// What a number counts. Values may then have a unit: `7d`, `1GiB`.
+    pub enum Unit {
+        /// A plain number.
+        None => "",
+        /// Milliseconds.
+        Millis => "milliseconds",
+        Seconds => "seconds",
+        Minutes => "minutes",
+        Hours => "hours",
+        Bytes => "bytes",
+    }
 }
 
 impl Unit {
@@ -146,18 +122,6 @@ impl Unit {
             Self::Minutes => Some(60_000),
             Self::Hours => Some(3_600_000),
             Self::None | Self::Bytes => None,
-        }
-    }
-
-    /// The unit as a word; empty for a plain number.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::None => "",
-            Self::Millis => "milliseconds",
-            Self::Seconds => "seconds",
-            Self::Minutes => "minutes",
-            Self::Hours => "hours",
-            Self::Bytes => "bytes",
         }
     }
 }

@@ -207,7 +207,9 @@ fn protocols(
     let mut map: BTreeMap<String, SecurityProtocol> = BTreeMap::new();
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let parts = entry.split_once(':');
-        match parts.and_then(|(name, protocol)| Some((name, SecurityProtocol::named(protocol.trim())?))) {
+        match parts.and_then(|(name, protocol)| {
+            Some((name, SecurityProtocol::named(&protocol.trim().to_ascii_uppercase())?))
+        }) {
             Some((name, protocol)) => {
                 map.insert(name.trim().to_ascii_uppercase(), protocol);
             }
@@ -317,7 +319,7 @@ fn inter_broker(
             let first = advertised.first().filter(|_| !names.contains(&"PLAINTEXT"))?;
             return Some((first.name.clone(), protocol_of(&first.name)));
         }
-        let protocol = SecurityProtocol::named(&settings.text(by_protocol)?)?;
+        let protocol = SecurityProtocol::named(&settings.text(by_protocol)?.to_ascii_uppercase())?;
         let found = advertised.iter().find(|endpoint| protocol_of(&endpoint.name) == protocol);
         if found.is_none() {
             problems.push(

@@ -16,9 +16,9 @@ use super::access::{Access, Operation};
 use super::endpoint::{AsyncApi, RequestContext, Versions};
 use super::outcome::{check_once, with_outcome};
 use super::wire::{config_entity, repeated};
-use crate::broker::configs::{ConfigChange, KeyChange};
+use crate::broker::configs::ConfigChange;
 use crate::broker::errors::Refusal;
-use crate::config::AlterOp;
+use crate::config::{AlterOp, Change};
 
 /// Changes the configuration of each resource, or only validates the changes. `$change` returns the change of a resource. The types of both
 /// APIs have equal fields.
@@ -53,7 +53,7 @@ impl AsyncApi for AlterConfigsRequest {
 }
 
 fn whole(resource: &alter_configs_request::AlterConfigsResource) -> Result<ConfigChange, Refusal> {
-    let keys = resource.configs.iter().map(|config| KeyChange {
+    let keys = resource.configs.iter().map(|config| Change {
         name: config.name.to_string(),
         op: AlterOp::Set,
         value: config.value.as_ref().map(ToString::to_string),
@@ -84,7 +84,7 @@ fn operations(
         let op = AlterOp::from_code(config.config_operation).ok_or_else(|| {
             Refusal::invalid(format!("operation {} of key {name:?} is unknown", config.config_operation))
         })?;
-        Ok(KeyChange { name, op, value: config.value.as_ref().map(ToString::to_string) })
+        Ok(Change { name, op, value: config.value.as_ref().map(ToString::to_string) })
     });
     Ok(ConfigChange { replace: false, keys: keys.collect::<Result<_, Refusal>>()? })
 }

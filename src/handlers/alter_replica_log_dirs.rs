@@ -45,7 +45,7 @@ impl AsyncApi for AlterReplicaLogDirsRequest {
             }
         }
         for step in begun {
-            step.wait().await;
+            step.await;
         }
         AlterReplicaLogDirsResponse::default().with_results(results)
     }

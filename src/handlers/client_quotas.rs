@@ -79,12 +79,12 @@ fn changed(
 ) -> Result<BTreeMap<String, String>, Refusal> {
     let mut quotas = current.clone();
     for OpData { key, value, remove, .. } in changes {
-        let quota = Quota::with_key(key);
+        let quota = Quota::named(key);
         let Some(quota) = quota.filter(|quota| entity.ip.is_some() == (*quota == Quota::Connections)) else {
             return Err(Refusal::invalid(format!("the entity cannot have a quota {key}")));
         };
         if *remove {
-            quotas.remove(quota.key());
+            quotas.remove(quota.name());
             continue;
         }
         if !value.is_finite() || *value <= 0.0 {
@@ -94,7 +94,7 @@ fn changed(
         if !has_fraction && value.fract() != 0.0 {
             return Err(Refusal::invalid(format!("{key}={value}: this quota must be a whole number")));
         }
-        quotas.insert(quota.key().to_owned(), value.to_string());
+        quotas.insert(quota.name().to_owned(), value.to_string());
     }
     Ok(quotas)
 }

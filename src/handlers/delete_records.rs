@@ -81,7 +81,7 @@ async fn delete(
     let before = before.filter(|offset| *offset <= high_watermark).ok_or_else(|| {
         Refusal::new(ErrorCode::OffsetOutOfRange, format!("offset {} is outside of the log", asked.offset))
     })?;
-    log.delete_records_before(before).wait().await?;
+    log.delete_records_before(before).await?;
     let low_watermark = partition.deleted_everywhere(before, timeout).await.ok_or_else(|| {
         Refusal::new(ErrorCode::RequestTimedOut, "not all replicas have deleted the records yet")
     })?;

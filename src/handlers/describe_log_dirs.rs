@@ -30,7 +30,7 @@ impl AsyncApi for DescribeLogDirsRequest {
             requested
         });
         let broker = Arc::clone(&context.broker);
-        let directories = broker.log_dirs().inspect().wait().await;
+        let directories = broker.log_dirs().inspect().await;
         let results = directories.iter().map(|directory| describe(&broker, directory, requested.as_ref()));
         DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() }
     }

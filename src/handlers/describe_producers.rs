@@ -44,7 +44,7 @@ async fn producers(
 ) -> Result<Vec<ProducerState>, Refusal> {
     access.topic(Operation::Read, topic)?;
     let partition = broker.replica(topic, index)?;
-    let producers = partition.log().producers().wait().await.map_err(ReadError::from)?;
+    let producers = partition.log().producers().await.map_err(ReadError::from)?;
     Ok(producers.iter().map(state).collect())
 }
 

@@ -33,7 +33,7 @@ use crate::replication::Role;
 use crate::replication::nearby::Place;
 use crate::replication::watch::{PartitionKey, TopicKey};
 use crate::security::access::Operation;
-use crate::telemetry::metrics;
+use crate::telemetry::metrics::{self, Flow};
 use crate::types::quota::Quota;
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};
 
@@ -199,14 +199,13 @@ fn respond(
             topic.partitions.push(partition_of(context, one, params, &mut leaders));
         }
     }
-    if params.follower.is_none() {
-        metrics::fetched(bytes);
-    }
-    let pause = match params.follower {
-        None => context.count_bytes(Quota::ConsumerBytes, bytes).max(pause),
-        Some(_) => pause,
+    let pause = if params.follower.is_none() {
+        metrics::count(Flow::FetchedBytes, bytes as u64);
+        metrics::count(Flow::FollowerFetchedBytes, from_followers as u64);
+        context.count_bytes(Quota::ConsumerBytes, bytes).max(pause)
+    } else {
+        pause
     };
-    metrics::fetched_from_followers(from_followers);
     FetchBody {
         session_id: session.id(),
         throttle_time_ms: quotas::millis(pause),

@@ -118,5 +118,5 @@ fn start_of(partition: &Partition) -> ListedOffset {
 async fn by_time(
     found: MaybeFuture<Result<Option<FoundOffset>, ReadError>>,
 ) -> Result<Option<ListedOffset>, Refusal> {
-    Ok(found.wait().await?.map(|found| listed(found.timestamp, found.offset, found.leader_epoch)))
+    Ok(found.await?.map(|found| listed(found.timestamp, found.offset, found.leader_epoch)))
 }

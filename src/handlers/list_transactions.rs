@@ -50,7 +50,7 @@ impl Api for ListTransactionsRequest {
                     && pattern.as_ref().is_none_or(|pattern| pattern.matches(&one.id))
                     && access.sees(ResourceType::TransactionalId, &one.id)
             });
-            let unknown = self.state_filters.iter().filter(|name| State::of_name(name).is_none());
+            let unknown = self.state_filters.iter().filter(|name| State::named(name).is_none());
             ListTransactionsResponse::default()
                 .with_unknown_state_filters(unknown.cloned().collect::<Vec<StrBytes>>())
                 .with_transaction_states(wanted.map(line).collect())

@@ -35,7 +35,7 @@ use crate::protocol::produce_body::{
 };
 use crate::replication::{Acks, Appended, Partition, PartitionError};
 use crate::security::access::Operation;
-use crate::telemetry::metrics;
+use crate::telemetry::metrics::{self, Flow};
 use crate::types::quota::Quota;
 use crate::types::{BrokerId, MaybeFuture, TopicId};
 
@@ -331,7 +331,8 @@ fn counted(outcome: Appended, partition: &Partition) -> Outcome {
     })?;
     if !info.duplicate {
         let records = info.last_offset.distance_from(info.first_offset).unwrap_or(0) + 1;
-        metrics::produced(records, info.size_bytes);
+        metrics::count(Flow::ProducedRecords, records);
+        metrics::count(Flow::ProducedBytes, info.size_bytes as u64);
         partition.traffic().produced(records, info.size_bytes);
     }
     Ok(info)

@@ -9,8 +9,8 @@ use std::collections::HashMap;
 use std::collections::hash_map::{Entry, RandomState};
 use std::hash::BuildHasher as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::protocol::batch::BatchHeader;
@@ -66,7 +66,7 @@ impl RefusedBatches {
         if self.is_empty() {
             return None;
         }
-        let (epoch, sequence) = *self.lock().get(&self.key(to, batch))?;
+        let (epoch, sequence) = *self.batches.lock().get(&self.key(to, batch))?;
         (epoch == batch.epoch && sequence < batch.sequence).then_some(sequence)
     }
 
@@ -75,7 +75,7 @@ impl RefusedBatches {
         if is_taken && self.is_empty() {
             return;
         }
-        let mut batches = self.lock();
+        let mut batches = self.batches.lock();
         let is_full = batches.len() >= BATCHES_MAX;
         let refused = (batch.epoch, batch.sequence);
         match batches.entry(self.key(to, batch)) {
@@ -102,10 +102,6 @@ impl RefusedBatches {
 
     fn key(&self, to: Destination<'_>, batch: &SequencedBatch) -> (DestinationHash, i64) {
         (self.hasher.hash_one(to), batch.producer)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<(DestinationHash, i64), (i16, i32)>> {
-        self.batches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -161,6 +157,6 @@ mod tests {
         for producer in 0..2 * BATCHES_MAX as i64 {
             refused.note(TO, &SequencedBatch { producer, ..batch(0, 0) }, false);
         }
-        assert_eq!(refused.lock().len(), BATCHES_MAX);
+        assert_eq!(refused.batches.lock().len(), BATCHES_MAX);
     }
 }

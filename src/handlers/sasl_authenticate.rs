@@ -127,7 +127,7 @@ fn check_password(context: &RequestContext, user: String, password: Secret) -> M
     let context = context.clone();
     MaybeFuture::Pending(Box::pin(async move {
         let is_right = accepts(Arc::clone(&CHECKS), verifier, hash, password).await;
-        logged_in(&context, is_right, &user).wait().await
+        logged_in(&context, is_right, &user).await
     }))
 }
 

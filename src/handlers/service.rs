@@ -12,7 +12,7 @@ use super::reply::{CloseReason, Concurrency, Connection, Reply, Service};
 use super::{api_versions, find, sasl_authenticate};
 use crate::broker::Broker;
 use crate::protocol::{apis, guard, header};
-use crate::telemetry::metrics;
+use crate::telemetry::events;
 
 /// A decoded request may use 1 / `DECODED_PART` of the memory limit. Handlers make a few copies of it.
 const DECODED_PART: usize = 32;
@@ -66,7 +66,7 @@ impl BrokerService {
             return Err(malformed(&format!("its {} elements are too many", checked.elements)));
         }
         if checked.trailing_bytes > 0 {
-            metrics::trailing_bytes();
+            events::TRAILING_BYTES_REQUESTS.count();
         }
         (endpoint.call)(context, body)
     }

@@ -168,7 +168,7 @@ impl Log {
                 MaybeFuture::Pending(Box::pin(async move {
                     let info = appended.await?;
                     if log.is_flush_due() {
-                        log.flush().wait().await?;
+                        log.flush().await?;
                     }
                     Ok(info)
                 }))

@@ -20,7 +20,6 @@ use super::offsets::offset;
 use super::open;
 use super::scan::{Scan, bring_in};
 use super::slot::{Closed, WriterState};
-use super::storage::lock;
 
 /// Position of the magic byte in a batch.
 const MAGIC_AT: usize = 16;
@@ -99,7 +98,7 @@ impl Log {
 
     /// Marks a log without files as [`Unusable::EndMissing`]: it had files. Returns false if it has some.
     pub(super) fn misses_files(&self) -> bool {
-        let mut slot = lock(&self.slot);
+        let mut slot = self.slot.lock();
         let is_new = matches!(slot.state, WriterState::Closed(Closed::New));
         if is_new {
             self.recovered.store(false, Ordering::Release);
@@ -111,12 +110,12 @@ impl Log {
 
     /// Whether the log has no files yet.
     pub(super) fn is_new(&self) -> bool {
-        matches!(lock(&self.slot).state, WriterState::Closed(Closed::New))
+        matches!(self.slot.lock().state, WriterState::Closed(Closed::New))
     }
 
     /// Why the log is not served, if records are missing or damaged.
     pub fn damage(&self) -> Option<Unusable> {
-        match &lock(&self.slot).state {
+        match &self.slot.lock().state {
             WriterState::Damaged(error) => Some(error.clone()),
             _ => None,
         }
@@ -194,18 +193,9 @@ impl Log {
 pub(super) fn empty_batch(from: i64, to: i64, epoch: i32) -> Vec<u8> {
     let mut header = BatchHeader {
         base_offset: from,
-        batch_length: 0,
         partition_leader_epoch: epoch,
-        magic: MAGIC,
-        crc: 0,
-        attributes: 0,
         last_offset_delta: i32::try_from(to - from - 1).unwrap_or(i32::MAX),
-        base_timestamp: -1,
-        max_timestamp: -1,
-        producer_id: -1,
-        producer_epoch: -1,
-        base_sequence: -1,
-        record_count: 0,
+        ..BatchHeader::EMPTY
     };
     header.write(&[])
 }

@@ -1,8 +1,9 @@
 //! The names of logs that are being deleted, and the queue of their removals.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -13,7 +14,6 @@ use crate::types::{Millis, Offset, TopicPartition};
 use super::error::Unusable;
 use super::handle::Log;
 use super::slot::Closed;
-use super::storage::lock;
 
 /// The names of logs that are being deleted.
 #[derive(Debug, Default)]
@@ -43,13 +43,13 @@ pub(super) struct TakenName {
 impl Names {
     /// Takes the name of a log that is to be deleted.
     pub fn take(self: &Arc<Self>, partition: &TopicPartition) -> TakenName {
-        lock(&self.taken).entry(partition.clone()).or_default().deletions += 1;
+        self.taken.lock().entry(partition.clone()).or_default().deletions += 1;
         TakenName { names: Arc::clone(self), partition: partition.clone(), _counted: self.deletions.token() }
     }
 
     /// Makes a new log wait if its name is taken. Must be called before the first request to the log.
     pub fn wait_for_name(&self, log: &Arc<Log>) {
-        if let Some(name) = lock(&self.taken).get_mut(log.partition())
+        if let Some(name) = self.taken.lock().get_mut(log.partition())
             && !seeded(Bug::S10NameTooEarly)
         {
             name.waiting.push_back((Arc::clone(log), log.hold()));
@@ -65,7 +65,7 @@ impl Names {
 
 impl Drop for TakenName {
     fn drop(&mut self) {
-        let mut taken = lock(&self.names.taken);
+        let mut taken = self.names.taken.lock();
         let Some(name) = taken.get_mut(&self.partition) else { return };
         name.deletions -= 1;
         let next = name.waiting.pop_front();

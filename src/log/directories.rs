@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
@@ -25,7 +26,7 @@ use super::on_disk::Found;
 use super::open_logs::open_logs_max;
 use super::slot::Closed;
 use super::start::{Locked, Opened};
-use super::storage::{Storage, Work, lock};
+use super::storage::{Storage, Work};
 use super::strays::{self, Stray};
 
 /// The log directories. Cheap to clone.
@@ -76,7 +77,7 @@ pub(super) struct LogDirsInner {
 }
 
 /// The description of a log directory (DescribeLogDirs).
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DirectoryInfo {
     /// Its id; `None` if it could not be opened.
     pub id: Option<Uuid>,
@@ -85,14 +86,6 @@ pub struct DirectoryInfo {
     pub total_bytes: u64,
     /// Free bytes of its file system.
     pub usable_bytes: u64,
-    /// Why it is offline.
-    pub failed: Option<String>,
-}
-
-/// Whether a log directory takes records.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DirectoryHealth {
-    pub path: PathBuf,
     /// Why it is offline.
     pub failed: Option<String>,
     /// Its disk is too full for more records. Updated once a second.
@@ -175,7 +168,7 @@ impl LogDirs {
             moves: opened.moves.into_moves(),
         });
         shared.record_failures();
-        *lock(&shared.housekeeper) = Some(Housekeeper::start(&shared));
+        *shared.housekeeper.lock() = Some(Housekeeper::start(&shared));
         shared.cleaner.start(&shared);
         let dirs = Self { shared };
         if !data_may_be_lost {
@@ -194,7 +187,7 @@ impl LogDirs {
     /// Earlier incarnations of this broker since which these directories have lost no data. If the last registered incarnation is
     /// missing, the directories are older than that registration: a restored snapshot, or a copy of disks that stayed in use.
     pub fn intact_incarnations(&self) -> Vec<Uuid> {
-        let intact_incarnations = lock(&self.shared.intact_incarnations);
+        let intact_incarnations = self.shared.intact_incarnations.lock();
         intact_incarnations.iter().filter(|id| **id != self.shared.incarnation_id).copied().collect()
     }
 
@@ -205,7 +198,7 @@ impl LogDirs {
 
     /// Writes to every directory that no data was lost since any of `incarnations`. Does nothing after an I/O error.
     fn prove(&self, incarnations: Vec<Uuid>) -> Result<(), OpenError> {
-        let mut intact_incarnations = lock(&self.shared.intact_incarnations);
+        let mut intact_incarnations = self.shared.intact_incarnations.lock();
         if self.shared.homes.iter().any(|home| home.failure().is_some()) {
             return Ok(());
         }
@@ -277,29 +270,13 @@ impl LogDirs {
                 total_bytes: space.map_or(0, |space| space.total_bytes),
                 usable_bytes: space.map_or(0, |space| space.usable_bytes),
                 failed: home.failure(),
+                full: home.is_full(),
             }
         });
         let broken = self.shared.broken.iter().map(|(path, why)| DirectoryInfo {
-            id: None,
-            path: path.clone(),
-            total_bytes: 0,
-            usable_bytes: 0,
-            failed: Some(why.clone()),
-        });
-        open.chain(broken).collect()
-    }
-
-    /// The state of every configured directory. Reads memory only.
-    pub fn health(&self) -> Vec<DirectoryHealth> {
-        let open = self.shared.homes.iter().map(|home| DirectoryHealth {
-            path: home.path(),
-            failed: home.failure(),
-            full: home.is_full(),
-        });
-        let broken = self.shared.broken.iter().map(|(path, why)| DirectoryHealth {
             path: path.clone(),
             failed: Some(why.clone()),
-            full: false,
+            ..DirectoryInfo::default()
         });
         open.chain(broken).collect()
     }
@@ -315,7 +292,7 @@ impl LogDirs {
         topic_id: TopicId,
         config: Arc<TopicConfig>,
     ) -> Result<Arc<Log>, OpenError> {
-        let mut logs = lock(&self.shared.logs);
+        let mut logs = self.shared.logs.lock();
         match logs.get(partition).cloned() {
             Some(open) if open.topic_id() == topic_id => {
                 return Err(OpenError::AlreadyOpen { partition: partition.to_string() });
@@ -327,7 +304,7 @@ impl LogDirs {
             )),
             None => {}
         }
-        let found = lock(&self.shared.found).remove(partition);
+        let found = self.shared.found.lock().remove(partition);
         let mut mine = found.and_then(|found| self.claim(partition, topic_id, found));
         if mine.is_none()
             && let Some(found) = self.take_back(partition, topic_id)?
@@ -335,7 +312,7 @@ impl LogDirs {
             mine = self.claim(partition, topic_id, found);
         }
         if mine.is_none() {
-            let missing = lock(&self.shared.missing).remove(partition);
+            let missing = self.shared.missing.lock().remove(partition);
             let missing = missing.filter(|it| it.topic_id.is_none_or(|id| id == topic_id));
             mine = missing.and_then(|missing| self.claim(partition, topic_id, missing));
             if let Some((_, known)) = &mut mine {
@@ -379,9 +356,9 @@ impl LogDirs {
     /// the log.
     pub fn out_of_reach(&self, partition: &TopicPartition) -> Option<&Path> {
         let (broken, _) = self.shared.broken.first()?;
-        let is_here = lock(&self.shared.logs).contains_key(partition)
-            || lock(&self.shared.found).contains_key(partition)
-            || lock(&self.shared.missing).contains_key(partition);
+        let is_here = self.shared.logs.lock().contains_key(partition)
+            || self.shared.found.lock().contains_key(partition)
+            || self.shared.missing.lock().contains_key(partition);
         (!is_here).then_some(broken)
     }
 
@@ -391,12 +368,12 @@ impl LogDirs {
         if self.shared.homes.iter().filter(is_new).count() == 0 {
             return;
         }
-        lock(&self.shared.missing).clear();
+        self.shared.missing.lock().clear();
         self.shared.moves.remove_left();
         // A broker that ends soon after its first start has lost nothing.
         let shared = Arc::clone(&self.shared);
         self.shared.storage.run(Work::Maintenance, move || {
-            let _between_rounds = lock(&shared.rounds);
+            let _between_rounds = shared.rounds.lock();
             shared.settle();
         });
     }
@@ -422,12 +399,12 @@ impl LogDirs {
 
     /// The open log of a partition.
     pub fn log(&self, partition: &TopicPartition) -> Option<Arc<Log>> {
-        lock(&self.shared.logs).get(partition).cloned()
+        self.shared.logs.lock().get(partition).cloned()
     }
 
     /// Runs one round of housekeeping with all work that may be due, for tests and tools. The housekeeping thread runs one each second.
     pub fn housekeep(&self) {
-        let mut rounds = lock(&self.shared.rounds);
+        let mut rounds = self.shared.rounds.lock();
         rounds.make_all_due();
         rounds.next(&self.shared);
     }
@@ -438,13 +415,13 @@ impl LogDirs {
         self.on_storage_thread(move || here.directories())
     }
 
-    /// Runs `read` on a storage thread. Returns the default value if the threads have ended. Removals wait meanwhile, so that `read`
+    /// Runs `read` on a storage thread. Returns the default value if it panics. Removals wait meanwhile, so that `read`
     /// finds a log that is being renamed under its old name or its new one.
     pub fn on_storage_thread<T: Default + Send + 'static>(
         &self,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> MaybeFuture<T> {
-        self.shared.storage.call_for(Work::Remove, read).map(Option::unwrap_or_default)
+        self.shared.storage.call(Work::Remove, read).map(Option::unwrap_or_default)
     }
 
     /// Fault injection for tests: the faults of the opened directory number `at`.

@@ -14,7 +14,6 @@ use super::error::AppendError;
 use super::handle::Log;
 use super::offsets::{Checkpoint, offset};
 use super::slot::WriterState;
-use super::storage::lock;
 use super::writer::Writer;
 
 impl Log {
@@ -195,7 +194,7 @@ fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -
 
 /// Stores on disk that this log may have gaps, as the cleaner does. Otherwise recovery would treat a gap as damage.
 fn note_gap(log: &Log) -> Result<(), AppendError> {
-    if lock(&log.home().checkpoints).find(Checkpoint::Cleaner, log.partition()).is_none() {
+    if log.home().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()).is_none() {
         log.home().store(Checkpoint::Cleaner, |offsets| {
             offsets.entry(log.partition().clone()).or_insert(log.log_start_offset().get());
         })?;

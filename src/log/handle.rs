@@ -3,9 +3,10 @@
 //! A log is *closed* (no file, no map, a few hundred bytes) or *open*, with a writer in its [`slot`](super::slot).
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, RwLock, Weak};
+use std::sync::{Arc, Weak};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::{Mutex, RwLock};
 
 use crate::config::TopicConfig;
 use crate::types::{LeaderEpoch, MaybeFuture, Offset, TopicId, TopicPartition};
@@ -19,7 +20,6 @@ use super::offsets::offset;
 use super::producers::ProducerEntry;
 use super::segment::Segment;
 use super::slot::{Closed, Slot, WriterState};
-use super::storage::lock;
 use super::sync::SyncQueue;
 use super::transactions::Undecided;
 
@@ -249,8 +249,8 @@ impl Log {
         }
         let log = Arc::clone(self);
         MaybeFuture::Pending(Box::pin(async move {
-            settled.wait().await?;
-            log.flush().wait().await
+            settled.await?;
+            log.flush().await
         }))
     }
 
@@ -273,7 +273,7 @@ impl Log {
 
     /// Changes the epochs; `change` returns whether it changed them.
     pub(super) fn change_epochs(&self, change: impl FnOnce(&mut Epochs) -> bool) {
-        let mut epochs = lock(&self.epochs);
+        let mut epochs = self.epochs.lock();
         if change(&mut epochs) {
             self.latest_epoch.store(epochs.latest().unwrap_or(-1), Ordering::Release);
             self.epochs_dirty.store(true, Ordering::Release);
@@ -283,17 +283,17 @@ impl Log {
     /// The end of `epoch` in this log (`OffsetForLeaderEpoch`): the largest epoch not above it, and the offset where the next one
     /// begins. `None` if the epoch is newer than the log's latest, or the log has none.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
-        lock(&self.epochs).end_offset_for(epoch, self.log_end_offset())
+        self.epochs.lock().end_offset_for(epoch, self.log_end_offset())
     }
 
     /// The leader epoch of the record at `offset`.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
-        lock(&self.epochs).epoch_of(offset.get()).map(LeaderEpoch)
+        self.epochs.lock().epoch_of(offset.get()).map(LeaderEpoch)
     }
 
     /// The state of the log's idempotent producers, by id.
     pub fn producers(self: &Arc<Self>) -> MaybeFuture<Result<Vec<ProducerEntry>, Unusable>> {
-        if let WriterState::Open(writer) = &lock(&self.slot).state {
+        if let WriterState::Open(writer) = &self.slot.lock().state {
             return MaybeFuture::Ready(Ok(writer.producers.describe()));
         }
         self.submit(|log, state| log.writer(state).map(|writer| writer.producers.describe()))
@@ -301,7 +301,7 @@ impl Log {
 
     /// All epochs and their start offsets, for checkpoints.
     pub(super) fn epoch_entries(&self) -> Vec<(i32, i64)> {
-        lock(&self.epochs).entries().to_vec()
+        self.epochs.lock().entries().to_vec()
     }
 
     /// Name of the partition's directory, relative to the volume.
@@ -415,11 +415,8 @@ impl Log {
     /// Gives the log to housekeeping, which looks at it each second until its files are closed and all checkpoints have its offsets. To be
     /// called after every change of these: the other logs cost nothing.
     pub(super) fn activate(&self) {
-        if !self.is_active.load(Ordering::Acquire)
-            && !self.is_active.swap(true, Ordering::AcqRel)
-            && let Some(me) = self.me.upgrade()
-        {
-            lock(&self.home().activated).push(me);
+        if !self.is_active.load(Ordering::Acquire) && !self.is_active.swap(true, Ordering::AcqRel) {
+            self.home().activated.lock().push(Weak::clone(&self.me));
         }
     }
 

@@ -4,9 +4,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use uuid::Uuid;
 
@@ -23,7 +24,7 @@ use super::listener::Listener;
 use super::offsets::{Checkpoint, OffsetCheckpoints, Offsets};
 use super::open_logs::OpenLogs;
 use super::segment::Segment;
-use super::storage::{Storage, lock};
+use super::storage::Storage;
 
 /// A disk with less free space than this counts as full: the default of `max.message.bytes`.
 const LARGE_BATCH_BYTES: u64 = 1 << 20;
@@ -121,7 +122,7 @@ pub(super) struct Home {
     /// Logs with open files.
     pub open_logs: Mutex<OpenLogs>,
     /// Logs that housekeeping must look at from now on.
-    pub activated: Mutex<Vec<Arc<Log>>>,
+    pub activated: Mutex<Vec<Weak<Log>>>,
     /// Whether a partition's directory was created or renamed since the last sync of the volume's root.
     pub root_dirty: AtomicBool,
     /// Whether the broker is stopping: closed logs stay closed.
@@ -325,13 +326,13 @@ impl Home {
     /// Schedules renamed files or directories for deletion after `delay_ms`: readers may still use them.
     pub fn schedule_delete(&self, paths: Vec<String>, delay_ms: Millis) {
         let due = self.clock.elapsed_ms().saturating_add(delay_ms.max(0));
-        lock(&self.pending_deletes).push(PendingDelete { due, paths });
+        self.pending_deletes.lock().push(PendingDelete { due, paths });
     }
 
     /// Removes the scheduled files that are due at `now`, on [`Clock::elapsed_ms`].
     pub fn delete_due_files(&self, now: Millis) {
         let due: Vec<PendingDelete> = {
-            let mut pending = lock(&self.pending_deletes);
+            let mut pending = self.pending_deletes.lock();
             let (due, later) = pending.drain(..).partition(|delete| delete.due <= now);
             *pending = later;
             due
@@ -346,14 +347,14 @@ impl Home {
             if !delete.paths.is_empty() {
                 // For example, the process has too many open files.
                 delete.due = now.saturating_add(REMOVE_AGAIN_MS);
-                lock(&self.pending_deletes).push(delete);
+                self.pending_deletes.lock().push(delete);
             }
         }
     }
 
     /// Adds a sealed segment to the segments open for reading; if there are too many, closes the oldest that are unused.
     pub fn opened_sealed(&self, segment: &Arc<Segment>) {
-        let mut open = lock(&self.open_sealed);
+        let mut open = self.open_sealed.lock();
         open.push_back(Arc::downgrade(segment));
         let mut attempts = open.len() * 2;
         while open.len() > self.options.sealed_segments_open_max && attempts > 0 {
@@ -390,7 +391,7 @@ impl Home {
         kind: Checkpoint,
         partitions: impl Iterator<Item = &'a TopicPartition> + Clone,
     ) -> io::Result<()> {
-        let mut checkpoints = lock(&self.checkpoints);
+        let mut checkpoints = self.checkpoints.lock();
         if !partitions.clone().any(|partition| checkpoints.find(kind, partition).is_some()) {
             return Ok(());
         }
@@ -403,14 +404,15 @@ impl Home {
 
     /// Changes a checkpoint and writes it to the disk.
     pub fn store(&self, kind: Checkpoint, change: impl FnOnce(&mut Offsets)) -> Result<(), Unusable> {
-        lock(&self.checkpoints)
+        self.checkpoints
+            .lock()
             .change(kind, &self.volume, change)
             .map_err(|error| self.write_error("offset checkpoint", error))
     }
 
     /// Releases the directory's lock, so that another process can open it.
     pub fn unlock(&self) {
-        *lock(&self.directory_lock) = None;
+        *self.directory_lock.lock() = None;
     }
 }
 

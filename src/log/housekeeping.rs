@@ -4,7 +4,7 @@
 //! segments.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use super::home::Home;
 use super::names::CANARY;
 use super::offsets::{Checkpoint, OffsetCheckpoints};
 use super::scrub;
-use super::storage::{join, lock};
+use super::signal::Stop;
+use super::storage::join;
 
 /// Interval of the rounds, and maximum age of the checkpoints.
 const ROUND: Duration = Duration::from_secs(1);
@@ -38,30 +39,6 @@ const WRITTEN: [Checkpoint; 3] = [Checkpoint::RecoveryPoint, Checkpoint::LogStar
 pub(super) struct Housekeeper {
     stop: Arc<Stop>,
     threads: Vec<JoinHandle<()>>,
-}
-
-/// Signals the threads to end.
-#[derive(Debug, Default)]
-pub(super) struct Stop {
-    is_set: Mutex<bool>,
-    changed: Condvar,
-}
-
-impl Stop {
-    pub fn set(&self) {
-        *lock(&self.is_set) = true;
-        self.changed.notify_all();
-    }
-
-    pub fn is_set(&self) -> bool {
-        *lock(&self.is_set)
-    }
-
-    /// Waits for `time`, or until the signal is set. Returns whether it is set.
-    pub fn wait(&self, time: Duration) -> bool {
-        let waited = self.changed.wait_timeout_while(lock(&self.is_set), time, |is_set| !*is_set);
-        *waited.unwrap_or_else(PoisonError::into_inner).0
-    }
 }
 
 impl Housekeeper {
@@ -93,7 +70,7 @@ impl Housekeeper {
 fn serve(shared: &Weak<LogDirsInner>, stop: &Stop) {
     while !stop.wait(ROUND) {
         let Some(shared) = shared.upgrade() else { return };
-        lock(&shared.rounds).next(&shared);
+        shared.rounds.lock().next(&shared);
     }
 }
 
@@ -127,8 +104,10 @@ impl Rounds {
                 retain(shared, now);
             }
         }
+        // ORDER: first, so that a directory counts as settled only if this round sees all of its recovered logs.
+        shared.settle();
         for home in &shared.homes {
-            self.active.append(&mut lock(&home.activated));
+            self.active.extend(home.activated.lock().drain(..).filter_map(|log| log.upgrade()));
         }
         self.active.iter().for_each(tend);
         if self.number.is_multiple_of(UNMAP_ROUNDS) && mapped_file_bytes() > MAPPED_BYTES_MAX {
@@ -152,7 +131,6 @@ impl Rounds {
             home.resume_removals();
         }
         self.active.retain(stays_active);
-        shared.settle();
         self.number += 1;
     }
 }
@@ -164,7 +142,7 @@ fn stays_active(log: &Arc<Log>) -> bool {
         let is_written =
             |written: &OffsetCheckpoints| WRITTEN.iter().all(|kind| !is_behind(written, *kind, log));
         !log.removed.load(Ordering::Acquire)
-            && (log.is_open() || !log.is_recovered() || !is_written(&lock(&home.checkpoints)))
+            && (log.is_open() || !log.is_recovered() || !is_written(&home.checkpoints.lock()))
     };
     if has_work() {
         return true;
@@ -176,7 +154,7 @@ fn stays_active(log: &Arc<Log>) -> bool {
 
 /// Applies retention to logs that have something to delete. Idle logs stay closed.
 fn retain(shared: &LogDirsInner, now: Millis) {
-    let logs: Vec<Arc<Log>> = lock(&shared.logs).values().cloned().collect();
+    let logs: Vec<Arc<Log>> = shared.logs.lock().values().cloned().collect();
     for log in logs.iter().filter(|log| log.may_be_retained(now)) {
         // Runs on the log's queue, where failures are reported.
         drop(log.apply_retention(now));
@@ -246,7 +224,7 @@ pub(super) fn checkpoint<'a>(
     }
     let fill = |kind: Checkpoint| {
         let behind: Vec<_> = {
-            let written = lock(&home.checkpoints);
+            let written = home.checkpoints.lock();
             let known = logs.clone().filter(|log| log.is_recovered());
             known.filter(|log| is_behind(&written, kind, log)).collect()
         };
@@ -269,7 +247,7 @@ pub(super) fn checkpoint<'a>(
     let may_remove = fill(Checkpoint::LogStart);
     // Settled before this round: all logs whose log start offset may be missing are among `logs`.
     if home.is_settled.load(Ordering::Acquire)
-        && let Err(error) = lock(&home.checkpoints).certify_log_starts(&home.volume)
+        && let Err(error) = home.checkpoints.lock().certify_log_starts(&home.volume)
     {
         tracing::debug!(directory = %home.path().display(), %error, "checksum of the log start offsets cannot be written");
     }

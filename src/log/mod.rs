@@ -14,7 +14,7 @@
 //! | `transactions`, `read_committed` | undecided and aborted transactions |
 //! | `follow`, `truncate` | a follower's appends and truncations |
 //! | `verify`, `scrub` | damaged segments: detected, not served, removed |
-//! | `retention`, `sync`, `housekeeping` | periodic work |
+//! | `retention`, `sync`, `housekeeping`, `signal` | periodic work |
 //! | `clean` | compaction |
 //! | `moves` | moves of a log to another log directory while it is in use |
 //! | `repair` | recovery of the data in a damaged last copy |
@@ -60,6 +60,7 @@ mod scan;
 mod scrub;
 mod search;
 mod segment;
+mod signal;
 mod slot;
 pub mod snapshot;
 mod start;
@@ -79,7 +80,7 @@ pub(crate) mod tests;
 pub use append::AppendResult;
 pub use clean::Cleaned;
 pub use damage::Missing;
-pub use directories::{DirectoryHealth, DirectoryInfo, LogDirs};
+pub use directories::{DirectoryInfo, LogDirs};
 pub use error::{AppendError, OpenError, ReadError, RecordRefusal, RefusedRecord, Unusable};
 pub use handle::{Log, LogHealth};
 pub use home::{LogDirsOptions, LogOptions, ScrubOptions};

@@ -15,7 +15,6 @@ use super::home::Home;
 use super::names::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
 use super::offsets::{Checkpoint, offset};
 use super::slot::Closed;
-use super::storage::lock;
 use super::strays;
 
 /// A log on the disk that was not opened yet.
@@ -33,7 +32,7 @@ impl Found {
     pub fn log_start(&self, partition: &TopicPartition) -> Offset {
         offset(match &self.end {
             Some(end) => end.log_start,
-            None => lock(&self.home.checkpoints).get(Checkpoint::LogStart, partition),
+            None => self.home.checkpoints.lock().get(Checkpoint::LogStart, partition),
         })
     }
 }
@@ -41,7 +40,7 @@ impl Found {
 impl LogDirs {
     /// Logs on the disk that were not opened yet, with their topic ids if the files contain them.
     pub fn unopened(&self) -> Vec<(TopicPartition, Option<TopicId>)> {
-        lock(&self.shared.found).iter().map(|(name, found)| (name.clone(), found.topic_id)).collect()
+        self.shared.found.lock().iter().map(|(name, found)| (name.clone(), found.topic_id)).collect()
     }
 
     /// Returns the stored state of a log on the disk, if it belongs to `topic_id`. A log of another topic is moved aside.
@@ -60,7 +59,7 @@ impl LogDirs {
         let known = match found.end {
             Some(end) => Known::clean(end),
             None => {
-                let checkpoints = lock(&found.home.checkpoints);
+                let checkpoints = found.home.checkpoints.lock();
                 let at = |kind: Checkpoint| checkpoints.get(kind, partition);
                 let (log_start, recovery_point) = (at(Checkpoint::LogStart), at(Checkpoint::RecoveryPoint));
                 let end = LogEnd {

@@ -23,7 +23,6 @@ use super::replay::{load_producers, remove_snapshots};
 use super::scan::{Scan, ScanOptions, SegmentEnd, index_of, scan};
 use super::segment::Segment;
 use super::slot::Closed;
-use super::storage::lock;
 use super::strays;
 use super::writer::{Writer, jitter_ms};
 
@@ -209,7 +208,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     let first_base =
         recovered.segments.first().map_or(recovered.writer.segment.base_offset(), |s| s.base_offset());
     // If the start offset is certain, segments missing after it were lost.
-    let is_certain = lock(&log.home().checkpoints).log_starts_are_certain();
+    let is_certain = log.home().checkpoints.lock().log_starts_are_certain();
     let start = if is_certain { start } else { start.max(first_base) };
     log.change_epochs(|epochs| {
         let cut = epochs.truncate_from_end(end);

@@ -9,7 +9,6 @@ use crate::sys::host::Limits;
 
 use super::handle::Log;
 use super::home::Home;
-use super::storage::lock;
 
 /// The logs of a directory that have open files, in the order of the next check.
 #[derive(Debug, Default)]
@@ -56,7 +55,7 @@ impl Home {
     /// Registers a log with open files, and closes others if there are too many.
     pub fn opened_log(&self, log: &Arc<Log>) {
         let surplus = {
-            let mut open = lock(&self.open_logs);
+            let mut open = self.open_logs.lock();
             open.insert(log);
             open.take_surplus(self.options.open_logs_max)
         };
@@ -68,7 +67,7 @@ impl Home {
 
     /// Unregisters a log whose files were closed.
     pub fn closed_log(&self, log: &Log) {
-        lock(&self.open_logs).logs.remove(&log.open_number.load(Ordering::Relaxed));
+        self.open_logs.lock().logs.remove(&log.open_number.load(Ordering::Relaxed));
     }
 }
 

@@ -17,7 +17,7 @@ use super::offsets::offset;
 use super::replay::load_aborted;
 use super::scan::next_position;
 use super::segment::{Need, Segment};
-use super::storage::{Work, read_lock};
+use super::storage::Work;
 
 /// Attempts of a read that must first open segments or load pages.
 const ATTEMPTS: usize = 64;
@@ -130,7 +130,7 @@ impl Log {
     ///
     /// Errors: `NotFound` if the segment was replaced or deleted; otherwise the error of the system call.
     pub(super) fn open_segment(&self, segment: &Arc<Segment>) -> std::io::Result<()> {
-        let _no_swap = read_lock(&self.swapping);
+        let _no_swap = self.swapping.read();
         if segment.is_replaced() {
             return Err(ErrorKind::NotFound.into());
         }

@@ -9,7 +9,7 @@ use super::error::ReadError;
 use super::handle::Log;
 use super::offsets::offset;
 use super::segment::{Need, Segment};
-use super::storage::{Work, lock};
+use super::storage::Work;
 use super::transactions::{self, AbortedTransaction, Change, Undecided};
 
 /// The list of ended transactions is cleared of committed ones when it is longer.
@@ -27,7 +27,7 @@ impl Log {
         if self.undecided_from.load(Ordering::Acquire) >= high_watermark.get() {
             return high_watermark;
         }
-        let mut undecided = lock(&self.undecided);
+        let mut undecided = self.undecided.lock();
         let first = undecided.first(high_watermark.get()).unwrap_or(i64::MAX);
         self.undecided_from.store(first, Ordering::Release);
         drop(undecided);
@@ -36,7 +36,7 @@ impl Log {
 
     /// Applies a change of a transaction, before the batch is published. Returns the transaction if it was aborted.
     pub(super) fn change_transactions(&self, change: Change) -> Option<AbortedTransaction> {
-        let mut undecided = lock(&self.undecided);
+        let mut undecided = self.undecided.lock();
         if let Change::Began(first_offset) = change {
             self.undecided_from.fetch_min(first_offset, Ordering::AcqRel);
         }
@@ -51,7 +51,7 @@ impl Log {
 
     /// Replaces the undecided transactions, when the log is opened or truncated.
     pub(super) fn set_undecided(&self, transactions: Undecided) {
-        let mut undecided = lock(&self.undecided);
+        let mut undecided = self.undecided.lock();
         *undecided = transactions;
         let first = undecided.first(self.high_watermark().get());
         self.undecided_from.store(first.unwrap_or(i64::MAX), Ordering::Release);
@@ -59,7 +59,7 @@ impl Log {
 
     /// First offset of the first open transaction.
     pub(super) fn first_undecided(&self) -> Option<i64> {
-        lock(&self.undecided).first_open()
+        self.undecided.lock().first_open()
     }
 
     /// The present list of segments, to find out with [`Log::has_segments`] whether it has changed since.

@@ -23,14 +23,14 @@ use super::names::{DELETE_DIRECTORY_SUFFIX, aside_directory_name};
 use super::offsets::Checkpoint;
 use super::on_disk::Found;
 use super::slot::{Closed, WriterState};
-use super::storage::{Work, lock};
+use super::storage::Work;
 use super::strays;
 
 impl LogDirs {
     /// Deletes a partition's log: its directory is renamed and removed after `file.delete.delay.ms`; readers keep their data. A
     /// new log can be opened under the same name at once. Completes when the removal is on the disk.
     pub fn delete_log(&self, log: &Arc<Log>) -> MaybeFuture<Result<(), Unusable>> {
-        self.take_away(&mut lock(&self.shared.logs), log, Fate::Deleted(log.config().file_delete_delay_ms))
+        self.take_away(&mut self.shared.logs.lock(), log, Fate::Deleted(log.config().file_delete_delay_ms))
     }
 
     /// Closes a log and removes its files.
@@ -57,7 +57,7 @@ impl LogDirs {
             *state = WriterState::Gone(Unusable::Closed);
             log.set_segments(None);
             // ORDER: a running sync ends before the directory gets another name. A later one does nothing.
-            let no_sync = lock(&log.syncing);
+            let no_sync = log.syncing.lock();
             log.removed.store(true, Ordering::Release);
             drop(no_sync);
             let removal = Removal { name, fate, done };
@@ -73,8 +73,8 @@ impl LogDirs {
     /// Deletes the log of a partition that was found on the disk and never opened.
     pub fn delete_unopened(&self, partition: &TopicPartition) -> MaybeFuture<Result<(), Unusable>> {
         // Held until the name is taken: another thread may open the partition at the same time.
-        let _logs = lock(&self.shared.logs);
-        let found = lock(&self.shared.found).remove(partition);
+        let _logs = self.shared.logs.lock();
+        let found = self.shared.found.lock().remove(partition);
         found.map_or(MaybeFuture::Ready(Ok(())), |found| {
             self.remove_found(partition, &found, Fate::Deleted(0))
         })
@@ -83,8 +83,8 @@ impl LogDirs {
     /// Keeps the log of a partition that was found on the disk and never opened as a stray, for the reason `why`.
     pub fn keep_unopened(&self, partition: &TopicPartition, why: &'static str) {
         // Held until the name is taken: another thread may open the partition at the same time.
-        let _logs = lock(&self.shared.logs);
-        if let Some(found) = lock(&self.shared.found).remove(partition) {
+        let _logs = self.shared.logs.lock();
+        if let Some(found) = self.shared.found.lock().remove(partition) {
             let fate = Fate::Stray(found.log_start(partition), why);
             // The removal logs its errors.
             drop(self.remove_found(partition, &found, fate));
@@ -107,13 +107,13 @@ impl LogDirs {
 impl Home {
     /// Queues the removal of a closed log.
     fn remove(self: &Arc<Self>, removal: Removal) {
-        lock(&self.removals).queue.push(removal);
+        self.removals.lock().queue.push(removal);
         self.resume_removals();
     }
 
     /// Runs the queued removals on a storage thread, including those that failed before.
     pub fn resume_removals(self: &Arc<Self>) {
-        let mut removals = lock(&self.removals);
+        let mut removals = self.removals.lock();
         if removals.queue.is_empty() || removals.running {
             return;
         }
@@ -126,7 +126,7 @@ impl Home {
     fn run_removals(&self) {
         loop {
             let together = {
-                let mut removals = lock(&self.removals);
+                let mut removals = self.removals.lock();
                 removals.running = !removals.queue.is_empty();
                 std::mem::take(&mut removals.queue)
             };
@@ -140,7 +140,7 @@ impl Home {
                 && !matches!(error, Unusable::Offline { .. })
             {
                 tracing::warn!(logs = together.len(), %error, "logs cannot be deleted yet");
-                let mut removals = lock(&self.removals);
+                let mut removals = self.removals.lock();
                 if !self.stopped.load(Ordering::Acquire) {
                     // Keep the name taken: a new log would open the old files. The housekeeping retries.
                     removals.queue.extend(together);

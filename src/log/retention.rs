@@ -15,7 +15,6 @@ use super::open::{first_offset, remove_segment};
 use super::scan::{index_of, map_segment};
 use super::segment::Segment;
 use super::slot::WriterState;
-use super::storage::read_lock;
 
 impl Log {
     /// Deletes whole segments that the topic's retention no longer keeps, as of `now` on the wall clock. Returns how many.
@@ -195,7 +194,7 @@ impl Log {
             return Some(times);
         }
         let (base, (end_offset, end_position)) = (segment.base_offset(), segment.tail());
-        let _no_swap = read_lock(&self.swapping);
+        let _no_swap = self.swapping.read();
         if segment.is_replaced() {
             return None;
         }

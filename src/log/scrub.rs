@@ -9,16 +9,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::types::Millis;
+use crate::types::throttle::Throttle;
 
-use super::clean::throttle::Throttle;
 use super::directories::LogDirsInner;
 use super::error::ReadError;
 use super::handle::Log;
-use super::housekeeping::Stop;
 use super::names::SCRUB_PROGRESS;
 use super::scan::next_position;
 use super::segment::{Need, Segment};
-use super::storage::{Work, lock};
+use super::signal::Stop;
 
 /// Bytes checked at a time.
 const STRIDE_BYTES: u32 = 1 << 20;
@@ -69,9 +68,8 @@ pub(super) fn serve(shared: &Weak<LogDirsInner>, stop: &Stop) {
         // Release the directories before the work: they may be closed meanwhile.
         drop(all);
         let mut moved = |bytes: u32| {
-            #[allow(clippy::cast_precision_loss, reason = "a rate")]
             let rate = options.bytes_per_second as f64;
-            let wait = throttle.moved(bytes as usize, rate, log.home().clock.elapsed());
+            let wait = throttle.add(f64::from(bytes), rate, log.home().clock.elapsed());
             !stop.wait(wait)
         };
         if !scrub(&log, stop, &mut moved) {
@@ -87,7 +85,7 @@ pub(super) fn serve(shared: &Weak<LogDirsInner>, stop: &Stop) {
 
 /// The logs after the one called `after`, in the reverse order of their names.
 fn logs_after(shared: &LogDirsInner, after: Option<&str>) -> Vec<Weak<Log>> {
-    let logs = lock(&shared.logs);
+    let logs = shared.logs.lock();
     let recovered = logs.values().filter(|log| log.is_recovered()).map(|log| (log.directory(), log));
     let mut later: Vec<_> =
         recovered.filter(|(name, _)| after.is_none_or(|after| name.as_str() > after)).collect();
@@ -97,7 +95,7 @@ fn logs_after(shared: &LogDirsInner, after: Option<&str>) -> Vec<Weak<Log>> {
 
 /// Checks the sealed segments of a log. `moved` waits as long as the rate requires. Returns `false` if the broker stops.
 pub(super) fn scrub(log: &Arc<Log>, stop: &Stop, moved: &mut impl FnMut(u32) -> bool) -> bool {
-    if !open(log, stop) {
+    if !matches!(log.open_and_wait(stop), Some(Ok(()))) {
         return !stop.is_set();
     }
     let segments = log.segments().unwrap_or_default();
@@ -137,12 +135,6 @@ fn check_stride(log: &Log, segment: &Arc<Segment>, from: u32) -> Result<u32, Rea
     };
     log.satisfy(Need::Check(Arc::clone(segment), from..end))?;
     Ok(end)
-}
-
-/// Opens the log's files if they are closed. Returns `false` if that fails or the broker stops.
-fn open(log: &Arc<Log>, stop: &Stop) -> bool {
-    let opened = log.run_and_wait(Work::Append, |log, state| log.writer(state).is_ok(), || stop.is_set());
-    opened.unwrap_or_default()
 }
 
 fn read_progress(shared: &LogDirsInner) -> Progress {

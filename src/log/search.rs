@@ -14,7 +14,7 @@ use super::handle::Log;
 use super::offsets::offset;
 use super::scan::next_position;
 use super::segment::Segment;
-use super::storage::{Work, read_lock};
+use super::storage::Work;
 use super::validate::plain_bytes_max;
 
 /// A record found by its timestamp.
@@ -88,7 +88,7 @@ impl Log {
                     return found;
                 }
                 // The replacement is complete when this lock is free.
-                drop(read_lock(&log.swapping));
+                drop(log.swapping.read());
             }
         })
     }

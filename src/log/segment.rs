@@ -1,10 +1,11 @@
 //! One segment of a log: a `.log` file, its map, its sparse index. Readers and the writer share it; reads of bytes take no lock.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 
 use crate::protocol::batch::BatchHeader;
 use crate::sys::{DataFile, Map};
@@ -14,7 +15,6 @@ use super::checked::{CheckedRanges, Damage};
 use super::error::{ReadError, Unusable};
 use super::index::{OffsetEntry, OffsetIndex, TimeEntry};
 use super::scan::{SegmentEnd, next_position};
-use super::storage::lock;
 use super::transactions::AbortedTransaction;
 
 mod extension;
@@ -178,100 +178,100 @@ impl Segment {
     /// Whether the batches in `range` may be read: appended by this process to the active segment, or checked.
     pub fn is_checked(&self, range: &std::ops::Range<u32>) -> bool {
         let end = range.end.min(self.written_from.load(Ordering::Relaxed));
-        range.start >= end || lock(&self.checked).contains(&(range.start..end))
+        range.start >= end || self.checked.lock().contains(&(range.start..end))
     }
 
     /// Marks the batches in `range` as checked.
     pub fn note_checked(&self, range: std::ops::Range<u32>) {
-        lock(&self.checked).add(range);
+        self.checked.lock().add(range);
     }
 
     /// The open file, if the segment is active or not synced.
     pub fn file(&self) -> Option<Arc<DataFile>> {
-        lock(&self.file).clone()
+        self.file.lock().clone()
     }
 
     /// Closes the file, when all its bytes are synced.
     pub fn close_file(&self) {
-        *lock(&self.file) = None;
+        *self.file.lock() = None;
     }
 
     /// Adds index entries for the batch at `position` that ends before `end_offset`.
     pub fn add_index_entries(&self, offset: OffsetEntry, time: Option<TimeEntry>) {
-        let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.index.write();
         if let Some(OffsetIndex::Memory(entries)) = index.as_mut() {
             entries.push(offset);
         }
         drop(index);
         if let Some(entry) = time {
-            lock(&self.times).push(entry);
+            self.times.lock().push(entry);
         }
     }
 
     /// Sets the indexes of an active segment.
     pub fn set_indexes(&self, index: Vec<OffsetEntry>, times: Vec<TimeEntry>) {
-        *self.index.write().unwrap_or_else(PoisonError::into_inner) = Some(OffsetIndex::Memory(index));
-        *lock(&self.times) = times;
+        *self.index.write() = Some(OffsetIndex::Memory(index));
+        *self.times.lock() = times;
     }
 
     /// Adds a time index entry.
     pub fn add_time_entry(&self, entry: TimeEntry) {
-        lock(&self.times).push(entry);
+        self.times.lock().push(entry);
     }
 
     /// Sets an index that was rebuilt from the batches of a sealed segment.
     pub fn set_checked_index(&self, index: OffsetIndex) {
-        *self.index.write().unwrap_or_else(PoisonError::into_inner) = Some(index);
+        *self.index.write() = Some(index);
         self.index_checked.store(true, Ordering::Release);
     }
 
     /// Whether the segment is sealed.
     pub fn is_sealed(&self) -> bool {
-        *lock(&self.sealed)
+        *self.sealed.lock()
     }
 
     /// Calls `look` with the index, if it is loaded.
     pub fn with_index<T>(&self, look: impl FnOnce(&OffsetIndex) -> T) -> Option<T> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(look)
+        self.index.read().as_ref().map(look)
     }
 
     /// The time index entries of an active segment.
     pub fn times(&self) -> Vec<TimeEntry> {
-        lock(&self.times).clone()
+        self.times.lock().clone()
     }
 
     /// Adds an aborted transaction whose marker was appended.
     pub fn add_aborted(&self, transaction: AbortedTransaction) {
-        lock(&self.aborted).get_or_insert_default().push(transaction);
+        self.aborted.lock().get_or_insert_default().push(transaction);
     }
 
     /// Sets the aborted transactions; `None` if they are only in the segment's `.txnindex`.
     pub fn set_aborted(&self, transactions: Option<Vec<AbortedTransaction>>) {
-        *lock(&self.aborted) = transactions;
+        *self.aborted.lock() = transactions;
     }
 
     /// Calls `look` with the aborted transactions, if they are loaded.
     pub fn with_aborted<T>(&self, look: impl FnOnce(&[AbortedTransaction]) -> T) -> Option<T> {
-        lock(&self.aborted).as_deref().map(look)
+        self.aborted.lock().as_deref().map(look)
     }
 
     /// Sets the map and the index of a sealed segment.
     pub fn set_opened(&self, map: Map, index: OffsetIndex) {
         self.index_checked.store(false, Ordering::Release);
-        *self.index.write().unwrap_or_else(PoisonError::into_inner) = Some(index);
+        *self.index.write() = Some(index);
         self.map.store(Some(Arc::new(map)));
         self.used.store(true, Ordering::Relaxed);
     }
 
     /// Drops map and index of a sealed segment, unless they were used since the last call. Slices that readers hold stay valid.
     pub fn close_if_unused(&self) -> bool {
-        if self.used.swap(false, Ordering::Relaxed) || lock(&self.file).is_some() {
+        if self.used.swap(false, Ordering::Relaxed) || self.file.lock().is_some() {
             return false;
         }
         self.map.store(None);
-        *self.index.write().unwrap_or_else(PoisonError::into_inner) = None;
-        lock(&self.times).clear();
-        let mut aborted = lock(&self.aborted);
+        *self.index.write() = None;
+        self.times.lock().clear();
+        let mut aborted = self.aborted.lock();
         if aborted.as_ref().is_some_and(|transactions| !transactions.is_empty()) {
             *aborted = None;
         }

@@ -15,7 +15,8 @@ use super::error::{ReadError, Unusable};
 use super::handle::Log;
 use super::moves::Switch;
 use super::open;
-use super::storage::{Work, lock};
+use super::signal::Stop;
+use super::storage::Work;
 use super::writer::Writer;
 use crate::types::MaybeFuture;
 
@@ -79,7 +80,7 @@ pub(super) enum Closed {
 impl Log {
     /// Runs `work` on the writer if the log is open and no storage thread has the writer.
     pub(super) fn with_open_writer<T>(&self, work: impl FnOnce(&mut Writer) -> T) -> Option<T> {
-        let WriterState::Open(writer) = &mut lock(&self.slot).state else { return None };
+        let WriterState::Open(writer) = &mut self.slot.lock().state else { return None };
         Some(work(writer))
     }
 
@@ -90,12 +91,12 @@ impl Log {
 
     /// Whether a storage thread has the writer: changes of the log are in progress.
     pub(super) fn is_busy(&self) -> bool {
-        matches!(lock(&self.slot).state, WriterState::Busy)
+        matches!(self.slot.lock().state, WriterState::Busy)
     }
 
     /// Base offset of the active segment; `None` if there is none, or if only recovery can find it. Reads no file.
     pub(super) fn active_base(&self) -> Option<i64> {
-        match &lock(&self.slot).state {
+        match &self.slot.lock().state {
             WriterState::Open(writer) => Some(writer.segment.base_offset()),
             WriterState::Closed(Closed::Clean { active_base, .. }) => Some(*active_base),
             WriterState::Busy => self.segments()?.last().map(|active| active.base_offset()),
@@ -122,13 +123,13 @@ impl Log {
         step
     }
 
-    /// As [`Log::submit_as`], but blocks the calling thread until the result arrives or `gives_up` returns true, since a stopping broker
+    /// As [`Log::submit_as`], but blocks the calling thread until the result arrives or `stop` is set, since a stopping broker
     /// may close its logs without a result. Returns `None` then; the work may still be done.
     pub(super) fn run_and_wait<T: Send + 'static>(
         self: &Arc<Self>,
         kind: Work,
         work: impl FnOnce(&Arc<Self>, &mut WriterState) -> T + Send + 'static,
-        gives_up: impl Fn() -> bool,
+        stop: &Stop,
     ) -> Option<T> {
         let (sender, receiver) = mpsc::sync_channel(1);
         // The caller may have given up.
@@ -136,10 +137,15 @@ impl Log {
         loop {
             match receiver.recv_timeout(LOOK) {
                 Ok(answer) => return Some(answer),
-                Err(RecvTimeoutError::Timeout) if !gives_up() => {}
+                Err(RecvTimeoutError::Timeout) if !stop.is_set() => {}
                 Err(_) => return None,
             }
         }
+    }
+
+    /// Opens the log's files if they are closed, as [`Log::run_and_wait`].
+    pub(super) fn open_and_wait(self: &Arc<Self>, stop: &Stop) -> Option<Result<(), Unusable>> {
+        self.run_and_wait(Work::Append, |log, state| log.writer(state).map(drop), stop)
     }
 
     /// Queues a job without a result, as [`Log::submit_as`].
@@ -148,7 +154,7 @@ impl Log {
         kind: Work,
         job: impl FnOnce(&Arc<Self>, &mut WriterState) + Send + 'static,
     ) {
-        let mut slot = lock(&self.slot);
+        let mut slot = self.slot.lock();
         slot.waiting.push_back((kind, Box::new(job)));
         if matches!(slot.state, WriterState::Busy) {
             return;
@@ -167,12 +173,12 @@ impl Log {
     /// The number of queued jobs.
     #[cfg(test)]
     pub(crate) fn jobs(&self) -> usize {
-        lock(&self.slot).waiting.len()
+        self.slot.lock().waiting.len()
     }
 
     /// Makes an unused log queue all jobs until [`Log::release`], which takes the returned value.
     pub(super) fn hold(&self) -> Closed {
-        match std::mem::replace(&mut lock(&self.slot).state, WriterState::Busy) {
+        match std::mem::replace(&mut self.slot.lock().state, WriterState::Busy) {
             WriterState::Closed(closed) => closed,
             WriterState::Damaged(_) => Closed::Unclean,
             _ => Closed::New,
@@ -189,7 +195,7 @@ impl Log {
     fn drain(self: Arc<Self>, lane: Work, mut state: WriterState) {
         loop {
             let job = {
-                let mut slot = lock(&self.slot);
+                let mut slot = self.slot.lock();
                 match slot.waiting.pop_front() {
                     Some((kind, job)) if ![Work::Append, lane].contains(&self.lane(kind)) => {
                         // Other logs need this thread: checks and recoveries run on their own threads.
@@ -289,7 +295,7 @@ impl Log {
         if let Err(error) = self.home().check() {
             return error;
         }
-        match &lock(&self.slot).state {
+        match &self.slot.lock().state {
             WriterState::Damaged(error) | WriterState::Gone(error) => error.clone(),
             _ => Unusable::Closed,
         }

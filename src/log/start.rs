@@ -23,7 +23,6 @@ use super::names::{
 };
 use super::offsets::{Checkpoint, OffsetCheckpoints};
 use super::on_disk::{Found, read_topic_id};
-use super::storage::lock;
 use super::strays;
 
 /// The state that [`LogDirs::open`] collects from all directories.
@@ -125,7 +124,7 @@ impl Opened {
             if entry.name.ends_with(DELETE_DIRECTORY_SUFFIX) {
                 home.schedule_delete(vec![entry.name], 0);
             } else if entry.name.ends_with(STRAY_DIRECTORY_SUFFIX) {
-                lock(&home.renamed_strays).push(Renamed::read(&volume, entry.name));
+                home.renamed_strays.lock().push(Renamed::read(&volume, entry.name));
             } else if entry.name.ends_with(FUTURE_DIRECTORY_SUFFIX)
                 || entry.name.ends_with(MOVED_DIRECTORY_SUFFIX)
             {
@@ -148,7 +147,7 @@ impl Opened {
         }
         let left = ends.into_iter().flatten().filter(|(_, end)| end.log_end > 0);
         let missing = left.map(|(partition, end)| (partition, Some(end)));
-        let committed = lock(&home.checkpoints).partitions_with(Checkpoint::HighWatermark);
+        let committed = home.checkpoints.lock().partitions_with(Checkpoint::HighWatermark);
         for (partition, end) in missing.chain(committed.into_iter().map(|partition| (partition, None))) {
             if !self.found.contains_key(&partition) {
                 let topic_id = end.as_ref().map(|end| end.topic_id);

@@ -16,13 +16,13 @@ use super::handle::Log;
 use super::home::Home;
 use super::housekeeping::Housekeeper;
 use super::identity::{self, Lost, NONE_SEEN, RunProof, newest_incarnations};
-use super::storage::{Work, lock};
+use super::storage::Work;
 
 impl LogDirs {
     /// To be called if a start ends before the broker has registered: the clean stop before it counts again. Otherwise a start without etcd
     /// would make the data doubtful when the machine restarts. Blocks on the disk.
     pub fn close_unused(&self) {
-        if !self.was_clean() || self.data_may_be_lost() || !lock(&self.shared.logs).is_empty() {
+        if !self.was_clean() || self.data_may_be_lost() || !self.shared.logs.lock().is_empty() {
             return;
         }
         self.shared.stop_threads();
@@ -32,7 +32,7 @@ impl LogDirs {
     /// Closes all logs, writes their exact ends and, last, the clean shutdown marker (rule B1), and unlocks the directories. Later appends
     /// fail. A directory with a failure gets no marker.
     pub fn close(&self, broker_epoch: Option<BrokerEpoch>) -> BoxFuture<'static, ()> {
-        if let Some(housekeeper) = &*lock(&self.shared.housekeeper) {
+        if let Some(housekeeper) = &*self.shared.housekeeper.lock() {
             housekeeper.request_stop();
         }
         // The cleaner stops within milliseconds, and holds no lock that closing needs.
@@ -42,24 +42,24 @@ impl LogDirs {
             home.stopped.store(true, Ordering::Release);
             home.resume_removals();
         }
-        let logs: Vec<Arc<Log>> = lock(&self.shared.logs).drain().map(|(_, log)| log).collect();
+        let logs: Vec<Arc<Log>> = self.shared.logs.lock().drain().map(|(_, log)| log).collect();
         let closing: Vec<_> = logs.iter().map(|log| log.close_files()).collect();
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
             shared.names.all_free().await;
             let mut ends = Vec::with_capacity(closing.len());
             for (log, step) in logs.iter().zip(closing) {
-                let end = step.wait().await;
+                let end = step.await;
                 if let Err(error) = &end {
                     tracing::error!(partition = %log.partition(), %error, "log was not closed cleanly");
                 }
                 ends.push(end);
             }
-            let finished = shared.storage.clone().call(move || {
+            let finished = shared.storage.clone().call(Work::Maintenance, move || {
                 shared.end_threads();
                 shared.finish(&logs, &ends, broker_epoch.map_or(-1, BrokerEpoch::get));
             });
-            finished.wait().await;
+            finished.await;
         })
     }
 }
@@ -67,7 +67,7 @@ impl LogDirs {
 impl LogDirsInner {
     /// Stops the background threads, and waits for their end.
     pub fn end_threads(&self) {
-        let housekeeper = lock(&self.housekeeper).take();
+        let housekeeper = self.housekeeper.lock().take();
         housekeeper.into_iter().for_each(Housekeeper::stop);
         self.cleaner.stop();
         self.moves.stop();
@@ -102,7 +102,7 @@ impl LogDirsInner {
     }
 
     fn record_failure(&self, reason: &str) {
-        let intact_incarnations = lock(&self.intact_incarnations);
+        let intact_incarnations = self.intact_incarnations.lock();
         for home in &self.homes {
             if let Err(error) = self.write_proof(home, reason, &intact_incarnations) {
                 tracing::error!(directory = %home.path().display(), %error, "an I/O error cannot be recorded");
@@ -137,7 +137,7 @@ impl LogDirsInner {
             let is_open = home.has_opened_all.load(Ordering::Acquire);
             if is_open && !home.is_settled.load(Ordering::Acquire) {
                 let is_settled =
-                    lock(&self.logs).values().filter(|log| log.is_in(home)).all(|log| log.is_recovered());
+                    self.logs.lock().values().filter(|log| log.is_in(home)).all(|log| log.is_recovered());
                 home.is_settled.store(is_settled, Ordering::Release);
                 if is_settled {
                     self.prove_recovery(home);
@@ -147,7 +147,7 @@ impl LogDirsInner {
     }
 
     fn prove_recovery(&self, home: &Home) {
-        let intact_incarnations = lock(&self.intact_incarnations);
+        let intact_incarnations = self.intact_incarnations.lock();
         // Without a registration, or after an I/O error, the next start must find the loss.
         let may_prove =
             self.is_proven.load(Ordering::Acquire) && self.homes.iter().all(|home| home.failure().is_none());
@@ -161,7 +161,7 @@ impl LogDirsInner {
 
     /// The last step of a clean shutdown: writes checkpoints, ends and marker, then releases the lock.
     fn finish(&self, logs: &[Arc<Log>], ends: &[Result<Option<LogEnd>, Unusable>], broker_epoch: i64) {
-        let found = std::mem::take(&mut *lock(&self.found));
+        let found = std::mem::take(&mut *self.found.lock());
         if let Some(reason) = self.homes.iter().find_map(|home| home.failure()) {
             self.record_failure(&reason);
         }

@@ -1,19 +1,16 @@
 //! The storage threads: they may wait for disks, so that the data runtimes never do.
 //!
-//! Each kind of work ([`Work`]) has its own queue and threads: a sync that takes a second does not delay reads, and a look-up that
-//! decompresses for a second does not delay appends. A queue holds at most one job per log plus one per read or look-up in flight;
-//! the server's memory budget limits the requests, and so the queues. Tokio's blocking pool has one queue for all, and drops what is in it when its
-//! runtime ends: accepted appends would be lost.
+//! Each kind of work ([`Work`]) has a blocking pool of tokio for itself: a sync that takes a second does not delay reads, and a look-up that
+//! decompresses for a second does not delay appends. A pool starts its threads when it needs them. Its queue holds at most one job per log
+//! plus one per read or look-up in flight; the server's memory budget limits the requests, and so the queues.
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use crate::types::MaybeFuture;
+use tokio::runtime::{Builder, Runtime};
 
-type Job = Box<dyn FnOnce() + Send + 'static>;
+use crate::types::MaybeFuture;
 
 /// Kinds of work. They do not wait for each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,63 +52,43 @@ const fn kinds(threads: usize) -> [(Work, &'static str, usize); 9] {
 }
 
 /// A handle to the storage threads. Cheap to clone; the threads end when the last handle is gone and the queues are empty.
-#[derive(Clone)]
-pub struct Storage {
-    pool: Arc<Pool>,
-}
+#[derive(Debug, Clone)]
+pub struct Storage(Arc<Pools>);
 
-struct Pool {
-    queues: BTreeMap<Work, Sender<Job>>,
-    threads: Vec<JoinHandle<()>>,
-    /// `storage.threads`
-    #[cfg(test)]
-    configured: usize,
-}
+/// The pool of each kind of work, and its number of threads.
+#[derive(Debug)]
+struct Pools(BTreeMap<Work, (Runtime, usize)>);
 
 impl Storage {
-    /// Starts `threads` threads for appends, and as many for reads, recoveries and checks (at least one), and a few for other work.
-    ///
-    /// # Panics
-    /// If the system refuses to start a thread.
+    /// Up to `threads` threads for appends, as many for reads, recoveries and checks (at least one), and a few for other work.
     pub fn start(threads: usize) -> Self {
-        let configured = threads.max(1);
-        let (mut queues, mut threads) = (BTreeMap::new(), Vec::new());
-        for (work, name, count) in kinds(configured) {
-            let (queue, jobs) = mpsc::channel();
-            queues.insert(work, queue);
-            let jobs = Arc::new(Mutex::new(jobs));
-            for number in 0..count {
-                let jobs = Arc::clone(&jobs);
-                let thread = std::thread::Builder::new().name(format!("{name}-{number}"));
-                threads
-                    .push(thread.spawn(move || serve(&jobs)).expect("a thread can be started at start-up"));
-            }
-        }
-        Self {
-            pool: Arc::new(Pool {
-                queues,
-                threads,
-                #[cfg(test)]
-                configured,
-            }),
-        }
+        let pools = kinds(threads.max(1)).map(|(work, name, threads)| {
+            let pool = Builder::new_current_thread().thread_name(name).max_blocking_threads(threads).build();
+            (work, (pool.expect("a runtime without I/O needs no resources"), threads))
+        });
+        Self(Arc::new(Pools(pools.into())))
     }
 
-    /// Queues `job` for a thread of `work`.
+    /// Queues `job` for a thread of `work`. A panic ends only this job, and drops its promise.
     pub(super) fn run(&self, work: Work, job: impl FnOnce() + Send + 'static) {
-        // The threads end after the last handle.
-        let _ = self.pool.queues.get(&work).map(|queue| queue.send(Box::new(job)));
+        // A pool that ends drops its queue, with appends that were accepted: each job keeps the pools alive.
+        let alive = self.clone();
+        if let Some((pool, _)) = self.0.0.get(&work) {
+            pool.spawn_blocking(move || {
+                job();
+                drop(alive);
+            });
+        }
     }
 
     /// Waits until all queued jobs, and the jobs that they queued, are done.
     #[cfg(test)]
     pub(crate) fn settle(&self) {
-        for (work, _, threads) in kinds(self.pool.configured).repeat(2) {
+        for (work, (_, threads)) in self.0.0.iter().chain(&self.0.0) {
             // When every thread of a kind waits at the barrier, none runs another job.
             let all = Arc::new(std::sync::Barrier::new(threads + 1));
-            for _ in 0..threads {
-                let all = Arc::clone(&all);
-                self.run(work, move || {
+            for all in vec![Arc::clone(&all); *threads] {
+                self.run(*work, move || {
                     all.wait();
                 });
             }
@@ -119,16 +96,8 @@ impl Storage {
         }
     }
 
-    /// Runs `job` on a maintenance thread and returns its result; `None` if the threads ended or the job panicked.
-    pub fn call<T: Send + 'static>(
-        &self,
-        job: impl FnOnce() -> T + Send + 'static,
-    ) -> MaybeFuture<Option<T>> {
-        self.call_for(Work::Maintenance, job)
-    }
-
-    /// As [`Storage::call`], on a thread for `work`.
-    pub(super) fn call_for<T: Send + 'static>(
+    /// Runs `job` on a thread for `work` and returns its result; `None` if it panicked.
+    pub(super) fn call<T: Send + 'static>(
         &self,
         work: Work,
         job: impl FnOnce() -> T + Send + 'static,
@@ -142,21 +111,10 @@ impl Storage {
     }
 }
 
-fn serve(jobs: &Mutex<Receiver<Job>>) {
-    loop {
-        let next = lock(jobs).recv();
-        let Ok(job) = next else { return };
-        // A panic drops the job's promise, which notifies its waiter; the thread continues with the next job.
-        if catch_unwind(AssertUnwindSafe(job)).is_err() {
-            tracing::error!("a storage job panicked");
-        }
-    }
-}
-
-impl Drop for Pool {
+impl Drop for Pools {
     fn drop(&mut self) {
-        self.queues.clear();
-        self.threads.drain(..).for_each(join);
+        // No job is left, and this may be a thread that must not block, or one of a pool.
+        std::mem::take(&mut self.0).into_values().for_each(|(pool, _)| pool.shutdown_background());
     }
 }
 
@@ -168,27 +126,6 @@ pub(super) fn join(thread: JoinHandle<()>) {
     }
 }
 
-impl std::fmt::Debug for Storage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Storage")
-    }
-}
-
-/// Locks a mutex and ignores poisoning: the data stays consistent even if a holder panicked.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// As [`lock`], for shared access.
-pub(super) fn read_lock<T>(of: &RwLock<T>) -> RwLockReadGuard<'_, T> {
-    of.read().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// As [`lock`], for exclusive access.
-pub(super) fn write_lock<T>(of: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
-    of.write().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -196,9 +133,10 @@ mod tests {
     #[test]
     fn jobs_run_in_order_and_a_panic_ends_only_its_job() {
         let storage = Storage::start(1);
-        let first = storage.call(|| 1);
-        let second: MaybeFuture<Option<i32>> = storage.call(|| panic!("expected in this test"));
-        let third = storage.call(|| 3);
+        let first = storage.call(Work::Maintenance, || 1);
+        let second: MaybeFuture<Option<i32>> =
+            storage.call(Work::Maintenance, || panic!("expected in this test"));
+        let third = storage.call(Work::Maintenance, || 3);
         assert_eq!(first.wait_blocking(), Some(1));
         assert_eq!(second.wait_blocking(), None);
         assert_eq!(third.wait_blocking(), Some(3));
@@ -207,7 +145,7 @@ mod tests {
     #[test]
     fn jobs_queued_before_shutdown_still_run() {
         let storage = Storage::start(2);
-        let steps: Vec<_> = (0..100).map(|i| storage.call(move || i)).collect();
+        let steps: Vec<_> = (0..100).map(|i| storage.call(Work::Maintenance, move || i)).collect();
         drop(storage);
         let sum: i32 = steps.into_iter().map(|step| step.wait_blocking().unwrap()).sum();
         assert_eq!(sum, 4950);

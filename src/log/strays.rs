@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::storage::Work;
 use crate::sys::Volume;
 use crate::types::{LeaderEpoch, MaybeFuture, Offset, TopicId, TopicPartition, random};
 
@@ -26,7 +27,6 @@ use super::offsets::{Checkpoint, offset};
 use super::on_disk::{Found, read_epochs, read_topic_id};
 use super::open::create;
 use super::scan::{ScanOptions, map_segment, scan};
-use super::storage::lock;
 use super::transactions::Undecided;
 use super::writer::Writer;
 
@@ -74,22 +74,25 @@ impl LogDirs {
     /// The strays: logs for which `is_known` returns false. Each is read from the disk once.
     pub fn strays(&self, is_known: impl Fn(&TopicPartition, Option<TopicId>) -> bool) -> Vec<Stray> {
         let renamed = self.shared.homes.iter().flat_map(|home| {
-            let names = lock(&home.renamed_strays).clone();
+            let names = home.renamed_strays.lock().clone();
             names.into_iter().map(move |stray| (home, stray.name, None))
         });
         // Logs stay open when their topic disappears from etcd.
-        let open: Vec<_> = lock(&self.shared.logs)
+        let open: Vec<_> = self
+            .shared
+            .logs
+            .lock()
             .values()
             .filter(|log| !is_known(log.partition(), Some(log.topic_id())))
             .map(|log| (log.partition().clone(), Arc::clone(&log.home())))
             .collect();
         let open =
             open.iter().map(|(partition, home)| (home, partition.to_string(), Some(partition.clone())));
-        let found = lock(&self.shared.found).clone();
+        let found = self.shared.found.lock().clone();
         let in_place = found
             .iter()
             .map(|(partition, found)| (&found.home, partition.to_string(), Some(partition.clone())));
-        let mut seen = lock(&self.shared.seen_strays);
+        let mut seen = self.shared.seen_strays.lock();
         let mut strays = Vec::new();
         for (home, name, in_place) in renamed.chain(in_place).chain(open) {
             let stray = seen.entry(home.path().join(&name)).or_insert_with(|| describe(home, &name));
@@ -135,7 +138,7 @@ impl LogDirs {
             let is_it = |stray: &&Renamed| {
                 stray.topic_id == Some(topic_id) && index_of_stray(&stray.name) == Some(partition.partition)
             };
-            let Some(Renamed { name, .. }) = lock(&home.renamed_strays).iter().find(is_it).cloned() else {
+            let Some(Renamed { name, .. }) = home.renamed_strays.lock().iter().find(is_it).cloned() else {
                 continue;
             };
             let failed = |source| OpenError::Io { path: home.path().join(&name), source };
@@ -144,13 +147,14 @@ impl LogDirs {
             let start = start.and_then(|bytes| checkpoint::decode_offsets(&bytes)?.into_values().next());
             // ORDER: store the start offset before the rename: a crash must not restore deleted records.
             home.forget([partition].into_iter()).map_err(failed)?;
-            lock(&home.checkpoints)
+            home.checkpoints
+                .lock()
                 .change(Checkpoint::LogStart, &home.volume, |offsets| {
                     offsets.extend(start.map(|start| (partition.clone(), start)));
                 })
                 .map_err(failed)?;
             home.volume.rename(&name, &partition.to_string()).map_err(failed)?;
-            lock(&home.renamed_strays).retain(|other| other.name != name);
+            home.renamed_strays.lock().retain(|other| other.name != name);
             home.root_dirty.store(true, Ordering::Release);
             tracing::info!(%partition, %topic_id, stray = name, "the topic of a stray log is in etcd again; the log is no longer a stray");
             return Ok(Some(Found { home: Arc::clone(home), topic_id: Some(topic_id), end: None }));
@@ -168,11 +172,11 @@ impl LogDirs {
             found.topic_id == Some(topic_id) && name.partition == partition.partition
         };
         let stray =
-            lock(&self.shared.found).iter().find(is_it).map(|(name, found)| (name.clone(), found.clone()));
+            self.shared.found.lock().iter().find(is_it).map(|(name, found)| (name.clone(), found.clone()));
         let Some((name, found)) = stray else { return Ok(()) };
         keep(&found.home, &name, found.log_start(&name), NAME_IS_TAKEN)
             .map_err(|source| OpenError::Io { path: found.home.path().join(name.to_string()), source })?;
-        lock(&self.shared.found).remove(&name);
+        self.shared.found.lock().remove(&name);
         Ok(())
     }
 
@@ -180,14 +184,14 @@ impl LogDirs {
     pub fn delete_renamed_strays(&self, topic_id: TopicId) -> Vec<(i32, MaybeFuture<Result<(), Unusable>>)> {
         let mut deletions = Vec::new();
         for home in &self.shared.homes {
-            let strays = std::mem::take(&mut *lock(&home.renamed_strays));
+            let strays = std::mem::take(&mut *home.renamed_strays.lock());
             let (gone, kept): (Vec<_>, Vec<_>) =
                 strays.into_iter().partition(|stray| stray.topic_id == Some(topic_id));
-            lock(&home.renamed_strays).extend(kept);
+            home.renamed_strays.lock().extend(kept);
             for stray in gone {
                 let index = index_of_stray(&stray.name).unwrap_or_default();
                 let here = Arc::clone(home);
-                let deletion = home.storage.call(move || here.delete_stray(stray));
+                let deletion = home.storage.call(Work::Maintenance, move || here.delete_stray(stray));
                 deletions.push((index, deletion.map(|done| done.unwrap_or(Err(Unusable::Closed)))));
             }
         }
@@ -208,7 +212,7 @@ impl Log {
     pub fn truncate_diverged(self: &Arc<Self>, end: Offset) -> MaybeFuture<Result<(), Unusable>> {
         self.submit(
             move |log, state| {
-                let cleaned = lock(&log.home().checkpoints).find(Checkpoint::Cleaner, log.partition());
+                let cleaned = log.home().checkpoints.lock().find(Checkpoint::Cleaner, log.partition());
                 if cleaned.is_none_or(|cleaned| cleaned <= end.get()) {
                     return log.truncate(state, end);
                 }
@@ -223,7 +227,7 @@ impl Log {
         let home = self.home();
         // It may be the last copy: all of it must be on the disk.
         self.finish_files(writer)?;
-        let _no_sync = lock(&self.syncing);
+        let _no_sync = self.syncing.lock();
         self.write_epochs()?;
         // The copies of all partitions have the same id, so that they can be adopted together.
         self.write_topic_id(self.topic_id().of_strays())?;
@@ -259,7 +263,7 @@ impl Home {
         let aside = format!("{kept}{DELETE_DIRECTORY_SUFFIX}");
         let failed = |error| self.write_error("deletion of a stray log", error);
         if let Err(error) = self.volume.rename(&stray.name, &aside) {
-            lock(&self.renamed_strays).push(stray);
+            self.renamed_strays.lock().push(stray);
             return Err(failed(error));
         }
         self.schedule_delete(vec![aside], 0);
@@ -281,7 +285,7 @@ pub(super) fn keep(
     home.volume.write_atomically(&format!("{partition}/{LOG_START_CHECKPOINT}"), start.as_bytes())?;
     home.volume.rename(&partition.to_string(), &name)?;
     tracing::warn!(%partition, stray = name, "a log is kept as a stray: {why}");
-    lock(&home.renamed_strays).push(Renamed::read(&home.volume, name));
+    home.renamed_strays.lock().push(Renamed::read(&home.volume, name));
     Ok(())
 }
 

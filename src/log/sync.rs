@@ -9,7 +9,7 @@ use crate::types::{MaybeFuture, Millis, Offset};
 
 use super::error::Unusable;
 use super::handle::Log;
-use super::storage::{Work, lock};
+use super::storage::Work;
 
 /// Callers that wait for the next sync. Bound: appends in flight for this partition.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl Log {
     /// Whether bytes have waited for their sync for `flush_ms` or longer (`flush.ms`). Counts from the first call that found them.
     pub(super) fn unsynced_for(&self, flush_ms: Millis) -> bool {
         let now = self.home().clock.elapsed_ms();
-        let mut queue = lock(&self.sync);
+        let mut queue = self.sync.lock();
         let since = *queue.unsynced_since_ms.get_or_insert(now);
         let is_due = now.saturating_sub(since) >= flush_ms;
         if is_due {
@@ -46,7 +46,7 @@ impl Log {
     }
 
     fn queue_sync(self: &Arc<Self>, waiter: Option<oneshot::Sender<Result<(), Unusable>>>) {
-        let mut queue = lock(&self.sync);
+        let mut queue = self.sync.lock();
         queue.waiters.extend(waiter);
         if queue.running {
             // The running sync may not cover the caller's bytes. `serve_syncs` checks for new waiters after it.
@@ -60,13 +60,13 @@ impl Log {
 
     fn serve_syncs(self: Arc<Self>) {
         loop {
-            let waiters = std::mem::take(&mut lock(&self.sync).waiters);
+            let waiters = std::mem::take(&mut self.sync.lock().waiters);
             let result = if self.needs_sync() { self.sync_now() } else { Ok(self.recovery_point()) };
             for waiter in waiters {
                 // The caller may have stopped waiting.
                 let _ = waiter.send(result.clone().map(drop));
             }
-            let mut queue = lock(&self.sync);
+            let mut queue = self.sync.lock();
             if queue.waiters.is_empty() {
                 queue.running = false;
                 return;
@@ -89,7 +89,7 @@ impl Log {
     ///
     /// Errors: [`Unusable::Offline`]: a failed sync takes the directory offline (rule S4). [`Unusable::Closed`] if the log was removed.
     pub(super) fn sync_now(&self) -> Result<Offset, Unusable> {
-        let _one_at_a_time = lock(&self.syncing);
+        let _one_at_a_time = self.syncing.lock();
         // A log that is closed after a failed operation has records that are not synced, and no open file.
         let is_unfinished = !self.is_open() && self.recovery_point() < self.log_end_offset();
         if self.removed.load(Ordering::Acquire) || is_unfinished {

@@ -16,7 +16,6 @@ use super::replay::{load_producers, remove_snapshots};
 use super::scan::{ScanOptions, scan};
 use super::segment::Segment;
 use super::slot::WriterState;
-use super::storage::lock;
 use super::transactions::Undecided;
 use super::writer::Writer;
 
@@ -40,7 +39,7 @@ impl Log {
     }
 
     fn truncate_files(self: &Arc<Self>, writer: &mut Writer, end: Offset) -> Result<(), FileError> {
-        let _no_sync = lock(&self.syncing);
+        let _no_sync = self.syncing.lock();
         let start = self.log_start_offset();
         let cut = if end < start { None } else { self.find_cut(end.get())? };
         // If the cut is inside a batch that DeleteRecords deleted in part, nothing remains.
@@ -83,7 +82,7 @@ impl Log {
 
     pub(super) fn restart_now(self: &Arc<Self>, state: &mut WriterState, at: Offset) -> Result<(), Unusable> {
         self.rewrite(state, "truncation", |writer| {
-            let _no_sync = lock(&self.syncing);
+            let _no_sync = self.syncing.lock();
             self.restart(writer, at)
         })
     }
@@ -123,7 +122,7 @@ impl Log {
     /// middle of this batch. The log start offset stays.
     pub(super) fn begin_within(self: &Arc<Self>, state: &mut WriterState, base: i64) -> Result<(), Unusable> {
         self.rewrite(state, "truncation", |writer| {
-            let _no_sync = lock(&self.syncing);
+            let _no_sync = self.syncing.lock();
             // ORDER: first the recovery point: the new segment ends before the old one.
             self.home().store_offset(Checkpoint::RecoveryPoint, self.partition(), offset(base))?;
             self.recovery_point.fetch_min(base, std::sync::atomic::Ordering::AcqRel);

@@ -21,7 +21,6 @@ use super::offsets::{Checkpoint, offset};
 use super::scan::{ScanOptions, SegmentEnd, next_position, scan, scan_from};
 use super::segment::Segment;
 use super::slot::WriterState;
-use super::storage::lock;
 
 /// A log with damaged records. They are not served.
 #[derive(Debug, Clone)]
@@ -52,7 +51,7 @@ impl LogDirs {
     pub fn damaged(&self) -> Vec<DamagedLog> {
         let mut damaged = Vec::new();
         for home in &self.shared.homes {
-            lock(&home.damaged).retain(|partition| {
+            home.damaged.lock().retain(|partition| {
                 let log = self.log(partition).filter(|log| log.is_in(home));
                 let found = log.and_then(|log| log.damaged_records());
                 damaged.extend(found.clone());
@@ -151,7 +150,7 @@ impl Log {
         let (from, until) = (damage.offset, segment.end_offset());
         if segment.set_damage(damage) {
             tracing::error!(partition = %self.partition(), from, until, %error, "records are damaged and not served");
-            lock(&self.home().damaged).insert(self.partition().clone());
+            self.home().damaged.lock().insert(self.partition().clone());
         }
         error
     }
@@ -181,7 +180,7 @@ impl Log {
     /// Whether offsets may be missing, because the log is or was compacted. May wait for the disk.
     pub(super) fn may_have_gaps(&self) -> bool {
         self.config_ref().cleanup_compact
-            || lock(&self.home().checkpoints).find(Checkpoint::Cleaner, self.partition()).is_some()
+            || self.home().checkpoints.lock().find(Checkpoint::Cleaner, self.partition()).is_some()
     }
 }
 

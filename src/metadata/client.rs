@@ -11,7 +11,7 @@ use etcd_client::{
     Client, ConnectOptions, Error, GetOptions, GetResponse, LeaseKeepAliveStream, LeaseKeeper, WatchOptions,
     WatchStream,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::call_error::CallError;
 use super::error::MetadataError;
@@ -74,15 +74,11 @@ impl Connector {
         Ok(Self(Arc::new(Inner { options, state, connecting })))
     }
 
-    fn state(&self) -> MutexGuard<'_, CurrentClient> {
-        self.0.state.lock()
-    }
-
     /// The current client, or a new one for the next endpoint.
     async fn client(&self) -> Result<(Client, u64), Error> {
         let _connecting = self.0.connecting.lock().await;
         let (endpoint, generation) = {
-            let state = self.state();
+            let state = self.0.state.lock();
             if let Some(client) = &state.client {
                 return Ok((client.clone(), state.generation));
             }
@@ -91,7 +87,7 @@ impl Connector {
         };
         let endpoint = endpoint.ok_or_else(|| Error::InvalidArgs("no endpoint".into()))?;
         let client = Client::connect([endpoint], Some(self.connect_options()?)).await?;
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         if state.generation == generation && state.client.is_none() {
             state.client = Some(client.clone());
         }
@@ -123,12 +119,12 @@ impl Connector {
 
     /// Identifies the current client, for [`Connector::failed`].
     pub fn generation(&self) -> u64 {
-        self.state().generation
+        self.0.state.lock().generation
     }
 
     /// Drops the client of `generation` if it is still the current one, so that the next call connects to the next endpoint.
     pub fn failed(&self, generation: u64) {
-        let mut state = self.state();
+        let mut state = self.0.state.lock();
         if state.generation == generation {
             state.generation += 1;
             state.endpoint = state.endpoint.wrapping_add(1);

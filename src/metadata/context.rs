@@ -26,18 +26,12 @@ pub(super) struct EtcdContext {
 pub struct MetadataCounters {
     /// Images published.
     pub images: u64,
-    /// Events applied.
-    pub events: u64,
-    /// Events that were already applied.
-    pub events_ignored: u64,
     /// Full reads after the first.
     pub resyncs: u64,
     /// Entries where a full read differed from the image; always 0 on healthy servers.
     pub divergences: u64,
     /// Keys or values that could not be read.
     pub unreadable: u64,
-    /// Older partition states ignored.
-    pub stale_partitions: u64,
     /// Audit entries that were lost.
     pub audit_dropped: u64,
     /// Total time without etcd, milliseconds.

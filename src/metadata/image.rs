@@ -117,7 +117,7 @@ impl ClusterImage {
 
     pub fn quota(&self, entity: &QuotaEntity, quota: Quota) -> Option<f64> {
         let quotas = self.configs.get(&ConfigEntity::Quota(entity.clone()))?;
-        quotas.get(quota.key())?.parse().ok().filter(|per_second| *per_second > 0.0)
+        quotas.get(quota.name())?.parse().ok().filter(|per_second| *per_second > 0.0)
     }
 
     /// The topic of that name, unless it does not exist or is being deleted.

@@ -148,6 +148,23 @@ header! {
 }
 
 impl BatchHeader {
+    /// Without records, timestamps and producer. [`BatchHeader::write`] sets the length and the CRC.
+    pub const EMPTY: Self = Self {
+        base_offset: 0,
+        batch_length: 0,
+        partition_leader_epoch: -1,
+        magic: MAGIC,
+        crc: 0,
+        attributes: 0,
+        last_offset_delta: -1,
+        base_timestamp: -1,
+        max_timestamp: -1,
+        producer_id: -1,
+        producer_epoch: -1,
+        base_sequence: -1,
+        record_count: 0,
+    };
+
     /// Parses the header at the beginning of `bytes`. Ignores the bytes after it.
     ///
     /// Errors: [`BatchError`] if there are fewer than 61 bytes or the fields are inconsistent. The CRC is not checked.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::batch::{BATCH_HEADER_BYTES, BatchHeader, MAGIC};
+use super::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use super::compression::{self, Codec};
 use super::varint;
 
@@ -54,21 +54,7 @@ impl BatchBuilder {
         Self {
             codec: Codec::None,
             level: None,
-            header: BatchHeader {
-                base_offset: 0,
-                batch_length: 0,
-                partition_leader_epoch: -1,
-                magic: MAGIC,
-                crc: 0,
-                attributes: 0,
-                last_offset_delta: -1,
-                base_timestamp: -1,
-                max_timestamp: -1,
-                producer_id: -1,
-                producer_epoch: -1,
-                base_sequence: -1,
-                record_count: 0,
-            },
+            header: BatchHeader::EMPTY,
             records: Vec::new(),
             scratch: Vec::new(),
         }

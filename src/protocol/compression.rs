@@ -18,6 +18,7 @@ use std::sync::{Arc, OnceLock};
 use zstd::zstd_safe::{DCtx, DParameter, ResetDirective};
 
 use super::{lz4, snappy};
+use crate::types::enumeration;
 use crate::types::memory::{HeldMemory, MemoryBudget};
 
 /// Maximum ratio of output to input, once the output is larger than [`RATIO_FREE_BYTES`]. Records of zeros stay far
@@ -39,26 +40,25 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 23;
 /// Largest window that is read: Kafka's Java client declares it at level 22.
 const ZSTD_READ_WINDOW_LOG_MAX: u32 = 27;
 
-/// The compression codec of a batch. The discriminant is the number in the batch's attributes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub enum Codec {
-    /// No compression.
-    #[default]
-    None = 0,
-    /// RFC 1952.
-    Gzip = 1,
-    /// Blocks in xerial's framing.
-    Snappy = 2,
-    /// LZ4's frame format.
-    Lz4 = 3,
-    /// RFC 8878 (KIP-110).
-    Zstd = 4,
+enumeration! {
+    /// The compression codec of a batch. The discriminant is the number in the batch's attributes.
+    #[derive(Default)]
+    pub enum Codec {
+        /// No compression.
+        #[default]
+        None = 0 => "none",
+        /// RFC 1952.
+        Gzip = 1 => "gzip",
+        /// Blocks in xerial's framing.
+        Snappy = 2 => "snappy",
+        /// LZ4's frame format.
+        Lz4 = 3 => "lz4",
+        /// RFC 8878 (KIP-110).
+        Zstd = 4 => "zstd",
+    }
 }
 
 impl Codec {
-    /// All codecs, in the order of their numbers.
-    pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
-
     /// The codec with this number in the attributes; `None` if undefined.
     pub fn from_id(id: u8) -> Option<Self> {
         Self::ALL.get(usize::from(id)).copied()
@@ -69,23 +69,9 @@ impl Codec {
         self as u8
     }
 
-    /// The name in `compression.type`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::Gzip => "gzip",
-            Self::Snappy => "snappy",
-            Self::Lz4 => "lz4",
-            Self::Zstd => "zstd",
-        }
-    }
-
     /// The codec with this name in `compression.type`. Topics use `uncompressed` for `none`.
     pub fn from_name(name: &str) -> Option<Self> {
-        match name {
-            "uncompressed" => Some(Self::None),
-            _ => Self::ALL.into_iter().find(|codec| codec.name() == name),
-        }
+        if name == "uncompressed" { Some(Self::None) } else { Self::named(name) }
     }
 }
 
@@ -93,7 +79,7 @@ impl Codec {
 #[derive(Debug, thiserror::Error)]
 pub enum CompressionError {
     /// The output exceeds the limit or the allowed ratio, or declares to do so.
-    #[error("{codec} data of {compressed_bytes} bytes expands to more than {limit_bytes} bytes", codec = codec.name())]
+    #[error("{codec} data of {compressed_bytes} bytes expands to more than {limit_bytes} bytes")]
     TooLarge {
         codec: Codec,
         /// Size of the input.
@@ -102,7 +88,7 @@ pub enum CompressionError {
         limit_bytes: usize,
     },
     /// The data is invalid for the codec.
-    #[error("{codec} data is malformed: {reason}", codec = codec.name())]
+    #[error("{codec} data is malformed: {reason}")]
     Malformed {
         codec: Codec,
         /// The decoder's error.

@@ -1,8 +1,9 @@
 //! The queue of partitions whose ISR may have to change.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Partition;
@@ -19,7 +20,7 @@ pub struct IsrCheckQueue {
 
 impl IsrCheckQueue {
     pub fn push(&self, id: (TopicId, i32), partition: &Weak<Partition>) {
-        let mut queued = self.partitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queued = self.partitions.lock();
         queued.insert(id, Weak::clone(partition));
         drop(queued);
         self.added.notify_one();
@@ -42,7 +43,7 @@ impl IsrCheckQueue {
 
     /// Takes all queued partitions.
     pub fn take(&self) -> Vec<Arc<Partition>> {
-        let queued = std::mem::take(&mut *self.partitions.lock().unwrap_or_else(PoisonError::into_inner));
+        let queued = std::mem::take(&mut *self.partitions.lock());
         queued.into_values().filter_map(|partition| partition.upgrade()).collect()
     }
 }

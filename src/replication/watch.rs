@@ -6,8 +6,9 @@
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::types::TopicId;
@@ -66,13 +67,9 @@ impl FetchWatch {
         Arc::new(Self { readable, ..Self::default() })
     }
 
-    fn changes(&self) -> MutexGuard<'_, Changes> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a changed partition without waking the task.
     pub fn mark(&self, partition: &PartitionKey) {
-        let mut changes = self.changes();
+        let mut changes = self.changes.lock();
         if !changes.queued.contains(partition) {
             changes.queued.insert(partition.clone());
             changes.order.push(partition.clone());
@@ -88,7 +85,7 @@ impl FetchWatch {
 
     /// Takes the changed partitions. Later changes are returned by the next call: call this first, then read the partitions.
     pub fn take(&self) -> Vec<PartitionKey> {
-        std::mem::take(&mut *self.changes()).order
+        std::mem::take(&mut *self.changes.lock()).order
     }
 
     /// Sets how many bytes must become readable before the task is woken; 0 for any change. Set 0 before reading the partitions, so that
@@ -113,14 +110,10 @@ impl FetchWatch {
 pub struct Watches(Mutex<Vec<(Weak<FetchWatch>, PartitionKey)>>);
 
 impl Watches {
-    fn lock(&self) -> MutexGuard<'_, Vec<(Weak<FetchWatch>, PartitionKey)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds changes of this partition to `watch`, under the name `partition`, until the watch is dropped. Cost: linear in the number of
     /// fetches that watch the partition.
     pub fn add(&self, watch: &Arc<FetchWatch>, partition: &PartitionKey) {
-        let mut watches = self.lock();
+        let mut watches = self.0.lock();
         if watches.iter().any(|(other, _)| Weak::as_ptr(other) == Arc::as_ptr(watch)) {
             return;
         }
@@ -133,7 +126,7 @@ impl Watches {
 
     /// Marks this partition as changed for the fetches that `concerns` returns true for, and tells them with `tell`.
     fn changed(&self, concerns: impl Fn(Readable) -> bool, tell: impl Fn(&FetchWatch)) {
-        for (watch, partition) in self.lock().iter() {
+        for (watch, partition) in self.0.lock().iter() {
             if let Some(watch) = watch.upgrade().filter(|watch| concerns(watch.readable)) {
                 watch.mark(partition);
                 tell(&watch);
@@ -228,6 +221,6 @@ mod tests {
         for _ in 0..5 {
             watches.add(&FetchWatch::new(Readable::Committed), &key(0));
         }
-        assert_eq!(watches.lock().len(), 1);
+        assert_eq!(watches.0.lock().len(), 1);
     }
 }

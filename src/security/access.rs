@@ -10,45 +10,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Declares an enumeration with the codes of Kafka's protocol.
-macro_rules! coded {
-    ($(#[$attribute:meta])* $name:ident { $($(#[$doc:meta])* $variant:ident = $code:literal,)* }) => {
-        $(#[$attribute])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-        #[repr(i8)]
-        pub enum $name {
-            $($(#[$doc])* $variant = $code,)*
-        }
+use crate::types::enumeration;
 
-        impl $name {
-            /// All values.
-            pub const ALL: &[Self] = &[$(Self::$variant,)*];
-
-            pub const fn from_code(code: i8) -> Option<Self> {
-                match code {
-                    $($code => Some(Self::$variant),)*
-                    _ => None,
-                }
-            }
-
-            /// The code in requests.
-            pub const fn code(self) -> i8 {
-                self as i8
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                fmt::Debug::fmt(self, f)
-            }
-        }
-    };
-}
-
-coded! {
+enumeration! {
     /// What an ACL is about (`org.apache.kafka.common.resource.ResourceType`).
-    ResourceType {
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+    pub enum ResourceType {
         Topic = 2,
         Group = 3,
         /// The cluster, called [`CLUSTER`].
@@ -60,9 +28,11 @@ coded! {
     }
 }
 
-coded! {
+enumeration! {
     /// How the name of a resource is compared (`PatternType`).
-    PatternType {
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+    pub enum PatternType {
         /// The names are equal, or the pattern is `*`.
         Literal = 3,
         /// The resource's name begins with the pattern.
@@ -70,9 +40,11 @@ coded! {
     }
 }
 
-coded! {
+enumeration! {
     /// What a client does (`AclOperation`).
-    Operation {
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+    pub enum Operation {
         /// Every operation.
         All = 2,
         /// Reads records, or takes part in a group.
@@ -102,9 +74,11 @@ coded! {
     }
 }
 
-coded! {
+enumeration! {
     /// Whether a rule allows or denies (`AclPermissionType`).
-    Permission {
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+    pub enum Permission {
         /// The rule denies.
         Deny = 2,
         /// The rule allows.

@@ -132,13 +132,13 @@ fn any_name() -> impl Strategy<Value = String> {
 fn any_rule() -> impl Strategy<Value = (ResourcePattern, AclEntry)> {
     let names = prop_oneof![any_name(), Just(ANY.to_owned())];
     let kinds = prop::sample::select(&[ResourceType::Topic, ResourceType::Topic, ResourceType::Group][..]);
-    let resource = (kinds, prop::sample::select(PatternType::ALL), names)
+    let resource = (kinds, prop::sample::select(&PatternType::ALL), names)
         .prop_map(|(kind, pattern, name)| ResourcePattern { kind, pattern, name });
     let entry = (
         prop::sample::select(&["User:alice", "User:bob", "User:*"][..]),
         prop::sample::select(&["10.0.0.1", "10.0.0.2", ANY][..]),
-        prop::sample::select(Operation::ALL),
-        prop::sample::select(Permission::ALL),
+        prop::sample::select(&Operation::ALL),
+        prop::sample::select(&Permission::ALL),
     );
     let entry = entry
         .prop_map(|(principal, host, operation, permission)| rule(principal, host, operation, permission));
@@ -151,7 +151,7 @@ proptest! {
     #[test]
     fn decision_is_that_of_the_definition(
         rules in prop::collection::vec(any_rule(), 0..12),
-        operation in prop::sample::select(Operation::ALL),
+        operation in prop::sample::select(&Operation::ALL),
         name in any_name(),
         open in any::<bool>(),
         superuser in prop::bool::weighted(0.05),

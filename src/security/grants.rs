@@ -1,6 +1,8 @@
 //! What the client of a connection was allowed, so that most requests need not search the ACLs.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::access::{Acls, Operation, ResourceType};
 
@@ -16,7 +18,7 @@ pub struct Grants(Mutex<Option<(Arc<Acls>, Vec<Grant>)>>);
 impl Grants {
     /// Whether the client was allowed this with the same `acls`.
     pub fn has(&self, acls: &Arc<Acls>, operation: Operation, kind: ResourceType, name: &str) -> bool {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         let same = known.as_ref().filter(|(of, _)| Arc::ptr_eq(of, acls));
         let is_it = |grant: &Grant| (grant.0, grant.1, &*grant.2) == (operation, kind, name);
         same.is_some_and(|(_, grants)| grants.iter().any(is_it))
@@ -24,7 +26,7 @@ impl Grants {
 
     /// The client is allowed this.
     pub fn add(&self, acls: &Arc<Acls>, operation: Operation, kind: ResourceType, name: &str) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let (of, grants) = known.get_or_insert_with(|| (Arc::clone(acls), Vec::new()));
         if !Arc::ptr_eq(of, acls) {
             *of = Arc::clone(acls);

@@ -8,37 +8,22 @@ use super::oauth::TokenRules;
 use super::principal::MappingRules;
 use super::sasl::Mechanism;
 use super::tls::TlsKeys;
+use crate::types::enumeration;
 
-/// The protocol of a listener.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SecurityProtocol {
-    /// Kafka's protocol over plain TCP.
-    Plaintext,
-    /// Over TLS.
-    Ssl,
-    SaslPlaintext,
-    /// With SASL over TLS.
-    SaslSsl,
+enumeration! {
+    /// The protocol of a listener.
+    pub enum SecurityProtocol {
+        /// Kafka's protocol over plain TCP.
+        Plaintext => "PLAINTEXT",
+        /// Over TLS.
+        Ssl => "SSL",
+        SaslPlaintext => "SASL_PLAINTEXT",
+        /// With SASL over TLS.
+        SaslSsl => "SASL_SSL",
+    }
 }
 
 impl SecurityProtocol {
-    pub const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
-
-    /// Kafka's name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Plaintext => "PLAINTEXT",
-            Self::Ssl => "SSL",
-            Self::SaslPlaintext => "SASL_PLAINTEXT",
-            Self::SaslSsl => "SASL_SSL",
-        }
-    }
-
-    /// The protocol called `name`, in any case.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
-    }
-
     /// Whether connections are encrypted.
     pub const fn has_tls(self) -> bool {
         matches!(self, Self::Ssl | Self::SaslSsl)

@@ -1,10 +1,11 @@
 //! How far a connection is authenticated.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 
 use super::Principal;
 use super::grants::Grants;
@@ -105,7 +106,7 @@ impl Login {
 
     /// The client has chosen a mechanism, or `exchange` continues.
     pub fn begin(&self, exchange: ServerExchange) -> Result<(), NotPossible> {
-        let mut state = self.exchange.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.exchange.lock();
         if !matches!(*state, Exchange::None) {
             return Err(NotPossible);
         }
@@ -115,7 +116,7 @@ impl Login {
 
     /// Takes the exchange to handle the client's next message.
     pub fn take_exchange(&self) -> Result<ServerExchange, NotPossible> {
-        let mut state = self.exchange.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.exchange.lock();
         match std::mem::replace(&mut *state, Exchange::Failed) {
             Exchange::Open(exchange) => {
                 *state = Exchange::None;
@@ -142,13 +143,13 @@ impl Login {
 
     /// Whether an authentication failed.
     pub fn has_failed(&self) -> bool {
-        matches!(*self.exchange.lock().unwrap_or_else(PoisonError::into_inner), Exchange::Failed)
+        matches!(*self.exchange.lock(), Exchange::Failed)
     }
 
     /// The authentication failed.
     pub fn fail(&self) {
         self.client.store(None);
-        *self.exchange.lock().unwrap_or_else(PoisonError::into_inner) = Exchange::Failed;
+        *self.exchange.lock() = Exchange::Failed;
     }
 }
 

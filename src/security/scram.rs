@@ -8,36 +8,24 @@ use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq as _;
 
 use super::Secret;
+use crate::types::enumeration;
 
 /// Iterations of new credentials (`ScramMechanism`).
 pub const ITERATIONS: u32 = 4_096;
 /// Most iterations that a credential may have: one login then costs some 20 ms.
 pub const ITERATIONS_MAX: u32 = 100_000;
 
-/// The hash function of a mechanism, with Kafka's code for it (`ScramMechanism.type`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[repr(i8)]
-pub enum Hash {
-    /// SCRAM-SHA-256
-    Sha256 = 1,
-    /// SCRAM-SHA-512
-    Sha512 = 2,
+enumeration! {
+    /// The hash function of a mechanism, with Kafka's code for it (`ScramMechanism.type`).
+    pub enum Hash {
+        /// SCRAM-SHA-256
+        Sha256 = 1,
+        /// SCRAM-SHA-512
+        Sha512 = 2,
+    }
 }
 
 impl Hash {
-    /// All hash functions.
-    pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
-
-    /// Kafka's code for the mechanism.
-    pub const fn code(self) -> i8 {
-        self as i8
-    }
-
-    /// The hash function of the mechanism with this code.
-    pub fn from_code(code: i8) -> Option<Self> {
-        Self::ALL.into_iter().find(|hash| hash.code() == code)
-    }
-
     fn hmac(self) -> hmac::Algorithm {
         match self {
             Self::Sha256 => hmac::HMAC_SHA256,

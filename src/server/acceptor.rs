@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ use super::runtimes::DataRuntimes;
 use crate::handlers::Connection;
 use crate::handlers::refused_batches::RefusedBatches;
 use crate::sys;
-use crate::telemetry::closing::ClosedBecause;
-use crate::telemetry::metrics;
+use crate::telemetry::events;
+use crate::telemetry::labels::ClosedBecause;
 
 /// Pause after an accept error such as EMFILE: the connection stays in the queue, so another accept would fail at
 /// once.
@@ -97,13 +97,9 @@ impl Acceptor {
                     if self.is_protected {
                         continue;
                     }
-                    let accepted = &self.shared.accepted;
-                    let pause = accepted.lock().unwrap_or_else(PoisonError::into_inner).add(
-                        1.0,
-                        f64::from(*connections_per_second),
-                        *connections_burst,
-                        clock.elapsed(),
-                    );
+                    let (rate, now) = (f64::from(*connections_per_second), clock.elapsed());
+                    let pause =
+                        self.shared.accepted.lock().add_with_burst(1.0, rate, *connections_burst, now);
                     if !pause.is_zero() {
                         tokio::time::sleep(pause).await;
                     }
@@ -111,7 +107,7 @@ impl Acceptor {
                 // The client closed the connection before it was accepted.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    metrics::accept_failed();
+                    events::ACCEPT_ERRORS.count();
                     self.log_error(&error, &mut last_error_line);
                     tokio::time::sleep(REST_AFTER_ERROR).await;
                 }
@@ -150,7 +146,7 @@ impl Acceptor {
         let open = match admitted {
             Ok(open) => open,
             Err(too_many) => {
-                metrics::connection_refused(ClosedBecause::TooMany);
+                events::closed(ClosedBecause::TooMany);
                 Ending::logged(
                     ClosedBecause::TooMany,
                     too_many.to_string(),

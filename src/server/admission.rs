@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::budget::FromAddress;
-use crate::telemetry::closing::ClosedBecause;
-use crate::telemetry::metrics;
+use crate::telemetry::events;
+use crate::telemetry::labels::ClosedBecause;
 
 /// The limit that a new connection would exceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -53,7 +54,7 @@ impl Admission {
         load: Arc<AtomicUsize>,
         is_protected: bool,
     ) -> Result<OpenConnection, TooMany> {
-        let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_address = self.by_address.lock();
         if self.open() >= self.max && !is_protected {
             return Err(TooMany::InAll { max: self.max });
         }
@@ -66,7 +67,8 @@ impl Admission {
         let receiving = from_address.receiving.clone();
         self.open.fetch_add(1, Ordering::SeqCst);
         load.fetch_add(1, Ordering::Relaxed);
-        metrics::connection_accepted();
+        events::CONNECTIONS_ACCEPTED.count();
+        events::CONNECTIONS_OPEN.add(1.0);
         Ok(OpenConnection {
             admission: self.clone(),
             address,
@@ -107,7 +109,7 @@ pub(super) struct OpenConnection {
 impl Drop for OpenConnection {
     fn drop(&mut self) {
         {
-            let mut by_address = self.admission.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut by_address = self.admission.by_address.lock();
             if let Some(from_address) = by_address.get_mut(&self.address) {
                 from_address.connections = from_address.connections.saturating_sub(1);
                 if from_address.connections == 0 {
@@ -116,7 +118,8 @@ impl Drop for OpenConnection {
             }
         }
         self.load.fetch_sub(1, Ordering::Relaxed);
-        metrics::connection_closed(self.because);
+        events::CONNECTIONS_OPEN.add(-1.0);
+        events::closed(self.because);
         if self.admission.open.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.admission.none_left.notify_waiters();
         }

@@ -28,8 +28,8 @@ use super::pipeline::{InFlight, Panicked, Pipeline, WRITE_BYTES_MAX, Written};
 use super::share::Share;
 use crate::handlers::{Concurrency, Connection, Reply};
 use crate::security::stream::{self, Stream};
-use crate::telemetry::closing::ClosedBecause;
-use crate::telemetry::metrics;
+use crate::telemetry::labels::ClosedBecause;
+use crate::telemetry::metrics::{self, Flow};
 use crate::types::memory::HeldMemory;
 
 /// Maximum number of requests started in one turn.
@@ -251,7 +251,7 @@ impl ConnectionTask {
                 Poll::Ready(Ok(0)) => self.drain(Ending::quiet(ClosedBecause::Client), HALF_CLOSED_GRACE),
                 Poll::Ready(Ok(bytes)) => {
                     turn.received_bytes = turn.received_bytes.saturating_sub(bytes);
-                    metrics::bytes_received(bytes);
+                    metrics::count(Flow::ReceivedBytes, bytes as u64);
                     self.now = self.shared.options.clock.elapsed();
                     self.last_traffic = self.now;
                 }

@@ -4,8 +4,8 @@ use super::lifecycle::ServerState;
 use super::pipeline::Panicked;
 use crate::handlers::{CloseReason, Connection};
 use crate::protocol::apis;
-use crate::telemetry::closing::ClosedBecause;
-use crate::telemetry::metrics;
+use crate::telemetry::events;
+use crate::telemetry::labels::ClosedBecause;
 
 /// The reason why a connection ends, and its log line.
 #[derive(Debug, Clone)]
@@ -56,7 +56,7 @@ impl Ending {
     }
 
     pub(super) fn panicked(panicked: &Panicked) -> Self {
-        metrics::handler_panicked();
+        events::HANDLER_PANICS.count();
         let what = format!("the handler of {} panicked: {}", apis::name(panicked.api_key), panicked.message);
         Self::logged(ClosedBecause::Panic, what, "this is a defect of ketcd: please report it")
     }
@@ -65,7 +65,7 @@ impl Ending {
     pub(super) fn log(&self, shared: &ServerState, about: &Connection) {
         let (listener, peer) = (&about.listener, about.peer);
         let Some(what) = &self.what else {
-            tracing::debug!(%listener, %peer, reason = self.because.label(), "connection closed");
+            tracing::debug!(%listener, %peer, reason = self.because.name(), "connection closed");
             return;
         };
         let now = shared.options.clock.elapsed();

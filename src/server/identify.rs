@@ -14,7 +14,7 @@ use crate::security::login::Login;
 use crate::security::principal::MappingRules;
 use crate::security::stream::{self, Stream};
 use crate::security::subject::subject;
-use crate::telemetry::closing::ClosedBecause;
+use crate::telemetry::labels::ClosedBecause;
 
 /// Time limit for a TLS handshake, and for a login with SASL after it (rule X5).
 pub(super) const IDENTIFIED_WITHIN: Duration = Duration::from_secs(10);

@@ -2,11 +2,12 @@
 
 use std::fmt;
 use std::net::{IpAddr, TcpListener};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::acceptor;
@@ -18,7 +19,7 @@ use super::runtimes::DataRuntimes;
 use crate::handlers::Service;
 use crate::telemetry::line_limit::LineLimit;
 use crate::telemetry::metrics::{Scrape, ScrapeRegistration, on_scrape, report};
-use crate::types::quota::Usage;
+use crate::types::throttle::Throttle;
 
 /// Time that connections have to react after the end of the grace period.
 const STRAGGLERS: Duration = Duration::from_millis(500);
@@ -36,7 +37,7 @@ pub(super) struct ServerState {
     pub(super) admission: Arc<Admission>,
     pub(super) close_log: LineLimit<(IpAddr, &'static str)>,
     /// Accepted connections, for `max.connection.creation.rate`.
-    pub(super) accepted: Mutex<Usage>,
+    pub(super) accepted: Mutex<Throttle>,
     stopping: AtomicBool,
     grace_ms: AtomicU64,
 }

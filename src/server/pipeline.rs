@@ -20,7 +20,7 @@ use tokio::io::AsyncWrite;
 
 use crate::handlers::{CloseReason, Concurrency, Response};
 use crate::protocol::fetch_body::FETCH_KEY;
-use crate::telemetry::metrics;
+use crate::telemetry::metrics::{self, Flow};
 use crate::types::memory::HeldMemory;
 
 /// Maximum size of one write, and of the writes in one turn of a connection, so that others get their turn.
@@ -297,7 +297,7 @@ impl Pipeline {
                 Poll::Ready(Ok(written)) => {
                     *allowance = allowance.saturating_sub(written);
                     self.left(written);
-                    metrics::bytes_sent(written);
+                    metrics::count(Flow::SentBytes, written as u64);
                 }
             }
         }

@@ -2,8 +2,8 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 
 /// The faults of a volume. While a test has set none, a call costs one atomic load.
@@ -41,12 +41,8 @@ impl Present {
 }
 
 impl Faults {
-    fn present(&self) -> MutexGuard<'_, Present> {
-        self.present.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn set(&self, change: impl FnOnce(&mut Present)) {
-        change(&mut self.present());
+        change(&mut self.present.lock());
         self.has_some.store(true, Ordering::Release);
         self.changed.notify_all();
     }
@@ -89,7 +85,7 @@ impl Faults {
 
     /// The remaining steps of [`Faults::set_steps_left`].
     pub fn steps_left(&self) -> u64 {
-        self.present().steps_left.unwrap_or(u64::MAX)
+        self.present.lock().steps_left.unwrap_or(u64::MAX)
     }
 
     /// Blocks every rename, as a busy disk does, until this is called with `false`.
@@ -104,22 +100,22 @@ impl Faults {
 
     /// Waits until a write to a data file is blocked.
     pub fn wait_for_held_write(&self) {
-        drop(self.changed.wait_while(self.present(), |present| present.held_writes == 0));
+        self.changed.wait_while(&mut self.present.lock(), |present| present.held_writes == 0);
     }
 
     /// The remaining bytes of [`Faults::set_space_left`].
     pub(super) fn space_left(&self) -> u64 {
-        self.present().space_left.unwrap_or(u64::MAX)
+        self.present.lock().space_left.unwrap_or(u64::MAX)
     }
 
     pub(super) fn before_fallocate(&self) -> rustix::io::Result<()> {
-        if self.present().lacks_fallocate { Err(Errno::OPNOTSUPP) } else { Ok(()) }
+        if self.present.lock().lacks_fallocate { Err(Errno::OPNOTSUPP) } else { Ok(()) }
     }
 
     /// Fails with the error that `find` returns, if there is one.
     fn check(&self, find: impl FnOnce(&mut Present) -> Option<Errno>) -> io::Result<()> {
         let has_some = self.has_some.load(Ordering::Acquire);
-        let error = has_some.then(|| find(&mut self.present())).flatten();
+        let error = has_some.then(|| find(&mut self.present.lock())).flatten();
         error.map_or(Ok(()), |error| Err(error.into()))
     }
 
@@ -129,7 +125,7 @@ impl Faults {
 
     pub(super) fn before_rename(&self) -> io::Result<()> {
         if self.has_some.load(Ordering::Acquire) {
-            drop(self.changed.wait_while(self.present(), |present| present.hold_renames));
+            self.changed.wait_while(&mut self.present.lock(), |present| present.hold_renames);
         }
         self.before_step()
     }
@@ -149,11 +145,11 @@ impl Faults {
 
     pub(super) fn before_data_write(&self) -> io::Result<()> {
         if self.has_some.load(Ordering::Acquire) {
-            let mut present = self.present();
+            let mut present = self.present.lock();
             present.held_writes += 1;
             self.changed.notify_all();
-            let waited = self.changed.wait_while(present, |present| present.hold_writes);
-            waited.unwrap_or_else(PoisonError::into_inner).held_writes -= 1;
+            self.changed.wait_while(&mut present, |present| present.hold_writes);
+            present.held_writes -= 1;
         }
         self.before_write()
     }

@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 
 use super::blocking::may_block;
@@ -40,11 +41,7 @@ impl DataFile {
     /// from `last` on.
     pub fn append_at(&self, bytes: &[u8], last: usize, position: u64) -> io::Result<()> {
         self.volume.faults().before_data_write()?;
-        let is_stored = self
-            .stores
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .store(&self.file, bytes, last, position);
+        let is_stored = self.stores.lock().store(&self.file, bytes, last, position);
         if is_stored {
             return Ok(());
         }

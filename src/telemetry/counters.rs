@@ -4,6 +4,8 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use crate::types::enumeration;
+
 /// The largest key of an API in Apache Kafka 4.3, plus one.
 pub const API_KEY_END: usize = 93;
 
@@ -32,6 +34,20 @@ pub(super) const BUCKET_BOUNDS_NS: [u64; 17] = [
     5_000_000_000,
     10_000_000_000,
 ];
+
+enumeration! {
+    /// What requests carry.
+    pub enum Flow {
+        ReceivedBytes,
+        SentBytes,
+        ProducedRecords,
+        ProducedBytes,
+        /// For consumers.
+        FetchedBytes,
+        /// The part of it from partitions that this broker follows.
+        FollowerFetchedBytes,
+    }
+}
 
 /// A histogram of durations.
 #[derive(Debug)]
@@ -82,29 +98,11 @@ impl DurationTotals {
 pub(super) struct Hot {
     /// Requests by API key. The last entry is for unknown keys.
     pub(super) requests: [Durations; API_KEY_END + 1],
-    pub(super) received_bytes: AtomicU64,
-    pub(super) sent_bytes: AtomicU64,
-    pub(super) produced_records: AtomicU64,
-    pub(super) produced_bytes: AtomicU64,
-    pub(super) fetched_records_bytes: AtomicU64,
-    pub(super) follower_records_bytes: AtomicU64,
+    pub(super) flows: [AtomicU64; Flow::ALL.len()],
 }
 
-impl Hot {
-    const fn new() -> Self {
-        Self {
-            requests: [const { Durations::new() }; API_KEY_END + 1],
-            received_bytes: AtomicU64::new(0),
-            sent_bytes: AtomicU64::new(0),
-            produced_records: AtomicU64::new(0),
-            produced_bytes: AtomicU64::new(0),
-            fetched_records_bytes: AtomicU64::new(0),
-            follower_records_bytes: AtomicU64::new(0),
-        }
-    }
-}
-
-static HOT: [Hot; SHARDS] = [const { Hot::new() }; SHARDS];
+static HOT: [Hot; SHARDS] =
+    [const { Hot { requests: [const { Durations::new() }; _], flows: [const { AtomicU64::new(0) }; _] } }; _];
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
@@ -123,8 +121,9 @@ pub(super) fn all_hot() -> &'static [Hot] {
 }
 
 /// The sum of one counter over every copy.
-pub(super) fn total(counter: impl Fn(&Hot) -> &AtomicU64) -> u64 {
-    HOT.iter().map(|hot| counter(hot).load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
+pub(super) fn total(flow: Flow) -> u64 {
+    let copies = HOT.iter().filter_map(|hot| hot.flows.get(flow as usize));
+    copies.map(|copy| copy.load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
 }
 
 #[cfg(test)]

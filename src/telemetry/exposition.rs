@@ -3,17 +3,15 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::atomic::Ordering;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
-use super::closing::ClosedBecause;
-use super::counters::{API_KEY_END, BUCKET_BOUNDS_NS, DurationTotals, all_hot, total};
+use super::counters::{API_KEY_END, BUCKET_BOUNDS_NS, DurationTotals, Flow, all_hot, total};
 use super::kafka_names::{kafka_label, kafka_name};
-use super::metrics::{RARE, errors_seen, load, scrape_functions};
+use super::metrics::{errors_seen, scrape_functions};
 use super::process::{self, Usage};
 
 /// All metrics as text, in the requested format. `api_name` returns Kafka's name for an API key.
@@ -187,11 +185,9 @@ struct Everything {
 impl Collector for Everything {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let mut scrape = Scrape { encoder, written: BTreeSet::new(), failed: Ok(()) };
-        connections(&mut scrape);
         requests(&mut scrape, self.api_name);
-        records(&mut scrape);
-        super::cleaner::write_metrics(&mut scrape);
-        super::replication::write_metrics(&mut scrape);
+        traffic(&mut scrape);
+        super::events::write(&mut scrape);
         own_process(&mut scrape);
         for write in scrape_functions() {
             write(&mut scrape);
@@ -202,25 +198,6 @@ impl Collector for Everything {
 
 fn seconds(nanoseconds: u64) -> f64 {
     nanoseconds as f64 / 1e9
-}
-
-fn connections(scrape: &mut Scrape<'_>) {
-    let closed = ClosedBecause::LABELS.into_iter().zip(&RARE.connections_closed);
-    let closed = closed.map(|(reason, count)| ([("reason", reason)], load(count) as f64));
-    report! { scrape =>
-        /// Client connections that are open now (kafka.server:type=socket-server-metrics,name=connection-count)
-        gauge ketcd_server_connections_open = RARE.connections_open.load(Ordering::Relaxed).max(0);
-        /// Client connections accepted (kafka.server:type=socket-server-metrics,name=connection-creation-total)
-        counter ketcd_server_connections_accepted = load(&RARE.connections_accepted);
-        /// Client connections closed or refused, by reason (connection-close-total)
-        counter ketcd_server_connections_closed each closed;
-        /// Connections that could not be accepted, mostly for want of file descriptors
-        counter ketcd_server_accept_errors = load(&RARE.accept_errors);
-        /// Bytes received from clients (kafka.server:type=socket-server-metrics,name=incoming-byte-total)
-        counter ketcd_server_received_bytes = total(|hot| &hot.received_bytes);
-        /// Bytes sent to clients (kafka.server:type=socket-server-metrics,name=outgoing-byte-total)
-        counter ketcd_server_sent_bytes = total(|hot| &hot.sent_bytes);
-    }
 }
 
 fn requests(scrape: &mut Scrape<'_>, api_name: fn(i16) -> &'static str) {
@@ -239,23 +216,23 @@ fn requests(scrape: &mut Scrape<'_>, api_name: fn(i16) -> &'static str) {
         histogram ketcd_server_request_duration_seconds each durations;
         /// Errors in answers by API and Kafka error code (kafka.network:type=RequestMetrics,name=ErrorsPerSec)
         counter ketcd_server_request_errors each errors;
-        /// Handlers that panicked; each closed its connection
-        counter ketcd_server_handler_panics = load(&RARE.panics);
-        /// Requests with bytes after their last field, which were ignored
-        counter ketcd_server_trailing_bytes_requests = load(&RARE.trailing_bytes_requests);
     }
 }
 
-fn records(scrape: &mut Scrape<'_>) {
+fn traffic(scrape: &mut Scrape<'_>) {
     report! { scrape =>
+        /// Bytes received from clients (kafka.server:type=socket-server-metrics,name=incoming-byte-total)
+        counter ketcd_server_received_bytes = total(Flow::ReceivedBytes);
+        /// Bytes sent to clients (kafka.server:type=socket-server-metrics,name=outgoing-byte-total)
+        counter ketcd_server_sent_bytes = total(Flow::SentBytes);
         /// Records accepted from producers
-        counter ketcd_broker_produced_records = total(|hot| &hot.produced_records);
+        counter ketcd_broker_produced_records = total(Flow::ProducedRecords);
         /// Bytes of record batches accepted from producers
-        counter ketcd_broker_produced_bytes = total(|hot| &hot.produced_bytes);
+        counter ketcd_broker_produced_bytes = total(Flow::ProducedBytes);
         /// Bytes of record batches handed to consumers
-        counter ketcd_broker_fetched_bytes = total(|hot| &hot.fetched_records_bytes);
+        counter ketcd_broker_fetched_bytes = total(Flow::FetchedBytes);
         /// Bytes of record batches handed to consumers from partitions that this broker follows (KIP-392)
-        counter ketcd_broker_follower_fetched_bytes = total(|hot| &hot.follower_records_bytes);
+        counter ketcd_broker_follower_fetched_bytes = total(Flow::FollowerFetchedBytes);
     }
 }
 
@@ -300,7 +277,7 @@ mod tests {
     fn events_are_seen_in_both_formats() {
         metrics::request_done(3, Duration::from_micros(70));
         metrics::request_error(3, 41);
-        metrics::bytes_received(10);
+        metrics::count(Flow::ReceivedBytes, 10);
         let open = rendered(Format::OpenMetrics);
         assert!(
             open.contains("ketcd_server_request_duration_seconds_bucket{le=\"0.0001\",api=\"Metadata\"}")

@@ -3,8 +3,9 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// Minimum time between two lines about a client.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +34,7 @@ impl<K> Default for LineLimit<K> {
 impl<K: Hash + Eq> LineLimit<K> {
     /// Whether a line about `peer` may be logged `now`. If so, returns the number of lines suppressed since the last one.
     pub fn admit(&self, peer: K, now: Duration) -> Option<u32> {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         if let Some(known) = peers.get_mut(&peer) {
             if now.saturating_sub(known.last_line) < LINE_INTERVAL {
                 known.kept_back = known.kept_back.saturating_add(1);
@@ -81,7 +82,7 @@ mod tests {
         for n in 0..5_000u32 {
             log.admit(IpAddr::from(n.to_be_bytes()), Duration::from_secs(1));
         }
-        assert!(log.peers.lock().unwrap().len() <= PEERS_MAX);
+        assert!(log.peers.lock().len() <= PEERS_MAX);
         assert_eq!(log.admit(peer(1), Duration::from_secs(3)), Some(0));
     }
 }

@@ -3,10 +3,8 @@
 //! Not an `async` function: its future does nothing before the first poll, but an append has its place in the log from the call on. And a future
 //! that may wait must be boxed before that poll, which would cost each small append an allocation.
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either, Ready, ready};
 use tokio::sync::oneshot;
-
-use super::blocking::block_on;
 
 /// The result of an operation that rarely waits. Without a wait it costs no allocation.
 #[must_use = "a result that follows later is lost unless it is awaited"]
@@ -25,20 +23,9 @@ impl<T: Send + 'static> MaybeFuture<T> {
         (sender, Self::Pending(Box::pin(async move { receiver.await.unwrap_or_else(|_| lost()) })))
     }
 
-    /// Waits for the result.
-    pub async fn wait(self) -> T {
-        match self {
-            Self::Ready(value) => value,
-            Self::Pending(future) => future.await,
-        }
-    }
-
     /// Blocks the thread until the result is available. For threads that may block: tools, tests, housekeeping.
     pub fn wait_blocking(self) -> T {
-        match self {
-            Self::Ready(value) => value,
-            Self::Pending(future) => block_on(future),
-        }
+        pollster::block_on(self)
     }
 
     /// Applies `change` to the result.
@@ -54,6 +41,18 @@ impl<T: Send + 'static> MaybeFuture<T> {
         match self {
             Self::Ready(value) => Some(value),
             Self::Pending(_) => None,
+        }
+    }
+}
+
+impl<T> IntoFuture for MaybeFuture<T> {
+    type Output = T;
+    type IntoFuture = Either<Ready<T>, BoxFuture<'static, T>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        match self {
+            Self::Ready(value) => Either::Left(ready(value)),
+            Self::Pending(future) => Either::Right(future),
         }
     }
 }

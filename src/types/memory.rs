@@ -22,8 +22,6 @@ use std::task::{Context, Poll};
 
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
-use super::blocking::block_on;
-
 /// A memory limit for many holders.
 #[derive(Debug)]
 pub struct MemoryBudget {
@@ -131,7 +129,7 @@ impl HeldMemory {
 
     /// As [`HeldMemory::poll_grow`], but blocks the thread while it waits.
     pub fn grow_blocking(&mut self, step: usize, rest: usize) {
-        block_on(poll_fn(|cx| self.poll_grow(cx, step, rest, true)));
+        pollster::block_on(poll_fn(|cx| self.poll_grow(cx, step, rest, true)));
     }
 
     /// Returns unused memory that was taken in steps.

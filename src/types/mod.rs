@@ -6,9 +6,9 @@
 //!
 //! Read first: [`ids`].
 
-pub mod blocking;
 pub mod checksum;
 pub mod clock;
+mod enumeration;
 pub mod ids;
 pub mod maybe_future;
 pub mod memory;
@@ -18,8 +18,10 @@ pub mod random;
 pub mod rules;
 pub mod seeded;
 pub mod text;
+pub mod throttle;
 
 pub use clock::{Clock, Millis};
+pub(crate) use enumeration::enumeration;
 pub use ids::{
     BrokerEpoch, BrokerId, ControllerEpoch, LeaderEpoch, Offset, PartitionEpoch, Producer, ProducerEpoch,
     ProducerId, TopicId,

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 pub const TOPIC_NAME_LENGTH_MAX: usize = 249;
 
 /// A topic name that is legal as Kafka defines it, hence safe in paths and keys. Cheap to clone.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[serde(transparent)]
 pub struct TopicName(Arc<str>);
 
 /// Why a text cannot name a topic.
@@ -81,12 +82,6 @@ impl fmt::Display for TopicName {
 impl fmt::Debug for TopicName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.0, f)
-    }
-}
-
-impl Serialize for TopicName {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&self.0)
     }
 }
 

@@ -14,7 +14,8 @@ use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::metadata::{MetadataError, PartitionOutcome};
 use crate::replication::election::{self, HandOver};
-use crate::telemetry::replication::{self as numbers, Won};
+use crate::telemetry::events;
+use crate::telemetry::labels::Won;
 use crate::types::BrokerId;
 
 /// Most hand-overs of one batch. The next batch uses the newest image.
@@ -191,7 +192,7 @@ async fn send(broker: &Broker, changes: Vec<PartitionChange>) -> usize {
     let asked = changes.len();
     let outcomes = broker.metadata().change_partitions(changes).await;
     let written = outcomes.iter().filter(|outcome| matches!(outcome, PartitionOutcome::Written(_))).count();
-    (0..written).for_each(|_| numbers::elected(Won::HandOver));
+    (0..written).for_each(|_| events::elected(Won::HandOver));
     if written > 0 {
         info!(partitions = written, asked, "handed leaderships over");
     }

@@ -23,7 +23,7 @@ use super::absent::{AbsentBrokers, HOLD_MAX};
 use crate::metadata::image::{BrokerImage, ClusterImage, ReplicaEntry};
 use crate::protocol::peer::{Peer, PeerError};
 use crate::security::client::ClientSecurity;
-use crate::telemetry::replication as numbers;
+use crate::telemetry::events;
 use crate::types::{BrokerId, TopicId};
 
 /// Most brokers that one broker watches.
@@ -214,7 +214,7 @@ async fn end_dead_session(broker: Arc<Broker>, watched: Watched) {
         if !broker.metadata().is_fenced() {
             match broker.metadata().end_session_of(entry).await {
                 Ok(true) => {
-                    numbers::session_ended();
+                    events::SESSIONS_ENDED.count();
                     warn!(
                         dead = %entry.id, broker_epoch = %entry.epoch, address = watched.address,
                         "broker is dead: its connection closed and its port refuses; its session is ended"

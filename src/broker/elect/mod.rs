@@ -23,7 +23,8 @@ use super::images::Images;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, ReplicaEntry, TopicImage};
 use crate::replication::election::{Ballot, ElectionRules, Grounds};
-use crate::telemetry::replication::{self as numbers, Won};
+use crate::telemetry::events;
+use crate::telemetry::labels::Won;
 use crate::types::{TopicId, random};
 use vacant::Vacancies;
 
@@ -113,7 +114,7 @@ fn report_outcomes(broker: &Broker, ballots: &[Ballot], outcomes: &[PartitionOut
         match outcome {
             PartitionOutcome::Written(_) => {
                 won += 1;
-                numbers::elected(won_by(ballot.grounds));
+                events::elected(won_by(ballot.grounds));
                 if ballot.grounds >= Grounds::LastKnownLeader {
                     let topic = doubtful.entry((ballot.grounds, ballot.change.topic)).or_default();
                     topic.push(ballot.change.partition);
@@ -121,7 +122,7 @@ fn report_outcomes(broker: &Broker, ballots: &[Ballot], outcomes: &[PartitionOut
             }
             PartitionOutcome::Rejected => {
                 lost += 1;
-                numbers::ballot_lost();
+                events::BALLOTS_LOST.count();
             }
             PartitionOutcome::Unknown { why } => failed = Some(why.clone()),
             PartitionOutcome::NotSent(error) => failed = Some(error.to_string()),

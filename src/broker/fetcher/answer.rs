@@ -9,7 +9,7 @@ use crate::protocol::error::ErrorCode;
 use crate::protocol::fetch_body::{EpochEndOffset, FetchedPartition};
 use crate::replication::follower::{self, OutOfRange};
 use crate::replication::{Partition, PartitionError};
-use crate::telemetry::replication as metrics;
+use crate::telemetry::events;
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
 /// Why a partition cannot continue at once.
@@ -143,7 +143,7 @@ fn truncate(partition: &Arc<Partition>, follows: Follows, to: Offset) -> Respons
     let high_watermark = partition.log().high_watermark();
     let epoch = follows.epoch;
     if to < high_watermark {
-        metrics::cut_below_high_watermark();
+        events::CUTS_BELOW_HIGH_WATERMARK.count();
         if follows.in_sync {
             return failed(FetchFailure::CommittedDataMissing { epoch, to, high_watermark });
         }

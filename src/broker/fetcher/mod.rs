@@ -11,7 +11,6 @@ mod answer;
 mod session;
 #[cfg(test)]
 mod tests;
-mod throttle;
 mod worker;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -21,15 +20,16 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::partitions::PartitionId;
 use crate::config::ReplicationConfig;
 use crate::metadata::image::{BrokerImage, ClusterImage, PartitionImage, ReplicaEntry};
 use crate::replication::Partition;
 use crate::security::client::ClientSecurity;
+use crate::types::throttle::SharedThrottle;
 use crate::types::{BrokerId, LeaderEpoch};
 
-use self::throttle::Throttle;
 use self::worker::Worker;
 
 /// Most threads that the fetchers share. One thread can append the records of several leaders at the speed of a network.
@@ -50,8 +50,10 @@ struct FetcherContext {
     epoch: AtomicI64,
     /// Replicas that are not fetched again until a restart, because their leaders lack committed records.
     stopped: Mutex<HashSet<PartitionId>>,
-    /// Limits the fetches of partitions with [`Followed::is_throttled`].
-    throttle: Throttle,
+    /// Limits the fetches of partitions with [`Followed::is_throttled`]. One response may exceed the rate; the next fetch waits.
+    throttle: SharedThrottle,
+    /// The throttle's clock begins here.
+    started: Instant,
 }
 
 #[derive(Default)]
@@ -109,7 +111,8 @@ impl Fetchers {
             me,
             epoch: AtomicI64::new(-1),
             stopped: Mutex::new(HashSet::new()),
-            throttle: Throttle::unlimited(),
+            throttle: SharedThrottle::default(),
+            started: tokio::time::Instant::now(),
         };
         Self { shared: Arc::new(shared), state: Mutex::default() }
     }
@@ -137,8 +140,8 @@ impl Fetchers {
     }
 
     /// Limits the bytes per second that are fetched for throttled replicas.
-    pub fn set_copy_rate(&self, bytes_per_second: u64) {
-        self.shared.throttle.set_rate(bytes_per_second, tokio::time::Instant::now());
+    pub fn set_copy_rate(&self, bytes_per_second: f64) {
+        self.shared.throttle.set_rate(bytes_per_second);
     }
 
     /// Applies the leader that `partition` follows now. `record` is the state that the partition has applied. Cheap if nothing changed.

@@ -62,7 +62,7 @@ async fn follower_copies_all_bytes_and_the_high_watermark() {
     lead(&first.partitions[0], 4, &["one more"]);
     eventually("the follower's high watermark", || follower.partitions[0].log().high_watermark() >= at(40))
         .await;
-    assert_eq!(*served.senders.lock().unwrap(), [(ME, 101)].into(), "every fetch contains the broker epoch");
+    assert_eq!(*served.senders.lock(), [(ME, 101)].into(), "every fetch contains the broker epoch");
     assert_eq!(served.connections.load(Ordering::SeqCst), 1);
 }
 
@@ -87,7 +87,7 @@ async fn logs_that_diverge_over_several_epochs_become_equal_in_several_rounds() 
     follow(&fetchers, &follower, &image, &state);
     equal(&first, &follower, 0).await;
     equal(&first, &follower, 1).await;
-    let asked = served.asked.lock().unwrap().clone();
+    let asked = served.asked.lock().clone();
     let mut positions: Vec<_> = asked.iter().filter(|it| it.0 == 0).map(|it| (it.1, it.2)).collect();
     // A request that changes the other partition repeats the position of this one.
     positions.dedup();
@@ -118,11 +118,11 @@ async fn in_sync_replica_stops_instead_of_truncating_committed_records() {
             // The replica stays stopped under the next leader.
             let state = record(0, 4, in_sync);
             first.take(&image, &state);
-            let asked = served.asked.lock().unwrap().len();
+            let asked = served.asked.lock().len();
             follow(&fetchers, &follower, &image, &state);
             lead(&first.partitions[1], 4, &["and on"]);
             equal(&first, &follower, 1).await;
-            assert!(served.asked.lock().unwrap()[asked..].iter().all(|it| it.0 == 1));
+            assert!(served.asked.lock()[asked..].iter().all(|it| it.0 == 1));
         } else {
             lead(&first.partitions[0], 3, &["goes on"]);
             equal(&first, &follower, 0).await;
@@ -190,7 +190,7 @@ async fn failing_partition_does_not_delay_others() {
     for fault in faults {
         let (first, follower) = (Replica::new(0, 2, &config), Replica::new(ME, 2, &config));
         let served = Leader::new(first.partitions.clone());
-        served.faults.lock().unwrap().insert(0, fault);
+        served.faults.lock().insert(0, fault);
         let socket = served.serve().await;
         let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
         first.take(&image, &state);
@@ -202,10 +202,10 @@ async fn failing_partition_does_not_delay_others() {
             equal(&first, &follower, 1).await;
         }
         assert_eq!(follower.partitions[0].log().log_end_offset(), at(0), "{fault:?}");
-        served.faults.lock().unwrap().clear();
+        served.faults.lock().clear();
         equal(&first, &follower, 0).await;
         // The fetcher retries, with pauses.
-        let asked = served.asked.lock().unwrap().iter().filter(|it| it.0 == 0).count();
+        let asked = served.asked.lock().iter().filter(|it| it.0 == 0).count();
         assert!((2..2000).contains(&asked), "{fault:?}: {asked}");
     }
 }
@@ -292,9 +292,8 @@ async fn added_partition_does_not_wait_for_long_poll_of_others() {
     lead(&first.partitions[0], 1, &["first"]);
     equal(&first, &follower, 0).await;
     // The long poll returns nothing for the first partition for two minutes.
-    let asked = |index: i32, offset: i64| {
-        served.asked.lock().unwrap().iter().any(|it| (it.0, it.1) == (index, offset))
-    };
+    let asked =
+        |index: i32, offset: i64| served.asked.lock().iter().any(|it| (it.0, it.1) == (index, offset));
     eventually("the long poll", || asked(0, 1)).await;
     let begun = Instant::now();
     fetchers.follow(&follower.partitions[1], &state);
@@ -316,7 +315,7 @@ async fn idle_leader_is_polled_less_often_until_records_arrive() {
     let fetchers =
         Fetchers::new(BrokerId(ME), ReplicationConfig { fetch_wait_max_ms: 1, ..keys() }, Arc::default());
     follow(&fetchers, &follower, &image, &state);
-    let waits = || served.waits.lock().unwrap().clone();
+    let waits = || served.waits.lock().clone();
     eventually("the waits grow", || waits().contains(&256)).await;
     assert_eq!(waits()[0], 0, "the session opens at once, so that partitions can be added to it");
     assert!(waits().iter().all(|wait| *wait <= 5_000), "a part of the lag allowed: {:?}", waits());
@@ -383,7 +382,7 @@ async fn with_flush_ack_follower_reports_only_synced_offsets() {
     }
     let served = Leader::new(first.partitions.clone());
     let log = Arc::clone(follower.partitions[0].log());
-    *served.look.lock().unwrap() = Some(Box::new(move |_, offset| {
+    *served.look.lock() = Some(Box::new(move |_, offset| {
         assert!(log.recovery_point() >= at(offset), "{offset} is reported before it is synced");
     }));
     let socket = served.serve().await;
@@ -395,7 +394,7 @@ async fn with_flush_ack_follower_reports_only_synced_offsets() {
         lead(&first.partitions[0], 1, &[&format!("{round}")]);
         equal(&first, &follower, 0).await;
     }
-    eventually("the log end is reported", || served.asked.lock().unwrap().iter().any(|it| it.1 == 13)).await;
+    eventually("the log end is reported", || served.asked.lock().iter().any(|it| it.1 == 13)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -411,7 +410,7 @@ async fn added_replica_is_copied_at_limited_rate_without_delaying_others() {
     follower.take(&image, &in_sync);
     let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
     // The leader returns 300 bytes at a time.
-    fetchers.set_copy_rate(1);
+    fetchers.set_copy_rate(1.0);
     fetchers.set_brokers(&image, follower.me);
     fetchers.follow(&follower.partitions[0], &added);
     fetchers.follow(&follower.partitions[1], &in_sync);
@@ -422,7 +421,7 @@ async fn added_replica_is_copied_at_limited_rate_without_delaying_others() {
         equal(&first, &follower, 1).await;
     }
     assert!(copied.log_end_offset() < at(10), "the next are due after minutes");
-    fetchers.set_copy_rate(u64::MAX);
+    fetchers.set_copy_rate(f64::MAX);
     equal(&first, &follower, 0).await;
 }
 

@@ -32,6 +32,8 @@ use crate::types::{BrokerId, LeaderEpoch, MaybeFuture, TopicId};
 
 /// The first pause after a failure; it doubles up to `replica.fetch.backoff.ms`.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
+/// Longest pause of a throttled partition: the rate may change meanwhile.
+const THROTTLED_MAX: Duration = Duration::from_secs(1);
 /// Time limit for opening a connection.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// How long the next fetch waits for pending disk accesses before it is sent without their partitions.
@@ -132,25 +134,18 @@ impl Worker {
                 Some(Err(error)) => Ended::Lost(error),
                 None => Ended::NotNeeded,
             };
-            match ended {
-                Ended::NotNeeded => failures = 0,
-                Ended::Session(code) => {
-                    debug!(leader = %self.leader, %code, "fetch session starts again");
-                    failures += 1;
-                }
+            match &ended {
+                Ended::NotNeeded => {}
+                Ended::Session(code) => debug!(leader = %self.leader, %code, "fetch session starts again"),
                 Ended::Lost(error) if failures == 0 => {
                     info!(leader = %self.leader, %error, "connection to a leader is lost");
-                    failures += 1;
                 }
-                Ended::Lost(error) => {
-                    debug!(leader = %self.leader, %error, "no connection to a leader");
-                    failures += 1;
-                }
+                Ended::Lost(error) => debug!(leader = %self.leader, %error, "no connection to a leader"),
                 Ended::Silent => {
-                    warn!(leader = %self.leader, address = %address, "a leader does not respond");
-                    failures += 1;
+                    warn!(leader = %self.leader, address = %address, "a leader does not respond")
                 }
             }
+            failures = if matches!(ended, Ended::NotNeeded) { 0 } else { failures + 1 };
             // The first retry has no pause.
             if failures > 1 {
                 self.pause(self.pause_after(failures - 1), &address).await;
@@ -374,9 +369,10 @@ impl Worker {
                 continue;
             }
             if part.followed.is_throttled
-                && let Some(until) = self.shared.throttle.wait(tokio::time::Instant::now())
+                && let pause = self.shared.throttle.add(0, None, self.shared.started.elapsed())
+                && !pause.is_zero()
             {
-                self.rest(key, until);
+                self.rest(key, tokio::time::Instant::now() + pause.min(THROTTLED_MAX));
                 continue;
             }
             let position = partition.position();
@@ -427,7 +423,7 @@ impl Worker {
         }
         if part.followed.is_throttled {
             let bytes = answer.records.iter().map(Bytes::len).sum();
-            self.shared.throttle.took(bytes, tokio::time::Instant::now());
+            self.shared.throttle.add(bytes, None, self.shared.started.elapsed());
         }
         let follows = Follows { epoch: part.followed.epoch, in_sync: part.followed.in_sync };
         let followed = part.followed.clone();

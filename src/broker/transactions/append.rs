@@ -83,7 +83,7 @@ impl Broker {
         options: AppendOptions,
     ) -> Result<AppendOptions, TransactionalAppendError> {
         let guard = partition.log().verification_guard(from.producer, partition.role().epoch());
-        let guard = guard.wait().await.map_err(PartitionError::from)?;
+        let guard = guard.await.map_err(PartitionError::from)?;
         let is_checked = from.adds_partitions || self.transactions().settings().partition_verification_enable;
         if guard.is_some() && is_checked {
             // Checked first, because a partition that is added here and led elsewhere would need a marker for nothing.

@@ -66,7 +66,7 @@ impl Broker {
         };
         let batch = end.marker.batch(end.producer, self.clock.now_ms());
         let acks = Acks { all_within: Some(COMMIT_TIMEOUT), ..Acks::LEADER };
-        partition.append_as_leader(batch, acks, options).wait().await?;
+        partition.append_as_leader(batch, acks, options).await?;
         Ok(())
     }
 

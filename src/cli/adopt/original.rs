@@ -255,7 +255,7 @@ fn check_config(config: &Config, entity: &ConfigEntity, key: &str, value: &str) 
         ConfigEntity::ClusterDefault => Owner::AllBrokers,
         _ => return Err("ketcd has no such configuration".to_owned()),
     };
-    let change = [Change { name: key, op: AlterOp::Set, value: Some(value) }];
+    let change = [Change::new(key, AlterOp::Set, Some(value))];
     let checked = validate_change(config, &Dynamic::default(), owner, &BTreeMap::new(), &change);
     checked.map(drop).map_err(|error| error.to_string())
 }

@@ -105,7 +105,7 @@ impl Cluster {
             values.extend(result.configs.into_iter().map(|config| ConfigValue {
                 key: config.name.to_string(),
                 value: config.value.map(|value| value.to_string()),
-                source: ConfigSource::from_code(config.config_source),
+                source: ConfigSource::from_code(config.config_source).unwrap_or(ConfigSource::Other),
                 read_only: config.read_only,
                 is_hidden: config.is_sensitive,
             }));

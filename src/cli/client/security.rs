@@ -95,7 +95,7 @@ impl Settings {
 
     fn keys(&self) -> Outcome<ClientKeys> {
         let name = self.get(&["security.protocol"]).unwrap_or("PLAINTEXT");
-        let protocol = SecurityProtocol::named(name).ok_or_else(|| {
+        let protocol = SecurityProtocol::named(&name.to_ascii_uppercase()).ok_or_else(|| {
             let names = SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ");
             CliError::usage(format!("security.protocol={name} is none of {names}"))
         })?;

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::{files, load_file, options};
 use crate::config::*;
@@ -244,10 +246,10 @@ fn changed_etcd_password_is_read_again() {
     options.set = vec!["etcd.endpoints=https://etcd:2379".into(), "etcd.user=ketcd".into()];
     options.read = {
         let password = Arc::clone(&password);
-        Arc::new(move |_: &Path| Ok(password.lock().unwrap().clone()))
+        Arc::new(move |_: &Path| Ok(password.lock().clone()))
     };
     let config = load(&options).unwrap();
-    *password.lock().unwrap() = "new\n".into();
+    *password.lock() = "new\n".into();
     assert_eq!(config.etcd_password_now().as_deref(), Some("new"));
 }
 
@@ -346,8 +348,8 @@ fn described_broker_has_effective_values_and_hides_secrets() {
     assert!(rows.iter().all(|row| !row.documentation.is_empty() && row.name != "zookeeper.connect"));
 }
 
-const fn set<'a>(name: &'a str, value: &'a str) -> Change<'a> {
-    Change { name, op: AlterOp::Set, value: Some(value) }
+fn set(name: &str, value: &str) -> Change {
+    Change::new(name, AlterOp::Set, Some(value))
 }
 
 #[test]
@@ -357,14 +359,14 @@ fn topic_changes_are_applied_to_current_configuration() {
     let current = map(&[("retention.ms", "1"), ("gone.with.the.update", "x")]);
     let changes = [
         set("segment.bytes", " 1048576 "),
-        Change { name: "retention.ms", op: AlterOp::Delete, value: None },
-        Change { name: "cleanup.policy", op: AlterOp::Append, value: Some("compact") },
-        Change { name: "gone.with.the.update", op: AlterOp::Delete, value: None },
-        Change { name: "never.was", op: AlterOp::Delete, value: None },
+        Change::new("retention.ms", AlterOp::Delete, None),
+        Change::new("cleanup.policy", AlterOp::Append, Some("compact")),
+        Change::new("gone.with.the.update", AlterOp::Delete, None),
+        Change::new("never.was", AlterOp::Delete, None),
     ];
     let after = validate_change(&config, &dynamic, Owner::Topic, &current, &changes).unwrap();
     assert_eq!(after, map(&[("segment.bytes", "1048576"), ("cleanup.policy", "delete,compact")]));
-    let subtract = [Change { name: "cleanup.policy", op: AlterOp::Subtract, value: Some("delete") }];
+    let subtract = [Change::new("cleanup.policy", AlterOp::Subtract, Some("delete"))];
     let after = validate_change(&config, &dynamic, Owner::Topic, &after, &subtract).unwrap();
     assert_eq!(after["cleanup.policy"], "compact");
     let repeated = [set("cleanup.policy", "delete, compact,delete")];
@@ -375,7 +377,7 @@ fn topic_changes_are_applied_to_current_configuration() {
 #[test]
 fn rejected_changes_report_key_value_and_rule() {
     let config = with_set(Mode::Dev, &[]);
-    let topic = |change: Change<'_>| {
+    let topic = |change: Change| {
         validate_change(&config, &Dynamic::default(), Owner::Topic, &BTreeMap::new(), &[change]).unwrap_err()
     };
     for (change, text) in [
@@ -393,7 +395,7 @@ fn rejected_changes_report_key_value_and_rule() {
             "invalid value shred for configuration cleanup.policy: it must be a list of compact, delete, each at most once",
         ),
         (
-            Change { name: "retention.ms", op: AlterOp::Append, value: Some("1") },
+            Change::new("retention.ms", AlterOp::Append, Some("1")),
             "configuration retention.ms is not a list: nothing can be appended to it",
         ),
         (
@@ -409,7 +411,7 @@ fn rejected_changes_report_key_value_and_rule() {
         assert_eq!(error.to_string(), text);
         assert!(matches!(error, AlterError::Config(_)));
     }
-    let none = topic(Change { name: "retention.ms", op: AlterOp::Set, value: None });
+    let none = topic(Change::new("retention.ms", AlterOp::Set, None));
     assert!(matches!(none, AlterError::Request(_)));
     let lags = [set("min.compaction.lag.ms", "9"), set("max.compaction.lag.ms", "8")];
     let error =
@@ -445,14 +447,14 @@ fn group_configuration_respects_bounds_and_heartbeat_interval() {
     assert_eq!((interval.value.as_deref(), interval.source), (Some("1000"), ConfigSource::Group));
     assert_eq!(row(&rows, "consumer.session.timeout.ms").source, ConfigSource::Default);
     // A value outside of bounds that were changed later can still be deleted.
-    let delete = [Change { name: "consumer.heartbeat.interval.ms", op: AlterOp::Delete, value: None }];
+    let delete = [Change::new("consumer.heartbeat.interval.ms", AlterOp::Delete, None)];
     assert_eq!(validate_change(&config, &dynamic, Owner::Group, &after, &delete), Ok(BTreeMap::new()));
 }
 
 #[test]
 fn only_dynamic_broker_keys_change_at_run_time() {
     let config = with_set(Mode::Dev, &[]);
-    let change = |scope, change: Change<'_>| {
+    let change = |scope, change: Change| {
         validate_change(&config, &Dynamic::default(), scope, &BTreeMap::new(), &[change])
             .map_err(|error| error.to_string())
     };

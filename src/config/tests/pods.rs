@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::options;
 use crate::config::*;
@@ -62,7 +64,7 @@ fn zone_can_come_from_one_file_per_node() {
 #[test]
 fn load_balancer_addresses_are_read_again_from_files() {
     let files: Arc<Mutex<BTreeMap<PathBuf, String>>> = Arc::default();
-    let put = |path: &str, text: &str| drop(files.lock().unwrap().insert(path.into(), text.to_owned()));
+    let put = |path: &str, text: &str| drop(files.lock().insert(path.into(), text.to_owned()));
     let mut options = pod_options(&[
         ("POD_NAME", "kafka-1"),
         ("KETCD_LISTENERS", "INTERNAL://:9092,EXTERNAL://:9094"),
@@ -72,7 +74,7 @@ fn load_balancer_addresses_are_read_again_from_files() {
     options.read = {
         let files = Arc::clone(&files);
         Arc::new(move |path: &Path| {
-            let found = files.lock().unwrap().get(path).cloned();
+            let found = files.lock().get(path).cloned();
             found.ok_or_else(|| std::io::ErrorKind::NotFound.into())
         })
     };

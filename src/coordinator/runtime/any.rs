@@ -2,8 +2,8 @@
 
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -64,7 +64,7 @@ impl<S: Shard> AnyCoordinator for Coordinator<S> {
     }
 
     fn lead(&self, partitions: i32, led: Vec<Led>) {
-        let _one_at_a_time = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.changing.lock();
         let before = self.shards.load_full();
         let mut after = BTreeMap::new();
         for led in led {
@@ -137,7 +137,7 @@ impl<S: Shard> AnyCoordinator for Coordinator<S> {
     }
 
     fn totals(&self) -> Totals {
-        *self.shared.totals.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.shared.totals.lock()
     }
 }
 

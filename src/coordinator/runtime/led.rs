@@ -1,10 +1,11 @@
 //! One partition of the internal topic that this broker leads, in one leader epoch.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tracing::{error, info};
 
@@ -78,11 +79,6 @@ impl<S: Shard> LedShard<S> {
         shard
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<S>> {
-        // A panic of the shard's logic is caught. A panic in this file leaves the state consistent.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn target(&self) -> Target<'_> {
         Target { log: self.log.as_ref(), epoch: self.epoch, now: self.shared.clock.elapsed() }
     }
@@ -94,7 +90,7 @@ impl<S: Shard> LedShard<S> {
 
     /// Whether the state was dropped for good.
     pub fn is_gone(&self) -> bool {
-        matches!(&*self.lock(), State::Gone)
+        matches!(&*self.state.lock(), State::Gone)
     }
 
     /// Passes a command to the shard. The receiver gets the answer.
@@ -107,7 +103,7 @@ impl<S: Shard> LedShard<S> {
         }
         let ticket = self.shared.next_ticket();
         let (sender, receiver) = oneshot::channel();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match &mut *state {
             State::Active(active) if !self.shared.is_stopping() => active.wait(ticket, sender),
             state => return Err(state.refusal()),
@@ -119,7 +115,7 @@ impl<S: Shard> LedShard<S> {
     /// Handles a new image and expired deadlines. While too few replicas are in sync, they wait: the records of the turn would be refused,
     /// and the state dropped and loaded again, with the same deadlines.
     pub fn tick(self: &Arc<Self>) {
-        let state = self.lock();
+        let state = self.state.lock();
         if matches!(&*state, State::Active(_)) && !self.log.accepts_records() {
             let again = self.shared.now().elapsed_ms + TICK_AGAIN_MS;
             self.deadline.store(again, Ordering::SeqCst);
@@ -144,7 +140,7 @@ impl<S: Shard> LedShard<S> {
 
     /// Calls `look` with the shard, if it is loaded.
     pub fn look<T>(&self, look: impl FnOnce(&S) -> T) -> Option<T> {
-        match &*self.lock() {
+        match &*self.state.lock() {
             State::Active(active) => Some(look(&active.shard)),
             State::Loading(_) | State::Gone => None,
         }
@@ -152,14 +148,14 @@ impl<S: Shard> LedShard<S> {
 
     /// Ends the parked requests because the broker stops. Answers that wait for the log are still sent.
     pub fn end_parked(&self) {
-        if let State::Active(active) = &mut *self.lock() {
+        if let State::Active(active) = &mut *self.state.lock() {
             active.end_parked(ErrorCode::NotCoordinator);
         }
     }
 
     /// This broker no longer leads the partition in this epoch: drops all state (rule G2).
     pub fn resign(&self) {
-        let before = std::mem::replace(&mut *self.lock(), State::Gone);
+        let before = std::mem::replace(&mut *self.state.lock(), State::Gone);
         self.deadline.store(NEVER, Ordering::SeqCst);
         if let State::Active(active) = before {
             active.end(ErrorCode::NotCoordinator);
@@ -239,7 +235,7 @@ impl<S: Shard> LedShard<S> {
 
     /// Passes the result of a task to the shard, unless it was dropped since.
     fn task_done(self: &Arc<Self>, attempt: u64, command: S::Command) {
-        let state = self.lock();
+        let state = self.state.lock();
         if matches!(&*state, State::Active(active) if active.attempt == attempt) {
             let ticket = self.shared.next_ticket();
             self.turn(state, |shard, context| shard.step(context, ticket, command));
@@ -273,14 +269,14 @@ impl<S: Shard> LedShard<S> {
     /// Waits until a request has waited for the replicas for the commit timeout, and answers it with an error.
     async fn time_out_answers(&self, attempt: u64) {
         let timeout = self.shared.options.commit_timeout;
-        let since = match &*self.lock() {
+        let since = match &*self.state.lock() {
             State::Active(active) if active.attempt == attempt => active.waiting_since(),
             _ => None,
         };
         let waited = since.map_or(Duration::ZERO, |since| self.shared.clock.elapsed().saturating_sub(since));
         // If no answer waits now, one may start to wait during the sleep.
         tokio::time::sleep(timeout.saturating_sub(waited)).await;
-        if let State::Active(active) = &mut *self.lock()
+        if let State::Active(active) = &mut *self.state.lock()
             && active.attempt == attempt
             && let Some(until) = self.shared.clock.elapsed().checked_sub(timeout)
         {
@@ -293,7 +289,7 @@ impl<S: Shard> LedShard<S> {
         attempt: u64,
         go_on: impl FnOnce(&mut Active<S>, &Target<'_>) -> Result<Option<Work>, LogRefused>,
     ) -> Option<Work> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let done = match &mut *state {
             State::Active(active) if active.attempt == attempt => go_on(active, &self.target()),
             _ => return None,
@@ -332,7 +328,7 @@ impl<S: Shard> LedShard<S> {
         let shard = Arc::clone(self);
         self.shared.runtime.spawn(async move {
             tokio::time::sleep(RELOAD_AFTER).await;
-            if shard.lock().is_loading(attempt) {
+            if shard.state.lock().is_loading(attempt) {
                 shard.load(attempt);
             }
         });
@@ -379,7 +375,7 @@ impl<S: Shard> LedShard<S> {
 
     /// The shard after a replay of the log up to its end; `None` if the load was superseded.
     async fn replayed(self: &Arc<Self>, attempt: u64) -> Result<Option<(S, Offset, Replayed)>, LogRefused> {
-        self.log.ready().wait().await?;
+        self.log.ready().await?;
         let _permit = self.shared.loads.acquire().await;
         let this = Arc::clone(self);
         // A million records take a while, so the replay runs on a blocking thread.
@@ -393,7 +389,7 @@ impl<S: Shard> LedShard<S> {
         let mut shard = S::default();
         let mut replayed = Replayed::default();
         while from < end {
-            if !self.lock().is_loading(attempt) {
+            if !self.state.lock().is_loading(attempt) {
                 return Ok(None);
             }
             let chunks = self.log.read(from, end, self.shared.options.load_bytes).wait_blocking()?;
@@ -406,7 +402,7 @@ impl<S: Shard> LedShard<S> {
     }
 
     fn activate(self: &Arc<Self>, attempt: u64, shard: S, end: Offset) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if !state.is_loading(attempt) {
             return;
         }

@@ -1,10 +1,10 @@
 //! State shared by all shards of a coordinator.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
@@ -42,7 +42,7 @@ impl<S: Shard> Shared<S> {
     }
 
     pub fn count(&self, add: impl FnOnce(&mut Totals)) {
-        add(&mut self.totals.lock().unwrap_or_else(PoisonError::into_inner));
+        add(&mut self.totals.lock());
     }
 
     pub fn next_ticket(&self) -> Ticket {

@@ -93,7 +93,7 @@ impl TransactionValue {
             previous,
             next_id: self.next_id,
             timeout_ms: self.timeout_ms,
-            state: State::of_number(self.status)?,
+            state: State::from_code(self.status)?,
             partitions: Partitions(self.partitions.unwrap_or_default()),
             updated_ms: self.updated_ms,
             started_ms: self.started_ms,

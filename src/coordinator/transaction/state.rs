@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use crate::protocol::error::ErrorCode;
+use crate::types::enumeration;
 use crate::types::seeded::{Bug, seeded};
 use crate::types::{Millis, Producer, ProducerEpoch, ProducerId};
 
@@ -18,50 +19,20 @@ pub(super) const EPOCH_MAX: ProducerEpoch = ProducerEpoch(i16::MAX);
 
 pub type TransactionalId = Arc<str>;
 
-/// The state of a transactional id, with its number in records (`TransactionState`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
-    /// No transaction since the producer started.
-    Empty,
-    /// A transaction has partitions.
-    Ongoing,
-    /// It will be committed; some partitions lack their marker.
-    PrepareCommit,
-    /// It will be aborted; some partitions lack their marker.
-    PrepareAbort,
-    /// It is committed.
-    CompleteCommit,
-    CompleteAbort,
-}
-
-impl State {
-    const ALL: [Self; 6] = [
-        Self::Empty,
-        Self::Ongoing,
-        Self::PrepareCommit,
-        Self::PrepareAbort,
-        Self::CompleteCommit,
-        Self::CompleteAbort,
-    ];
-
-    pub fn of_number(number: i8) -> Option<Self> {
-        Self::ALL.into_iter().find(|state| *state as i8 == number)
-    }
-
-    /// Kafka's name.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::Ongoing => "Ongoing",
-            Self::PrepareCommit => "PrepareCommit",
-            Self::PrepareAbort => "PrepareAbort",
-            Self::CompleteCommit => "CompleteCommit",
-            Self::CompleteAbort => "CompleteAbort",
-        }
-    }
-
-    pub fn of_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|state| state.name() == name)
+enumeration! {
+    /// The state of a transactional id, with its number in records (`TransactionState`).
+    pub enum State {
+        /// No transaction since the producer started.
+        Empty,
+        /// A transaction has partitions.
+        Ongoing,
+        /// It will be committed; some partitions lack their marker.
+        PrepareCommit,
+        /// It will be aborted; some partitions lack their marker.
+        PrepareAbort,
+        /// It is committed.
+        CompleteCommit,
+        CompleteAbort,
     }
 }
 

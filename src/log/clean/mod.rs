@@ -14,7 +14,7 @@
 //! | `source`, `target` | the segments that are read, and the segment that is written |
 //! | `run` | one cleaning of one log |
 //! | `swap` | replaces segments by cleaned ones, safe against crashes and concurrent changes (rule S11) |
-//! | `throttle`, `threads` | the threads, their I/O limit, the choice of the next log |
+//! | `threads` | the threads, their I/O limit, the choice of the next log |
 //!
 //! Read first: `run`, then `filter`, then `swap`.
 
@@ -26,7 +26,6 @@ mod source;
 pub(in crate::log) mod swap;
 mod target;
 pub(in crate::log) mod threads;
-pub(in crate::log) mod throttle;
 mod transactions;
 
 use std::collections::HashSet;

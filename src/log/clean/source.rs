@@ -7,7 +7,6 @@ use crate::log::handle::Log;
 use crate::log::names::SegmentFile;
 use crate::log::scan::{bring_in, next_position};
 use crate::log::segment::Segment;
-use crate::log::storage::read_lock;
 use crate::protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::Map;
 
@@ -98,7 +97,7 @@ impl Source {
     /// Maps a segment of the log. Of the active segment, maps the current content.
     pub fn open(log: &Arc<Log>, segment: &Arc<Segment>) -> Result<Self, Stopped> {
         // A concurrent swap renames files and replaces the segment.
-        let _no_swap = read_lock(&log.swapping);
+        let _no_swap = log.swapping.read();
         if segment.is_replaced() {
             return Err(Stopped::Aborted);
         }

@@ -21,7 +21,6 @@ use crate::log::open::remove_files;
 use crate::log::scan::{ScanOptions, scan};
 use crate::log::segment::Segment;
 use crate::log::slot::WriterState;
-use crate::log::storage::write_lock;
 use crate::sys::small_file::if_present;
 
 use super::Stopped;
@@ -113,7 +112,7 @@ fn commit(
     segment.set_largest_timestamp(cleaned.largest_timestamp);
     {
         // The lock keeps other threads from opening files by these names: they would read another segment's bytes.
-        let _alone = write_lock(&log.swapping);
+        let _alone = log.swapping.write();
         for source in sources {
             source.set_replaced();
             // The producer snapshot at the first segment's base offset is still valid. A cleaned segment has no aborted records.

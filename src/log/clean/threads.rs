@@ -2,12 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 
 use crate::config::{CleanerConfig, TopicConfig};
 use crate::log::directories::LogDirsInner;
@@ -15,16 +15,17 @@ use crate::log::handle::Log;
 use crate::log::names::SegmentFile;
 use crate::log::offsets::Checkpoint;
 use crate::log::segment::{Need, Segment};
+use crate::log::signal::Stop;
 use crate::log::slot::WriterState;
-use crate::log::storage::{Work, join, lock};
+use crate::log::storage::{Work, join};
 use crate::protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use crate::telemetry::cleaner as metrics;
+use crate::telemetry::events;
+use crate::types::throttle::Throttle;
 use crate::types::{Millis, TopicId, TopicPartition};
 
 use super::Stopped;
 use super::choose::{self, Fact, Facts, Verdict};
 use super::run::{self, Cleaned};
-use super::throttle::Throttle;
 
 /// Shortest time until the next try for a log that could not be cleaned, e.g. because its disk was full.
 const RETRY_MS: Millis = 15_000;
@@ -36,13 +37,10 @@ pub struct Cleaner {
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Control {
     config: ArcSwap<CleanerConfig>,
-    stopped: AtomicBool,
-    /// Paused threads wait on it; `true`: the configuration changed.
-    gate: Mutex<bool>,
-    wake: Condvar,
+    stop: Stop,
     throttle: Mutex<Throttle>,
     /// Logs that a thread is cleaning. Bound: threads.
     busy: Mutex<HashSet<TopicPartition>>,
@@ -69,17 +67,7 @@ impl Cleaner {
     /// A cleaner that does nothing yet.
     pub fn new(config: CleanerConfig) -> Self {
         Self {
-            control: Arc::new(Control {
-                config: ArcSwap::from_pointee(config),
-                stopped: AtomicBool::new(false),
-                gate: Mutex::new(false),
-                wake: Condvar::new(),
-                throttle: Mutex::new(Throttle::default()),
-                busy: Mutex::new(HashSet::new()),
-                uncleanable: Mutex::new(HashMap::new()),
-                postponed: Mutex::new(HashMap::new()),
-                looked: Mutex::new(HashMap::new()),
-            }),
+            control: Arc::new(Control { config: ArcSwap::from_pointee(config), ..Control::default() }),
             threads: Mutex::new(Vec::new()),
         }
     }
@@ -87,14 +75,14 @@ impl Cleaner {
     /// Applies `config` and starts missing threads.
     pub fn configure(&self, shared: &Arc<LogDirsInner>, config: CleanerConfig) {
         self.control.config.store(Arc::new(config));
-        self.control.wake_all();
+        self.control.stop.wake();
         self.start(shared);
     }
 
     /// Starts the configured threads that do not run.
     pub fn start(&self, shared: &Arc<LogDirsInner>) {
         let wanted = self.control.config.load().running_threads();
-        let mut threads = lock(&self.threads);
+        let mut threads = self.threads.lock();
         for number in 0..wanted {
             if self.control.is_stopped() || threads.get(number).is_some_and(|thread| !thread.is_finished()) {
                 continue;
@@ -116,31 +104,30 @@ impl Cleaner {
 
     /// Aborts running cleanings, and starts no more.
     pub fn request_stop(&self) {
-        self.control.stopped.store(true, Ordering::Release);
-        self.control.wake_all();
+        self.control.stop.set();
     }
 
     /// Waits for the end of the threads.
     pub fn stop(&self) {
         self.request_stop();
-        let threads = std::mem::take(&mut *lock(&self.threads));
+        let threads = std::mem::take(&mut *self.threads.lock());
         threads.into_iter().for_each(join);
     }
 
     /// Whether there is a thread that cleans logs.
     pub fn is_running(&self) -> bool {
-        lock(&self.threads).iter().any(|thread| !thread.is_finished())
+        self.threads.lock().iter().any(|thread| !thread.is_finished())
     }
 
     /// The logs that cannot be cleaned.
     pub fn uncleanable(&self) -> HashSet<TopicPartition> {
-        lock(&self.control.uncleanable).keys().map(|(partition, _)| partition.clone()).collect()
+        self.control.uncleanable.lock().keys().map(|(partition, _)| partition.clone()).collect()
     }
 
     /// Whether a log is being cleaned.
     #[cfg(test)]
     pub fn is_busy(&self) -> bool {
-        !lock(&self.control.busy).is_empty()
+        !self.control.busy.lock().is_empty()
     }
 
     /// See [`crate::log::LogDirs::clean_dirtiest`].
@@ -161,14 +148,14 @@ struct Job {
 
 impl Drop for Job {
     fn drop(&mut self) {
-        lock(&self.control.busy).remove(self.log.partition());
+        self.control.busy.lock().remove(self.log.partition());
     }
 }
 
 impl Control {
     /// Whether the cleaner was stopped.
     pub fn is_stopped(&self) -> bool {
-        self.stopped.load(Ordering::Acquire)
+        self.stop.is_set()
     }
 
     /// Runs `work` on the log's queue with its slot, and waits for the result. Returns [`Stopped::Aborted`] if the cleaner stops meanwhile.
@@ -177,29 +164,17 @@ impl Control {
         log: &Arc<Log>,
         work: impl FnOnce(&Arc<Log>, &mut WriterState) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
-        log.run_and_wait(Work::Append, work, || self.is_stopped()).ok_or(Stopped::Aborted)
+        log.run_and_wait(Work::Append, work, &self.stop).ok_or(Stopped::Aborted)
     }
 
     /// Counts `bytes` of I/O, and waits as long as the configured rate requires.
     pub fn wait_for_turn(&self, bytes: usize, now: Duration) {
         let rate = self.config.load().io_max_bytes_per_second;
-        let pause = lock(&self.throttle).moved(bytes, rate, now);
-        if !pause.is_zero() {
-            self.pause(pause);
+        let pause = self.throttle.lock().add(bytes as f64, rate, now);
+        // A rate of 0 does not limit.
+        if rate > 0.0 && !pause.is_zero() {
+            self.stop.wait(pause);
         }
-    }
-
-    /// Waits for `time`, or until the configuration changes or the cleaner stops.
-    fn pause(&self, time: Duration) {
-        let gate = lock(&self.gate);
-        let is_quiet = |changed: &mut bool| !*changed && !self.is_stopped();
-        let waited = self.wake.wait_timeout_while(gate, time, is_quiet);
-        *waited.unwrap_or_else(PoisonError::into_inner).0 = false;
-    }
-
-    fn wake_all(&self) {
-        *lock(&self.gate) = true;
-        self.wake.notify_all();
     }
 
     fn serve(self: Arc<Self>, number: usize, shared: &Weak<LogDirsInner>) {
@@ -213,7 +188,7 @@ impl Control {
                 }
                 None => {
                     let backoff = self.config.load().backoff_ms;
-                    self.pause(Duration::from_millis(u64::try_from(backoff).unwrap_or_default().max(1)));
+                    self.stop.wait(Duration::from_millis(u64::try_from(backoff).unwrap_or_default().max(1)));
                 }
             }
         }
@@ -221,7 +196,7 @@ impl Control {
 
     /// The log that needs cleaning most (`grabFilthiestCompactedLog`).
     fn next(self: &Arc<Self>, shared: &Arc<LogDirsInner>) -> Option<Job> {
-        let logs: Vec<Arc<Log>> = lock(&shared.logs).values().cloned().collect();
+        let logs: Vec<Arc<Log>> = shared.logs.lock().values().cloned().collect();
         self.forget_outdated(&logs);
         let now = shared.clock.now_ms();
         let mut ratio_max = 0.0f64;
@@ -240,17 +215,18 @@ impl Control {
                 best = Some((log, verdict));
             }
         }
-        metrics::looked(ratio_max, lock(&self.uncleanable).len());
+        events::CLEANER_DIRTY_RATIO_MAX.set(ratio_max);
+        events::CLEANER_UNCLEANABLE_LOGS.set(self.uncleanable.lock().len() as f64);
         let (log, verdict) = best?;
-        let is_mine = lock(&self.busy).insert(log.partition().clone());
+        let is_mine = self.busy.lock().insert(log.partition().clone());
         is_mine.then(|| Job { log, verdict, control: Arc::clone(self) })
     }
 
     /// Forgets deleted logs, and that a log cannot be cleaned if its bad segment was replaced.
     fn forget_outdated(&self, logs: &[Arc<Log>]) {
-        let mut uncleanable = lock(&self.uncleanable);
-        let mut looked = lock(&self.looked);
-        let mut postponed = lock(&self.postponed);
+        let mut uncleanable = self.uncleanable.lock();
+        let mut looked = self.looked.lock();
+        let mut postponed = self.postponed.lock();
         if uncleanable.is_empty() && looked.is_empty() && postponed.is_empty() {
             return;
         }
@@ -266,13 +242,13 @@ impl Control {
         log.is_recovered()
             && log.home().check().is_ok()
             && !self.is_postponed(log)
-            && !lock(&self.busy).contains(log.partition())
-            && !lock(&self.uncleanable).contains_key(&(log.partition().clone(), log.topic_id()))
+            && !self.busy.lock().contains(log.partition())
+            && !self.uncleanable.lock().contains_key(&(log.partition().clone(), log.topic_id()))
     }
 
     fn is_postponed(&self, log: &Log) -> bool {
         let now = log.home().clock.elapsed_ms();
-        let postponed = lock(&self.postponed);
+        let postponed = self.postponed.lock();
         // Another log may have the name now.
         postponed
             .get(log.partition())
@@ -282,7 +258,7 @@ impl Control {
     fn postpone(&self, log: &Arc<Log>) {
         let backoff = self.config.load().backoff_ms.max(RETRY_MS);
         let until = log.home().clock.elapsed_ms().saturating_add(backoff);
-        lock(&self.postponed).insert(log.partition().clone(), (Arc::downgrade(log), until));
+        self.postponed.lock().insert(log.partition().clone(), (Arc::downgrade(log), until));
     }
 
     /// Skips the log until the segment at `base` is replaced. Checks the segment: damaged records are reported, and then replaced from
@@ -298,7 +274,7 @@ impl Control {
         if let Err(error) = checked {
             tracing::debug!(partition = %log.partition(), %error, "a segment cannot be checked");
         }
-        lock(&self.uncleanable).insert((log.partition().clone(), log.topic_id()), Arc::downgrade(bad));
+        self.uncleanable.lock().insert((log.partition().clone(), log.topic_id()), Arc::downgrade(bad));
     }
 
     /// Decides whether a log needs cleaning. Opens a closed log only if the verdict may have changed.
@@ -306,14 +282,14 @@ impl Control {
         let topic = log.config();
         let (log_start, log_end) = (log.log_start_offset().get(), log.log_end_offset().get());
         let stable_end = log.last_stable_offset().get();
-        let checkpoint = lock(&log.home().checkpoints).find(Checkpoint::Cleaner, log.partition());
+        let checkpoint = log.home().checkpoints.lock().find(Checkpoint::Cleaner, log.partition());
         let (first_dirty, _) = choose::first_dirty(checkpoint, log_start, log_end);
         let active_base = log.active_base()?;
         if active_base <= first_dirty || stable_end <= first_dirty {
             return None;
         }
         if !log.is_open() {
-            let looked = lock(&self.looked).get(log.partition()).cloned();
+            let looked = self.looked.lock().get(log.partition()).cloned();
             let holds = looked.filter(|looked| {
                 Arc::ptr_eq(&looked.topic, &topic)
                     && (looked.first_dirty, looked.active_base, looked.stable_end)
@@ -340,7 +316,7 @@ impl Control {
             stored.ok()?;
         }
         let looked = Looked { topic, first_dirty, active_base, stable_end, verdict };
-        lock(&self.looked).insert(log.partition().clone(), looked);
+        self.looked.lock().insert(log.partition().clone(), looked);
         Some(verdict)
     }
 
@@ -352,7 +328,10 @@ impl Control {
         let stopped = match result {
             Ok(Ok(cleaned)) => {
                 let Cleaned { keys, bytes_read, bytes_written, end_offset, elapsed, .. } = &cleaned;
-                metrics::cleaned(*bytes_read, *bytes_written, *elapsed);
+                events::CLEANER_RUNS.count();
+                events::CLEANER_READ_BYTES.add(*bytes_read as f64);
+                events::CLEANER_WRITTEN_BYTES.add(*bytes_written as f64);
+                events::CLEANER_LAST_RUN_SECONDS.set(elapsed.as_secs_f64());
                 tracing::info!(partition = %log.partition(), end_offset, keys, bytes_read, bytes_written, ?elapsed, "log cleaned");
                 return Ok(cleaned);
             }
@@ -361,7 +340,7 @@ impl Control {
         };
         match &stopped {
             Stopped::Aborted => {
-                metrics::aborted();
+                events::CLEANER_ABORTED_RUNS.count();
                 if !self.is_stopped() {
                     // The reason may last: other logs come first.
                     self.postpone(log);
@@ -369,11 +348,11 @@ impl Control {
             }
             Stopped::Bad { segment, .. } => {
                 self.skip(log, *segment);
-                metrics::failed();
+                events::CLEANER_FAILED_RUNS.count();
                 tracing::error!(partition = %log.partition(), error = %stopped, "log cannot be cleaned and is skipped until this segment is replaced");
             }
             Stopped::Unusable(_) => {
-                metrics::failed();
+                events::CLEANER_FAILED_RUNS.count();
                 tracing::warn!(partition = %log.partition(), error = %stopped, "log was not cleaned; retrying later");
                 self.postpone(log);
             }

@@ -16,7 +16,6 @@ use crate::log::names::{
 };
 use crate::log::on_disk::write_epochs;
 use crate::log::segment::Segment;
-use crate::log::storage::read_lock;
 use crate::sys::DataFile;
 use crate::types::random;
 
@@ -227,7 +226,7 @@ impl Home {
 
 fn open_source(log: &Log, segment: &Segment) -> io::Result<Arc<DataFile>> {
     // A swap renames files: wait until it ends, then check whether the segment was replaced.
-    let _no_swap = read_lock(&log.swapping);
+    let _no_swap = log.swapping.read();
     if segment.is_replaced() {
         return Err(ErrorKind::NotFound.into());
     }

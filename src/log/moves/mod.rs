@@ -19,9 +19,9 @@ mod thread;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::types::{MaybeFuture, TopicPartition};
@@ -30,7 +30,6 @@ use super::directories::LogDirs;
 use super::error::Unusable;
 use super::handle::Log;
 use super::home::Home;
-use super::storage::lock;
 
 use copy::Copy;
 pub(super) use start::Interrupted;
@@ -130,7 +129,7 @@ impl Move {
 
     /// Creates the copy's directory on disk, so that the move resumes after a restart. Only the first call has an effect.
     fn begin(&self) -> Result<(), Unusable> {
-        let mut beginning = lock(&self.beginning);
+        let mut beginning = self.beginning.lock();
         if matches!(*beginning, Beginning::Asked) {
             *beginning = Beginning::Begun(Copy::begin(&self.log, &self.to)?);
         }
@@ -139,7 +138,7 @@ impl Move {
 
     /// Takes the copy; `None` if it was taken before.
     fn take_copy(&self) -> Option<Copy> {
-        match std::mem::replace(&mut *lock(&self.beginning), Beginning::Over) {
+        match std::mem::replace(&mut *self.beginning.lock(), Beginning::Over) {
             Beginning::Begun(copy) => Some(copy),
             Beginning::Asked | Beginning::Over => None,
         }
@@ -147,7 +146,7 @@ impl Move {
 
     /// Cancels the move unless the copy is replacing the log already. Returns whether it is cancelled.
     fn cancel(&self) -> bool {
-        let mut phase = lock(&self.phase);
+        let mut phase = self.phase.lock();
         if *phase == Phase::Copying {
             *phase = Phase::Cancelled;
         }
@@ -155,12 +154,12 @@ impl Move {
     }
 
     fn is_cancelled(&self) -> bool {
-        *lock(&self.phase) == Phase::Cancelled
+        *self.phase.lock() == Phase::Cancelled
     }
 
     /// After this the move cannot be cancelled. Returns `false` if it was cancelled before.
     fn begin_to_switch(&self) -> bool {
-        let mut phase = lock(&self.phase);
+        let mut phase = self.phase.lock();
         if *phase == Phase::Copying {
             *phase = Phase::Switching;
         }
@@ -210,7 +209,7 @@ impl LogDirs {
         if to.is_cordoned() {
             return Err(MoveError::Cordoned(to.path()));
         }
-        let logs = lock(&self.shared.logs);
+        let logs = self.shared.logs.lock();
         let Some(log) = logs.get(partition) else {
             self.shared.moves.prefer(partition, to.directory_id);
             return Err(MoveError::NoLog);
@@ -227,7 +226,8 @@ impl LogDirs {
     }
 
     /// Sets the total rate of all moves in bytes per second (`replica.alter.log.dirs.io.max.bytes.per.second`).
-    pub fn set_move_rate(&self, bytes_per_second: u64) {
-        self.shared.moves.set_rate(bytes_per_second);
+    pub fn set_move_rate(&self, bytes_per_second: f64) {
+        // A rate of 0 does not limit.
+        self.shared.moves.throttle.set_rate(if bytes_per_second > 0.0 { bytes_per_second } else { f64::MAX });
     }
 }

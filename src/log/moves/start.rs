@@ -13,7 +13,6 @@ use crate::log::names::{
 };
 use crate::log::offsets::offset;
 use crate::log::on_disk::{Found, read_topic_id};
-use crate::log::storage::lock;
 use crate::log::strays::{Extent, extent_on_disk};
 use crate::types::{LeaderEpoch, TopicPartition};
 
@@ -115,6 +114,6 @@ fn keep_as_stray(copy: &Unfinished) -> io::Result<()> {
     let kept = copy.name.strip_suffix(MOVED_DIRECTORY_SUFFIX).unwrap_or(&copy.name);
     let stray = format!("{kept}{STRAY_DIRECTORY_SUFFIX}");
     copy.home.volume.rename(&copy.name, &stray)?;
-    lock(&copy.home.renamed_strays).push(Renamed::read(&copy.home.volume, stray));
+    copy.home.renamed_strays.lock().push(Renamed::read(&copy.home.volume, stray));
     Ok(())
 }

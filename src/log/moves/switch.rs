@@ -27,7 +27,6 @@ use crate::log::home::Home;
 use crate::log::names::{FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, MOVED_LOG, REFUSED_COPY};
 use crate::log::offsets::Checkpoint;
 use crate::log::slot::{Closed, WriterState};
-use crate::log::storage::{lock, write_lock};
 use crate::log::writer::Writer;
 use crate::sys::small_file::if_present;
 use crate::types::{Millis, TopicPartition};
@@ -62,7 +61,7 @@ impl MovedLog {
             log_end: log.log_end_offset().get(),
             log_start: log.log_start_offset().get(),
             high_watermark: log.high_watermark().get(),
-            cleaned: lock(&log.home().checkpoints).find(Checkpoint::Cleaner, log.partition()),
+            cleaned: log.home().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()),
         }
     }
 
@@ -171,8 +170,8 @@ impl Switch {
         to.take_over(log.partition(), &MovedLog::of(log)).map_err(failed)?;
         {
             // The locks keep other threads from syncing the old files instead of the new ones, and from opening a file whose name changes.
-            let _no_sync = lock(&log.syncing);
-            let _alone = write_lock(&log.swapping);
+            let _no_sync = log.syncing.lock();
+            let _alone = log.swapping.write();
             from.give_way(log.partition(), log.config_ref().file_delete_delay_ms)
                 .map_err(|error| from.write_error("move of a log", error))?;
             to.volume.rename(&self.directory, &log.directory()).map_err(failed)?;
@@ -200,7 +199,7 @@ impl Switch {
 impl Home {
     /// Writes the offsets in `moved` to the checkpoints of this log directory.
     fn take_over(&self, partition: &TopicPartition, moved: &MovedLog) -> io::Result<()> {
-        let mut checkpoints = lock(&self.checkpoints);
+        let mut checkpoints = self.checkpoints.lock();
         for kind in Checkpoint::ALL {
             checkpoints.change(kind, &self.volume, |offsets| {
                 match moved.offset(kind) {

@@ -1,19 +1,20 @@
 //! The requested moves of logs between directories, and the thread that runs them. The thread ends when no move is left.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::log::clean::throttle::Throttle;
 use crate::log::handle::Log;
 use crate::log::home::Home;
-use crate::log::housekeeping::Stop;
+use crate::log::signal::Stop;
 use crate::log::slot::WriterState;
-use crate::log::storage::{Work, join, lock};
+use crate::log::storage::{Work, join};
+use crate::types::throttle::SharedThrottle;
 use crate::types::{MaybeFuture, TopicPartition};
 
 use super::copy::Copy;
@@ -27,9 +28,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub struct Moves {
     requested: Mutex<Requested>,
-    /// Bytes per second.
-    rate: AtomicU64,
-    throttle: Mutex<Throttle>,
+    pub throttle: SharedThrottle,
     stop: Stop,
     /// Incomplete copies of an earlier run.
     left: Mutex<Vec<(Arc<Home>, String)>>,
@@ -54,8 +53,7 @@ impl Moves {
     pub fn after(left: Vec<(Arc<Home>, String)>) -> Self {
         Self {
             requested: Mutex::default(),
-            rate: AtomicU64::new(u64::MAX),
-            throttle: Mutex::default(),
+            throttle: SharedThrottle::default(),
             stop: Stop::default(),
             left: Mutex::new(left),
         }
@@ -63,7 +61,7 @@ impl Moves {
 
     /// Removes incomplete copies of an earlier run. The logs are open, so moves that continue have a new copy or get one before this.
     pub fn remove_left(&self) {
-        for (home, name) in lock(&self.left).drain(..) {
+        for (home, name) in self.left.lock().drain(..) {
             let storage = home.storage.clone();
             storage.run(Work::Maintenance, move || home.remove_copy(&name));
         }
@@ -71,7 +69,7 @@ impl Moves {
 
     /// Stores the requested directory of a log that does not exist yet.
     pub fn prefer(&self, partition: &TopicPartition, directory: Uuid) {
-        let mut requested = lock(&self.requested);
+        let mut requested = self.requested.lock();
         if requested.preferred.len() < PREFERRED_MAX {
             requested.preferred.insert(partition.clone(), directory);
         }
@@ -79,12 +77,12 @@ impl Moves {
 
     /// Removes and returns the requested directory of a log.
     pub fn take_preferred(&self, partition: &TopicPartition) -> Option<Uuid> {
-        lock(&self.requested).preferred.remove(partition)
+        self.requested.lock().preferred.remove(partition)
     }
 
     /// Moves `log` to `to`; replaces an earlier request. The step is done when the move would continue after a restart.
     pub fn ask(self: &Arc<Self>, log: &Arc<Log>, to: &Arc<Home>) -> MaybeFuture<()> {
-        let mut requested = lock(&self.requested);
+        let mut requested = self.requested.lock();
         let known = requested.moves.get(log.partition()).filter(|one| Arc::ptr_eq(&one.log, log)).cloned();
         if known.as_ref().is_some_and(|one| Arc::ptr_eq(&one.to, to)) {
             return MaybeFuture::Ready(());
@@ -97,7 +95,7 @@ impl Moves {
             let one = Arc::new(Move::new(log, to));
             let begins = Arc::clone(&one);
             // An error occurs again, and is handled, when the thread runs the move.
-            let begun = to.storage.call(move || drop(begins.begin())).map(drop);
+            let begun = to.storage.call(Work::Maintenance, move || drop(begins.begin())).map(drop);
             (requested.moves.insert(log.partition().clone(), one), begun)
         };
         requested.cancelled.extend(before);
@@ -106,11 +104,7 @@ impl Moves {
     }
 
     pub fn under_way(&self) -> Vec<Arc<Move>> {
-        lock(&self.requested).moves.values().cloned().collect()
-    }
-
-    pub fn set_rate(&self, bytes_per_second: u64) {
-        self.rate.store(bytes_per_second, Ordering::Relaxed);
+        self.requested.lock().moves.values().cloned().collect()
     }
 
     /// Cancels the running move and prevents new ones.
@@ -121,7 +115,7 @@ impl Moves {
     /// Stops the thread and waits for its end.
     pub fn stop(&self) {
         self.request_stop();
-        let thread = lock(&self.requested).thread.take();
+        let thread = self.requested.lock().thread.take();
         thread.into_iter().for_each(join);
     }
 
@@ -140,7 +134,7 @@ impl Moves {
     fn serve(self: Arc<Self>) {
         loop {
             let (cancelled, next) = {
-                let mut requested = lock(&self.requested);
+                let mut requested = self.requested.lock();
                 let next = requested.moves.values().next().cloned().filter(|_| !self.stop.is_set());
                 if next.is_none() {
                     requested.thread = None;
@@ -152,7 +146,7 @@ impl Moves {
             }
             let Some(one) = next else { return };
             self.carry_out(&one);
-            let mut requested = lock(&self.requested);
+            let mut requested = self.requested.lock();
             if !self.stop.is_set()
                 && requested.moves.get(one.log.partition()).is_some_and(|now| Arc::ptr_eq(now, &one))
             {
@@ -204,7 +198,7 @@ impl Moves {
                         (copy, done)
                     };
                     // `Work::Check`: the disk takes long, and other logs must not wait for it.
-                    let answer = one.log.run_and_wait(Work::Check, work, || self.stop.is_set());
+                    let answer = one.log.run_and_wait(Work::Check, work, &self.stop);
                     let Some((same, done)) = answer else { return Err(Stopped::Cancelled) };
                     copy = same;
                     done
@@ -231,9 +225,7 @@ impl Moves {
 
     /// Opens the log's files if they are closed.
     fn open(&self, one: &Arc<Move>) -> Result<(), Stopped> {
-        let open = |log: &Arc<Log>, state: &mut WriterState| log.writer(state).map(drop);
-        let opened = one.log.run_and_wait(Work::Append, open, || self.stop.is_set());
-        Ok(opened.ok_or(Stopped::Cancelled)??)
+        Ok(one.log.open_and_wait(&self.stop).ok_or(Stopped::Cancelled)??)
     }
 
     /// Copies until at most half of [`REST_BYTES_MAX`] is missing.
@@ -256,9 +248,7 @@ impl Moves {
         // A log that is being moved is not idle.
         one.log.touch();
         loop {
-            #[allow(clippy::cast_precision_loss, reason = "a rate")]
-            let rate = self.rate.load(Ordering::Relaxed) as f64;
-            let pause = lock(&self.throttle).moved(std::mem::take(&mut bytes), rate, one.to.clock.elapsed());
+            let pause = self.throttle.add(std::mem::take(&mut bytes), None, one.to.clock.elapsed());
             if one.is_cancelled() || self.stop.is_set() {
                 return Err(Stopped::Cancelled);
             }

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use super::Segment;
-use crate::log::storage::lock;
 
 /// The smallest extension, in bytes: an idle partition gets no more.
 const STEP_MIN: u32 = 16 << 10;
@@ -35,7 +34,7 @@ impl Segment {
     ///
     /// Fails if the file cannot even have `need` more bytes.
     pub fn extend(&self, position: u32, need: u32, capacity: u32, reserves: bool) -> std::io::Result<()> {
-        let sealed = lock(&self.sealed);
+        let sealed = self.sealed.lock();
         let result = if *sealed { Ok(()) } else { self.extend_locked(position, need, capacity, reserves) };
         drop(sealed);
         self.extending.store(false, Ordering::Relaxed);
@@ -67,18 +66,18 @@ impl Segment {
 
     /// Prevents further extensions: another segment continues the file.
     pub fn end_extensions(&self) {
-        *lock(&self.sealed) = true;
+        *self.sealed.lock() = true;
     }
 
     /// Takes back [`Segment::seal`], because a later step of the roll failed: the segment stays active.
     pub fn unseal(&self) {
-        *lock(&self.sealed) = false;
+        *self.sealed.lock() = false;
         self.written_from.store(self.size_bytes(), Ordering::Relaxed);
     }
 
     /// Truncates the file to its final size. No reader holds bytes after `position` (rule S3).
     pub fn seal(&self, position: u32) -> std::io::Result<()> {
-        let mut sealed = lock(&self.sealed);
+        let mut sealed = self.sealed.lock();
         // If the size is unchanged, keep the modification time: retention uses it for records without timestamps.
         if let Some(file) = self.file().filter(|_| self.file_bytes() != position) {
             file.set_size(u64::from(position))?;

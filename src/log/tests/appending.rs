@@ -307,18 +307,14 @@ fn append_with_flush_ack_returns_after_sync() {
         append_ok(&log, batch(NOW, &[b"v"]));
         assert_eq!(log.recovery_point(), at(i + 1));
     }
-    let calls = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
+    let calls = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
     let (sink, weak_log) = (std::sync::Arc::clone(&calls), std::sync::Arc::downgrade(&log));
     log.on_append(move |end, bytes| {
         let synced = weak_log.upgrade().unwrap().recovery_point();
-        sink.lock().unwrap().push((end, synced, bytes > 0));
+        sink.lock().push((end, synced, bytes > 0));
     });
     append_ok(&log, batch(NOW, &[b"v"]));
-    assert_eq!(
-        *calls.lock().unwrap(),
-        [(at(6), at(6), true)],
-        "appended records count only when they are synced"
-    );
+    assert_eq!(*calls.lock(), [(at(6), at(6), true)], "appended records count only when they are synced");
     let every_third = fixture.log_of("third", 0, TopicConfig { flush_messages: Some(3), ..config() });
     append_ok(&every_third, batch(NOW, &[b"v"]));
     append_ok(&every_third, batch(NOW, &[b"v"]));

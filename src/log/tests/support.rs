@@ -1,9 +1,10 @@
 //! Directories, logs and batches for the tests of [`crate::log`].
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -142,7 +143,7 @@ pub(in crate::log) fn block_threads(storage: &Storage, work: Work) -> mpsc::Send
         let held = Arc::clone(&held);
         storage.run(work, move || {
             // Returns when the sender is dropped.
-            let _ = held.lock().unwrap().recv();
+            let _ = held.lock().recv();
         });
     }
     release

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::support::*;
 use crate::config::TopicConfig;
-use crate::log::housekeeping::Stop;
 use crate::log::scan::index_of;
+use crate::log::signal::Stop;
 use crate::log::{Log, ReadError, ReadOptions, scrub};
 use crate::protocol::batch;
 

@@ -37,17 +37,8 @@ impl Metadata {
     /// about 115 partitions share one transaction, and several transactions run at once. Build each `value` from
     /// [`ClusterImage::partition_record`](crate::metadata::image::ClusterImage::partition_record).
     pub async fn change_partitions(&self, changes: Vec<PartitionChange>) -> Vec<PartitionOutcome> {
-        self.change_each(changes, IN_FLIGHT).await
-    }
-
-    /// As [`Metadata::change_partitions`], one transaction after the other: after the loss of a broker, new leaders are needed before new ISRs.
-    pub async fn change_isrs(&self, changes: Vec<PartitionChange>) -> Vec<PartitionOutcome> {
-        self.change_each(changes, 1).await
-    }
-
-    async fn change_each(&self, changes: Vec<PartitionChange>, in_flight: usize) -> Vec<PartitionOutcome> {
         let (context, count) = (self.0.context.clone(), changes.len());
-        let done = self.run(async move { change_all(&context, changes, in_flight).await }).await;
+        let done = self.run(async move { change_all(&context, changes).await }).await;
         done.unwrap_or_else(|error| vec![PartitionOutcome::NotSent(error); count])
     }
 
@@ -77,18 +68,14 @@ impl Metadata {
 
 /// A rejected transaction returns the keys that it compared, and is sent again without the changes whose guards did not hold. Waits for this
 /// broker's image unless nothing was written.
-async fn change_all(
-    context: &EtcdContext,
-    changes: Vec<PartitionChange>,
-    in_flight: usize,
-) -> Vec<PartitionOutcome> {
+async fn change_all(context: &EtcdContext, changes: Vec<PartitionChange>) -> Vec<PartitionOutcome> {
     let keys = &context.keys;
     let mut outcomes = vec![PartitionOutcome::Rejected; changes.len()];
     let mut waiting: VecDeque<Vec<usize>> = pack(keys, &changes).into();
     let mut under_way = FuturesUnordered::new();
     let mut written = 0;
     loop {
-        while under_way.len() < in_flight
+        while under_way.len() < IN_FLIGHT
             && let Some(indexes) = waiting.pop_front()
         {
             let txn = change_partitions(keys, indexes.iter().filter_map(|index| changes.get(*index)));

@@ -13,6 +13,7 @@
 
 mod backend;
 #[cfg(test)]
+#[path = "tests/fault.rs"]
 mod backend_fault;
 mod check;
 mod error;

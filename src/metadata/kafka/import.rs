@@ -145,7 +145,7 @@ impl Import<'_> {
                 other => return self.leave_out(format!("quota of a {other}"), "left out: unknown type"),
             }
         }
-        let known = quotas.iter().filter(|(key, _)| Quota::with_key(key).is_some());
+        let known = quotas.iter().filter(|(key, _)| Quota::named(key).is_some());
         let entries: BTreeMap<String, String> =
             known.map(|(key, value)| (key.clone(), value.to_string())).collect();
         self.backup.put(&Key::Config(ConfigEntity::Quota(entity)), ConfigValue { entries });

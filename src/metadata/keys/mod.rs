@@ -310,8 +310,8 @@ mod tests {
             (1..u128::MAX, 0..i32::MAX).prop_map(|(n, p)| Key::Partition(topic(n), p)),
             any_entity().prop_map(Key::Config),
             (
-                prop::sample::select(ResourceType::ALL),
-                prop::sample::select(PatternType::ALL),
+                prop::sample::select(&ResourceType::ALL),
+                prop::sample::select(&PatternType::ALL),
                 any::<String>()
             )
                 .prop_map(|(kind, pattern, name)| Key::Acls(ResourcePattern {

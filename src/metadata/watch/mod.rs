@@ -357,7 +357,6 @@ impl Feed {
             return;
         }
         let Applied { image, facts } = apply(&self.context.keys, &image, events, progress);
-        self.context.counters.lock().events += events.len() as u64;
         self.report(facts);
         self.publish(Arc::new(image));
     }
@@ -392,10 +391,9 @@ impl Feed {
         for fact in facts {
             match fact {
                 Fact::AlreadyApplied { events } => {
-                    self.context.counters.lock().events_ignored += events as u64;
+                    debug!(events, "events that are already applied are ignored")
                 }
                 Fact::StalePartition { topic, partition } => {
-                    self.context.counters.lock().stale_partitions += 1;
                     debug!(%topic, partition, "older partition state ignored");
                 }
                 Fact::AlienKey(error) => self.unreadable(&error.to_string()),

@@ -1,10 +1,11 @@
 //! Requests that have to wait for the role, for example while the log is recovered. Their waits have time limits.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::turns::{Turn, producer_of};
@@ -23,7 +24,7 @@ pub(super) struct Settling(Mutex<Option<Shared<BoxFuture<'static, Settled>>>>);
 impl Settling {
     /// Joins the present wait, or begins one with `settle`.
     pub fn join(&self, settle: impl FnOnce() -> MaybeFuture<Settled>) -> MaybeFuture<Settled> {
-        let mut present = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut present = self.0.lock();
         // After an error, the next request tries again.
         let shared = match present.as_ref().filter(|wait| wait.peek().is_none()) {
             Some(wait) => wait.clone(),
@@ -74,7 +75,7 @@ impl Partition {
             let appended = this.append_now(&turn, arrived, batch, acks, confirm).await;
             let appended = appended.inspect_err(|_| turn.fail());
             drop(turn);
-            Ok(appended?.wait().await?)
+            Ok(appended?.await?)
         });
         MaybeFuture::Pending(Box::pin(async move {
             // The task is only cancelled when the process ends.

@@ -16,7 +16,7 @@ impl Partition {
         epoch: LeaderEpoch,
         change: impl FnOnce(&Arc<Log>) -> MaybeFuture<Result<T, E>>,
     ) -> MaybeFuture<Result<T, PartitionError>> {
-        let assigned = self.assigned();
+        let assigned = self.assigned.read();
         let follows =
             matches!(assigned.role, Role::NotLeader { leader: Some(_), epoch: current } if current == epoch);
         let in_service = assigned.withdrawn.is_none() && self.starting().is_none();
@@ -37,14 +37,14 @@ impl Partition {
         high_watermark: Offset,
         log_start: Offset,
     ) -> MaybeFuture<()> {
-        let assigned = self.assigned();
+        let assigned = self.assigned.read();
         if matches!(assigned.role, Role::NotLeader { epoch: current, .. } if current == epoch) {
             let old = self.log.high_watermark();
             let new = follower::high_watermark(high_watermark, self.log.log_end_offset());
             if new > old {
                 self.commit(new);
             }
-            if let ActiveRole::Follower { leader_start } = &mut *self.active() {
+            if let ActiveRole::Follower { leader_start } = &mut *self.active.lock() {
                 *leader_start = Some(log_start);
             }
             return self.log.raise_log_start(log_start);

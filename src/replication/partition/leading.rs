@@ -25,7 +25,7 @@ impl Partition {
     pub(super) fn appended(&self, log_end: Offset, size_bytes: usize) {
         let bytes = i64::try_from(size_bytes).unwrap_or(i64::MAX);
         self.uncommitted_bytes.fetch_add(bytes, Ordering::AcqRel);
-        let mut active = self.active();
+        let mut active = self.active.lock();
         match &mut *active {
             ActiveRole::Single => self.commit(log_end),
             ActiveRole::Leader(leader) => {
@@ -98,17 +98,18 @@ impl Partition {
         acks: Acks,
     ) -> MaybeFuture<Appended> {
         let Some(within) = acks.all_within else { return appended };
-        if matches!(appended, MaybeFuture::Ready(Err(_))) || matches!(*self.active(), ActiveRole::Single) {
+        if matches!(appended, MaybeFuture::Ready(Err(_))) || matches!(*self.active.lock(), ActiveRole::Single)
+        {
             return appended;
         }
         let this = Arc::clone(self);
         // The caller may poll the results of several partitions one after the other: their time runs at once.
         let since = self.clock.elapsed();
         MaybeFuture::Pending(Box::pin(async move {
-            let info = appended.wait().await?;
+            let info = appended.await?;
             let committed = this.wait_committed(info.last_offset.advance(1), epoch, true);
             let left = within.saturating_sub(this.clock.elapsed().saturating_sub(since));
-            match tokio::time::timeout(left, committed.wait()).await {
+            match tokio::time::timeout(left, committed).await {
                 Ok(committed) => committed.map(|()| info).map_err(|error| this.for_a_producer(error)),
                 Err(_) => Err(PartitionError::TimedOut { partition: this.name.clone(), waited: within }),
             }
@@ -147,9 +148,9 @@ impl Partition {
         let this = Arc::clone(self);
         MaybeFuture::Pending(Box::pin(async move {
             loop {
-                this.ready().wait().await?;
+                this.ready().await?;
                 if let Some(appended) = attempt(&this) {
-                    return appended.wait().await;
+                    return appended.await;
                 }
             }
         }))
@@ -164,9 +165,9 @@ impl Partition {
         acks: Acks,
         options: AppendOptions,
     ) -> Option<(MaybeFuture<Appended>, LeaderEpoch)> {
-        let assigned = self.assigned();
+        let assigned = self.assigned.read();
         let epoch = assigned.role.epoch();
-        let allowed = self.check_leader_in(&assigned, expected).and_then(|_| match &*self.active() {
+        let allowed = self.check_leader_in(&assigned, expected).and_then(|_| match &*self.active.lock() {
             ActiveRole::Single => Ok(true),
             ActiveRole::Leader(leader) => self.check_replicas(leader, acks).map(|()| true),
             ActiveRole::Starting(_) | ActiveRole::Follower { .. } => Ok(false),
@@ -248,7 +249,7 @@ impl Partition {
         min_isr: bool,
     ) -> Option<Result<(), PartitionError>> {
         // Role and high watermark must belong together: in another epoch, another record may have the same offset (rule L11).
-        let assigned = self.assigned();
+        let assigned = self.assigned.read();
         if let Err(error) = self.check_leader_in(&assigned, Some(epoch))
             && !seeded(Bug::L11LateAck)
         {
@@ -298,7 +299,7 @@ impl Partition {
         log_start: Offset,
         current_leader_epoch: Option<LeaderEpoch>,
     ) -> Result<Option<(LeaderEpoch, Offset)>, PartitionError> {
-        let assigned = self.assigned();
+        let assigned = self.assigned.read();
         let checked = !seeded(Bug::L8NoEpochCheck);
         self.check_leader_in(&assigned, current_leader_epoch.filter(|_| checked))?;
         if let Some(diverging) = follower::divergence(self.log.as_ref(), position) {
@@ -308,7 +309,7 @@ impl Partition {
         if position.offset < start || position.offset > end {
             return Err(ReadError::OffsetOutOfRange { offset: position.offset.get(), start, end }.into());
         }
-        let mut active = self.active();
+        let mut active = self.active.lock();
         let ActiveRole::Leader(leader) = &mut *active else {
             // A single replica has no followers, and a role that has not begun accepts none.
             return Err(self.not_leader(&assigned.role));
@@ -336,7 +337,7 @@ impl Partition {
 
     /// Returns the next change of the record that this leader needs, if any, and marks it as sent.
     pub fn take_isr_change(&self, image: &ClusterImage) -> Option<(PartitionChange, LeaderEpoch)> {
-        let mut active = self.active();
+        let mut active = self.active.lock();
         let ActiveRole::Leader(leader) = &mut *active else { return None };
         let change = leader.propose(image.at(self.topic_id, self.name.partition), self.clock.elapsed())?;
         leader.sent(&change);
@@ -347,7 +348,7 @@ impl Partition {
 
     /// Applies the outcome of a change that was taken in `epoch` and compares the partition epoch `read`.
     pub fn isr_outcome(&self, epoch: LeaderEpoch, read: PartitionEpoch, outcome: &PartitionOutcome) {
-        let mut active = self.active();
+        let mut active = self.active.lock();
         if let ActiveRole::Leader(leader) = &mut *active
             && leader.epoch == epoch
         {

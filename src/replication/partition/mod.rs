@@ -12,9 +12,10 @@ mod withdrawn;
 
 use std::fmt;
 use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
 pub use error::PartitionError;
@@ -27,11 +28,9 @@ use super::leader::{Leader, UnsettledChange};
 use super::traffic::Traffic;
 use super::watch::{FetchWatch, PartitionKey, Watches};
 use super::withdrawal::Withdrawal;
-use crate::log::{AppendInfo, Log, Missing, Read, ReadError, ReadOptions};
+use crate::log::{AppendInfo, Log, Missing};
 use crate::types::seeded::{Bug, seeded};
-use crate::types::{
-    BrokerId, Clock, LeaderEpoch, MaybeFuture, Offset, PartitionEpoch, TopicId, TopicPartition,
-};
+use crate::types::{BrokerId, Clock, LeaderEpoch, Offset, PartitionEpoch, TopicId, TopicPartition};
 
 /// The role of this broker for the partition, from the metadata image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -211,7 +210,7 @@ impl Partition {
     }
 
     pub fn role(&self) -> Role {
-        self.assigned().role
+        self.assigned.read().role
     }
 
     /// The newest epoch of the log and the epoch of the image, if the log's is newer: every epoch was in etcd before it was in a log,
@@ -235,19 +234,7 @@ impl Partition {
 
     /// The partition epoch of the applied record; -1 before the first.
     pub fn partition_epoch(&self) -> PartitionEpoch {
-        self.assigned().partition_epoch
-    }
-
-    fn assigned(&self) -> RwLockReadGuard<'_, Assigned> {
-        self.assigned.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn assigned_mut(&self) -> RwLockWriteGuard<'_, Assigned> {
-        self.assigned.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn active(&self) -> MutexGuard<'_, ActiveRole> {
-        self.active.lock().unwrap_or_else(PoisonError::into_inner)
+        self.assigned.read().partition_epoch
     }
 
     /// Checks that this broker leads, and that `current_leader_epoch` of a request is the current one.
@@ -255,7 +242,7 @@ impl Partition {
         &self,
         current_leader_epoch: Option<LeaderEpoch>,
     ) -> Result<LeaderEpoch, PartitionError> {
-        self.check_leader_in(&self.assigned(), current_leader_epoch)
+        self.check_leader_in(&self.assigned.read(), current_leader_epoch)
     }
 
     fn check_leader_in(
@@ -280,15 +267,10 @@ impl Partition {
 
     /// Calls `look` with the leader's core, if this broker leads a replicated partition.
     pub fn with_leader<T>(&self, look: impl FnOnce(&Leader) -> T) -> Option<T> {
-        match &*self.active() {
+        match &*self.active.lock() {
             ActiveRole::Leader(leader) => Some(look(leader)),
             _ => None,
         }
-    }
-
-    /// Reads whole batches below the options' end, without a check of the role.
-    pub fn read(&self, from: Offset, options: ReadOptions) -> MaybeFuture<Result<Read, ReadError>> {
-        self.log.read(from, options)
     }
 
     /// Adds this partition to the changes of `watch`, under the name `key`, after every change that concerns it: new records, a new high
@@ -305,7 +287,7 @@ impl Partition {
 
     /// Ends the role permanently: the topic is deleted or the broker stops.
     pub fn close(&self) {
-        self.end_role(self.assigned_mut());
+        self.end_role(self.assigned.write());
     }
 }
 

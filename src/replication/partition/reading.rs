@@ -20,7 +20,7 @@ pub enum Source {
 impl Partition {
     /// Checks that a consumer with `current_leader_epoch` may read here. A follower serves consumers while it has a leader.
     pub fn check_source(&self, current_leader_epoch: Option<LeaderEpoch>) -> Result<Source, PartitionError> {
-        let assigned = self.assigned();
+        let assigned = self.assigned.read();
         check_epoch(current_leader_epoch, assigned.role.epoch())?;
         match assigned.role {
             Role::Leader { .. } => Ok(Source::Leader),
@@ -33,7 +33,7 @@ impl Partition {
 
     /// The offsets of this replica for reads from a follower.
     pub fn offsets(&self, in_sync: bool) -> ReplicaOffsets {
-        let leader_start = match &*self.active() {
+        let leader_start = match &*self.active.lock() {
             ActiveRole::Follower { leader_start } => *leader_start,
             _ => None,
         };

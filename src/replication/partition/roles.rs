@@ -1,6 +1,8 @@
 //! Applies the role from the image to a partition, and begins and ends roles.
 
-use std::sync::{Arc, RwLockWriteGuard};
+use std::sync::Arc;
+
+use parking_lot::RwLockWriteGuard;
 
 use super::beginning::Settling;
 use super::{ActiveRole, Assigned, Partition, Role, Start};
@@ -78,7 +80,7 @@ impl Partition {
             let leader = partition.leader.map(|leader| leader.id).filter(|leader| *leader != me.id && !waits);
             Role::NotLeader { leader, epoch }
         };
-        let mut assigned = self.assigned_mut();
+        let mut assigned = self.assigned.write();
         if (epoch, partition.partition_epoch) < (assigned.role.epoch(), assigned.partition_epoch) {
             return self.ends_with_registration(assigned, me);
         }
@@ -93,7 +95,7 @@ impl Partition {
         assigned.partition_epoch = partition.partition_epoch;
         assigned.in_sync = partition.isr.iter().any(|entry| entry.id == me.id);
         let leads_alone = single && matches!(role, Role::Leader { .. });
-        if assigned.role == role && self.active().is_single() == leads_alone {
+        if assigned.role == role && self.active.lock().is_single() == leads_alone {
             self.observe(applied);
             return false;
         }
@@ -105,7 +107,7 @@ impl Partition {
     /// Ends a leadership whose registration has ended (rule E3). Needed if etcd was restored from a backup and the record that made
     /// this broker the leader is gone.
     fn ends_with_registration(&self, assigned: RwLockWriteGuard<'_, Assigned>, me: ReplicaEntry) -> bool {
-        let leads_as = self.active().leads_as();
+        let leads_as = self.active.lock().leads_as();
         if leads_as.is_none_or(|leads_as| leads_as == me) || seeded(Bug::E3LeadsOn) {
             return false;
         }
@@ -124,7 +126,7 @@ impl Partition {
         // The old epoch ends first: its waiting requests fail from here on (rule L11).
         let start = Start { id: Arc::default(), leads };
         let id = Arc::clone(&start.id);
-        let before = std::mem::replace(&mut *self.active(), ActiveRole::Starting(start));
+        let before = std::mem::replace(&mut *self.active.lock(), ActiveRole::Starting(start));
         if let ActiveRole::Leader(leader) = before {
             assigned.unsettled = leader.unsettled();
         }
@@ -138,7 +140,7 @@ impl Partition {
 
     /// Applies a newer image without a change of the role.
     fn observe(&self, applied: &Applied) {
-        let mut active = self.active();
+        let mut active = self.active.lock();
         match &mut *active {
             ActiveRole::Starting(Start { leads: Some(leads), .. }) => *leads = applied.clone(),
             ActiveRole::Leader(leader) => {
@@ -176,14 +178,14 @@ impl Partition {
                 // The role may have changed meanwhile.
                 let Some(next) = this.starting() else { return Ok(()) };
                 id = next;
-                settled = Box::pin(this.settle(&id).wait());
+                settled = Box::pin(this.settle(&id).into_future());
             }
         }))
     }
 
     /// The id of the start that is in progress.
     pub(super) fn starting(&self) -> Option<Arc<Settling>> {
-        match &*self.active() {
+        match &*self.active.lock() {
             ActiveRole::Starting(start) => Some(Arc::clone(&start.id)),
             _ => None,
         }
@@ -203,8 +205,8 @@ impl Partition {
 
     /// Completes the start `id`, if it is still in progress.
     fn begin(&self, id: &Arc<Settling>) {
-        let mut assigned = self.assigned_mut();
-        let mut leads = match &*self.active() {
+        let mut assigned = self.assigned.write();
+        let mut leads = match &*self.active.lock() {
             ActiveRole::Starting(start) if Arc::ptr_eq(&start.id, id) => start.leads.clone(),
             _ => return,
         };
@@ -221,7 +223,7 @@ impl Partition {
         assigned.last_begun = epoch;
         // Requests see the new role when the offsets are set: "latest" must not go back (rule C2).
         let log_end = self.log.log_end_offset();
-        let mut active = self.active();
+        let mut active = self.active.lock();
         *active = match leads {
             None => ActiveRole::Follower { leader_start: None },
             Some(applied) if applied.is_single() => {

@@ -1,9 +1,10 @@
 //! Keeps the order of appends that cannot be stored at once.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::protocol::batch::ProducedBatch;
@@ -29,22 +30,18 @@ struct Line {
 impl WaitingAppends {
     /// Whether an append of this producer waits. A later one must then wait too.
     pub fn has(&self, producer: ProducerId) -> bool {
-        self.count.load(Ordering::Acquire) > 0 && self.lines().contains_key(&producer)
+        self.count.load(Ordering::Acquire) > 0 && self.lines.lock().contains_key(&producer)
     }
 
     /// Takes the place after all waiting appends of this producer.
     pub fn join(self: &Arc<Self>, producer: ProducerId) -> Turn {
         let (done, next) = oneshot::channel();
-        let mut lines = self.lines();
+        let mut lines = self.lines.lock();
         self.count.fetch_add(1, Ordering::AcqRel);
         let line = lines.entry(producer).or_default();
         line.count += 1;
         let before = line.last.replace(next);
         Turn { appends: Arc::clone(self), producer, before, failed_before: line.failed, _done: done }
-    }
-
-    fn lines(&self) -> MutexGuard<'_, HashMap<ProducerId, Line>> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -71,20 +68,20 @@ impl Turn {
 
     /// Notes that this append failed: those that wait behind it now must not be stored without it.
     pub fn fail(&self) {
-        if let Some(line) = self.appends.lines().get_mut(&self.producer) {
+        if let Some(line) = self.appends.lines.lock().get_mut(&self.producer) {
             line.failed += 1;
         }
     }
 
     /// Whether an append before this one has failed since this one joined.
     pub fn follows_failure(&self) -> bool {
-        self.appends.lines().get(&self.producer).is_some_and(|line| line.failed != self.failed_before)
+        self.appends.lines.lock().get(&self.producer).is_some_and(|line| line.failed != self.failed_before)
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let mut lines = self.appends.lines();
+        let mut lines = self.appends.lines.lock();
         if let Some(line) = lines.get_mut(&self.producer) {
             line.count -= 1;
             if line.count == 0 {
@@ -121,6 +118,6 @@ mod tests {
         third.comes().await;
         assert!(!third.follows_failure());
         drop((third, other));
-        assert!(!appends.has(producer) && appends.lines().is_empty());
+        assert!(!appends.has(producer) && appends.lines.lock().is_empty());
     }
 }

@@ -1,7 +1,5 @@
 //! A replica that is out of service: its broker removes it from the partition's record (rules S9, B5).
 
-use std::sync::PoisonError;
-
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
@@ -11,7 +9,7 @@ use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::election::ElectionRules;
 use crate::replication::withdrawal::{self, Decision, Stage, Withdrawal};
-use crate::telemetry::replication as metrics;
+use crate::telemetry::events;
 use crate::types::LeaderEpoch;
 
 pub(super) struct Withdrawn {
@@ -34,7 +32,7 @@ impl Partition {
     /// example by truncating it before the damage, and calls [`Partition::rejoin`]. Any stage can follow any other: a last copy
     /// becomes replaceable as soon as another replica leads. A second call can only change the reason from offline to damaged.
     pub fn withdraw(&self, reason: Withdrawal) -> watch::Receiver<Stage> {
-        let mut assigned = self.assigned_mut();
+        let mut assigned = self.assigned.write();
         if let Some(withdrawn) = &mut assigned.withdrawn {
             if reason == Withdrawal::Damaged {
                 withdrawn.reason = reason;
@@ -52,13 +50,13 @@ impl Partition {
 
     /// Why this replica is out of service; `None` if it is not.
     pub fn withdrawn(&self) -> Option<(Withdrawal, Stage)> {
-        self.assigned().withdrawn.as_ref().map(|withdrawn| (withdrawn.reason, *withdrawn.stage.borrow()))
+        self.assigned.read().withdrawn.as_ref().map(|withdrawn| (withdrawn.reason, *withdrawn.stage.borrow()))
     }
 
     /// Ends a withdrawal: the replica takes its role from the newest image. The log must be intact to its end, or be the best copy
     /// that exists.
     pub fn rejoin(&self) {
-        if self.assigned_mut().withdrawn.take().is_some() {
+        if self.assigned.write().withdrawn.take().is_some() {
             info!(partition = %self.name, "replica is back in service");
             self.isr_checks.request_roles();
         }
@@ -72,7 +70,7 @@ impl Partition {
         me: ReplicaEntry,
         rules: ElectionRules,
     ) -> Option<PartitionChange> {
-        let mut assigned = self.assigned_mut();
+        let mut assigned = self.assigned.write();
         let withdrawn = assigned.withdrawn.as_mut().filter(|it| it.applied && !it.in_flight)?;
         let at = image.at(self.topic_id, self.name.partition);
         let (reason, last_role) = (withdrawn.reason, withdrawn.last_role);
@@ -96,7 +94,7 @@ impl Partition {
     /// replica has them and only the end of the log is missing. Damage in the middle of a last copy needs an operator. The repair
     /// counts as running until [`Partition::withdrawal_answered`].
     pub fn take_repair(&self) -> Option<Stage> {
-        let mut assigned = self.assigned_mut();
+        let mut assigned = self.assigned.write();
         let withdrawn = assigned.withdrawn.as_mut().filter(|it| it.applied && !it.in_flight)?;
         let stage = *withdrawn.stage.borrow();
         let due = match (stage, self.log.damage()?) {
@@ -118,20 +116,20 @@ impl Partition {
                 partition = %self.name, from = %missing.from, to = %missing.to,
                 "records are lost: this log had them, at least up to there, and no other replica is known to have them"
             );
-            metrics::records_lost(missing.to.get() - missing.from.get());
+            events::LOST_RECORDS.add((missing.to.get() - missing.from.get()) as f64);
         }
-        *self.lost.lock().unwrap_or_else(PoisonError::into_inner) = Some(missing);
+        *self.lost.lock() = Some(missing);
     }
 
     /// The offset range (end exclusive) of records that no replica had any more when this broker recovered the log.
     pub fn lost(&self) -> Option<Missing> {
-        *self.lost.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.lost.lock()
     }
 
     /// Call this when the change has an outcome, also an unknown one, or the repair has ended. The image shows the outcome of a
     /// change.
     pub fn withdrawal_answered(&self) {
-        if let Some(withdrawn) = &mut self.assigned_mut().withdrawn {
+        if let Some(withdrawn) = &mut self.assigned.write().withdrawn {
             withdrawn.in_flight = false;
         }
     }

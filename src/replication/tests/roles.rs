@@ -129,7 +129,7 @@ async fn time_limit_of_acknowledgement_begins_with_append() {
     let records = batch(NOW, &[b"v"]);
     let appended = leader.partition.append_as_leader(records, acks, AppendOptions::default());
     leader.fixture.clock.advance(limit);
-    let outcome = tokio::time::timeout(limit / 2, appended.wait()).await.unwrap();
+    let outcome = tokio::time::timeout(limit / 2, appended).await.unwrap();
     assert!(matches!(outcome, Err(PartitionError::TimedOut { .. })), "{outcome:?}");
 }
 
@@ -232,12 +232,12 @@ async fn append_that_waited_too_long_for_recovery_is_not_stored_and_neither_are_
     };
     let late = append(Duration::from_millis(1));
     let behind = append(Duration::from_secs(3_600));
-    for refused in [late.wait().await, behind.wait().await] {
+    for refused in [late.await, behind.await] {
         assert!(matches!(refused, Err(PartitionError::NotBegun { .. })), "{refused:?}");
     }
     let in_time = append(Duration::from_secs(3_600));
     drop(recovery);
-    assert_eq!(in_time.wait().await.unwrap().first_offset, at(1));
+    assert_eq!(in_time.await.unwrap().first_offset, at(1));
     assert_eq!(leader.partition.log().log_end_offset(), at(2));
 }
 
@@ -251,8 +251,8 @@ async fn append_whose_time_ended_behind_others_is_not_stored() {
     });
     leader.fixture.clock.advance(Duration::from_secs(2));
     drop(recovery);
-    assert_eq!(first.wait().await.unwrap().first_offset, at(1));
-    let refused = second.wait().await;
+    assert_eq!(first.await.unwrap().first_offset, at(1));
+    let refused = second.await;
     assert!(matches!(refused, Err(PartitionError::NotBegun { .. })), "{refused:?}");
     assert_eq!(leader.partition.log().log_end_offset(), at(2));
 }
@@ -266,7 +266,7 @@ async fn requests_that_wait_for_recovery_leave_one_job_in_the_queue() {
     }
     assert_eq!(leader.partition.log().jobs(), 1);
     drop(recovery);
-    leader.partition.ready().wait().await.unwrap();
+    leader.partition.ready().await.unwrap();
     assert!(leader.is_ready());
 }
 
@@ -279,5 +279,5 @@ async fn marker_does_not_wait_for_the_next_batch_of_its_producer() {
     let marker = EndMarker { commits: true, coordinator_epoch: 0 }.batch(producer, NOW);
     let options =
         AppendOptions { origin: Origin::Marker { has_new_epoch: false }, ..AppendOptions::default() };
-    replica.partition.append_as_leader(marker, Acks::LEADER, options).wait().await.unwrap();
+    replica.partition.append_as_leader(marker, Acks::LEADER, options).await.unwrap();
 }

@@ -14,7 +14,7 @@ use super::{ConnectionTask, Incoming, NextRequest, Phase};
 use crate::server::budget::FrameMemory;
 use crate::server::ending::Ending;
 use crate::server::identify::IDENTIFIED_WITHIN;
-use crate::telemetry::closing::ClosedBecause;
+use crate::telemetry::labels::ClosedBecause;
 
 /// Added to each deadline, because the timer counts in milliseconds of its own clock and must not fire early.
 const LATE: Duration = Duration::from_millis(2);

@@ -111,7 +111,7 @@ impl Serving {
             checks.push(Check::new("etcd", true, "reachable"));
         }
         let problems = self.broker.problems().into_iter();
-        checks.extend(problems.map(|problem| Check::warning(problem.kind.as_str(), problem.text)));
+        checks.extend(problems.map(|problem| Check::warning(problem.kind.name(), problem.text)));
         checks
     }
 

@@ -1,14 +1,15 @@
 //! A leader for tests: a socket, fetch sessions, and real partitions. A test can replace some responses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiVersionsResponse, ResponseHeader};
 use kafka_protocol::protocol::Encodable as _;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -61,7 +62,7 @@ pub struct Served {
 
 impl Drop for Served {
     fn drop(&mut self) {
-        self.tasks.lock().unwrap().iter().for_each(JoinHandle::abort);
+        self.tasks.lock().iter().for_each(JoinHandle::abort);
     }
 }
 
@@ -89,10 +90,10 @@ impl Leader {
             while let Ok((socket, _)) = listener.accept().await {
                 leader.connections.fetch_add(1, Ordering::SeqCst);
                 let serving = tokio::spawn(Arc::clone(&leader).serve_connection(socket));
-                all.lock().unwrap().push(serving);
+                all.lock().push(serving);
             }
         });
-        tasks.lock().unwrap().push(accept);
+        tasks.lock().push(accept);
         Served { address, tasks }
     }
 
@@ -136,8 +137,8 @@ impl Leader {
         let request = FetchRequest::decode(body, version).unwrap();
         let from = request.replica();
         let from = ReplicaEntry { id: BrokerId(from.replica_id), epoch: BrokerEpoch(from.replica_epoch) };
-        self.senders.lock().unwrap().insert((from.id.get(), from.epoch.get()));
-        self.waits.lock().unwrap().push(request.max_wait_ms);
+        self.senders.lock().insert((from.id.get(), from.epoch.get()));
+        self.waits.lock().push(request.max_wait_ms);
         let key = |id| TopicKey::Id(TopicId::new(id).unwrap());
         let leader_epoch = |raw: i32| (raw >= 0).then_some(LeaderEpoch(raw));
         let wanted = request.topics.iter().flat_map(|topic| {
@@ -234,16 +235,16 @@ impl Leader {
     async fn answer_one(&self, from: ReplicaEntry, asked: &FetchPartition) -> FetchedPartition {
         let index = asked.key.1;
         let last = asked.last_fetched_epoch.map_or(-1, LeaderEpoch::get);
-        self.asked.lock().unwrap().push((index, asked.fetch_offset, last));
-        if let Some(look) = self.look.lock().unwrap().as_ref() {
+        self.asked.lock().push((index, asked.fetch_offset, last));
+        if let Some(look) = self.look.lock().as_ref() {
             look(index, asked.fetch_offset);
         }
-        let fault = self.faults.lock().unwrap().get(&index).copied();
+        let fault = self.faults.lock().get(&index).copied();
         if let Some(Fault::Error(error)) = fault {
             return FetchedPartition::failed(index, error);
         }
         let partition = &self.partitions[index as usize];
-        partition.ready().wait().await.unwrap();
+        partition.ready().await.unwrap();
         let log = partition.log();
         let offset = Offset::new(asked.fetch_offset).unwrap();
         let position = FetchFrom { offset, last_fetched_epoch: asked.last_fetched_epoch };
@@ -276,7 +277,7 @@ impl Leader {
             let end = log.log_end_offset();
             // A few batches at a time, so that a copy takes many rounds.
             let options = ReadOptions { max_bytes: 300, min_one_batch: true, end, cursor: None };
-            let read = log.read(offset, options).wait().await.unwrap();
+            let read = log.read(offset, options).await.unwrap();
             let mut records = read.chunks.concat();
             if fault == Some(Fault::Corrupt)
                 && let Some(last) = records.last_mut()

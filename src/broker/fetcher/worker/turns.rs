@@ -14,7 +14,7 @@ impl Worker {
         let Some(part) = self.parts.get_mut(&key) else { return };
         part.state = FetchState::Busy;
         let followed = part.followed.clone();
-        self.jobs.push(Box::pin(async move { (key, followed, step.wait().await) }));
+        self.jobs.push(Box::pin(async move { (key, followed, step.await) }));
     }
 
     /// Waits briefly for pending disk accesses: most take less time than a request. The session leaves out the partitions that are still

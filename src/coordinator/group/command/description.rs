@@ -4,56 +4,34 @@ use super::Name;
 use crate::protocol::classic_group::DescribedGroup;
 use crate::protocol::consumer_group::DescribedConsumerGroup;
 use crate::protocol::error::ErrorCode;
+use crate::types::enumeration;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum GroupKind {
-    /// Clients assign: JoinGroup and SyncGroup. Groups that have only offsets are of this kind.
-    Classic,
-    /// The server assigns: KIP-848.
-    Consumer,
-}
-
-impl GroupKind {
-    /// Its name in ListGroups v5.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Classic => "classic",
-            Self::Consumer => "consumer",
-        }
+enumeration! {
+    pub enum GroupKind {
+        /// Clients assign: JoinGroup and SyncGroup. Groups that have only offsets are of this kind.
+        Classic => "classic",
+        /// The server assigns: KIP-848.
+        Consumer => "consumer",
     }
 }
 
-/// State of a group of either kind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum GroupState {
-    /// No members.
-    Empty,
-    /// Classic: members are joining.
-    PreparingRebalance,
-    /// Classic: the leader is assigning.
-    CompletingRebalance,
-    /// All members have their target assignment.
-    Stable,
-    /// Consumer: a new target assignment is due.
-    Assigning,
-    /// Consumer: members are moving to the target assignment.
-    Reconciling,
-    /// The group is deleted.
-    Dead,
-}
-
-impl GroupState {
-    /// Its name in Kafka's protocol.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::PreparingRebalance => "PreparingRebalance",
-            Self::CompletingRebalance => "CompletingRebalance",
-            Self::Stable => "Stable",
-            Self::Assigning => "Assigning",
-            Self::Reconciling => "Reconciling",
-            Self::Dead => "Dead",
-        }
+enumeration! {
+    /// State of a group of either kind.
+    pub enum GroupState {
+        /// No members.
+        Empty,
+        /// Classic: members are joining.
+        PreparingRebalance,
+        /// Classic: the leader is assigning.
+        CompletingRebalance,
+        /// All members have their target assignment.
+        Stable,
+        /// Consumer: a new target assignment is due.
+        Assigning,
+        /// Consumer: members are moving to the target assignment.
+        Reconciling,
+        /// The group is deleted.
+        Dead,
     }
 }
 

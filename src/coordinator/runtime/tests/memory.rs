@@ -1,8 +1,9 @@
 //! A log in memory with controllable commits, appends and errors.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::coordinator::runtime::{CoordinatorLog, LogRefused};
@@ -41,7 +42,7 @@ impl MemoryLog {
 
     /// Appends stay above the high watermark until [`MemoryLog::commit`].
     pub fn hold_commits(&self) {
-        self.0.inner.lock().unwrap().holds_commits = true;
+        self.0.inner.lock().holds_commits = true;
     }
 
     /// Commits everything appended so far.
@@ -54,7 +55,7 @@ impl MemoryLog {
     pub fn taken_over(&self, count: usize, epoch: LeaderEpoch) -> Self {
         let next = Self::new();
         next.hold_commits();
-        let inner = self.0.inner.lock().unwrap();
+        let inner = self.0.inner.lock();
         for (batch, epoch) in inner.batches.iter().zip(&inner.epochs).take(count) {
             next.write(batch, *epoch);
         }
@@ -71,7 +72,7 @@ impl MemoryLog {
     /// The number of batches, and of those that are committed.
     pub fn counts(&self) -> (usize, usize) {
         let high_watermark = self.0.seen.borrow().0;
-        let inner = self.0.inner.lock().unwrap();
+        let inner = self.0.inner.lock();
         let committed = inner
             .batches
             .iter()
@@ -81,17 +82,17 @@ impl MemoryLog {
 
     /// Delays appends until [`MemoryLog::let_append`].
     pub fn hold_appends(&self) {
-        self.0.inner.lock().unwrap().holds_appends = true;
+        self.0.inner.lock().holds_appends = true;
     }
 
     /// Number of delayed appends.
     pub fn held_appends(&self) -> usize {
-        self.0.inner.lock().unwrap().held.len()
+        self.0.inner.lock().held.len()
     }
 
     /// Runs the delayed appends and ends the delay.
     pub fn let_append(&self) {
-        let mut inner = self.0.inner.lock().unwrap();
+        let mut inner = self.0.inner.lock();
         inner.holds_appends = false;
         for held in inner.held.drain(..) {
             let _ = held.send(());
@@ -100,12 +101,12 @@ impl MemoryLog {
 
     /// Whether enough replicas are in sync.
     pub fn set_in_sync(&self, is_in_sync: bool) {
-        self.0.inner.lock().unwrap().lacks_replicas = !is_in_sync;
+        self.0.inner.lock().lacks_replicas = !is_in_sync;
     }
 
     /// The next append fails with `refused`.
     pub fn fail_next(&self, refused: LogRefused) {
-        self.0.inner.lock().unwrap().fails = Some(refused);
+        self.0.inner.lock().fails = Some(refused);
     }
 
     /// Makes this broker the leader in `epoch`.
@@ -115,11 +116,11 @@ impl MemoryLog {
 
     /// The epochs of the appends, in order.
     pub fn epochs(&self) -> Vec<LeaderEpoch> {
-        self.0.inner.lock().unwrap().epochs.clone()
+        self.0.inner.lock().epochs.clone()
     }
 
     pub fn batches(&self) -> Vec<Bytes> {
-        self.0.inner.lock().unwrap().batches.clone()
+        self.0.inner.lock().batches.clone()
     }
 
     /// Adds a batch without an append.
@@ -130,7 +131,7 @@ impl MemoryLog {
 
     fn write(&self, batch: &Bytes, epoch: LeaderEpoch) -> Offset {
         let header = BatchHeader::parse(batch).unwrap();
-        let mut inner = self.0.inner.lock().unwrap();
+        let mut inner = self.0.inner.lock();
         let mut bytes = batch.to_vec();
         bytes[..8].copy_from_slice(&inner.end.to_be_bytes());
         inner.end += i64::from(header.last_offset_delta) + 1;
@@ -155,7 +156,7 @@ impl CoordinatorLog for MemoryLog {
     }
 
     fn end_offset(&self) -> Offset {
-        Offset::new(self.0.inner.lock().unwrap().end).unwrap()
+        Offset::new(self.0.inner.lock().end).unwrap()
     }
 
     fn batch_bytes_max(&self) -> usize {
@@ -163,14 +164,14 @@ impl CoordinatorLog for MemoryLog {
     }
 
     fn accepts_records(&self) -> bool {
-        !self.0.inner.lock().unwrap().lacks_replicas
+        !self.0.inner.lock().lacks_replicas
     }
 
     fn append(&self, batch: Bytes, epoch: LeaderEpoch) -> MaybeFuture<Result<Offset, LogRefused>> {
         if self.0.seen.borrow().1 != epoch {
             return MaybeFuture::Ready(Err(LogRefused::NotLeader(epoch)));
         }
-        let mut inner = self.0.inner.lock().unwrap();
+        let mut inner = self.0.inner.lock();
         if inner.lacks_replicas {
             return MaybeFuture::Ready(Err(LogRefused::NotEnoughReplicas));
         }
@@ -198,7 +199,7 @@ impl CoordinatorLog for MemoryLog {
     ) -> MaybeFuture<Result<Vec<Bytes>, LogRefused>> {
         let mut chunks: Vec<Bytes> = Vec::new();
         let mut bytes = 0;
-        for batch in &self.0.inner.lock().unwrap().batches {
+        for batch in &self.0.inner.lock().batches {
             let header = BatchHeader::parse(batch).unwrap();
             let inside = header.next_offset() > from.get() && header.next_offset() <= end.get();
             if inside && (chunks.is_empty() || bytes + batch.len() <= max_bytes) {

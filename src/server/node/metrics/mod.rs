@@ -41,7 +41,7 @@ fn report_problems(scrape: &mut Scrape<'_>, broker: &Broker) {
     let problems = broker.problems();
     let samples = problems::Kind::ALL.map(|kind| {
         let count: u64 = problems.iter().filter(|one| one.kind == kind).map(|one| one.count).sum();
-        ([("kind", kind.as_str())], count as f64)
+        ([("kind", kind.name())], count as f64)
     });
     report! { scrape =>
         /// Problems that need an operator, by kind; /readyz?verbose has the details

@@ -1,0 +1,116 @@
+//! Metrics of rare events, each declared once. All threads share them; those of every request are in `counters`.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::exposition::{Scrape, report};
+use super::labels::{ClosedBecause, Won};
+
+/// The value of a counter or a gauge: the bits of an `f64`.
+#[derive(Debug)]
+pub struct Metric(AtomicU64);
+
+impl Metric {
+    pub(super) const fn new() -> Self {
+        Self(AtomicU64::new(0))
+    }
+
+    /// Counts one event.
+    pub fn count(&self) {
+        self.add(1.0);
+    }
+
+    pub fn add(&self, amount: f64) {
+        self.0.update(Ordering::Relaxed, Ordering::Relaxed, |bits| (f64::from_bits(bits) + amount).to_bits());
+    }
+
+    pub fn set(&self, value: f64) {
+        self.0.store(value.to_bits(), Ordering::Relaxed);
+    }
+
+    pub(super) fn get(&self) -> f64 {
+        f64::from_bits(self.0.load(Ordering::Relaxed))
+    }
+}
+
+/// Declares metrics without labels. The comment above each is its help text.
+macro_rules! metrics {
+    ($($(#[doc = $help:tt])+ $metric:ident = $kind:ident $name:ident;)+) => {
+        $($(#[doc = $help])+ pub static $metric: Metric = Metric::new();)+
+
+        fn write_without_labels(scrape: &mut Scrape<'_>) {
+            report! { scrape => $($(#[doc = $help])+ $kind $name = $metric.get();)+ }
+        }
+    };
+}
+
+metrics! {
+    /// Client connections that are open now (kafka.server:type=socket-server-metrics,name=connection-count)
+    CONNECTIONS_OPEN = gauge ketcd_server_connections_open;
+    /// Client connections accepted (kafka.server:type=socket-server-metrics,name=connection-creation-total)
+    CONNECTIONS_ACCEPTED = counter ketcd_server_connections_accepted;
+    /// Connections that could not be accepted, mostly for want of file descriptors
+    ACCEPT_ERRORS = counter ketcd_server_accept_errors;
+    /// Handlers that panicked; each closed its connection
+    HANDLER_PANICS = counter ketcd_server_handler_panics;
+    /// Requests with bytes after their last field, which were ignored
+    TRAILING_BYTES_REQUESTS = counter ketcd_server_trailing_bytes_requests;
+    /// Cleanings of compacted logs that came to their end
+    CLEANER_RUNS = counter ketcd_log_cleaner_runs;
+    /// Cleanings that gave up because the log changed or the broker stops
+    CLEANER_ABORTED_RUNS = counter ketcd_log_cleaner_aborted_runs;
+    /// Cleanings that failed; the log says why
+    CLEANER_FAILED_RUNS = counter ketcd_log_cleaner_failed_runs;
+    /// Bytes that the log cleaner read
+    CLEANER_READ_BYTES = counter ketcd_log_cleaner_read_bytes;
+    /// Bytes that the log cleaner wrote
+    CLEANER_WRITTEN_BYTES = counter ketcd_log_cleaner_written_bytes;
+    /// How long the last cleaning took (kafka.log:type=LogCleaner,name=max-clean-time-secs)
+    CLEANER_LAST_RUN_SECONDS = gauge ketcd_log_cleaner_last_run_seconds;
+    /// Largest share of bytes of a compacted log that could be cleaned (kafka.log:type=LogCleanerManager,name=max-dirty-percent)
+    CLEANER_DIRTY_RATIO_MAX = gauge ketcd_log_cleaner_dirty_ratio_max;
+    /// Logs that cannot be cleaned until a restart (kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count)
+    CLEANER_UNCLEANABLE_LOGS = gauge ketcd_log_cleaner_uncleanable_logs;
+    /// Changes by which replicas left the ISR of a partition led here (kafka.server:type=ReplicaManager,name=IsrShrinksPerSec)
+    ISR_SHRINKS = counter ketcd_replication_isr_shrinks;
+    /// Changes by which replicas joined the ISR of a partition led here (kafka.server:type=ReplicaManager,name=IsrExpandsPerSec)
+    ISR_EXPANDS = counter ketcd_replication_isr_expands;
+    /// Changes of an ISR that were refused or whose answer was lost (kafka.server:type=ReplicaManager,name=FailedIsrUpdatesPerSec)
+    ISR_FAILED_CHANGES = counter ketcd_replication_isr_failed_changes;
+    /// Ballots of this broker that were not taken: others were faster
+    BALLOTS_LOST = counter ketcd_replication_ballots_lost;
+    /// Sessions of dead brokers that this broker ended before their leases did
+    SESSIONS_ENDED = counter ketcd_replication_sessions_ended;
+    /// Times that a replica here had committed records that its leader lacks: only after unclean elections
+    CUTS_BELOW_HIGH_WATERMARK = counter ketcd_replication_cuts_below_high_watermark;
+    /// Offsets at the end of logs here whose records were committed and are on no replica any more
+    LOST_RECORDS = counter ketcd_replication_lost_records;
+    /// Reassignments that this broker completed as controller
+    COMPLETED_REASSIGNMENTS = counter ketcd_controller_completed_reassignments;
+}
+
+static CLOSED: [Metric; ClosedBecause::ALL.len()] = [const { Metric::new() }; _];
+static ELECTIONS: [Metric; Won::ALL.len()] = [const { Metric::new() }; _];
+
+/// Counts a connection that was closed or refused.
+pub fn closed(because: ClosedBecause) {
+    CLOSED.get(because as usize).inspect(|metric| metric.count());
+}
+
+/// Counts a record with a new leader that this broker wrote.
+pub fn elected(won: Won) {
+    ELECTIONS.get(won as usize).inspect(|metric| metric.count());
+}
+
+pub(super) fn write(scrape: &mut Scrape<'_>) {
+    write_without_labels(scrape);
+    let closed =
+        ClosedBecause::ALL.iter().zip(&CLOSED).map(|(why, count)| ([("reason", why.name())], count.get()));
+    let elections = Won::ALL.iter().zip(&ELECTIONS).map(|(won, count)| ([("won", won.name())], count.get()));
+    report! { scrape =>
+        /// Client connections closed or refused, by reason (connection-close-total)
+        counter ketcd_server_connections_closed each closed;
+        /// Leaders that this broker wrote, by how they won (kafka.controller:type=ControllerStats,name=ElectionRateAndTimeMs and
+        /// UncleanLeaderElectionsPerSec)
+        counter ketcd_replication_elections each elections;
+    }
+}

@@ -1,0 +1,138 @@
+//! Limits a rate: of a client's requests, of replication, of the log cleaner, of moves between directories.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+/// What was used and the rate has not allowed for yet. Times are readings of one monotonic clock.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Throttle {
+    amount: f64,
+    per_second: f64,
+    since: Duration,
+}
+
+impl Throttle {
+    /// Counts `amount` at the time `now`. Returns how long to pause so that `per_second` is used on average. A pause earns nothing for later.
+    pub fn add(&mut self, amount: f64, per_second: f64, now: Duration) -> Duration {
+        *self = Self { amount: self.left(now) + amount, per_second, since: now };
+        match self.amount {
+            0.0 => Duration::ZERO,
+            amount => Duration::try_from_secs_f64(amount / per_second).unwrap_or(Duration::MAX),
+        }
+    }
+
+    /// As [`Throttle::add`] for Kafka's quotas: the amount of the time `burst` may be used at once. That is also the longest pause: what would
+    /// need a longer one does not count.
+    pub fn add_with_burst(
+        &mut self,
+        amount: f64,
+        per_second: f64,
+        burst: Duration,
+        now: Duration,
+    ) -> Duration {
+        self.add(amount, per_second, now);
+        let at_once = per_second * burst.as_secs_f64();
+        self.amount = self.amount.min(at_once * 2.0);
+        let excess = (self.amount - at_once).max(0.0);
+        Duration::try_from_secs_f64(excess / per_second).unwrap_or(burst).min(burst)
+    }
+
+    /// What counts at the time `now`.
+    pub fn left(&self, now: Duration) -> f64 {
+        (self.amount - now.saturating_sub(self.since).as_secs_f64() * self.per_second).max(0.0)
+    }
+}
+
+/// A throttle of bytes that several threads share, with a rate that can change. It begins without a limit.
+#[derive(Debug)]
+pub struct SharedThrottle(Mutex<(f64, Throttle)>);
+
+impl Default for SharedThrottle {
+    fn default() -> Self {
+        Self(Mutex::new((f64::MAX, Throttle::default())))
+    }
+}
+
+impl SharedThrottle {
+    pub fn set_rate(&self, bytes_per_second: f64) {
+        self.0.lock().0 = bytes_per_second;
+    }
+
+    /// Counts `bytes` as [`Throttle::add`] does, or with a `burst` as [`Throttle::add_with_burst`].
+    pub fn add(&self, bytes: usize, burst: Option<Duration>, now: Duration) -> Duration {
+        let (per_second, throttle) = &mut *self.0.lock();
+        match burst {
+            Some(burst) => throttle.add_with_burst(bytes as f64, *per_second, burst, now),
+            None => throttle.add(bytes as f64, *per_second, now),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn at(millis: u64) -> Duration {
+        Duration::from_millis(1_000_000 + millis)
+    }
+
+    #[test]
+    fn throttle_delays_bytes_above_rate() {
+        let mut throttle = Throttle::default();
+        assert_eq!(throttle.add(500.0, 1000.0, at(0)), Duration::from_millis(500));
+        assert_eq!(throttle.add(500.0, 1000.0, at(500)), Duration::from_millis(500));
+        assert_eq!(throttle.add(0.0, 1000.0, at(1000)), Duration::ZERO);
+        // A long pause does not allow more bytes later.
+        assert_eq!(throttle.add(1000.0, 1000.0, at(60_000)), Duration::from_millis(1000));
+    }
+
+    #[test]
+    fn kafkas_default_rate_does_not_limit() {
+        let mut throttle = Throttle::default();
+        for rate in [f64::MAX, f64::INFINITY] {
+            assert_eq!(throttle.add(1e9, rate, Duration::ZERO), Duration::ZERO);
+        }
+    }
+
+    #[test]
+    fn new_rate_applies_to_what_is_left() {
+        let mut throttle = Throttle::default();
+        assert_eq!(throttle.add(10_000.0, 1000.0, at(0)), Duration::from_secs(10));
+        assert_eq!(throttle.add(0.0, 1e6, at(1000)), Duration::from_millis(9));
+        assert_eq!(throttle.add(0.0, 0.0, at(2000)), Duration::ZERO);
+        assert_eq!(throttle.add(1.0, 0.0, at(2000)), Duration::MAX, "a rate of 0 allows nothing");
+    }
+
+    #[test]
+    fn records_wait_until_the_rate_allows_for_sent_bytes() {
+        let (throttle, burst) = (SharedThrottle::default(), Duration::from_secs(10));
+        let add = |bytes, seconds| throttle.add(bytes, Some(burst), Duration::from_secs(seconds));
+        assert_eq!(add(1 << 40, 0), Duration::ZERO, "without a limit");
+        throttle.set_rate(0.0);
+        assert_eq!(add(0, 0), burst, "a rate of 0 allows nothing");
+        throttle.set_rate(100.0);
+        assert_eq!(add(0, 100), Duration::ZERO);
+        add(1_200, 100);
+        assert_eq!(add(0, 100), Duration::from_secs(2));
+        assert_eq!(add(0, 102), Duration::ZERO);
+    }
+
+    #[test]
+    fn client_may_use_burst_at_once_and_then_pauses() {
+        let (mut usage, burst) = (Throttle::default(), Duration::from_secs(10));
+        let at = |seconds: u64| Duration::from_secs(100 + seconds);
+        assert_eq!(usage.add_with_burst(1000.0, 100.0, burst, at(0)), Duration::ZERO);
+        assert_eq!(usage.add_with_burst(100.0, 100.0, burst, at(0)), Duration::from_secs(1));
+        assert_eq!(usage.add_with_burst(0.0, 100.0, burst, at(1)), Duration::ZERO);
+        assert_eq!(usage.add_with_burst(1e9, 100.0, burst, at(1)), burst, "the longest pause");
+        assert_eq!(
+            usage.add_with_burst(0.0, 100.0, burst, at(11)),
+            Duration::ZERO,
+            "the rest does not count"
+        );
+        let mut usage = Throttle::default();
+        usage.add_with_burst(500.0, 100.0, burst, at(0));
+        assert!(usage.left(at(3)) > 199.0 && usage.left(at(5)) <= 0.0);
+    }
+}
