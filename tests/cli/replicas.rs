@@ -1,7 +1,6 @@
 //! Commands that move replicas and leaders, on three brokers.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 
 use crate::brokers::Broker;
@@ -15,7 +14,7 @@ fn three_brokers() -> Option<(Broker, MutexGuard<'static, ()>)> {
     if std::env::var_os("KETCD_TEST_BROKER").is_some() {
         return None;
     }
-    let ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let ports = PORTS.lock();
     Some((Broker::start_on_fixed_port_with(&["--nodes", "3"]), ports))
 }
 

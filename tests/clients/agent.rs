@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::Value;
 
 /// Longer than any client's own timeout, so that a failing test shows the client's error.
@@ -45,7 +46,7 @@ impl Agent {
         let kept = Arc::clone(&errors);
         std::thread::spawn(move || {
             for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-                let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut kept = kept.lock();
                 if kept.len() == LINES_KEPT {
                     kept.pop_front();
                 }
@@ -70,7 +71,7 @@ impl Agent {
     /// The exit status, if the program has ended, and what it wrote to stderr.
     pub fn errors(&mut self) -> String {
         let ended = self.child.try_wait();
-        let kept = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.errors.lock();
         kept.iter().fold(format!("ended: {ended:?}\n"), |text, line| text + line + "\n")
     }
 }

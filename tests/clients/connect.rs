@@ -8,9 +8,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -55,14 +56,14 @@ impl Worker {
         let (stdout, kept) = (child.stdout.take().unwrap(), Arc::clone(&printed));
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                writeln!(kept.lock().unwrap_or_else(PoisonError::into_inner), "{line}").unwrap();
+                writeln!(kept.lock(), "{line}").unwrap();
             }
         });
         Self { child, printed }
     }
 
     fn printed(&self) -> String {
-        self.printed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.printed.lock().clone()
     }
 
     /// Warnings and errors from the log, and its last lines.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 
 use crate::agent::Agent;
@@ -34,7 +34,7 @@ impl Tools {
             return None;
         }
         let cluster = shared();
-        let mut jvm = JVM.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut jvm = JVM.lock();
         jvm.get_or_insert_with(|| {
             let mut command = Command::new("java");
             command.args([

@@ -1,9 +1,9 @@
 //! The test cases that all clients run: one function each, with the client as parameter.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::broker::Broker;
@@ -192,7 +192,7 @@ pub fn writes_all_codecs_with_all_acks(family: Family) {
 /// in an earlier test.
 fn written_by(cluster: &Cluster, writer: Family) -> bool {
     static WRITTEN: Mutex<BTreeMap<Family, bool>> = Mutex::new(BTreeMap::new());
-    let mut written = WRITTEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut written = WRITTEN.lock();
     if let Some(complete) = written.get(&writer) {
         return *complete;
     }
@@ -332,7 +332,7 @@ pub fn loses_and_duplicates_nothing_when_broker_is_killed(family: Family) {
     let bootstrap = broker.bootstrap();
     let cluster = Cluster::new(Some(broker), bootstrap);
     let with_broker = |work: &dyn Fn(&mut Broker)| {
-        let mut broker = cluster.broker.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut broker = cluster.broker.lock();
         work(broker.as_mut().expect("a broker"));
     };
     let topic = "killed";

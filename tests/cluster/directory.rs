@@ -1,7 +1,7 @@
 //! Partition leaders from the brokers' metadata. All clients of a test share this directory.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ketcd::protocol::error::ErrorCode;
@@ -9,6 +9,7 @@ use ketcd::protocol::peer::messages::create_topics_request::{CreatableTopic, Cre
 use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
 use ketcd::protocol::peer::messages::{CreateTopicsRequest, MetadataRequest, TopicName};
 use ketcd::protocol::peer::{Peer, PeerError, StrBytes};
+use parking_lot::Mutex;
 
 use crate::cluster::PATIENCE;
 use crate::history::{History, Op};
@@ -208,7 +209,7 @@ impl Directory {
     }
 
     pub fn view(&self) -> Arc<View> {
-        Arc::clone(&self.known.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.known.lock())
     }
 
     /// Leader, its address, and the leader epoch of a partition.
@@ -245,7 +246,7 @@ impl Directory {
 
     /// Merges newer leader epochs into the directory, as clients do (KIP-951).
     fn merge(&self, mut view: View) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         for (number, partition) in &mut view.partitions {
             let before = known.partitions.get(number);
             if let Some(before) = before.filter(|before| before.epoch > partition.epoch) {

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// One line of a history.
@@ -214,8 +215,8 @@ impl History {
         file.flush()
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Written> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Written> {
+        self.entries.lock()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Runs scenarios one at a time, because each one uses the whole machine. A scenario may have its own network namespace.
 
 use std::future::Future;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::thread::UnshareFlags;
 
 use crate::network::Network;
@@ -37,7 +37,7 @@ fn network() -> Result<Network, String> {
 }
 
 fn in_thread(work: impl FnOnce() + Send + 'static) {
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = TURN.lock();
     let name = std::thread::current().name().unwrap_or("a test").to_owned();
     let thread = std::thread::Builder::new().name(name).spawn(work).expect("a thread");
     if let Err(panic) = thread.join() {

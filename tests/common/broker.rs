@@ -10,11 +10,12 @@ use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
 /// How long a broker may take to print its address: Apache Kafka on a busy machine needs most of it.
@@ -102,7 +103,7 @@ impl Broker {
 
     /// The last lines that the broker printed, for the message of a failing test.
     pub fn output(&self) -> String {
-        let lines = self.output.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = self.output.lock();
         lines.iter().fold(String::new(), |text, line| text + line + "\n")
     }
 
@@ -228,7 +229,7 @@ fn follow(from: impl Read + Send + 'static, output: &Output) -> Receiver<u16> {
             if let Some(port) = port_of(&line) {
                 sender.send(port).ok();
             }
-            let mut kept = output.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut kept = output.lock();
             if kept.len() == LINES_KEPT {
                 kept.pop_front();
             }

@@ -5,11 +5,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Time limit for a start on a busy machine.
@@ -212,11 +213,11 @@ impl Node {
     }
 
     fn lines(&self) -> Vec<String> {
-        self.output.lines.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.output.lines.lock().clone()
     }
 
     pub fn line_count(&self) -> usize {
-        self.output.lines.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.output.lines.lock().len()
     }
 
     /// The number of lines after the first `from` that contain `part`.
@@ -234,8 +235,7 @@ impl Node {
     }
 
     fn wait_for_more(&self, limit: Duration) {
-        let lines = self.output.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(self.output.more.wait_timeout(lines, limit));
+        self.output.more.wait_for(&mut self.output.lines.lock(), limit);
     }
 
     /// Waits for a line after the first `from` that contains `part`.
@@ -341,7 +341,7 @@ impl Drop for Node {
 fn follow(from: impl Read + Send + 'static, output: Arc<Output>) -> JoinHandle<()> {
     std::thread::spawn(move || {
         for line in BufReader::new(from).lines().map_while(Result::ok) {
-            output.lines.lock().unwrap_or_else(PoisonError::into_inner).push(line);
+            output.lines.lock().push(line);
             output.more.notify_all();
         }
     })

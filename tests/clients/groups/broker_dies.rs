@@ -1,7 +1,6 @@
 //! The broker is killed during commits and rebalances: acknowledged commits survive, and every group continues.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -101,7 +100,7 @@ fn groups_keep_commits_and_continue_after_broker_is_killed() {
     let bootstrap = broker.bootstrap();
     let cluster = Cluster::new(Some(broker), bootstrap);
     let with_broker = |work: &dyn Fn(&mut Broker)| {
-        let mut broker = cluster.broker.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut broker = cluster.broker.lock();
         work(broker.as_mut().expect("a broker"));
     };
     cluster.create_topic(writer, TOPIC, u32::try_from(PARTITIONS).expect("few"), &json!({}));

@@ -1,7 +1,5 @@
 //! Kafka Streams with `processing.guarantee=exactly_once_v2`.
 
-use std::sync::PoisonError;
-
 use serde_json::{Value, json};
 
 use crate::broker::Broker;
@@ -46,7 +44,7 @@ fn kafka_streams_counts_exactly_once_although_broker_is_killed() {
     };
     read(5000);
     {
-        let mut broker = cluster.broker.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut broker = cluster.broker.lock();
         let broker = broker.as_mut().expect("a broker");
         broker.kill();
         broker.restart();
