@@ -122,7 +122,7 @@ seeded: build-needs etcd ## Test that the cluster tests detect brokers with one 
 	$(RUN_CARGO_TEST) --features seeded-bugs --test cluster -- seeded
 
 peers: ## Install the clients and servers that the tests use
-	@for peer in kcat strace python node java kafka go deploy; do $(SETUP)/$$peer.sh || exit 1; done
+	@for peer in kcat strace valgrind python node java kafka go deploy; do $(SETUP)/$$peer.sh || exit 1; done
 
 etcd:
 	@[ ! -x $(SETUP)/etcd.sh ] || $(SETUP)/etcd.sh || echo "setup: tests that need a missing etcd version will be skipped"
@@ -137,10 +137,11 @@ bench-peers: dist ## Measure ketcd and Apache Kafka in turns, and the costs of t
 	@for peer in python kafka; do $(SETUP)/$$peer.sh || exit 1; done
 	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked --bench peers
 
-bench-topics: build etcd ## Measure three brokers with THOUSANDS=n thousand topics (20)
-	benches/topics.sh $(THOUSANDS)
+bench-topics: build-needs etcd ## Measure three brokers with many topics, and Apache Kafka (20 minutes); RUNS="ketcd:100000 kafka:1000" chooses
+	@$(SETUP)/kafka.sh
+	$(CARGO) bench --locked --bench topics -- $(RUNS)
 
-bench-instructions: build-needs ## Count the broker's instructions for a request and a new topic with callgrind
+bench-instructions: build-needs ## Count the broker's instructions for a request with callgrind
 	@$(SETUP)/valgrind.sh
 	benches/instructions.sh
 

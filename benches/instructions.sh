@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
-# Counts the broker's instructions per Produce request and per creation of a topic with callgrind. Unlike times they do not depend on what else the machine does. The
+# Counts the broker's instructions per Produce request with callgrind. Unlike times they do not depend on what else the machine does. The
 # kernel's are not included. The profiles stay in target/bench-instructions: `callgrind_annotate target/bench-instructions/requests`.
-# `benches/instructions.sh BINARY` counts those of another ketcd, built with the same feature.
+# `benches/instructions.sh BINARY` counts those of another ketcd.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Under valgrind, rustix cannot use the kernel's clock functions directly.
-cargo build --release --locked --features rustix/use-libc
+cargo build --release --locked
 client=target/release/ketcd
 broker=${1:-$client}
 results=$PWD/target/bench-instructions
@@ -48,21 +47,3 @@ printf '| a Produce request with | instructions |\n|---|---|\n'
 count requests 'one record of 100 B' 1 --record-size 100 --batch-bytes 1
 count small '146 records of 100 B' 146 --record-size 100 --batch-bytes 16384
 count large '259 records of 1 KB' 259 --record-size 1000
-
-# create NAME..: creates topics, at most 1,000 a request.
-create() {
-    printf '%s\n' "$@" | xargs -n 1000 "$client" topic create -b "$address" --partitions 1 --timeout 10m >/dev/null
-}
-
-# create_beside TOPICS MORE: creates MORE topics, so that the broker has about TOPICS, and counts ten more, one a request.
-create_beside() {
-    local topics=$1 name
-    create $(seq -f "beside-$topics-%g" "$2")
-    one_by_one() { for name in $(seq -f "counted-$topics-%g" 10); do create "$name"; done; }
-    counted "created-$topics" one_by_one
-    printf '| %s topics | %s |\n' "$topics" $((instructions / 10))
-}
-
-printf '\n| a topic is created beside | instructions |\n|---|---|\n'
-create_beside 1000 1000
-create_beside 10000 9000

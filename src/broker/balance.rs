@@ -180,10 +180,11 @@ async fn finish(broker: &Broker, image: &ClusterImage) {
 
 /// Unregisters brokers that gave away all of their replicas and are gone, so that the cluster's health does not list them.
 async fn unregister_left_brokers(broker: &Broker, image: &ClusterImage) {
-    let marked = image.configs.keys().filter_map(|entity| match entity {
-        ConfigEntity::Broker(id) => Some(*id),
-        _ => None,
-    });
+    let marked =
+        image.configs.range(ConfigEntity::Broker(BrokerId(0))..).map_while(|(entity, _)| match entity {
+            ConfigEntity::Broker(id) => Some(*id),
+            _ => None,
+        });
     for id in marked.filter(|id| has_left(image, *id)).collect::<Vec<_>>() {
         let unregistered = match broker.unregister(id, WHO).await {
             // Clear the mark last: while it is set, this is tried again. A broker that returns with this id is an ordinary one.

@@ -33,7 +33,7 @@ const HELD_BACK: Duration = Duration::from_secs(1);
 /// Runs the controller until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     let mut images = Images::new(&broker, stop);
-    let mut unsettled = SelectedTopics::new(plan::is_unsettled);
+    let mut unsettled = SelectedTopics::new(|_, topic| plan::is_unsettled(topic));
     let (mut balance_at, mut pause) = (None, None);
     while let Some(image) = images.next(pause).await {
         pause = round(&broker, &image, &mut unsettled, &mut balance_at).await;

@@ -63,7 +63,7 @@ impl Default for Departed {
         Self {
             replicas: BTreeMap::new(),
             deletions: BTreeMap::new(),
-            deleted: SelectedTopics::new(|topic| topic.deleting),
+            deleted: SelectedTopics::new(|_, topic| topic.deleting),
             reporting: false,
         }
     }
@@ -151,6 +151,8 @@ impl Departed {
 
     /// Returns the confirmations and reports that follow from `image`, whose roles are already applied.
     pub fn next(&mut self, broker: &Arc<Broker>, image: &Arc<ClusterImage>) -> Vec<Work> {
+        let open = self.replicas.values().filter_map(|replica| replica.partition.as_ref());
+        *broker.unused_logs.lock() = open.map(|partition| partition.name().clone()).collect();
         let mut records: BTreeMap<TopicId, Vec<(i32, PartitionEpoch)>> = BTreeMap::new();
         for ((topic, index), replica) in &mut self.replicas {
             let used = replica.partition.as_ref().map_or(PartitionEpoch(0), |held| held.partition_epoch());

@@ -23,8 +23,10 @@ use crate::security::access::Operation;
 use crate::types::seeded::{Bug, seeded};
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
-/// How many times all partitions of a session are read within `replica.lag.time.max.ms`.
+/// How many times the unchanged partitions of a session are read within `replica.lag.time.max.ms`.
 const READS_IN_LAG: u32 = 6;
+/// A follower gets its response at once if more partitions have new offsets. Until then they are read again at every change.
+const UNANSWERED_MAX: usize = 32;
 /// How long a read waits at least for partitions whose role has not begun. Usually a role begins within milliseconds.
 const BEGINS_WITHIN_MIN: Duration = Duration::from_millis(100);
 /// How long a fetch waits at most for such partitions, also if its `max_wait` is longer. The recovery of a log may take minutes.
@@ -159,9 +161,7 @@ impl From<PartitionError> for FetchError {
 /// Reads the partitions of a request, and waits if there are fewer than `min_bytes`. Returns early on any error, as Kafka does. If the next
 /// request of the session arrives first, that one reads the rest.
 ///
-/// Cost: one lookup and one read for each partition that the request names or that changed; without a session, for each partition. All
-/// partitions of a session are read [`READS_IN_LAG`] times within `replica.lag.time.max.ms`, so that a follower that has all records counts
-/// as caught up.
+/// Cost: one lookup and one read for each partition that the request names or that changed; without a session, for each partition.
 pub async fn fetch(broker: &Broker, request: &SessionContext, params: FetchParams<'_>) -> Vec<Fetched> {
     let watch = request.watch();
     let in_session = request.turn().is_some();
@@ -193,7 +193,12 @@ pub async fn fetch(broker: &Broker, request: &SessionContext, params: FetchParam
         let sends_offsets = params.follower.is_some() && broker.broker_config().replication.followers_serve;
         let moves_start = |one: &Fetched| params.follower.is_some() && one.has_new_start();
         let is_due = |one: &Fetched| one.is_due() || (sends_offsets && one.is_new()) || moves_start(one);
-        if total >= min_bytes || is_over || fetched.iter().any(is_due) {
+        let are_many = || {
+            params.follower.is_some()
+                && in_session
+                && fetched.iter().filter(|one| one.is_new()).count() > UNANSWERED_MAX
+        };
+        if total >= min_bytes || is_over || are_many() || fetched.iter().any(is_due) {
             return fetched;
         }
         if !is_watching {

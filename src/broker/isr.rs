@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
@@ -13,53 +14,96 @@ use super::withdrawals::{self, RETRY_AFTER};
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
-use crate::replication::Partition;
+use crate::replication::{Partition, PartitionSet};
 use crate::telemetry::events;
 use crate::types::LeaderEpoch;
 
-/// Bounds of the interval at which every led partition is checked for followers that lag.
+/// Bounds of the interval at which partitions are checked for followers that lag.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// Most idle partitions in one batch.
+const IDLE_AT_ONCE: usize = 1_024;
 
-/// Runs until `stop`. Batches run concurrently, so that a slow one does not delay other partitions.
+/// Runs until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let every =
-        (broker.broker_config().replication.lag_max / 4).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
-    let mut checks = tokio::time::interval(every);
-    checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let batches = TaskTracker::new();
-    loop {
-        let partitions = tokio::select! {
-            biased;
-            () = stop.cancelled() => break,
-            () = broker.isr_checks.queued() => broker.isr_checks.take(),
-            _ = checks.tick() => broker.partitions().all(),
-        };
-        let withdrawn = withdrawals::take_changes(&broker, &partitions);
-        if !withdrawn.is_empty() {
-            batches.spawn(withdrawals::send(Arc::clone(&broker), withdrawn));
-        }
-        withdrawals::repair(&broker, &partitions, &batches);
-        let taken = take_changes(&broker, partitions);
-        if !taken.is_empty() {
-            batches.spawn(send(Arc::clone(&broker), taken));
+    let checks = Checks { broker, again: PartitionSet::default(), batches: TaskTracker::new() };
+    stop.run_until_cancelled(async { tokio::join!(checks.of_busy(), checks.of_idle()) }).await;
+    checks.batches.close();
+    checks.batches.wait().await;
+}
+
+struct Checks {
+    broker: Arc<Broker>,
+    /// Partitions that were not at rest. The others cost nothing until they request a check.
+    again: PartitionSet,
+    batches: TaskTracker,
+}
+
+impl Checks {
+    /// Batches run concurrently, so that a slow one does not delay other partitions.
+    async fn of_busy(&self) {
+        let lag_max = self.broker.broker_config().replication.lag_max;
+        let mut intervals =
+            tokio::time::interval((lag_max / 4).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX));
+        intervals.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                _ = intervals.tick() => self.check_again(),
+                partitions = self.broker.isr_checks.busy.next(usize::MAX) => drop(self.check(partitions)),
+            }
+            tokio::task::yield_now().await;
         }
     }
-    batches.close();
-    batches.wait().await;
+
+    fn check_again(&self) {
+        let partitions = self.again.take(usize::MAX);
+        partitions.iter().for_each(|partition| partition.begin_check_interval());
+        let (busy, idle): (Vec<_>, Vec<_>) = partitions.into_iter().partition(|one| one.log().is_open());
+        idle.iter().for_each(|partition| self.broker.isr_checks.idle.add(partition));
+        drop(self.check(busy));
+    }
+
+    /// One batch at a time, and none during elections: after the loss of a broker, partitions without a leader need etcd first.
+    async fn of_idle(&self) {
+        loop {
+            let partitions = self.broker.isr_checks.idle.next(IDLE_AT_ONCE).await;
+            drop(self.broker.elections.campaign.lock().await);
+            match self.check(partitions) {
+                Some(batch) => drop(batch.await),
+                None => tokio::task::yield_now().await,
+            }
+        }
+    }
+
+    /// Returns the task that sends the changes of ISRs, if there are any.
+    fn check(&self, partitions: Vec<Arc<Partition>>) -> Option<JoinHandle<()>> {
+        let Self { broker, again, batches } = self;
+        let withdrawn = withdrawals::take_changes(broker, &partitions);
+        if !withdrawn.is_empty() {
+            batches.spawn(withdrawals::send(Arc::clone(broker), withdrawn));
+        }
+        withdrawals::repair(broker, &partitions, batches);
+        let taken = take_changes(broker, &partitions);
+        partitions
+            .iter()
+            .filter(|partition| !partition.is_at_rest())
+            .for_each(|partition| again.add(partition));
+        (!taken.is_empty()).then(|| batches.spawn(send(Arc::clone(broker), taken)))
+    }
 }
 
 /// A change that is being sent, with its partition and leader epoch.
 type SentChange = (Arc<Partition>, LeaderEpoch, PartitionChange);
 
-fn take_changes(broker: &Broker, partitions: Vec<Arc<Partition>>) -> Vec<SentChange> {
+fn take_changes(broker: &Broker, partitions: &[Arc<Partition>]) -> Vec<SentChange> {
     let image = broker.image();
-    let take = |partition: Arc<Partition>| {
+    let take = |partition: &Arc<Partition>| {
         let (change, epoch) = partition.take_isr_change(&image)?;
         debug!(partition = %partition.name(), why = change.value.value.why, "ISR change");
-        Some((partition, epoch, change))
+        Some((Arc::clone(partition), epoch, change))
     };
-    partitions.into_iter().filter_map(take).collect()
+    partitions.iter().filter_map(take).collect()
 }
 
 async fn send(broker: Arc<Broker>, taken: Vec<SentChange>) {

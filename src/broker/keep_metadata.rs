@@ -26,6 +26,8 @@ const CHANGES_PAUSE_FACTOR: u32 = 10;
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The pause after the whole copy was written is at least this many times as long as that took. Until then, only the changes are written.
 const PAUSE_FACTOR: u32 = 100;
+/// And at least this long for each topic: beside 100,000 topics, the whole copy is written every 17 minutes.
+const PAUSE_PER_TOPIC: Duration = Duration::from_millis(10);
 /// Pause before a copy that failed is tried again, if nothing changes meanwhile.
 const RETRY: Duration = Duration::from_secs(60);
 const HOUR: Millis = 3_600_000;
@@ -55,6 +57,7 @@ pub async fn run(broker: Arc<Broker>, directory: PathBuf, stop: CancellationToke
         let is_deleted = image.brokers.is_empty() && image.topics.is_empty();
         let is_due = image.events_revision != written || (is_whole && copies.has_changes);
         if is_due && !is_deleted {
+            let topics = u32::try_from(image.topics.len()).unwrap_or(u32::MAX);
             let (revision, now) = (image.events_revision, broker.clock.now_ms());
             let write = tokio::task::spawn_blocking(move || {
                 let result =
@@ -70,7 +73,8 @@ pub async fn run(broker: Arc<Broker>, directory: PathBuf, stop: CancellationToke
                     written = revision;
                     pause = PAUSE.max((end - begun) * CHANGES_PAUSE_FACTOR);
                     if !copies.has_changes {
-                        whole_due = end + PAUSE.max((end - begun) * PAUSE_FACTOR);
+                        whole_due =
+                            end + PAUSE.max((end - begun) * PAUSE_FACTOR).max(PAUSE_PER_TOPIC * topics);
                     }
                 }
                 Err(error) => {

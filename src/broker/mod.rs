@@ -37,6 +37,7 @@ pub mod keep_metadata;
 pub mod lag;
 mod leader_throttle;
 mod links;
+pub mod listings;
 pub mod partitions;
 mod peers;
 pub mod problems;
@@ -67,7 +68,7 @@ use crate::config::{BrokerConfig, Config, Dynamic};
 use crate::coordinator::group::GroupCoordinator;
 use crate::coordinator::transaction::TransactionCoordinator;
 use crate::log::LogDirs;
-use crate::metadata::image::{ClusterImage, ReplicaCounts};
+use crate::metadata::image::{ClusterImage, ReplicaCounts, SelectedTopics};
 use crate::metadata::{Metadata, MetadataError};
 use crate::protocol::error::ErrorCode;
 use crate::replication::{IsrCheckQueue, Partition, PartitionError};
@@ -106,13 +107,17 @@ pub struct Broker {
     leader_throttle: SharedThrottle,
     creating: internal::Creating,
     replica_counts: Mutex<ReplicaCounts>,
+    restored_topics: Mutex<SelectedTopics>,
     /// The limit of topics that Metadata requests create.
     pub auto_creations: auto_create::AutoCreations,
+    pub listings: listings::Listings,
     elections: elect::Elections,
     remote_ranges: lag::RemoteRanges,
     quotas: quotas::Quotas,
     /// Limits log lines about requests that clients may not make.
     pub denials: LineLimit<DeniedClient>,
+    /// Open logs that no partition of this broker uses: those of [`departed`] replicas.
+    unused_logs: Mutex<Vec<TopicPartition>>,
     /// Held while the stray logs of all brokers are searched.
     stray_search: tokio::sync::Mutex<()>,
     clock: Clock,
@@ -176,11 +181,14 @@ impl Broker {
             leader_throttle,
             creating: internal::Creating::default(),
             replica_counts: Mutex::default(),
+            restored_topics: Mutex::new(SelectedTopics::new(restored::is_restored)),
             auto_creations: auto_create::AutoCreations::default(),
+            listings: listings::Listings::default(),
             elections: elect::Elections::default(),
             remote_ranges: lag::RemoteRanges::default(),
             quotas: quotas::Quotas::default(),
             denials: LineLimit::default(),
+            unused_logs: Mutex::default(),
             stray_search: tokio::sync::Mutex::default(),
             clock: clock.clone(),
             applied: watch::Sender::new(0),

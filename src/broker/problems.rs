@@ -11,7 +11,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::{Broker, strays};
-use crate::log::{DamagedLog, DirectoryInfo, LogHealth, Stray};
+use crate::log::{DamagedLog, DirectoryInfo, Stray};
 use crate::metadata::keys::Key;
 use crate::metadata::{EtcdDatabase, SessionState};
 use crate::replication::{Partition, Role, Stage, Withdrawal, members};
@@ -78,7 +78,7 @@ impl Problem {
 }
 
 impl Broker {
-    /// Returns the problems of this broker. May wait for a disk. Cost: one check of each partition on this broker.
+    /// Returns the problems of this broker. May wait for a disk. Cost: only partitions with a problem are looked at.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = failed_or_full_directories(&self.log_dirs().directories());
         problems.extend(self.logs_not_opened());
@@ -96,9 +96,18 @@ impl Broker {
         problems
     }
 
+    /// The partitions of this broker that have had a problem since the start.
+    fn troubled(&self) -> Vec<Arc<Partition>> {
+        let mut partitions = self.isr_checks.troubled.all();
+        partitions.retain(|one| {
+            self.replica(one.name().topic.as_str(), one.name().partition)
+                .is_ok_and(|held| Arc::ptr_eq(&held, one))
+        });
+        partitions
+    }
+
     fn logs_not_opened(&self) -> Option<Problem> {
-        let partitions = self.partitions().all();
-        let count = partitions.iter().filter(|one| one.log().health() == LogHealth::NotOpened).count();
+        let count = self.log_dirs().not_opened();
         let text = format!(
             "the logs of {count} partitions cannot be opened and are tried again: see this broker's log"
         );
@@ -110,7 +119,7 @@ impl Broker {
             matches!(partition.withdrawn(), Some((Withdrawal::Damaged | Withdrawal::Gone, Stage::LastCopy)))
                 && partition.log().damage().is_some()
         };
-        let damaged: Vec<_> = self.partitions().all().into_iter().filter(waits).collect();
+        let damaged: Vec<_> = self.troubled().into_iter().filter(waits).collect();
         let first = damaged.first()?.name();
         let text = format!(
             "the logs of {} partitions are damaged and no other replica has their records, the first is {first}: stop the broker and look \
@@ -123,6 +132,9 @@ impl Broker {
     fn not_compacted(&self) -> Option<Problem> {
         let is_running = self.log_dirs().is_cleaner_running();
         let uncleanable = self.log_dirs().uncleanable();
+        if is_running && uncleanable.is_empty() {
+            return None;
+        }
         let mut partitions = self.partitions().all();
         partitions.retain(|partition| {
             let log = partition.log();
@@ -143,12 +155,8 @@ impl Broker {
 
     fn lost(&self) -> Vec<Problem> {
         // If another broker leads, it may have the records.
-        let held: Vec<_> = self
-            .partitions()
-            .all()
-            .into_iter()
-            .filter(|one| matches!(one.role(), Role::Leader { .. }))
-            .collect();
+        let held: Vec<_> =
+            self.troubled().into_iter().filter(|one| matches!(one.role(), Role::Leader { .. })).collect();
         let lost = held.iter().filter_map(|partition| Some((partition.name(), partition.lost()?)));
         let (gone, lost): (Vec<_>, Vec<_>) = lost.partition(|(_, missing)| missing.is_empty());
         let lost_records = lost.first().map(|(first, missing)| Problem {
@@ -175,7 +183,7 @@ impl Broker {
 
     /// Number of replicas on this broker that have newer leader epochs than etcd, and wait until an operator accepts that.
     pub fn rolled_back_replicas(&self) -> usize {
-        self.partitions().all().iter().filter(|partition| partition.rolled_back().is_some()).count()
+        self.troubled().iter().filter(|partition| partition.rolled_back().is_some()).count()
     }
 
     fn rolled_back(&self) -> Option<Problem> {

@@ -23,6 +23,8 @@ use crate::types::{BrokerEpoch, BrokerId, MaybeFuture, TopicId, TopicPartition};
 
 /// Time until a partition that could not be opened is tried again.
 const OPEN_AGAIN: Duration = Duration::from_secs(5);
+/// Topics in one step of [`Reconciler::sweep_next`].
+const SWEPT_AT_ONCE: usize = 512;
 
 /// Applies every image until `stop`. The first image is applied before this future first waits.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
@@ -50,6 +52,10 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
             () = tokio::time::sleep(OPEN_AGAIN), if !reconciler.not_opened.is_empty() => {
                 reconciler.carry_out(&images.borrow_and_update().clone())
             }
+            () = tokio::task::yield_now(), if reconciler.sweep.is_some() => {
+                reconciler.sweep_next();
+                Vec::new()
+            }
             Some(done) = workers.join_next() => match done {
                 Ok(done) => reconciler.departed.done(done, &broker, &reconciler.seen),
                 // The panic is already logged. The work is not retried until a restart.
@@ -67,6 +73,8 @@ struct Reconciler {
     departed: Departed,
     /// A partition went out of service or came back: `seen` must be applied again.
     roles_are_due: bool,
+    /// The partitions that this broker leads have not seen the registrations in `seen` yet, from this topic on.
+    sweep: Option<TopicId>,
     /// Topics with partitions that could not be opened: the next run tries again.
     not_opened: BTreeSet<TopicId>,
     /// Partitions whose logs may be in a directory that could not be opened.
@@ -84,6 +92,7 @@ impl Reconciler {
             me: ReplicaEntry { id: BrokerId(-1), epoch: BrokerEpoch(0) },
             departed: Departed::default(),
             roles_are_due: false,
+            sweep: None,
             not_opened: BTreeSet::new(),
             out_of_reach: BTreeSet::new(),
             began: broker.replica_entry().epoch,
@@ -93,12 +102,13 @@ impl Reconciler {
     /// Brings this broker from the last image to `image`. Costs what has changed, unless the change affects every topic.
     fn carry_out(&mut self, image: &Arc<ClusterImage>) -> Vec<Work> {
         let me = self.broker.replica_entry();
-        // The registered brokers, and those that may have lost data, affect every partition that this broker leads.
-        let others_changed = std::mem::take(&mut self.roles_are_due)
+        let brokers_changed = !self.seen.has_same_brokers(image);
+        let all_changed = std::mem::take(&mut self.roles_are_due)
             || me != self.me
             || self.seen.intact != image.intact
             || self.seen.restored_revision != image.restored_revision
-            || !self.seen.has_same_brokers(image);
+            // A replica follows no leader whose record comes from a backup and whose registration has ended.
+            || (brokers_changed && !self.broker.held_restored(image).is_empty());
         self.me = me;
         self.broker.fetchers.set_brokers(image, me);
         let defaults_changed = !self.seen.has_same_defaults(image, me.id);
@@ -117,7 +127,7 @@ impl Reconciler {
         let changed = image.changed_topics(&self.seen);
         let mut removed = self.lost_topics(image, &changed);
         let not_opened = std::mem::take(&mut self.not_opened);
-        let visited = (!defaults_changed && !others_changed).then(|| changed.union(&not_opened));
+        let visited = (!defaults_changed && !all_changed).then(|| changed.union(&not_opened));
         for topic in image.topics_or_all(visited) {
             let before = self.seen.topics.get(&topic.id);
             if topic.deleting {
@@ -135,7 +145,7 @@ impl Reconciler {
             }
             let entity = ConfigEntity::Topic(topic.name.clone());
             let config_changed = defaults_changed || !self.seen.has_same_config(image, &entity);
-            if (before != Some(topic) || config_changed || others_changed)
+            if (before != Some(topic) || config_changed || all_changed)
                 && let Some(held) = self.broker.partitions.topic_by_id(topic.id)
             {
                 if config_changed {
@@ -150,9 +160,27 @@ impl Reconciler {
             self.broker.log_dirs.all_known_are_open();
         }
         self.seen = Arc::clone(image);
-        self.broker.applied.send_replace(image.revision);
+        if brokers_changed && !all_changed {
+            self.sweep = Some(TopicId::ZERO);
+            self.sweep_next();
+        }
         work.extend(self.departed.next(&self.broker, image));
+        self.broker.applied.send_replace(image.revision);
         work
+    }
+
+    /// Shows the registrations to the next partitions that this broker leads. In steps: when a broker has died, its partitions wait for their
+    /// elections on this thread.
+    fn sweep_next(&mut self) {
+        let Some(from) = self.sweep else { return };
+        let (topics, next) = self.seen.topics_from(from, SWEPT_AT_ONCE);
+        let leads = |state: &Arc<PartitionImage>| state.leader.is_some_and(|leader| leader.id == self.me.id);
+        for topic in topics.into_iter().filter(|topic| topic.partitions.iter().any(leads)) {
+            if let Some(held) = self.broker.partitions.topic_by_id(topic.id) {
+                self.apply(&self.seen, topic, &held, self.me);
+            }
+        }
+        self.sweep = next;
     }
 
     /// Topics that this broker holds and that are missing in `image`. They were not marked as deleted, so their logs stay.
@@ -226,6 +254,10 @@ impl Reconciler {
             });
             partitions.push(opened);
         }
+        // After a restore of etcd, the topic may have fewer partitions.
+        let lost = held.iter().flat_map(|held| held.partitions());
+        lost.filter(|lost| source.partition(lost.name().partition).is_none())
+            .for_each(|lost| self.departed.add(lost));
         if not_opened {
             self.not_opened.insert(source.id);
         }

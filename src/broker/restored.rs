@@ -43,6 +43,11 @@ pub struct HeldLog {
 /// The logs of several brokers, by partition.
 pub(super) type Logs = BTreeMap<PartitionId, ComparedLogs>;
 
+/// Whether the record of one of its partitions comes from a backup.
+pub(super) fn is_restored(image: &ClusterImage, topic: &TopicImage) -> bool {
+    !topic.deleting && topic.partitions.iter().any(|state| image.is_from_backup(topic, state))
+}
+
 /// Elects leaders of partitions that wait for logs, until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     let mut images = Images::new(&broker, stop);
@@ -57,17 +62,21 @@ impl Broker {
     /// The partitions on this broker whose record in `image` comes from a backup.
     pub(super) fn held_restored<'i>(
         &self,
-        image: &'i ClusterImage,
+        image: &'i Arc<ClusterImage>,
     ) -> Vec<(&'i Arc<TopicImage>, &'i Arc<PartitionImage>, Arc<Partition>)> {
         if image.restored_revision == 0 {
             return Vec::new();
         }
-        let restored = self.partitions().all().into_iter().filter_map(|partition| {
-            let topic = image.topics.get(&partition.topic_id()).filter(|topic| !topic.deleting)?;
-            let state = topic.partition(partition.name().partition)?;
-            image.is_from_backup(topic, state).then_some((topic, state, partition))
-        });
-        restored.collect()
+        let mut restored = Vec::new();
+        for topic in self.restored_topics.lock().of(image) {
+            let held = self.partitions().topic_by_id(topic.id);
+            for partition in held.iter().flat_map(|held| held.partitions()) {
+                let state = topic.partition(partition.name().partition);
+                let state = state.filter(|state| image.is_from_backup(topic, state));
+                restored.extend(state.map(|state| (topic, state, Arc::clone(partition))));
+            }
+        }
+        restored
     }
 
     /// If only the logs show that etcd is older, and an operator has accepted that: marks all records as restored.
@@ -136,7 +145,7 @@ impl Broker {
 
     /// Begins new leader epochs where this broker leads, and elects leaders where its log is the most complete. Returns whether partitions
     /// still wait.
-    async fn settle_restored(&self, image: &ClusterImage) -> bool {
+    async fn settle_restored(&self, image: &Arc<ClusterImage>) -> bool {
         let held = self.held_restored(image);
         if held.is_empty() {
             return false;

@@ -5,8 +5,8 @@
 //! look-up. [`cache`] limits the number and the size of sessions.
 //!
 //! A session is notified of changes of its partitions ([`FetchWatch`]), so that the cost of a fetch depends on the number of changes and not
-//! on the number of partitions. All partitions are read from time to time ([`SessionContext::to_read`]), so that followers that have all
-//! records stay caught up.
+//! on the number of partitions. The others are read from time to time ([`SessionContext::to_read`]), for changes without a notification
+//! such as a log start that retention has moved.
 
 pub mod cache;
 
@@ -57,6 +57,8 @@ pub struct FetchPartition {
 
 /// Approximate memory for each partition: the partition, its entry in the table, and the spare capacity of both.
 const PARTITION_BYTES: usize = 3 * (size_of::<FetchPartition>() + size_of::<(PartitionKey, usize)>()) / 2;
+/// Most partitions that are read in one go although they have not changed: the cost of an idle session has a limit.
+pub(super) const READ_AGAIN_MAX: usize = 1_000;
 
 #[derive(Debug)]
 pub struct Session {
@@ -72,6 +74,8 @@ pub struct Session {
     watch: Arc<FetchWatch>,
     /// When all partitions were last read, and for which registration of the follower.
     read_all: Option<(Duration, Option<ReplicaEntry>)>,
+    /// Where that read ended, if the session is too large to read all at once.
+    read_next: usize,
 }
 
 impl Session {
@@ -84,6 +88,7 @@ impl Session {
             names_bytes: 0,
             watch: FetchWatch::new(request.readable()),
             read_all: None,
+            read_next: 0,
         }
     }
 
@@ -130,15 +135,20 @@ impl Session {
         at_least_every: Duration,
     ) -> Vec<FetchPartition> {
         let changed = self.watch.take();
-        let is_due = |(at, by): (Duration, Option<ReplicaEntry>)| {
-            by != reader || now.saturating_sub(at) >= at_least_every
+        let places = changed.iter().filter_map(|key| self.places.get(key)).copied();
+        let due = match self.read_all {
+            Some((at, by)) if by == reader && now.saturating_sub(at) < at_least_every => 0..0,
+            Some((_, by)) if by == reader && self.partitions.len() > READ_AGAIN_MAX => {
+                let from = if self.read_next < self.partitions.len() { self.read_next } else { 0 };
+                from..from + READ_AGAIN_MAX
+            }
+            _ => 0..self.partitions.len(),
         };
-        if self.read_all.is_none_or(is_due) {
-            self.read_all = Some((now, reader));
-            return self.partitions.clone();
+        if !due.is_empty() {
+            (self.read_all, self.read_next) = (Some((now, reader)), due.end);
         }
-        let places = changed.iter().filter_map(|key| self.places.get(key));
-        places.filter_map(|place| self.partitions.get(*place).cloned()).collect()
+        let places = due.clone().chain(places.filter(|place| !due.contains(place)));
+        places.filter_map(|place| self.partitions.get(place).cloned()).collect()
     }
 }
 
@@ -232,7 +242,7 @@ impl SessionContext {
     }
 
     /// Returns the partitions that a fetch of the follower `reader`, or a consumer's, must read next. In a session these are the ones that
-    /// were named or changed, or all of them if the last read of all is older than `at_least_every`. `None` if the session's next request
+    /// were named or changed, and every `at_least_every` the others, at most [`READ_AGAIN_MAX`]. `None` if the session's next request
     /// has arrived: it reads them instead.
     pub fn to_read(
         &self,

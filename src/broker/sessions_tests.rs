@@ -220,3 +220,17 @@ fn offsets_in_response_to_superseded_request_are_sent_again() {
     later.turn().unwrap().answered(&named(0), sent, None);
     assert_eq!(partitions(&later)[0].sent, sent);
 }
+
+#[test]
+fn unchanged_partitions_of_large_session_are_read_in_turns() {
+    let request = SessionRequest { id: 0, epoch: 0, uses_ids: true, follower: true };
+    let most = i32::try_from(READ_AGAIN_MAX).unwrap();
+    let named = (0..most + 10).map(by_id).collect();
+    let context = FetchSessions::new(1, BYTES).begin(request, named, &[], Duration::ZERO).unwrap();
+    let read = |turn: u32| indexes(&context.to_read(Some(follower(9)), EVERY * turn, EVERY).unwrap());
+    assert_eq!(read(0), Vec::from_iter(0..most + 10));
+    assert_eq!(read(1), Vec::from_iter(0..most));
+    context.watch().mark(&by_id(3).key);
+    assert_eq!(read(2), Vec::from_iter((most..most + 10).chain([3])));
+    assert_eq!(read(3), Vec::from_iter(0..most));
+}

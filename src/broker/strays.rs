@@ -60,7 +60,8 @@ pub struct Adoption {
 pub fn strays(broker: &Broker) -> Vec<Stray> {
     let (image, me) = (broker.image(), broker.id());
     let is_after_restore = broker.metadata().is_after_restore();
-    broker.log_dirs().strays(|partition, id| {
+    let unused = broker.unused_logs.lock().clone();
+    broker.log_dirs().strays(&unused, |partition, id| {
         let by_name = || image.topic_names.get(&partition.topic).copied();
         let topic = id.or_else(by_name).and_then(|id| image.topics.get(&id));
         let is_held = |state: &Arc<PartitionImage>| !is_after_restore || state.replicas.contains(&me);

@@ -14,7 +14,7 @@ use crate::config::validate_topic_configs;
 use crate::controller::placement::{self, Candidate};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
-use crate::metadata::{MetadataError, NewTopic};
+use crate::metadata::{Metadata, MetadataError, NewTopic};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::kraft;
 use crate::types::{BrokerId, TopicId, TopicName, random};
@@ -40,6 +40,8 @@ pub struct TopicSpec {
     pub configs: BTreeMap<String, String>,
     /// The client, for the audit trail.
     pub who: String,
+    /// The caller logs one line for many topics.
+    pub is_one_of_many: bool,
 }
 
 impl TopicSpec {
@@ -99,7 +101,9 @@ impl Broker {
             error => error.into(),
         })?;
         let count = created.assignment.len();
-        self.audit(&spec.who, format!("created topic {} with {count} partitions", created.name), revision);
+        let what = format!("created topic {} with {count} partitions", created.name);
+        let audit = if spec.is_one_of_many { Metadata::add_to_trail } else { Metadata::audit };
+        audit(self.metadata(), &spec.who, &what, revision);
         self.wait_until_applied(revision, timeout).await?;
         Ok(created)
     }
@@ -292,12 +296,25 @@ fn candidates(image: &ClusterImage, replicas: i32) -> Vec<Candidate> {
     willing.into_iter().chain(also).map(|live| Candidate { id: live.id, rack: live.rack.clone() }).collect()
 }
 
+/// A topic whose name differs only in `.` and `_`. Follows only spellings with which the name of a topic begins.
 fn colliding(image: &ClusterImage, name: &TopicName) -> Option<TopicName> {
-    let form = name.collision_form();
-    let (beginning, _) = form.split_once('_')?;
-    let others = image.topic_names.range::<_, str>((Bound::Included(beginning), Bound::Unbounded));
-    let mut others = others.map(|(other, _)| other).take_while(|other| other.as_str().starts_with(beginning));
-    others.find(|other| *other != name && other.collision_form() == form).cloned()
+    let first_from = |text: &str| {
+        image
+            .topic_names
+            .range::<_, str>((Bound::Included(text), Bound::Unbounded))
+            .next()
+            .map(|(name, _)| name)
+    };
+    let mut parts = name.as_str().split(['.', '_']);
+    let mut spellings = vec![parts.next()?.to_owned()];
+    for part in parts {
+        let longer =
+            spellings.iter().flat_map(|text| ['.', '_'].map(|between| format!("{text}{between}{part}")));
+        let is_in_use = |text: &String| first_from(text).is_some_and(|name| name.as_str().starts_with(text));
+        spellings = longer.filter(is_in_use).collect();
+    }
+    let mut others = spellings.iter().filter(|text| *text != name.as_str());
+    others.find_map(|text| image.topic(text)).map(|topic| topic.name.clone())
 }
 
 fn added_replicas(

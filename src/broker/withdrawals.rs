@@ -145,6 +145,6 @@ pub(super) async fn send(broker: Arc<Broker>, taken: Vec<(Arc<Partition>, Partit
     }
     for partition in partitions {
         partition.withdrawal_answered();
-        partition.request_isr_check();
+        broker.isr_checks.busy.add(&partition);
     }
 }

@@ -28,6 +28,11 @@ impl Access {
         Self(context.rights().map(restricted))
     }
 
+    /// Whether the broker has no authorizer.
+    pub const fn is_unrestricted(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Whether the client may describe a resource that it has not asked for. A denial is not logged.
     pub fn sees(&self, kind: ResourceType, name: &str) -> bool {
         self.quietly(|rights| rights.allows(Operation::Describe, kind, name))

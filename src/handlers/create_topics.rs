@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
@@ -20,12 +21,14 @@ use crate::broker::access::Rights;
 use crate::broker::errors::Refusal;
 use crate::broker::strays::TOPIC_ID_CONFIG;
 use crate::broker::topics::{TopicSpec, invalid_assignment};
-use crate::metadata::NewTopic;
+use crate::metadata::{Metadata, NewTopic};
 use crate::protocol::error::ErrorCode;
 use crate::types::BrokerId;
 
 /// In earlier versions, a client above its quota for changes only pauses (KIP-599).
 const FIRST_VERSION_WITH_QUOTAS: i16 = 6;
+/// A request with more topics gets one line in the log.
+const LOGGED_ONE_BY_ONE: usize = 10;
 
 impl AsyncApi for CreateTopicsRequest {
     const VERSIONS: Versions = 2..=7;
@@ -34,16 +37,29 @@ impl AsyncApi for CreateTopicsRequest {
         let repeated = repeated(self.topics.iter().map(|topic| topic.name.clone()));
         let mut mutations = Mutations::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let (timeout, validate_only) = (timeout(self.timeout_ms), self.validate_only);
+        let are_many = self.topics.len() > LOGGED_ONE_BY_ONE && !validate_only;
         let created = self.topics.into_iter().map(|topic| {
             let partitions = if validate_only { 0 } else { partitions(&context, &topic) };
             let allowed = check(&access, &topic).map_err(Refusal::from);
             let counted = allowed.and_then(|()| mutations.count(partitions));
             let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
-            create(&context, &access, topic, admitted, validate_only, timeout)
+            let name = topic.name.clone();
+            let spec = admitted.and_then(|()| spec_of(topic, context.who(), are_many));
+            create(&context, &access, name, spec, validate_only, timeout)
         });
         let created: Vec<_> = created.collect();
-        let response = CreateTopicsResponse::default().with_topics(join_all(created).await);
-        response.with_throttle_time_ms(mutations.throttle_time_ms())
+        let results = join_all(created).await;
+        let created = results.iter().filter(|topic| are_many && topic.error_code == 0);
+        let names: Vec<&str> = created.map(|topic| topic.name.as_str()).collect();
+        if !names.is_empty() {
+            Metadata::log_change(
+                &context.who(),
+                &format!("created {} topics: {}", names.len(), names.join(", ")),
+            );
+        }
+        CreateTopicsResponse::default()
+            .with_topics(results)
+            .with_throttle_time_ms(mutations.throttle_time_ms())
     }
 }
 
@@ -72,16 +88,12 @@ fn partitions(context: &RequestContext, topic: &CreatableTopic) -> usize {
 async fn create(
     context: &RequestContext,
     access: &Access,
-    topic: CreatableTopic,
-    admitted: Result<(), Refusal>,
+    name: TopicName,
+    spec: Result<TopicSpec, Refusal>,
     validate_only: bool,
     timeout: Duration,
 ) -> CreatableTopicResult {
-    let name = topic.name.clone();
-    let created = async {
-        admitted?;
-        context.broker.create_topic(spec_of(topic, context.who())?, validate_only, timeout).await
-    };
+    let created = async { context.broker.create_topic(spec?, validate_only, timeout).await };
     match created.await {
         Ok(created) => described(context, access, &created),
         Err(refusal) => CreatableTopicResult::default()
@@ -94,7 +106,7 @@ async fn create(
     }
 }
 
-fn spec_of(topic: CreatableTopic, who: String) -> Result<TopicSpec, Refusal> {
+fn spec_of(topic: CreatableTopic, who: String, is_one_of_many: bool) -> Result<TopicSpec, Refusal> {
     let assignment = (!topic.assignments.is_empty()).then(|| {
         let by_index: BTreeMap<i32, Vec<BrokerId>> = topic
             .assignments
@@ -123,6 +135,7 @@ fn spec_of(topic: CreatableTopic, who: String) -> Result<TopicSpec, Refusal> {
         replication_factor: (topic.replication_factor != -1).then(|| i32::from(topic.replication_factor)),
         assignment: assignment.map(|by_index| by_index.into_values().collect()),
         who,
+        is_one_of_many,
         configs,
     })
 }

@@ -5,6 +5,7 @@
 //! - The cursor names the first partition of the next page.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 use kafka_protocol::messages::describe_topic_partitions_request::Cursor as AskedCursor;
 use kafka_protocol::messages::describe_topic_partitions_response::{
@@ -29,29 +30,31 @@ impl Api for DescribeTopicPartitionsRequest {
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         let image = context.broker.image();
-        let names: BTreeSet<String> = if self.topics.is_empty() {
-            let names = image.topic_names.keys().filter(|name| access.sees_topic(name.as_str()));
-            names.map(ToString::to_string).collect()
-        } else {
-            self.topics.iter().map(|topic| topic.name.as_str().to_owned()).collect()
-        };
         let most = context.broker.broker_config().max_request_partition_size_limit.max(1);
         let limit = usize::try_from(self.response_partition_limit.clamp(1, most)).unwrap_or(1);
-        MaybeFuture::Ready(page(&image, &access, &names, self.cursor.as_ref(), limit))
+        let (cursor, start) =
+            (self.cursor.as_ref(), self.cursor.as_ref().map_or("", |it| it.topic_name.as_str()));
+        MaybeFuture::Ready(if self.topics.is_empty() {
+            let all = image.topic_names.range::<_, str>((Bound::Included(start), Bound::Unbounded));
+            let seen = all.map(|(name, _)| name.as_str()).filter(|name| access.sees_topic(name));
+            page(&image, &access, seen, cursor, limit)
+        } else {
+            let named: BTreeSet<&str> = self.topics.iter().map(|topic| topic.name.as_str()).collect();
+            page(&image, &access, named.range(start..).copied(), cursor, limit)
+        })
     }
 }
 
-fn page(
+fn page<'n>(
     image: &ClusterImage,
     access: &Access,
-    names: &BTreeSet<String>,
+    names: impl Iterator<Item = &'n str>,
     cursor: Option<&AskedCursor>,
     limit: usize,
 ) -> DescribeTopicPartitionsResponse {
-    let start = cursor.map_or("", |cursor| cursor.topic_name.as_str());
     let mut remaining = limit;
     let mut topics = Vec::new();
-    for name in names.iter().filter(|name| name.as_str() >= start) {
+    for name in names {
         let first = cursor
             .filter(|cursor| cursor.topic_name.as_str() == name)
             .map_or(0, |cursor| cursor.partition_index);
@@ -82,7 +85,7 @@ fn page(
 
 fn response(
     topics: Vec<DescribeTopicPartitionsResponseTopic>,
-    next: Option<(&String, i32)>,
+    next: Option<(&str, i32)>,
 ) -> DescribeTopicPartitionsResponse {
     let cursor = next.map(|(name, index)| {
         Cursor::default().with_topic_name(WireTopicName(text(name))).with_partition_index(index)

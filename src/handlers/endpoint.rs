@@ -163,22 +163,32 @@ impl<R: Api> RawApi for R {
 
     fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
         let request: R = decode(&context, body)?;
-        let time = context.begin_thread_time();
-        let limited = time.is_some().then(|| context.clone());
-        let response =
-            request.handle(context.clone(), Access::new(&context, apis::name(<R as Request>::KEY)));
-        let pause = context.end_thread_time(time);
-        let finish = move |mut response, pause| {
+        let finish = |context: &RequestContext, mut response, pause| {
             let pause = throttled(&mut response, pause);
-            Ok(Response { pause, ..encode::<R>(&context, &response)?.into() })
+            Ok(Response { pause, ..encode::<R>(context, &response)?.into() })
         };
-        Ok(match (response, limited) {
-            (MaybeFuture::Pending(response), Some(context)) => MaybeFuture::Pending(Box::pin(async move {
-                let (response, more) = context.with_thread_time(response).await;
-                finish(response, pause.max(more))
-            })),
-            (response, _) => response.map(move |response| finish(response, pause)),
-        })
+        Ok(handled(context, <R as Request>::KEY, |context, access| request.handle(context, access), finish))
+    }
+}
+
+/// Calls a handler with the client's rights, and counts its time for the client's quota. `finish` gets its result, and how long the client
+/// must pause.
+pub fn handled<T: Send + 'static>(
+    context: RequestContext,
+    key: i16,
+    handle: impl FnOnce(RequestContext, Access) -> MaybeFuture<T>,
+    finish: impl FnOnce(&RequestContext, T, Duration) -> Result<Response, CloseReason> + Send + 'static,
+) -> Reply {
+    let time = context.begin_thread_time();
+    let is_limited = time.is_some();
+    let result = handle(context.clone(), Access::new(&context, apis::name(key)));
+    let pause = context.end_thread_time(time);
+    match result {
+        MaybeFuture::Pending(result) if is_limited => MaybeFuture::Pending(Box::pin(async move {
+            let (result, more) = context.with_thread_time(result).await;
+            finish(&context, result, pause.max(more))
+        })),
+        result => result.map(move |result| finish(&context, result, pause)),
     }
 }
 
@@ -199,16 +209,15 @@ pub fn encode<R: Request<Response: ResponseFields>>(
             metrics::request_error(R::KEY, code);
         }
     });
-    encode_frame::<R>(context, response).map_err(|cause| {
-        error!(key = R::KEY, version = context.version, %cause, "a response cannot be encoded");
-        CloseReason::Unencodable { api: apis::name(R::KEY) }
-    })
-}
-
-/// A response with its length and the response header of `R` at the request's version.
-fn encode_frame<R: Request>(context: &RequestContext, response: &R::Response) -> anyhow::Result<Bytes> {
     let mut writer = Writer::new(FRAME_BYTES, context.version, false);
     writer.begin_response(R::KEY, context.correlation_id);
-    response.encode(&mut writer.buffer, context.version)?;
+    response
+        .encode(&mut writer.buffer, context.version)
+        .map_err(|cause| unencodable(R::KEY, context, cause))?;
     Ok(writer.finish_frame().pop().unwrap_or_default())
+}
+
+pub fn unencodable(key: i16, context: &RequestContext, cause: impl Display) -> CloseReason {
+    error!(key, version = context.version, %cause, "a response cannot be encoded");
+    CloseReason::Unencodable { api: apis::name(key) }
 }

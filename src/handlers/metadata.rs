@@ -8,25 +8,35 @@
 //!   number of new topics is limited ([`crate::broker::auto_create`]): the others are unknown until the client asks again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::stream::{self, StreamExt as _};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
+use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
+use kafka_protocol::protocol::Encodable as _;
 
 use super::access::{Access, CLUSTER, Operation, ResourceType};
-use super::endpoint::{Api, RequestContext, Versions};
+use super::endpoint::{RawApi, RequestContext, Versions, decode, handled, unencodable};
+use super::quotas;
+use super::reply::{CloseReason, Reply, Response};
+use super::response_fields::ResponseFields as _;
 use super::wire::{
     CLUSTER_OPERATIONS, NONE, OPERATIONS_NOT_ASKED, TOPIC_OPERATIONS, broker_id, broker_ids,
     described_partition, endpoint_of, entry_ids, is_internal, keep_first, text, topic_name, unknown,
 };
+use crate::broker::listings::{Listing, ListingKey};
 use crate::broker::topics::TopicSpec;
-use crate::metadata::image::{ClusterImage, TopicImage};
+use crate::metadata::image::{BrokerImage, ClusterImage, TopicImage};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::kraft;
+use crate::protocol::message::FRAME_BYTES;
+use crate::protocol::writer::Writer;
+use crate::telemetry::metrics;
 use crate::types::{BrokerId, MaybeFuture, TopicId, TopicName};
 
 /// How long a response waits for topics that the request creates.
@@ -35,35 +45,57 @@ const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Topics that one request creates concurrently: each takes some kilobytes meanwhile.
 const CREATED_AT_ONCE: usize = 64;
 
-impl Api for MetadataRequest {
+impl RawApi for MetadataRequest {
+    const KEY: i16 = ApiKey::Metadata as i16;
     const VERSIONS: Versions = 0..=13;
 
-    fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
-        if let Some(topics) = &mut self.topics {
-            keep_first(topics, |topic| (topic.name.clone(), topic.topic_id));
-        }
-        let image = context.broker.image();
-        let query = Query { context: &context, access: &access, request: &self, image: &image };
-        let (missing, asked) = (query.missing_topics(), query.topics_asked());
-        let leaders = context.broker.replaceable_leaders(asked.as_deref());
-        if missing.is_empty() && leaders.is_empty() {
-            return MaybeFuture::Ready(query.answer(&BTreeMap::new()));
-        }
-        MaybeFuture::Pending(Box::pin(async move {
-            context.broker.until_leaders_are_known(asked.as_deref(), leaders).await;
-            let created = stream::iter(missing).map(|name| async {
-                let made = create(&context, &name).await;
-                (name, made.err())
-            });
-            let failed: BTreeMap<_, _> = created
-                .buffer_unordered(CREATED_AT_ONCE)
-                .filter_map(async |(name, error)| error.map(|error| (name, error)))
-                .collect()
-                .await;
-            let image = context.broker.image();
-            Query { context: &context, access: &access, request: &self, image: &image }.answer(&failed)
-        }))
+    fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
+        let request = decode(&context, body)?;
+        Ok(handled(context, Self::KEY, |context, access| handle(request, context, access), frame))
     }
+}
+
+type Encoded = Result<Listing, CloseReason>;
+
+fn handle(mut request: MetadataRequest, context: RequestContext, access: Access) -> MaybeFuture<Encoded> {
+    if let Some(topics) = &mut request.topics {
+        keep_first(topics, |topic| (topic.name.clone(), topic.topic_id));
+    }
+    let image = context.broker.image();
+    let query = Query { context: &context, access: &access, request: &request, image: &image };
+    let (missing, asked) = (query.missing_topics(), query.topics_asked());
+    let leaders = context.broker.replaceable_leaders(asked.as_deref());
+    if missing.is_empty() && leaders.is_empty() {
+        return MaybeFuture::Ready(query.encode(&BTreeMap::new()));
+    }
+    MaybeFuture::Pending(Box::pin(async move {
+        context.broker.until_leaders_are_known(asked.as_deref(), leaders).await;
+        let created = stream::iter(missing).map(|name| async {
+            let made = create(&context, &name).await;
+            (name, made.err())
+        });
+        let failed: BTreeMap<_, _> = created
+            .buffer_unordered(CREATED_AT_ONCE)
+            .filter_map(async |(name, error)| error.map(|error| (name, error)))
+            .collect()
+            .await;
+        let image = context.broker.image();
+        Query { context: &context, access: &access, request: &request, image: &image }.encode(&failed)
+    }))
+}
+
+/// The frame around a body, which other responses may share. From v3 on a body begins with the throttle time, which is this client's own.
+fn frame(context: &RequestContext, encoded: Encoded, pause: Duration) -> Result<Response, CloseReason> {
+    let Listing { mut body, errors } = encoded?;
+    errors.iter().for_each(|code| metrics::request_error(MetadataRequest::KEY, *code));
+    let mut writer = Writer::new(FRAME_BYTES, context.version, false);
+    writer.begin_response(MetadataRequest::KEY, context.correlation_id);
+    if context.version >= 3 {
+        writer.buffer.put_i32(quotas::millis(pause));
+        body.advance(size_of::<i32>());
+    }
+    writer.pieces(&[body]);
+    Ok(Response { chunks: writer.finish_frame(), pause, then_close: None })
 }
 
 /// Creates a topic on request. An internal topic is created with the settings that its coordinator needs.
@@ -87,7 +119,7 @@ struct Query<'a> {
     context: &'a RequestContext,
     access: &'a Access,
     request: &'a MetadataRequest,
-    image: &'a ClusterImage,
+    image: &'a Arc<ClusterImage>,
 }
 
 impl Query<'_> {
@@ -141,9 +173,33 @@ impl Query<'_> {
         missing.into_iter().take(most).map(str::to_owned).collect()
     }
 
-    fn answer(&self, failed: &BTreeMap<String, ErrorCode>) -> MetadataResponse {
+    fn encode(&self, failed: &BTreeMap<String, ErrorCode>) -> Encoded {
         let Self { context, access, request, image } = *self;
         let died = context.broker.brokers_that_died();
+        let encode = || {
+            let (response, mut body, mut errors) = (self.answer(&died, failed), BytesMut::new(), Vec::new());
+            response.each_error_code(&mut |code| errors.extend((code != 0).then_some(code)));
+            let encoded = response.encode(&mut body, context.version);
+            encoded.map_err(|cause| unencodable(MetadataRequest::KEY, context, cause))?;
+            Ok(Listing { body: body.freeze(), errors: errors.into() })
+        };
+        if !self.is_about_all() || !access.is_unrestricted() {
+            return encode();
+        }
+        let key = ListingKey {
+            version: context.version,
+            listener: Arc::clone(&context.connection.listener),
+            operations: (
+                request.include_topic_authorized_operations,
+                request.include_cluster_authorized_operations,
+            ),
+            died: died.iter().map(|broker| broker.id).collect(),
+        };
+        context.broker.listings.get(image, key, encode)
+    }
+
+    fn answer(&self, died: &[Arc<BrokerImage>], failed: &BTreeMap<String, ErrorCode>) -> MetadataResponse {
+        let Self { context, access, request, image } = *self;
         let died = died.iter().filter(|broker| !image.brokers.contains_key(&broker.id));
         let brokers = image.brokers.values().chain(died).filter_map(|broker| {
             let endpoint = endpoint_of(&broker.endpoints, &context.connection.listener)?;

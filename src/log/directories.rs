@@ -1,6 +1,6 @@
 //! The log directories of a broker: opening them and their logs.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +16,7 @@ use crate::types::{BrokerId, Clock, MaybeFuture, TopicId, TopicPartition, random
 use super::clean::threads::Cleaner;
 use super::deleting::{Fate, Names};
 use super::error::OpenError;
-use super::handle::{Known, Log};
+use super::handle::{Known, Log, LogHealth};
 use super::home::{Home, LogDirsOptions, LogOptions};
 use super::housekeeping::{Housekeeper, Rounds};
 use super::identity::NONE_SEEN;
@@ -325,8 +325,9 @@ impl LogDirs {
         let (home, known) = match (mine, preferred.filter(|home| home.takes_logs())) {
             (Some(mine), _) => mine,
             (None, Some(preferred)) => (Arc::clone(preferred), Known::new_log()),
-            (None, None) => (self.least_loaded(&logs)?, Known::new_log()),
+            (None, None) => (self.least_loaded()?, Known::new_log()),
         };
+        home.logs.fetch_add(1, Ordering::Relaxed);
         let log = Log::new(home, partition.clone(), topic_id, config, known);
         self.shared.names.wait_for_name(&log);
         if let Some(preferred) = preferred.filter(|_| exists) {
@@ -378,23 +379,23 @@ impl LogDirs {
         });
     }
 
-    fn least_loaded(&self, logs: &HashMap<TopicPartition, Arc<Log>>) -> Result<Arc<Home>, OpenError> {
+    fn least_loaded(&self) -> Result<Arc<Home>, OpenError> {
         // If no directory takes records, the log fails at its first use. Another broker can then lead the partition.
         let any = self.shared.homes.iter().any(|home| home.takes_records());
         let usable = self.shared.homes.iter().filter(|home| home.takes_records() || !any);
-        // Fast path: most brokers have one directory.
-        let count = |home: &Arc<Home>| {
-            if self.shared.homes.len() == 1 {
-                return 0;
-            }
-            logs.values().filter(|log| log.is_in(home)).count()
-        };
         let reason = || self.shared.homes.iter().find_map(|home| home.failure()).unwrap_or_default();
         usable
             // A replica that is assigned to this broker needs a directory even if all are cordoned.
-            .min_by_key(|home| (home.is_cordoned(), count(home)))
+            .min_by_key(|home| (home.is_cordoned(), home.logs.load(Ordering::Relaxed)))
             .cloned()
             .ok_or_else(|| OpenError::NoDirectory { reason: reason() })
+    }
+
+    /// How many logs have the health [`LogHealth::NotOpened`].
+    pub fn not_opened(&self) -> usize {
+        let names = self.shared.homes.iter().flat_map(|home| home.not_opened.lock().clone());
+        let logs = names.collect::<BTreeSet<_>>().into_iter().filter_map(|name| self.log(&name));
+        logs.filter(|log| log.health() == LogHealth::NotOpened).count()
     }
 
     /// The open log of a partition.

@@ -208,6 +208,7 @@ impl Log {
     /// Records whether the log's files could be opened.
     pub(super) fn note_open(&self, done: bool) {
         if self.cannot_open.swap(!done, Ordering::AcqRel) == done {
+            self.home().not_opened.lock().insert(self.partition.clone());
             self.home().health_changed();
         }
     }
@@ -421,7 +422,7 @@ impl Log {
     }
 
     /// Whether files of the log are open.
-    pub(super) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.segments.load().is_some()
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -119,6 +119,10 @@ pub(super) struct Home {
     pub clock: Clock,
     pub storage: Storage,
     pub options: LogOptions,
+    /// How many logs it has: a new one goes to the directory with the fewest.
+    pub logs: AtomicIsize,
+    /// Logs whose files could not be opened at the last attempt, and some that could since.
+    pub not_opened: Mutex<BTreeSet<TopicPartition>>,
     /// Logs with open files.
     pub open_logs: Mutex<OpenLogs>,
     /// Logs that housekeeping must look at from now on.
@@ -174,6 +178,8 @@ impl Home {
             clock: options.clock.clone(),
             storage: options.storage.clone(),
             options: options.options.clone(),
+            logs: AtomicIsize::new(0),
+            not_opened: Mutex::default(),
             open_logs: Mutex::default(),
             activated: Mutex::default(),
             root_dirty: AtomicBool::new(false),

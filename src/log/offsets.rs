@@ -12,7 +12,8 @@ use super::names::{
     REPLICATION_CHECKPOINT,
 };
 
-pub type Offsets = BTreeMap<TopicPartition, i64>;
+/// Clones share what did not change.
+pub type Offsets = imbl::OrdMap<TopicPartition, i64>;
 
 /// One of Kafka's offset checkpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,7 +69,7 @@ impl OffsetCheckpoints {
             let Some(bytes) = volume.read(kind.file())? else { continue };
             let is_wrong = kind == Checkpoint::LogStart && is_certain == Some(false);
             match checkpoint::decode_offsets(&bytes).filter(|_| !is_wrong) {
-                Some(offsets) => drop(files.insert(kind, offsets)),
+                Some(offsets) => drop(files.insert(kind, offsets.into())),
                 None => tracing::warn!(file = kind.file(), "checkpoint is damaged and ignored"),
             }
         }

@@ -43,6 +43,7 @@ impl LogDirs {
         let name = self.shared.names.take(log.partition());
         if logs.get(log.partition()).is_some_and(|open| Arc::ptr_eq(open, log)) {
             logs.remove(log.partition());
+            log.home().logs.fetch_sub(1, Ordering::Relaxed);
         }
         let (done, step) = MaybeFuture::promise(|| Err(Unusable::Closed));
         log.enqueue(Work::Append, move |log, state| {

@@ -71,18 +71,20 @@ pub struct Extent {
 }
 
 impl LogDirs {
-    /// The strays: logs for which `is_known` returns false. Each is read from the disk once.
-    pub fn strays(&self, is_known: impl Fn(&TopicPartition, Option<TopicId>) -> bool) -> Vec<Stray> {
+    /// The strays: logs for which `is_known` returns false. Each is read from the disk once. Of the open logs, only those in `unused` count.
+    pub fn strays(
+        &self,
+        unused: &[TopicPartition],
+        is_known: impl Fn(&TopicPartition, Option<TopicId>) -> bool,
+    ) -> Vec<Stray> {
         let renamed = self.shared.homes.iter().flat_map(|home| {
             let names = home.renamed_strays.lock().clone();
             names.into_iter().map(move |stray| (home, stray.name, None))
         });
         // Logs stay open when their topic disappears from etcd.
-        let open: Vec<_> = self
-            .shared
-            .logs
-            .lock()
-            .values()
+        let open: Vec<_> = unused
+            .iter()
+            .filter_map(|partition| self.log(partition))
             .filter(|log| !is_known(log.partition(), Some(log.topic_id())))
             .map(|log| (log.partition().clone(), Arc::clone(&log.home())))
             .collect();

@@ -18,6 +18,9 @@ use crate::config::{KEEP_ALL_RECORDS, KEEP_ALL_RECORDS_BY_DEFAULT};
 use crate::security::access::{AclEntry, Operation, Permission};
 use crate::types::{BrokerEpoch, BrokerId, ControllerEpoch, PartitionEpoch, TopicId};
 
+/// Topics that are searched for an equal partition.
+const NEIGHBOURS: usize = 16;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyEvent {
     pub key: Vec<u8>,
@@ -78,25 +81,52 @@ pub fn from_later_snapshot(
     entries: &[KeyEvent],
     revision: i64,
 ) -> Applied {
-    let mut builder = Builder { image: ClusterImage::default(), known: Some(known), facts: Vec::new() };
-    let mut parsed = builder.parse(keys, entries, 0);
-    parsed.sort_by_key(|(key, _)| rank(key));
-    builder.change_all(parsed);
-    builder.finish(revision, revision)
+    let mut loading = Loading::new(keys, known);
+    loading.add(entries.iter().cloned());
+    loading.finish(revision)
+}
+
+/// Builds an image as [`from_later_snapshot`] does, from entries that come in parts.
+pub struct Loading<'k> {
+    keys: &'k Keys,
+    builder: Builder<'k>,
+    /// Records of partitions need their topic, whose key comes later in etcd's order.
+    partitions: Vec<(Key, i64, Change)>,
+}
+
+impl<'k> Loading<'k> {
+    pub fn new(keys: &'k Keys, known: &'k ClusterImage) -> Self {
+        let builder = Builder { image: ClusterImage::default(), known: Some(known), facts: Vec::new() };
+        Self { keys, builder, partitions: Vec::new() }
+    }
+
+    pub fn add(&mut self, entries: impl IntoIterator<Item = KeyEvent>) {
+        for KeyEvent { key, mod_revision, change } in entries {
+            match self.keys.parse(&key) {
+                Ok(key @ Key::Partition(..)) => self.partitions.push((key, mod_revision, change)),
+                Ok(key) => self.builder.change(key, mod_revision, &change),
+                Err(error) => self.builder.facts.push(Fact::AlienKey(error)),
+            }
+        }
+    }
+
+    pub fn finish(mut self, revision: i64) -> Applied {
+        for (key, mod_revision, change) in self.partitions {
+            self.builder.change(key, mod_revision, &change);
+        }
+        self.builder.finish(revision, revision)
+    }
 }
 
 /// Applies `events`, which are in revision order, to `image`. Events up to `image.events_revision` are ignored. `progress` is the
 /// revision of etcd's progress notification, or 0.
-///
-/// # Cost
-/// Copies the maps but shares their entries. Each changed entry is copied once, however many events it has.
 pub fn apply(keys: &Keys, image: &ClusterImage, events: &[KeyEvent], progress: i64) -> Applied {
     let mut builder = Builder { image: image.clone(), known: None, facts: Vec::new() };
     let mut parsed = builder.parse(keys, events, image.events_revision);
     // Within one revision a topic comes before its partitions, whatever the order of the operations.
     parsed.sort_by_key(|(key, event)| (event.mod_revision, rank(key)));
     let last = events.iter().map(|event| event.mod_revision).max().unwrap_or(0);
-    builder.change_all(parsed);
+    parsed.into_iter().for_each(|(key, event)| builder.change(key, event.mod_revision, &event.change));
     let events_revision = image.events_revision.max(last);
     builder.finish(events_revision, image.revision.max(events_revision).max(progress))
 }
@@ -145,32 +175,21 @@ impl Builder<'_> {
         parsed
     }
 
-    fn change_all(&mut self, events: Vec<(Key, &KeyEvent)>) {
-        for (key, event) in events {
-            let changed = match &event.change {
-                Change::Put { value, create_revision } => {
-                    self.put(&key, value, *create_revision, event.mod_revision)
-                }
-                Change::Delete => {
-                    self.delete(&key);
-                    Ok(())
-                }
-            };
-            self.image.unreadable.remove(&key);
-            if let Err(error) = changed {
-                self.image.unreadable.insert(key.clone());
-                self.keep_last_readable(&key, &event.change);
-                self.replace_unreadable(&key);
-                self.facts.push(Fact::UnreadableValue { key, mod_revision: event.mod_revision, error });
-            }
+    fn change(&mut self, key: Key, mod_revision: i64, change: &Change) {
+        self.image.unreadable.remove(&key);
+        let Change::Put { value, create_revision } = change else { return self.delete(&key) };
+        if let Err(error) = self.put(&key, value, *create_revision, mod_revision) {
+            self.image.unreadable.insert(key.clone());
+            self.keep_last_readable(&key, *create_revision);
+            self.replace_unreadable(&key);
+            self.facts.push(Fact::UnreadableValue { key, mod_revision, error });
         }
     }
 
     /// Takes the last readable value from the image before a full read. For partitions see [`Self::put_partition`].
-    fn keep_last_readable(&mut self, key: &Key, change: &Change) {
-        let Change::Put { create_revision, .. } = change else { return };
+    fn keep_last_readable(&mut self, key: &Key, create_revision: i64) {
         // A key that was created since has no earlier value: that of its predecessor was deleted.
-        let Some(known) = self.known.filter(|known| *create_revision <= known.events_revision) else {
+        let Some(known) = self.known.filter(|known| create_revision <= known.events_revision) else {
             return;
         };
         let image = &mut self.image;
@@ -338,7 +357,7 @@ impl Builder<'_> {
                 // Equal neighbours share one entry: most partitions of small clusters are equal.
                 match partitions.last() {
                     Some(last) if **last == partition => Arc::clone(last),
-                    _ => Arc::new(partition),
+                    _ => self.shared(id, partition),
                 }
             });
             partitions.push(partition);
@@ -356,25 +375,21 @@ impl Builder<'_> {
         value: &[u8],
         mod_revision: i64,
     ) -> Result<(), ValueError> {
-        let index = usize::try_from(partition).unwrap_or(usize::MAX);
-        let Some(topic_image) =
-            self.image.topics.get_mut(&topic).filter(|topic| index < topic.partitions.len())
-        else {
+        let Some(present) = self.image.partition(topic, partition) else {
             self.facts.push(Fact::OrphanPartition { topic, partition });
             return Ok(());
         };
-        let Some(slot) = Arc::make_mut(topic_image).partitions.get_mut(index) else { return Ok(()) };
         let partition_epoch = PartitionEpoch(mod_revision);
-        if slot.partition_epoch >= partition_epoch {
+        if present.partition_epoch >= partition_epoch {
             return Ok(());
         }
         match Record::<PartitionImage>::decode(value) {
-            Ok(record) if record.value.leader_epoch < slot.leader_epoch => {
+            Ok(record) if record.value.leader_epoch < present.leader_epoch => {
                 self.facts.push(Fact::StalePartition { topic, partition });
                 Ok(())
             }
             Ok(record) => {
-                *slot = Arc::new(PartitionImage { partition_epoch, ..record.value });
+                self.set_partition(topic, partition, PartitionImage { partition_epoch, ..record.value });
                 let extras = &mut self.image.partition_extras;
                 if record.unknown.is_empty() {
                     extras.remove(&(topic, partition));
@@ -385,17 +400,21 @@ impl Builder<'_> {
             }
             Err(error) => {
                 // The last readable state is outdated and the new one is unreadable: the partition has no leader.
-                let last = self.known.and_then(|known| known.partition(topic, partition)).unwrap_or(slot);
+                let last = self.known.and_then(|known| known.partition(topic, partition)).unwrap_or(present);
                 let last = last.as_ref().clone();
-                *slot = Arc::new(PartitionImage {
-                    leader: None,
-                    isr: Vec::new(),
-                    elr: Vec::new(),
-                    last_known_leader: None,
-                    why: format!("unreadable record: {error}"),
-                    partition_epoch,
-                    ..last
-                });
+                self.set_partition(
+                    topic,
+                    partition,
+                    PartitionImage {
+                        leader: None,
+                        isr: Vec::new(),
+                        elr: Vec::new(),
+                        last_known_leader: None,
+                        why: format!("unreadable record: {error}"),
+                        partition_epoch,
+                        ..last
+                    },
+                );
                 Err(error)
             }
         }
@@ -406,12 +425,26 @@ impl Builder<'_> {
         let Some(value) = self.image.topic_values.get(&topic) else { return };
         let Ok(index) = usize::try_from(partition) else { return };
         let Some(replicas) = value.assignment.get(index) else { return };
-        let partition = as_assigned(value, partition, replicas);
-        if let Some(topic_image) = self.image.topics.get_mut(&topic)
-            && let Some(slot) = Arc::make_mut(topic_image).partitions.get_mut(index)
+        self.set_partition(topic, partition, as_assigned(value, partition, replicas));
+    }
+
+    fn set_partition(&mut self, topic: TopicId, partition: i32, state: PartitionImage) {
+        let state = self.shared(topic, state);
+        let partitions = self.image.topics.get_mut(&topic).map(|topic| &mut Arc::make_mut(topic).partitions);
+        if let Some(slot) =
+            partitions.and_then(|partitions| partitions.get_mut(usize::try_from(partition).ok()?))
         {
-            *slot = Arc::new(partition);
+            *slot = state;
         }
+    }
+
+    /// The entry of an equal partition among the topics before this one, or a new one. There are few ways to assign replicas, and one
+    /// transaction changes neighbours.
+    fn shared(&self, topic: TopicId, state: PartitionImage) -> Arc<PartitionImage> {
+        let neighbours = self.image.topics.range(..topic).rev().take(NEIGHBOURS);
+        let equal =
+            neighbours.filter_map(|(_, topic)| topic.partitions.first()).find(|other| ***other == state);
+        equal.cloned().unwrap_or_else(|| Arc::new(state))
     }
 }
 

@@ -7,7 +7,7 @@
 
 pub mod changes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -51,6 +51,12 @@ impl PartialEq for Backup {
     fn eq(&self, other: &Self) -> bool {
         self.encode() == other.encode()
     }
+}
+
+/// A part of a partition's record.
+#[derive(Deserialize)]
+struct Epoch {
+    leader_epoch: LeaderEpoch,
 }
 
 /// Keys without a cluster's prefix, but with a `/` at the beginning.
@@ -297,6 +303,22 @@ impl Backup {
             })
             .collect();
         apply::from_snapshot(&relative(), &entries, self.revision.max(1)).image
+    }
+
+    /// As [`Backup::image`], with only those topics that may be newer here than in `image`. Comparing costs less than building the rest.
+    pub(super) fn image_above(mut self, image: &ClusterImage) -> ClusterImage {
+        let is_newer = |(name, revision): (&String, &i64)| {
+            let Key::Partition(topic, index) = relative().parse(format!("/{name}").as_bytes()).ok()? else {
+                return None;
+            };
+            let (state, stored) = (image.partition(topic, index)?, self.entries.get(name)?.get());
+            let Epoch { leader_epoch } = serde_json::from_str(stored).ok()?;
+            (leader_epoch > state.leader_epoch || *revision > state.partition_epoch.get()).then_some(topic)
+        };
+        let newer: BTreeSet<String> =
+            self.revisions.iter().filter_map(is_newer).map(|id| id.to_string()).collect();
+        self.entries.retain(|name, _| name == "cluster" || name.split('/').any(|part| newer.contains(part)));
+        self.image()
     }
 
     /// Encodes the file.

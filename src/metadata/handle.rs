@@ -124,11 +124,21 @@ impl Metadata {
         self.0.context.session.end_with_registration();
     }
 
-    /// Logs a change, and queues it for the audit trail. Never waits; if the queue is full, the entry is dropped and counted. `who`: the
-    /// client that requested the change, by its principal, client id or address. `revision` is 0 if unknown.
+    /// Logs a change, and queues it for the audit trail. `who`: the client that requested the change, by its principal, client id or address.
+    /// `revision` is 0 if unknown.
     pub fn audit(&self, who: &str, what: &str, revision: i64) {
+        Self::log_change(who, what);
+        self.add_to_trail(who, what, revision);
+    }
+
+    pub fn log_change(who: &str, what: &str) {
         let (who, what) = audit::texts(who, what);
         info!(who, what, "the cluster was changed");
+    }
+
+    /// Never waits; if the queue is full, the entry is dropped and counted.
+    pub fn add_to_trail(&self, who: &str, what: &str, revision: i64) {
+        let (who, what) = audit::texts(who, what);
         let at_ms = self.0.context.clock.now_ms();
         let entry = AuditValue { at_ms, broker: self.broker_id(), who, what, revision };
         if self.0.audit.try_send(Record::new(entry)).is_err() {

@@ -148,6 +148,17 @@ impl ClusterImage {
         topics.chain(configured).collect()
     }
 
+    /// Whether a topic of `before` is gone, or another one has its name.
+    pub fn has_lost_topics(&self, before: &Self) -> bool {
+        before.topic_names.diff(&self.topic_names).any(|change| !matches!(change, DiffItem::Add(..)))
+    }
+
+    /// Up to `most` topics from the id `from` on, and the id of the next one.
+    pub fn topics_from(&self, from: TopicId, most: usize) -> (Vec<&Arc<TopicImage>>, Option<TopicId>) {
+        let mut topics = self.topics.range(from..).map(|(_, topic)| topic);
+        (topics.by_ref().take(most).collect(), topics.next().map(|topic| topic.id))
+    }
+
     /// Whether the state of this partition comes from a backup of etcd. Leader epochs, changes of the ISR and reports of lost data may be
     /// missing.
     pub fn is_from_backup(&self, topic: &TopicImage, state: &PartitionImage) -> bool {
@@ -224,18 +235,22 @@ fn changed_key<'i, K, V>(change: &DiffItem<'i, 'i, K, V>) -> &'i K {
 pub struct SelectedTopics {
     seen: Arc<ClusterImage>,
     ids: BTreeSet<TopicId>,
-    is_selected: fn(&TopicImage) -> bool,
+    is_selected: fn(&ClusterImage, &TopicImage) -> bool,
 }
 
 impl SelectedTopics {
-    pub fn new(is_selected: fn(&TopicImage) -> bool) -> Self {
+    pub fn new(is_selected: fn(&ClusterImage, &TopicImage) -> bool) -> Self {
         Self { seen: Arc::default(), ids: BTreeSet::new(), is_selected }
     }
 
     /// Those in `image`.
     pub fn of<'i>(&mut self, image: &'i Arc<ClusterImage>) -> Vec<&'i Arc<TopicImage>> {
+        if self.seen.restored_revision != image.restored_revision {
+            // See `is_from_backup`.
+            *self = Self::new(self.is_selected);
+        }
         for id in image.changed_topics(&self.seen) {
-            if image.topics.get(&id).is_some_and(|topic| (self.is_selected)(topic)) {
+            if image.topics.get(&id).is_some_and(|topic| (self.is_selected)(image, topic)) {
                 self.ids.insert(id);
             } else {
                 self.ids.remove(&id);

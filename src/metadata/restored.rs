@@ -9,7 +9,7 @@ use std::path::Path;
 
 use etcd_client::{Client, ResponseHeader};
 
-use super::backup::{FILE_NAME, changes};
+use super::backup::{Backup, FILE_NAME, changes};
 use super::call_error::CallError;
 use super::client::Connector;
 use super::compare;
@@ -117,13 +117,13 @@ impl Evidence<'_> {
 }
 
 /// The metadata as the broker with this first log directory has seen it last; `None` if it has no copy, or an unreadable one.
-pub(super) fn copy_in(directory: &Path) -> Option<ClusterImage> {
-    Some(changes::read(&directory.join(FILE_NAME)).ok()??.ok()?.image())
+pub(super) fn copy_in(directory: &Path) -> Option<Backup> {
+    changes::read(&directory.join(FILE_NAME)).ok()??.ok()
 }
 
 /// A change that the copy in `directory` has and `fresh` lacks.
 pub(super) fn missing_change(directory: &Path, fresh: &ClusterImage) -> Option<MetadataError> {
-    compare::missing_change(&copy_in(directory)?, fresh)
+    compare::missing_change(&copy_in(directory)?.image(), fresh)
 }
 
 #[cfg(test)]

@@ -102,6 +102,11 @@ impl Writer {
     /// Record batches in one or more pieces, which are not copied.
     pub(crate) fn records(&mut self, pieces: &[Bytes]) {
         self.length(Some(pieces.iter().map(Bytes::len).sum()));
+        self.pieces(pieces);
+    }
+
+    /// Bytes that are not copied.
+    pub(crate) fn pieces(&mut self, pieces: &[Bytes]) {
         let position = self.buffer.len();
         self.records.extend(pieces.iter().filter(|it| !it.is_empty()).map(|it| (position, it.clone())));
     }

@@ -23,7 +23,7 @@ pub mod traffic;
 pub mod watch;
 pub mod withdrawal;
 
-pub use isr_checks::IsrCheckQueue;
+pub use isr_checks::{IsrCheckQueue, PartitionSet};
 pub use partition::{Acks, Appended, Applied, Partition, PartitionError, Role, Source};
 pub use withdrawal::{Stage, Withdrawal};
 

@@ -59,12 +59,6 @@ impl TopicName {
     pub fn as_str(&self) -> &str {
         &self.0
     }
-
-    /// The name with `.` replaced by `_`. Kafka refuses two topics with the same collision form, because they would share metric
-    /// names.
-    pub fn collision_form(&self) -> String {
-        self.0.replace('.', "_")
-    }
 }
 
 impl Borrow<str> for TopicName {

@@ -22,7 +22,8 @@
 //!   a transaction, or the fetches of the ISR in the same leader epoch.
 //! - **E6** A session ends for its broker before it can end in etcd: when the last answered renewal was sent, plus the granted TTL, minus a
 //!   tenth of it or 500 ms. The clock counts while the machine sleeps.
-//! - **E7** A watch may lose, repeat and reorder events. The image is compared with a full read after a gap, and every few minutes.
+//! - **E7** A watch may lose, repeat and reorder events. All keys are read again after a gap; their revisions are compared with etcd
+//!   every few minutes.
 //! - **E9** A transaction without a response may still be committed. Its outcome is known when the key's revision is above the compared
 //!   one, or when its response arrives. A read that shows no change proves nothing. Until then the leader allows for both outcomes and
 //!   proposes nothing else.
@@ -45,7 +46,8 @@
 //!   to it until the removal has succeeded. One change at a time (KIP-497, KAFKA-12686).
 //! - **L5** A follower is added to the ISR only if it has fetched in this epoch, is not behind the HW, and not behind the start of the
 //!   epoch.
-//! - **L6** A follower is removed from the ISR if it has not caught up for `replica.lag.time.max.ms`. A leader does not remove itself.
+//! - **L6** A follower is removed from the ISR if it has not caught up for `replica.lag.time.max.ms`. One that has all records
+//!   of an idle partition counts as caught up. A leader does not remove itself.
 //! - **L7** A produce with `acks=all` succeeds when the HW is beyond its last record and the ISR has `min.insync.replicas` members at that
 //!   time. A repeated idempotent batch is answered when the first one is committed.
 //! - **L8** The leader epoch of a request is compared with the partition's, under the same lock as the read: an older epoch gets

@@ -143,8 +143,11 @@ async fn names_that_differ_only_in_dots_and_underscores_collide() {
     let stem = fresh_name("collide");
     let made = create(&mut peer, vec![wanted(&format!("{stem}.a_b"), 1, 1)], false).await.remove(0);
     assert_eq!(made.error_code, 0);
-    let refused = create(&mut peer, vec![wanted(&format!("{stem}_a.b"), 1, 1)], false).await.remove(0);
-    assert_eq!(refused.error_code, INVALID_TOPIC_EXCEPTION);
+    let refused = ["_a.b", ".a.b", "_a_b"].map(|end| (end, INVALID_TOPIC_EXCEPTION));
+    for (end, expected) in refused.into_iter().chain(["_a", "_a.bc", "_a.b.", "_a-b"].map(|end| (end, 0))) {
+        let answer = create(&mut peer, vec![wanted(&format!("{stem}{end}"), 1, 1)], false).await.remove(0);
+        assert_eq!(answer.error_code, expected, "{end}");
+    }
 }
 
 #[tokio::test]

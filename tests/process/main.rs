@@ -30,6 +30,7 @@ mod kafka;
 mod log_dirs;
 mod log_lines;
 mod lost_etcd;
+mod many_topics;
 mod memory;
 mod meta_copy;
 mod node;

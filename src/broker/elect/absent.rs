@@ -65,6 +65,9 @@ impl AbsentBrokers {
                 && self.has_successor(state, leader)
             {
                 leaders.insert(leader);
+                if leaders.len() + 1 >= self.image.brokers.len() && self.died.is_empty() {
+                    break;
+                }
             }
         }
         leaders

@@ -103,7 +103,7 @@ pub async fn leave(broker: &Broker, limit: Duration) {
         Some(Err(error)) => warn!(%error, "stopping without having handed over all leaderships"),
         None => warn!(
             limit_ms = limit.as_millis(),
-            partitions = left_behind(&broker.image(), broker.replica_entry()),
+            partitions = left_behind(&broker.image(), broker.replica_entry()).count(),
             "stopping although some partitions still rely on this broker"
         ),
     }
@@ -148,7 +148,7 @@ async fn leave_in_order(broker: &Broker, progress: &AtomicUsize) -> Result<usize
         }
     }
     let mut images = broker.metadata().images();
-    let gone = images.wait_for(|image| left_behind(image, broker.replica_entry()) == 0);
+    let gone = images.wait_for(|image| left_behind(image, broker.replica_entry()).next().is_none());
     gone.await.map_err(|_| MetadataError::Closed)?;
     let revision = broker.image().revision;
     // Wait until the roles have ended here too, so that every delayed request gets the new leader.
@@ -199,16 +199,16 @@ async fn send(broker: &Broker, changes: Vec<PartitionChange>) -> usize {
     written
 }
 
-/// Counts the partitions that still depend on `me` although they need not: `me` leads and another broker could, or `me` is in the ISR of a
+/// The partitions that still depend on `me` although they need not: `me` leads and another broker could, or `me` is in the ISR of a
 /// live leader.
-pub(super) fn left_behind(image: &ClusterImage, me: ReplicaEntry) -> usize {
-    let relies = |(_, _, state): &(_, i32, &PartitionImage)| {
+pub(super) fn left_behind(image: &ClusterImage, me: ReplicaEntry) -> impl Iterator<Item = &PartitionImage> {
+    let relies = move |state: &&PartitionImage| {
         let led_elsewhere =
             state.leader.is_some_and(|leader| leader.id != me.id && image.is_registered(leader));
         (led_elsewhere && state.isr.iter().any(|entry| entry.id == me.id))
             || successor(image, state, me).is_some()
     };
-    partitions_of(image).filter(relies).count()
+    partitions_of(image).map(|(_, _, state)| state).filter(relies)
 }
 
 #[cfg(test)]

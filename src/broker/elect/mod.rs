@@ -40,6 +40,8 @@ pub struct Elections {
     leaving: AtomicBool,
     /// Held while the flags of the registration are changed.
     flags: tokio::sync::Mutex<()>,
+    /// Held while this broker has ballots to send: changes of idle partitions wait for it.
+    pub(super) campaign: tokio::sync::Mutex<()>,
     /// Brokers that are dead or may be.
     evidence: evidence::Evidence,
 }
@@ -64,10 +66,12 @@ const fn won_by(grounds: Grounds) -> Won {
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     let mut images = Images::new(&broker, stop);
     let mut vacancies = Vacancies::default();
-    let mut pause = None;
+    let (mut pause, mut campaigns) = (None, None);
     while let Some(image) = images.next(pause).await {
         vacancies.observe(&image, broker.replica_entry(), broker.clock.elapsed());
+        campaigns = campaigns.or_else(|| broker.elections.campaign.try_lock().ok());
         pause = campaign(&broker, &mut vacancies).await;
+        campaigns = campaigns.filter(|_| pause == Some(Duration::ZERO));
     }
 }
 

@@ -2,14 +2,15 @@
 //! ballots out.
 //!
 //! Cost: for each image, only topics and partitions that it changed are examined. All partitions are examined when a broker registered,
-//! left or changed its flags, or when data was lost. A ballot is built once per attempt, only for vacant partitions.
+//! left or changed its flags, or when data was lost; the first ballots do not wait for that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::broker::partitions::PartitionId;
 use crate::metadata::PartitionOutcome;
-use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, ReplicaEntry, TopicImage};
+use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry, TopicImage};
 use crate::replication::election::{self, Ballot, ElectionRules};
 use crate::types::{LeaderEpoch, TopicId};
 
@@ -24,14 +25,20 @@ const NOT_SENT_RETRY: Duration = Duration::from_millis(500);
 /// Pause after a ballot was sent or won, in case no image shows the outcome.
 const OUTCOME_RETRY: Duration = Duration::from_secs(5);
 /// Most ballots of one batch. The next batch uses the newest image.
-pub(super) const BALLOTS_MAX: usize = 4_096;
+pub(super) const BALLOTS_MAX: usize = 2_048;
+/// Topics that are examined before the first ballots, if all must be.
+pub(super) const EXAMINED_FIRST: usize = 256;
 
 /// The partitions without a leader that have a replica on this broker.
 #[derive(Debug, Default)]
 pub(super) struct Vacancies {
     seen: Arc<ClusterImage>,
     me: Option<ReplicaEntry>,
-    vacant: BTreeMap<TopicId, BTreeMap<i32, Vacancy>>,
+    vacant: BTreeMap<PartitionId, Vacancy>,
+    /// The vacancies with a time to look at them, the earliest first. So a candidate's own partitions come before those of other candidates.
+    due: BTreeSet<(Duration, PartitionId)>,
+    /// The topics from this one on are still to examine, since this time.
+    unexamined: Option<(TopicId, Duration)>,
 }
 
 #[derive(Debug)]
@@ -39,7 +46,7 @@ struct Vacancy {
     /// The leader epoch that ended.
     epoch: LeaderEpoch,
     since: Duration,
-    /// When to examine the partition; `None`: only after a change.
+    /// Its time in [`Vacancies::due`]; `None`: only after a change.
     look_at: Option<Duration>,
     /// Not before this time, even after a change.
     put_off: Duration,
@@ -51,118 +58,137 @@ impl Vacancies {
     /// Applies a newer image, and this broker's id and epoch by its own session.
     pub fn observe(&mut self, image: &Arc<ClusterImage>, me: ReplicaEntry, now: Duration) {
         let seen = std::mem::replace(&mut self.seen, Arc::clone(image));
-        let everywhere =
-            self.me.replace(me) != Some(me) || !seen.has_same_brokers(image) || seen.intact != image.intact;
-        let defaults_changed = !seen.has_same_defaults(image, me.id);
-        self.vacant.retain(|id, _| image.topics.get(id).is_some_and(|topic| !topic.deleting));
-        let changed = (!everywhere && !defaults_changed).then(|| image.changed_topics(&seen));
-        for topic in image.topics_or_all(changed.as_ref()).filter(|topic| !topic.deleting) {
-            let before = seen.topics.get(&topic.id);
-            if everywhere || before.is_none_or(|before| !Arc::ptr_eq(before, topic)) {
-                self.examine_topic(topic, before.filter(|_| !everywhere), now);
+        for id in image.changed_topics(&seen) {
+            let Some(topic) = image.topics.get(&id).filter(|topic| !topic.deleting) else {
+                let gone: Vec<_> = self.vacant.range((id, 0)..=(id, i32::MAX)).map(|(id, _)| *id).collect();
+                gone.into_iter().for_each(|id| self.remove(id));
+                continue;
+            };
+            let has_same_config = seen.has_same_config(image, &ConfigEntity::Topic(topic.name.clone()));
+            self.examine(topic, seen.topics.get(&id).filter(|_| has_same_config), me, now);
+        }
+        let is_same = self.me.replace(me) == Some(me) && seen.has_same_brokers(image);
+        if !is_same || seen.intact != image.intact || !seen.has_same_defaults(image, me.id) {
+            self.unexamined = Some((TopicId::ZERO, now));
+            self.examine_next(EXAMINED_FIRST);
+        }
+    }
+
+    fn examine_next(&mut self, most: usize) {
+        let (Some((from, since)), Some(me)) = (self.unexamined, self.me) else { return };
+        let image = Arc::clone(&self.seen);
+        let (topics, next) = image.topics_from(from, most);
+        for topic in topics.into_iter().filter(|topic| !topic.deleting) {
+            self.examine(topic, None, me, since);
+        }
+        self.unexamined = next.map(|next| (next, since));
+    }
+
+    /// Skips partitions that are the same in `before`.
+    fn examine(
+        &mut self,
+        topic: &TopicImage,
+        before: Option<&Arc<TopicImage>>,
+        me: ReplicaEntry,
+        now: Duration,
+    ) {
+        for (index, state) in (0..).zip(&topic.partitions) {
+            let (id, epoch) = ((topic.id, index), state.leader_epoch);
+            if before
+                .and_then(|before| before.partition(index))
+                .is_some_and(|before| Arc::ptr_eq(before, state))
+            {
+                continue;
             }
-            let again = defaults_changed
-                || (self.vacant.contains_key(&topic.id)
-                    && !seen.has_same_config(image, &ConfigEntity::Topic(topic.name.clone())));
-            if again && let Some(vacant) = self.vacant.get_mut(&topic.id) {
-                vacant.values_mut().for_each(|vacancy| vacancy.look_at = Some(now));
+            let is_vacant = state.replicas.contains(&me.id) && election::is_vacant(&self.seen, state);
+            // With another epoch, another broker led meanwhile, and is gone too.
+            if self.vacant.get(&id).is_some_and(|vacancy| !is_vacant || vacancy.epoch != epoch) {
+                self.remove(id);
+            }
+            if is_vacant {
+                let vacancy =
+                    Vacancy { epoch, since: now, look_at: None, put_off: Duration::ZERO, losses: 0 };
+                self.vacant.entry(id).or_insert(vacancy);
+                self.look_at(id, Some(now));
             }
         }
     }
 
-    /// Skips partitions that are the same in `before`.
-    fn examine_topic(&mut self, topic: &TopicImage, before: Option<&Arc<TopicImage>>, now: Duration) {
-        let Some(me) = self.me else { return };
-        let mut vacant = self.vacant.remove(&topic.id).unwrap_or_default();
-        for (place, (index, state)) in (0..).zip(&topic.partitions).enumerate() {
-            let unchanged = before.and_then(|before| before.partitions.get(place));
-            if unchanged.is_some_and(|before| Arc::ptr_eq(before, state)) {
-                continue;
-            }
-            if !state.replicas.contains(&me.id) || !election::is_vacant(&self.seen, state) {
-                vacant.remove(&index);
-                continue;
-            }
-            examine_now(&mut vacant, index, state, now);
+    fn remove(&mut self, id: PartitionId) {
+        self.look_at(id, None);
+        self.vacant.remove(&id);
+    }
+
+    fn look_at(&mut self, id: PartitionId, at: Option<Duration>) {
+        let Some(vacancy) = self.vacant.get_mut(&id) else { return };
+        let at = at.map(|at| at.max(vacancy.put_off));
+        if let Some(before) = std::mem::replace(&mut vacancy.look_at, at) {
+            self.due.remove(&(before, id));
         }
-        if !vacant.is_empty() {
-            self.vacant.insert(topic.id, vacant);
-        }
+        self.due.extend(at.map(|at| (at, id)));
     }
 
     /// How many partitions are vacant.
     #[cfg(test)]
     pub fn count(&self) -> usize {
-        self.vacant.values().map(BTreeMap::len).sum()
+        self.vacant.len()
     }
 
     /// When [`Vacancies::ballots`] has something to do next; `None`: only after a change.
     pub fn next_look(&self) -> Option<Duration> {
-        let all = self.vacant.values().flat_map(BTreeMap::values);
-        all.filter_map(|vacancy| vacancy.look_at.map(|at| at.max(vacancy.put_off))).min()
+        self.unexamined.map(|(_, since)| since).or(self.due.first().map(|(at, _)| *at))
     }
 
-    /// Returns the ballots to send now, by the image that was observed last; a candidate of rank k waits for its turn. Of several ranks, only
-    /// the ballots of the best one are returned: with thousands of vacancies, the candidates ahead need more than their turn. Calls `rules`
-    /// once per topic, and `may` once per partition: whether its log is recovered and its directory works.
+    /// Returns the ballots to send now, by the image that was observed last; a candidate of rank k waits for its turn. `may`: whether the log
+    /// of a partition is recovered and its directory works.
     pub fn ballots(
         &mut self,
         now: Duration,
         rules: impl Fn(&ClusterImage, &TopicImage) -> ElectionRules,
         may: impl Fn(TopicId, i32) -> bool,
     ) -> Vec<Ballot> {
-        let mut ballots: Vec<Ballot> = Vec::new();
-        let Some(me) = self.me else { return ballots };
-        let mut rank = usize::MAX;
-        for (id, partitions) in &mut self.vacant {
-            let Some(topic) = self.seen.topics.get(id) else { continue };
-            let mut rules_here = None;
-            for (index, vacancy) in partitions {
-                let due = vacancy.look_at.is_some_and(|at| at.max(vacancy.put_off) <= now);
-                if !due || (rank == 0 && ballots.len() == BALLOTS_MAX) {
+        let mut ballots = Vec::new();
+        while ballots.is_empty() && self.next_look().is_some_and(|at| at <= now) {
+            let due = self.due.iter().take_while(|(at, _)| *at <= now).take(BALLOTS_MAX);
+            for (at, id @ (topic, index)) in due.copied().collect::<Vec<_>>() {
+                if !may(topic, index) {
+                    self.look_at(id, Some(now + NOT_READY_RETRY));
                     continue;
                 }
-                if !may(*id, *index) {
-                    vacancy.look_at = Some(now + NOT_READY_RETRY);
-                    continue;
-                }
-                let rules = *rules_here.get_or_insert_with(|| rules(&self.seen, topic));
-                match election::ballot(self.seen.at(*id, *index), me, rules) {
-                    None => vacancy.look_at = None,
-                    Some(ballot) => {
-                        let turn = vacancy.since + rank_delay(ballot.rank);
-                        if turn > now {
-                            vacancy.look_at = Some(turn);
-                            continue;
-                        }
-                        if ballot.rank < rank {
-                            rank = ballot.rank;
-                            ballots.clear();
-                        }
-                        // The others stay due.
-                        if ballot.rank == rank && ballots.len() < BALLOTS_MAX {
-                            ballots.push(ballot);
-                        }
+                let ballot = self.ballot(id, &rules);
+                match ballot
+                    .zip(self.vacant.get(&id))
+                    .map(|(it, vacancy)| (vacancy.since + rank_delay(it.rank), it))
+                {
+                    None => self.look_at(id, None),
+                    // Also if the turn has come meanwhile: with thousands of vacancies, the candidates ahead need more than their turn.
+                    Some((turn, _)) if turn > at => self.look_at(id, Some(turn)),
+                    Some((_, ballot)) => {
+                        ballots.push(ballot);
+                        self.look_at(id, Some(now + OUTCOME_RETRY));
                     }
                 }
             }
-        }
-        for Ballot { change, .. } in &ballots {
-            let partitions = self.vacant.get_mut(&change.topic);
-            if let Some(vacancy) = partitions.and_then(|partitions| partitions.get_mut(&change.partition)) {
-                vacancy.look_at = Some(now + OUTCOME_RETRY);
+            if ballots.is_empty() {
+                self.examine_next(usize::MAX);
             }
         }
         ballots
     }
 
+    fn ballot(
+        &self,
+        (topic, index): PartitionId,
+        rules: impl Fn(&ClusterImage, &TopicImage) -> ElectionRules,
+    ) -> Option<Ballot> {
+        let rules = rules(&self.seen, self.seen.topics.get(&topic)?);
+        election::ballot(self.seen.at(topic, index), self.me?, rules)
+    }
+
     /// Applies the outcome of a ballot. `chance`, from 0 to 1, is random: candidates that lost retry at different times.
     pub fn outcome(&mut self, ballot: &Ballot, outcome: &PartitionOutcome, now: Duration, chance: f64) {
-        let partitions = self.vacant.get_mut(&ballot.change.topic);
-        let Some(vacancy) = partitions.and_then(|partitions| partitions.get_mut(&ballot.change.partition))
-        else {
-            return;
-        };
+        let id = (ballot.change.topic, ballot.change.partition);
+        let Some(vacancy) = self.vacant.get_mut(&id) else { return };
         let pause = match outcome {
             PartitionOutcome::Written(_) => OUTCOME_RETRY,
             PartitionOutcome::Rejected => {
@@ -173,24 +199,8 @@ impl Vacancies {
             PartitionOutcome::NotSent(_) => NOT_SENT_RETRY,
         };
         vacancy.put_off = now + pause;
-        vacancy.look_at = Some(now + pause);
+        self.look_at(id, Some(now));
     }
-}
-
-fn examine_now(vacant: &mut BTreeMap<i32, Vacancy>, index: i32, state: &PartitionImage, now: Duration) {
-    let fresh = || Vacancy {
-        epoch: state.leader_epoch,
-        since: now,
-        look_at: None,
-        put_off: Duration::ZERO,
-        losses: 0,
-    };
-    let vacancy = vacant.entry(index).or_insert_with(fresh);
-    if vacancy.epoch != state.leader_epoch {
-        // Another broker led meanwhile, and is gone too.
-        *vacancy = fresh();
-    }
-    vacancy.look_at = Some(now);
 }
 
 /// How long a candidate of `rank` waits for those ahead of it.

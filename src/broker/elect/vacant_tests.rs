@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::metadata::MetadataError;
-use crate::metadata::image::BrokerImage;
+use crate::metadata::image::{BrokerImage, PartitionImage};
 use crate::replication::election::Grounds;
 use crate::types::{BrokerEpoch, BrokerId, PartitionEpoch, TopicName};
 
@@ -117,7 +117,7 @@ fn partitions_of_other_candidates_wait_until_own_ones_are_done() {
     campaign.observe(&image(&[1, 2, 3], &topics), 0);
     campaign.observe(&image(&[2, 3], &topics), 0);
     assert_eq!(campaign.sent(400), [1], "although the turn of the other one has come");
-    assert_eq!(campaign.next(), Some(0), "it is still due");
+    assert_eq!(campaign.next(), Some(400), "it is still due");
     assert_eq!(campaign.sent(400), [0]);
 }
 
@@ -301,4 +301,15 @@ fn large_failover_is_sent_in_batches() {
         }
     }
     assert_eq!(sent, 10_000);
+}
+
+#[test]
+fn first_ballots_are_sent_before_all_topics_are_examined() {
+    let topics: Vec<_> = (1..=3 * EXAMINED_FIRST as u128).map(|n| topic(n, &[&[1, 2]])).collect();
+    let mut campaign = Campaign::new();
+    campaign.observe(&image(&[1, 2], &topics), 0);
+    campaign.observe(&image(&[2], &topics), 1);
+    assert_eq!((campaign.sent(1).len(), campaign.next()), (EXAMINED_FIRST, Some(1)));
+    campaign.observe(&image(&[2], &topics), 2);
+    assert_eq!(campaign.sent(2).len(), 2 * EXAMINED_FIRST);
 }

@@ -22,6 +22,7 @@ use super::answer::{self, FetchFailure, Follows};
 use super::session::Session;
 use super::{FetcherContext, Followed, Inbox};
 use crate::broker::partitions::PartitionId;
+use crate::broker::sessions::READ_AGAIN_MAX;
 use crate::log::Unusable;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::fetch_body::{FetchResponse, FetchedPartition};
@@ -208,6 +209,7 @@ impl Worker {
         // When the pending requests time out.
         let mut silent_at = VecDeque::new();
         let mut next_check = tokio::time::Instant::now() + CHECK_INTERVAL;
+        let mut check_from = PartitionId::default();
         loop {
             self.apply_changes();
             if self.is_over(address) {
@@ -217,7 +219,9 @@ impl Worker {
             self.end_pauses(now);
             if now >= next_check {
                 next_check = now + CHECK_INTERVAL;
-                self.moved.extend(self.parts.keys());
+                let mut keys = self.parts.range(check_from..).map(|(key, _)| *key);
+                self.moved.extend(keys.by_ref().take(READ_AGAIN_MAX));
+                check_from = keys.next().unwrap_or_default();
             }
             self.update_positions();
             let may_send = match connection.under_way() {
@@ -264,8 +268,8 @@ impl Worker {
         }
     }
 
-    /// Returns how long the next request may wait at the leader. The wait doubles while there is nothing new, because each response makes
-    /// both brokers check every partition. Anything new ends the wait at once.
+    /// Returns how long the next request may wait at the leader. The wait doubles while there is nothing new, because each response costs
+    /// both brokers some work. Anything new ends the wait at once.
     ///
     /// The first request of a session does not wait: partitions can be added only after the leader has assigned the session id.
     fn wait(&self) -> Duration {

@@ -21,6 +21,7 @@ use super::timers::TimerKey;
 use super::turn::{Context, Ticket};
 use crate::config::GroupConfig;
 use crate::coordinator::runtime::{Shard, ask};
+use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::marker::EndMarker;
 use crate::types::{Millis, Producer, ProducerId};
@@ -55,6 +56,8 @@ const SOON_MS: Millis = 1;
 pub struct GroupShard {
     groups: BTreeMap<Name, Group>,
     offsets: Offsets,
+    /// The image of the last call of `image_changed`.
+    seen: Option<ClusterImage>,
 }
 
 ask! {
@@ -221,7 +224,9 @@ impl Shard for GroupShard {
 
     /// Topics may have been created, grown or deleted.
     fn image_changed(&mut self, context: &mut Context<'_>) {
-        if self.offsets.forget_deleted_topics(context) {
+        let seen = self.seen.replace(context.image.clone());
+        let has_lost_topics = seen.is_none_or(|seen| context.image.has_lost_topics(&seen));
+        if has_lost_topics && self.offsets.forget_deleted_topics(context) {
             set_next_expiry(context, true);
         }
         for group in self.groups.values_mut() {

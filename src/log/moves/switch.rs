@@ -175,7 +175,8 @@ impl Switch {
             from.give_way(log.partition(), log.config_ref().file_delete_delay_ms)
                 .map_err(|error| from.write_error("move of a log", error))?;
             to.volume.rename(&self.directory, &log.directory()).map_err(failed)?;
-            log.home.store(Arc::clone(to));
+            log.home.swap(Arc::clone(to)).logs.fetch_sub(1, Ordering::Relaxed);
+            to.logs.fetch_add(1, Ordering::Relaxed);
         }
         log.activate();
         // The copy has taken the place: what fails now is repeated by the next sync, or does no harm.

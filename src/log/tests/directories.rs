@@ -70,8 +70,12 @@ fn log_of_another_topic_id_is_kept_as_stray() {
         let mut fixture = Fixture::new();
         leave_log(&mut fixture, clean);
         let no_topic = |_: &_, _| false;
-        assert_eq!(fixture.dirs().strays(no_topic).len(), 1, "also before another topic uses the name");
-        assert_eq!(fixture.dirs().strays(|_, id| id == Some(topic_id(1))), []);
+        assert_eq!(
+            fixture.dirs().strays(&[partition_of("t", 0)], no_topic).len(),
+            1,
+            "also before another topic uses the name"
+        );
+        assert_eq!(fixture.dirs().strays(&[partition_of("t", 0)], |_, id| id == Some(topic_id(1))), []);
         let open_new = |fixture: &Fixture| {
             fixture.dirs().open_log(&partition_of("t", 0), topic_id(2), Arc::new(config())).unwrap()
         };
@@ -88,7 +92,7 @@ fn log_of_another_topic_id_is_kept_as_stray() {
         fixture.dirs().delete_log(&log).wait_blocking().unwrap();
         fixture.clock.advance(std::time::Duration::from_secs(3600));
         fixture.dirs().housekeep();
-        let strays = fixture.dirs().strays(no_topic);
+        let strays = fixture.dirs().strays(&[partition_of("t", 0)], no_topic);
         let [stray] = strays.as_slice() else { panic!("{strays:?}") };
         assert_eq!(
             (stray.partition.clone(), stray.topic_id),
@@ -99,7 +103,7 @@ fn log_of_another_topic_id_is_kept_as_stray() {
         let log = fixture.log(config());
         log.ready().wait_blocking().unwrap();
         assert_eq!((log.log_start_offset(), values(&log)), (at(1), vec![b"old".to_vec()]));
-        assert_eq!(fixture.dirs().strays(|_, id| id == Some(topic_id(1))), []);
+        assert_eq!(fixture.dirs().strays(&[partition_of("t", 0)], |_, id| id == Some(topic_id(1))), []);
     }
 }
 
@@ -109,7 +113,7 @@ fn open_log_is_kept_as_stray_when_another_topic_gets_its_name() {
     leave_log(&mut fixture, true);
     let log = fixture.log(config());
     append_ok(&log, batch(NOW, &[b"more"]));
-    assert_eq!(fixture.dirs().strays(|_, _| false).len(), 1);
+    assert_eq!(fixture.dirs().strays(&[partition_of("t", 0)], |_, _| false).len(), 1);
     let other = fixture.dirs().open_log(&partition_of("t", 0), topic_id(2), Arc::new(config())).unwrap();
     append_ok(&other, batch(NOW, &[b"new"]));
     assert!(append(&log, batch(NOW, &[b"late"])).is_err());

@@ -75,7 +75,7 @@ fn log_is_set_aside_or_stays_committed_if_the_disk_is_full_at_any_step() {
         faults.set_full_after(Some(steps));
         let is_done = log.set_aside(at(0)).wait_blocking().is_ok();
         faults.set_full_after(None);
-        let strays = fixture.dirs().strays(|_, _| true).len();
+        let strays = fixture.dirs().strays(&[partition_of("t", 0)], |_, _| true).len();
         if fixture.dirs().directories()[0].failed.is_none() {
             assert!(strays == 1 || log.high_watermark() == at(10), "after {steps} steps");
         }
@@ -455,7 +455,7 @@ fn log_that_is_set_aside_is_kept_as_a_stray() {
             log = reopened(&mut fixture, small());
         }
         assert_eq!(values(&log), [b"new"]);
-        let strays = fixture.dirs().strays(|_, _| true);
+        let strays = fixture.dirs().strays(&[partition_of("t", 0)], |_, _| true);
         assert_eq!(strays.len(), 1);
         assert_eq!(strays[0].topic_id, Some(topic_id(1).of_strays()));
         assert_eq!(fixture.dirs().extent(&strays[0]).unwrap().end, at(10));

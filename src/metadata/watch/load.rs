@@ -19,8 +19,6 @@ pub struct Snapshot {
     /// The entries, in key order.
     pub entries: Vec<KeyEvent>,
     pub revision: i64,
-    /// Number of requests.
-    pub pages: usize,
 }
 
 /// Reads all keys of the cluster at the revision of the first, linearizable page.
@@ -32,40 +30,56 @@ pub async fn load(connector: &Connector, keys: &Keys) -> Result<Snapshot, CallEr
 
 /// Reads all keys of the cluster as they were at `revision`; 0: at the newest one.
 pub async fn load_at(connector: &Connector, keys: &Keys, revision: i64) -> Result<Snapshot, CallError> {
-    let end = prefix_end(keys.prefix().as_bytes());
-    let mut from = keys.prefix().as_bytes().to_vec();
-    let mut snapshot = Snapshot { entries: Vec::new(), revision, pages: 0 };
-    let mut limit = FIRST_PAGE_KEYS;
-    loop {
-        let options =
-            GetOptions::new().with_range(end.clone()).with_limit(limit).with_revision(snapshot.revision);
-        let mut page = match connector.get(from.clone(), Some(options)).await {
-            Ok(page) => page,
-            Err(error) if error.is_too_large() && limit > 1 => {
-                limit = (limit / 8).max(1);
-                continue;
+    let (mut pages, mut entries) = (Pages::new(connector, keys, revision), Vec::new());
+    while let Some(page) = pages.next().await? {
+        entries.extend(page);
+    }
+    Ok(Snapshot { entries, revision: pages.revision })
+}
+
+/// The keys of a cluster at one revision, in their order.
+pub struct Pages<'c> {
+    connector: &'c Connector,
+    options: GetOptions,
+    /// The first key of the next page; `None` after the last one.
+    from: Option<Vec<u8>>,
+    limit: i64,
+    /// 0 until the first page is read: the newest one.
+    pub revision: i64,
+}
+
+impl<'c> Pages<'c> {
+    pub fn new(connector: &'c Connector, keys: &Keys, revision: i64) -> Self {
+        let from = keys.prefix().as_bytes();
+        let options = GetOptions::new().with_range(prefix_end(from));
+        Self { connector, options, from: Some(from.to_vec()), limit: FIRST_PAGE_KEYS, revision }
+    }
+
+    pub fn without_values(self) -> Self {
+        Self { options: self.options.with_keys_only(), ..self }
+    }
+
+    pub async fn next(&mut self) -> Result<Option<Vec<KeyEvent>>, CallError> {
+        let Some(from) = self.from.take() else { return Ok(None) };
+        let mut page = loop {
+            let options = self.options.clone().with_limit(self.limit).with_revision(self.revision);
+            match self.connector.get(from.clone(), Some(options)).await {
+                Err(error) if error.is_too_large() && self.limit > 1 => self.limit = (self.limit / 8).max(1),
+                page => break page?,
             }
-            Err(error) => return Err(error),
         };
-        snapshot.pages += 1;
-        if snapshot.revision == 0 {
-            snapshot.revision = page.header().map_or(0, etcd_client::ResponseHeader::revision);
+        if self.revision == 0 {
+            self.revision = page.header().map_or(0, etcd_client::ResponseHeader::revision);
         }
-        let more = page.more();
         let read = page.take_kvs();
-        let Some(last) = read.last() else { return Ok(snapshot) };
-        from = last.key().to_vec();
-        from.push(0);
-        let bytes: usize = read.iter().map(|kv| kv.key().len() + kv.value().len()).sum();
-        limit = next_limit(read.len(), bytes);
-        snapshot.entries.extend(read.into_iter().map(|kv| {
+        self.from = read.last().filter(|_| page.more()).map(|last| [last.key(), &[0]].concat());
+        self.limit = next_limit(read.len(), read.iter().map(|kv| kv.key().len() + kv.value().len()).sum());
+        let entries = read.into_iter().map(|kv| {
             let (create_revision, mod_revision) = (kv.create_revision(), kv.mod_revision());
             let (key, value) = kv.into_key_value();
             KeyEvent { key, mod_revision, change: Change::Put { value, create_revision } }
-        }));
-        if !more {
-            return Ok(snapshot);
-        }
+        });
+        Ok(Some(entries.collect()))
     }
 }
 

@@ -1,38 +1,44 @@
 //! The feed: one full read, then one watch for the whole process, and a new image after every response.
 //!
 //! Watches are hints (rule E7): events are applied in revision order, events that are already applied are ignored, and
-//! every few minutes the image is compared with a full read.
+//! every few minutes the keys are compared with etcd ([`ledger`]).
 
 pub(super) mod cell;
 mod delivery;
+mod ledger;
 pub(super) mod load;
 pub(super) mod responses;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use etcd_client::WatchRequestSender;
-use futures_util::future::BoxFuture;
+use futures_util::future::{Fuse, FusedFuture as _, FutureExt as _};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::apply::{Applied, Fact, KeyEvent, apply, from_later_snapshot};
+use super::apply::{Applied, Fact, KeyEvent, Loading, apply, from_later_snapshot};
+use super::call_error::CallError;
 use super::compare::{differences, missing_change, older_record};
 use super::context::EtcdContext;
 use super::error::MetadataError;
 use super::image::ClusterImage;
-use super::keys::prefix_end;
+use super::keys::{Key, prefix_end};
 use super::options::MetadataOptions;
 use super::restored::{self, RaftLead};
 use super::session::supervisor::SUSPICIONS_MAX;
 use super::state_file::StateFile;
 use crate::types::seeded::{Bug, seeded};
 use delivery::Delivery;
+use ledger::Ledger;
+use load::Pages;
 use responses::{Batch, End, Responses};
 
 /// Time between two attempts to reach etcd.
@@ -63,20 +69,7 @@ pub(super) struct Feed {
     last_read: tokio::time::Instant,
     /// The lead of etcd's raft log at that time.
     raft_lead: Option<i64>,
-}
-
-/// A full read beside the watch, to be compared with the image once the watch has reached its revision.
-struct Check {
-    /// The image when the read began, built from watch events alone.
-    watched: Arc<ClusterImage>,
-    /// All events since.
-    later: Vec<KeyEvent>,
-    read: Read,
-}
-
-enum Read {
-    UnderWay(BoxFuture<'static, Result<ClusterImage, String>>),
-    Done(Arc<ClusterImage>),
+    ledger: Arc<Mutex<Ledger>>,
 }
 
 impl Feed {
@@ -97,6 +90,7 @@ impl Feed {
             logged: BTreeSet::new(),
             last_read: tokio::time::Instant::now(),
             raft_lead: None,
+            ledger: Arc::default(),
         }
     }
 
@@ -152,18 +146,15 @@ impl Feed {
         let state_dir = self.state_dir.clone();
         let copy =
             (known.revision == 0).then(|| tokio::task::spawn_blocking(move || restored::copy_in(&state_dir)));
-        let snapshot = load::load(&self.context.connector, &self.context.keys)
-            .await
-            .map_err(|error| error.to_string())?;
-        let Applied { image, facts } =
-            from_later_snapshot(&self.context.keys, &known, &snapshot.entries, snapshot.revision);
+        let (Applied { image, facts }, ledger) =
+            self.load(&known).await.map_err(|error| error.to_string())?;
         let lead = self.context.connector.raft_lead().await.map_err(|error| error.to_string())?;
         let accepts = self.accept_rollback || seeded(Bug::E13Believes);
         let error = match copy {
             // The revision may be higher than in the last run although etcd is older.
             Some(copy) => {
                 let last = copy.await.map_err(|error| error.to_string())?;
-                last.and_then(|last| contradiction(&last, &image, false))
+                last.and_then(|last| contradiction(&last.image_above(&image), &image, false))
             }
             None => contradiction(&known, &image, self.is_restored(lead)),
         };
@@ -185,11 +176,23 @@ impl Feed {
             self.context.session.accept();
         }
         self.suspicions = 0;
+        *self.ledger.lock() = ledger;
         self.last_read = tokio::time::Instant::now();
         self.raft_lead = lead.map(|lead| lead.at_least);
         self.report(facts);
-        debug!(keys = snapshot.entries.len(), pages = snapshot.pages, revision = snapshot.revision, "read");
         Ok(image)
+    }
+
+    /// Builds the image page by page: all entries at once would need more memory than the image.
+    async fn load(&self, known: &ClusterImage) -> Result<(Applied, Ledger), CallError> {
+        let mut pages = Pages::new(&self.context.connector, &self.context.keys, 0);
+        let (mut loading, mut ledger) = (Loading::new(&self.context.keys, known), Ledger::default());
+        while let Some(page) = pages.next().await? {
+            ledger.note(&page);
+            loading.add(page);
+        }
+        ledger.revision = pages.revision;
+        Ok((loading.finish(pages.revision), ledger))
     }
 
     /// Whether etcd was restored from a backup since the last full read.
@@ -274,7 +277,8 @@ impl Feed {
         for timer in [&mut resync, &mut remember, &mut delivers] {
             timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
-        let mut check = None;
+        let (context, ledger) = (self.context.clone(), Arc::clone(&self.ledger));
+        let mut comparison = pin!(Fuse::terminated());
         loop {
             tokio::select! {
                 biased;
@@ -283,12 +287,6 @@ impl Feed {
                         let last = events.last().map_or(0, |last| last.mod_revision);
                         delivery.received(last.max(progress));
                         self.advance(&events, progress);
-                        if let Some(check) = &mut check {
-                            check.later.extend(events);
-                        }
-                        if let Some(end) = self.compare(&mut check) {
-                            return end;
-                        }
                     }
                     Err(end) => return end,
                 },
@@ -301,26 +299,18 @@ impl Feed {
                 () = session.refusals.notified() => if session.is_refused() {
                     return End::Reload("the state of etcd was rejected");
                 },
-                _ = resync.tick(), if check.is_none() => {
-                    let (watched, context) = (cell.image(), self.context.clone());
-                    let read = Read::UnderWay(Box::pin(read_beside(context, Arc::clone(&watched))));
-                    check = Some(Check { watched, later: Vec::new(), read });
+                _ = resync.tick(), if comparison.is_terminated() => {
+                    comparison.set(ledger::differences(&context, &ledger).fuse());
                 }
-                fresh = read_of(&mut check) => match fresh {
-                    Ok(fresh) => {
-                        // If no event follows, the check of the delivery asks for the progress.
-                        cell.confirm(fresh.revision);
-                        if let Some(check) = &mut check {
-                            check.read = Read::Done(Arc::new(fresh));
-                        }
-                        if let Some(end) = self.compare(&mut check) {
-                            return end;
+                found = &mut comparison, if !comparison.is_terminated() => match found {
+                    Ok(found) => {
+                        self.count_comparison(found);
+                        if found > 0 {
+                            warn!(entries = found, "the watch has missed changes");
+                            return End::Reload("the watch has missed changes");
                         }
                     }
-                    Err(why) => {
-                        debug!(why, "the periodic comparison was skipped");
-                        check = None;
-                    }
+                    Err(why) => debug!(%why, "the periodic comparison was skipped"),
                 },
                 _ = remember.tick() => self.state_file.update_soon(|_| ()).await,
                 _ = delivers.tick() => {
@@ -356,27 +346,20 @@ impl Feed {
         if events.is_empty() && progress <= image.revision {
             return;
         }
+        let mut ledger = self.ledger.lock();
+        ledger.note(events.iter().filter(|event| event.mod_revision > image.events_revision));
         let Applied { image, facts } = apply(&self.context.keys, &image, events, progress);
+        ledger.revision = image.revision;
+        drop(ledger);
         self.report(facts);
         self.publish(Arc::new(image));
     }
 
-    /// Compares a full read with the image of the same revision, if the watch has reached it.
-    fn compare(&mut self, check: &mut Option<Check>) -> Option<End> {
-        let reached = self.context.cell.image().revision;
-        let Check { watched, later, read } =
-            check.take_if(|check| matches!(&check.read, Read::Done(fresh) if fresh.revision <= reached))?;
-        let Read::Done(fresh) = read else { return None };
-        let later: Vec<_> = later.into_iter().filter(|event| event.mod_revision <= fresh.revision).collect();
-        let found = differences(&apply(&self.context.keys, &watched, &later, 0).image, &fresh);
+    fn count_comparison(&mut self, differences: usize) {
         self.last_read = tokio::time::Instant::now();
         let mut counters = self.context.counters.lock();
         counters.resyncs += 1;
-        counters.divergences += found as u64;
-        (found > 0).then(|| {
-            warn!(entries = found, revision = fresh.revision, "the watch has missed changes");
-            End::Reload("the watch has missed changes")
-        })
+        counters.divergences += differences as u64;
     }
 
     fn publish(&self, image: Arc<ClusterImage>) {
@@ -394,6 +377,8 @@ impl Feed {
                     debug!(events, "events that are already applied are ignored")
                 }
                 Fact::StalePartition { topic, partition } => {
+                    // The image does not have what etcd has.
+                    self.ledger.lock().take(&self.context.keys.bytes(&Key::Partition(topic, partition)));
                     debug!(%topic, partition, "older partition state ignored");
                 }
                 Fact::AlienKey(error) => self.unreadable(&error.to_string()),
@@ -417,21 +402,6 @@ impl Feed {
         if self.logged.insert(what.to_owned()) {
             warn!(what, "entry in etcd skipped");
         }
-    }
-}
-
-/// Reads all keys. The watch goes on meanwhile: with many topics this takes seconds.
-async fn read_beside(context: EtcdContext, known: Arc<ClusterImage>) -> Result<ClusterImage, String> {
-    let read = load::load(&context.connector, &context.keys).await.map_err(|error| error.to_string())?;
-    let image = move || from_later_snapshot(&context.keys, &known, &read.entries, read.revision).image;
-    tokio::task::spawn_blocking(image).await.map_err(|error| error.to_string())
-}
-
-/// The result of the read that is under way; never, if there is none.
-async fn read_of(check: &mut Option<Check>) -> Result<ClusterImage, String> {
-    match check {
-        Some(Check { read: Read::UnderWay(read), .. }) => read.await,
-        _ => std::future::pending().await,
     }
 }
 

@@ -20,6 +20,26 @@ impl Leader {
         self.in_flight.is_none() && self.pending.is_none() && self.follower(id).is_some_and(near)
     }
 
+    /// Whether no change of the record is under way, and none can become due before the next append, fetch or image.
+    pub fn is_at_rest(&self) -> bool {
+        let rests = |follower: &Follower| match follower.log_end {
+            Some(log_end) if follower.in_isr => follower.may_join && log_end >= self.log_end,
+            log_end => !follower.in_isr && log_end.is_none(),
+        };
+        let is_settled = self.pending.is_none() && self.in_flight.is_none() && !self.committed.recovering;
+        is_settled && self.followers.iter().all(rests)
+    }
+
+    /// To be called before the first append after a pause. Followers do not repeat their positions of idle partitions, so those that have all
+    /// records get a third of `replica.lag.time.max.ms` to fetch the new ones (rule L6).
+    pub fn end_rest(&mut self, now: Duration) {
+        let at_least = now.saturating_sub(self.rules.lag_max - self.rules.lag_max / 3);
+        for follower in self.followers.iter_mut().filter(|follower| follower.log_end >= Some(self.log_end)) {
+            follower.caught_up_at = follower.caught_up_at.max(Some(at_least));
+            follower.last_fetch = Some((now, self.log_end));
+        }
+    }
+
     /// The next change of the record that this leader needs, if any: members that leave (rule L6), followers that join (rule L5), the
     /// end of the recovery (rule L13), the removal of the ELR (rule U2), or a write that settles an unknown outcome (rule E9). The
     /// caller reports the change as sent ([`Leader::sent`]) and later its outcome ([`Leader::outcome`]). `image` must contain the

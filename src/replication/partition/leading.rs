@@ -29,6 +29,11 @@ impl Partition {
         match &mut *active {
             ActiveRole::Single => self.commit(log_end),
             ActiveRole::Leader(leader) => {
+                if !self.has_appends.load(Ordering::Relaxed) {
+                    self.has_appends.store(true, Ordering::Relaxed);
+                    leader.end_rest(self.clock.elapsed());
+                    self.request_isr_check();
+                }
                 leader.appended(log_end);
                 self.advance(leader);
                 drop(active);
@@ -333,6 +338,18 @@ impl Partition {
             }
         }
         Ok(None)
+    }
+
+    /// From now on, the first append requests a check of the ISR again.
+    pub fn begin_check_interval(&self) {
+        let _no_append = self.active.lock();
+        self.has_appends.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether the passing of time alone cannot make a change of the record due.
+    pub fn is_at_rest(&self) -> bool {
+        let is_leader_at_rest = self.with_leader(Leader::is_at_rest).unwrap_or(true);
+        is_leader_at_rest && !self.has_appends.load(Ordering::Relaxed) && self.withdrawn().is_none()
     }
 
     /// Returns the next change of the record that this leader needs, if any, and marks it as sent.

@@ -11,7 +11,7 @@ mod turns;
 mod withdrawn;
 
 use std::fmt;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -94,6 +94,8 @@ pub struct Partition {
     watches: Watches,
     /// Appended bytes that are not committed yet.
     uncommitted_bytes: AtomicI64,
+    /// It has led an append since the last [`Partition::begin_check_interval`].
+    has_appends: AtomicBool,
     waiting_appends: Arc<turns::WaitingAppends>,
     isr_checks: Arc<IsrCheckQueue>,
     traffic: Traffic,
@@ -182,6 +184,7 @@ impl Partition {
                 committed: Notify::new(),
                 watches: Watches::default(),
                 uncommitted_bytes: AtomicI64::new(0),
+                has_appends: AtomicBool::new(false),
                 waiting_appends: Arc::default(),
                 isr_checks,
                 traffic: Traffic::default(),
@@ -189,6 +192,10 @@ impl Partition {
                 me: Weak::clone(me),
             }
         })
+    }
+
+    pub(super) fn downgrade(&self) -> Weak<Self> {
+        Weak::clone(&self.me)
     }
 
     /// Its topic and index.

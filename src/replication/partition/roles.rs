@@ -1,6 +1,7 @@
 //! Applies the role from the image to a partition, and begins and ends roles.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::RwLockWriteGuard;
 
@@ -87,7 +88,7 @@ impl Partition {
         let role = match &mut assigned.withdrawn {
             Some(withdrawn) => {
                 withdrawn.applied = true;
-                self.request_isr_check();
+                self.isr_checks.busy.add(self);
                 Role::NotLeader { leader: None, epoch }
             }
             None => role,
@@ -159,7 +160,8 @@ impl Partition {
 
     /// Queues this partition for a check of its ISR.
     pub fn request_isr_check(&self) {
-        self.isr_checks.push((self.topic_id, self.name.partition), &self.me);
+        let is_busy = self.log.is_open() || self.has_appends.load(Ordering::Relaxed);
+        if is_busy { &self.isr_checks.busy } else { &self.isr_checks.idle }.add(self);
     }
 
     /// Waits until the role has begun: the log is recovered after an unclean shutdown (rule B3), and all appends of an earlier role
@@ -214,6 +216,7 @@ impl Partition {
         if let Some((seen, now)) = self.rolled_back_to(epoch) {
             // Rule E13: as leader it would use an epoch twice, as follower it would truncate acknowledged records.
             tracing::error!(partition = %self.name, %seen, %now, "{ROLLED_BACK}");
+            self.isr_checks.troubled.add(self);
             assigned.role = Role::NotLeader { leader: None, epoch };
             leads = None;
         }
@@ -240,8 +243,8 @@ impl Partition {
                 ActiveRole::Leader(leader)
             }
         };
-        drop(active);
-        drop(assigned);
-        self.request_isr_check();
+        if matches!(*active, ActiveRole::Leader(_)) {
+            self.request_isr_check();
+        }
     }
 }

@@ -44,6 +44,7 @@ impl Partition {
         let last_role = assigned.last_begun;
         assigned.withdrawn = Some(Withdrawn { reason, last_role, stage, applied: false, in_flight: false });
         self.end_role(assigned);
+        self.isr_checks.troubled.add(self);
         self.isr_checks.request_roles();
         stages
     }

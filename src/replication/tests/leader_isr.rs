@@ -1,6 +1,6 @@
 //! Followers that join and leave the ISR, and the records that result.
 
-use super::super::world::{World, at, guarded, id, ids, secs};
+use super::super::world::{LAG_MAX, World, at, guarded, id, ids, secs};
 use super::tests::{NOW, elr_of, fetch, isr_of, two_of_three};
 use super::*;
 
@@ -192,4 +192,31 @@ fn isr_grows_only_after_recovery_is_recorded() {
         world.changes(&mut leader, 1, NOW);
         assert_eq!(isr_of(&world.wants(&leader, NOW).unwrap()), [1, 2]);
     });
+}
+
+#[test]
+fn leader_is_at_rest_while_its_isr_has_all_records() {
+    let world = World::new(&[1, 2, 3]);
+    let mut leader = world.leader(1, 1, 10, 10);
+    fetch(&world, &mut leader, 2, 10, NOW);
+    assert!(!leader.is_at_rest(), "broker 3 has not fetched");
+    fetch(&world, &mut leader, 3, 10, NOW);
+    assert!(leader.is_at_rest());
+    leader.appended(at(11));
+    assert!(!leader.is_at_rest());
+}
+
+// Rule L6.
+#[test]
+fn followers_have_time_to_fetch_first_append_after_a_rest() {
+    let world = World::new(&[1, 2, 3]);
+    let mut leader = world.leader(1, 1, 10, 10);
+    fetch(&world, &mut leader, 2, 10, NOW);
+    fetch(&world, &mut leader, 3, 10, NOW);
+    let appended_at = secs(1_000);
+    leader.end_rest(appended_at);
+    leader.appended(at(11));
+    assert_eq!(world.wants(&leader, appended_at + LAG_MAX / 4), None);
+    fetch(&world, &mut leader, 2, 11, appended_at + LAG_MAX / 4);
+    assert_eq!(isr_of(&world.wants(&leader, appended_at + LAG_MAX / 2).unwrap()), [1, 2]);
 }

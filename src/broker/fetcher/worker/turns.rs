@@ -13,6 +13,7 @@ impl Worker {
     pub(super) fn begin_job(&mut self, key: PartitionId, step: ResponseApplied) {
         let Some(part) = self.parts.get_mut(&key) else { return };
         part.state = FetchState::Busy;
+        self.moved.insert(key);
         let followed = part.followed.clone();
         self.jobs.push(Box::pin(async move { (key, followed, step.await) }));
     }
@@ -27,10 +28,6 @@ impl Worker {
                 Some((key, followed, done)) = self.jobs.next() => self.finish(key, &followed, done),
                 () = tokio::time::sleep_until(until) => break,
             }
-        }
-        let busy = self.parts.iter().filter(|(_, part)| part.state == FetchState::Busy).map(|(key, _)| *key);
-        if !self.jobs.is_empty() {
-            self.moved.extend(busy);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Metrics of topics and partitions, by name. A series ends when this broker no longer has a replica of the partition.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::broker::{Broker, Topic};
@@ -10,12 +11,14 @@ use crate::telemetry::metrics::{Scrape, report};
 
 /// A broker with more partitions reports only topics: a scrape would otherwise take megabytes.
 const PARTITIONS_MAX: usize = 5_000;
+/// A broker with more topics reports those with the most bytes since its start, at most this many.
+const TOPICS_MAX: usize = 5_000;
 
 /// Reports all metrics of single topics and partitions.
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     let topics = broker.partitions().topics();
     report_traffic(scrape, &topics);
-    let held = topics.iter().flat_map(|topic| topic.partitions());
+    let held = topics.iter().flat_map(|topic| topic.partitions()).take(PARTITIONS_MAX + 1);
     // With the text of its label.
     let held: Vec<(&Partition, String)> =
         held.map(|partition| (&**partition, partition.name().partition.to_string())).collect();
@@ -36,10 +39,18 @@ fn report_traffic(scrape: &mut Scrape<'_>, topics: &[Arc<Topic>]) {
         topic.partitions().for_each(|partition| partition.traffic().add_to(&mut totals));
         ([("topic", topic.name.as_str())], totals)
     });
-    let totals: Vec<_> = totals.collect();
+    let mut totals: Vec<_> = totals.collect();
+    let is_cut = totals.len() > TOPICS_MAX;
+    if is_cut {
+        totals.retain(|(_, totals)| totals.produced_bytes > 0 || totals.fetched_bytes > 0);
+        totals.sort_by_key(|(_, totals)| Reverse(totals.produced_bytes.saturating_add(totals.fetched_bytes)));
+        totals.truncate(TOPICS_MAX);
+    }
     let each =
         |value: fn(&Totals) -> u64| totals.iter().map(move |(topic, totals)| (*topic, value(totals) as f64));
     report! { scrape =>
+        /// 1 if this broker has too many topics to report each of them
+        gauge ketcd_topic_series_cut = u8::from(is_cut);
         /// Records that producers wrote here, by topic (kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec)
         counter ketcd_topic_produced_records each each(|totals| totals.produced_records);
         /// Bytes of record batches that producers wrote here, by topic (kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec)

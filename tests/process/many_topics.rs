@@ -1,0 +1,84 @@
+//! The cost of a change, the log and the metrics do not grow with the number of topics.
+
+use std::ops::Range;
+use std::path::Path;
+use std::process::Command;
+
+use crate::kafka::{self, Producer};
+use crate::node::{Node, ketcd};
+use crate::skip;
+
+/// Creations that are counted. Their median leaves out periodic work that falls into one of them.
+const COUNTED: usize = 9;
+
+/// Creates topics of one partition, 1,000 a request.
+fn create(node: &Node, numbers: Range<usize>) {
+    let (bootstrap, names) =
+        (node.bootstrap(), Vec::from_iter(numbers.map(|number| format!("tenant_{number}"))));
+    for names in names.chunks(1_000) {
+        let mut arguments = vec!["topic", "create", "-b", &bootstrap, "--partitions", "1", "--timeout", "5m"];
+        arguments.extend(names.iter().map(String::as_str));
+        let (code, output) = ketcd(&arguments);
+        assert_eq!(code, Some(0), "{output}");
+    }
+}
+
+fn tell_callgrind(node: &Node, command: &str) {
+    let output = Command::new("vgdb").arg(format!("--pid={}", node.pid())).arg(command).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Instructions of all threads of the broker for one creation and the topic's first record.
+async fn instructions_of_a_creation(data: &Path) -> u64 {
+    let profiles = tempfile::tempdir().unwrap();
+    let profile = profiles.path().join("profile").display().to_string();
+    let file = format!("--callgrind-out-file={profile}");
+    let callgrind = ["valgrind", "--tool=callgrind", "--instr-atstart=no", &file];
+    let node = Node::dev(data, &[]).under(&callgrind).started();
+    tell_callgrind(&node, "instrumentation on");
+    let mut counts = Vec::new();
+    for dump in 1..=COUNTED {
+        let topic = format!("tenant_{}_{dump}", node.pid());
+        kafka::created(&node.bootstrap(), &topic, 1, &[]).await;
+        Producer::new(&node.bootstrap(), &topic, 0, 100).await.send(1).await;
+        tell_callgrind(&node, "dump");
+        let text = std::fs::read_to_string(format!("{profile}.{dump}")).unwrap();
+        counts.push(text.lines().find_map(|line| line.strip_prefix("totals: ")?.parse().ok()).unwrap());
+    }
+    counts.sort_unstable();
+    println!("{counts:?}");
+    counts[COUNTED / 2]
+}
+
+#[tokio::test]
+async fn creation_costs_as_much_beside_20000_topics_as_beside_2000() {
+    if Command::new("valgrind").arg("--version").output().is_err() {
+        return skip::skip("valgrind is not there: run tests/setup/valgrind.sh");
+    }
+    let data = tempfile::tempdir().unwrap();
+    let mut counts = Vec::new();
+    for numbers in [0..2_000, 2_000..20_000] {
+        let mut node = Node::dev(data.path(), &[]).started();
+        create(&node, numbers);
+        assert!(node.stop().success(), "{}", node.output());
+        counts.push(instructions_of_a_creation(data.path()).await);
+    }
+    // Trees get deeper. A scan of 100 instructions a topic exceeds this limit.
+    assert!(counts[1] < counts[0] + 1_500_000, "{counts:?}");
+}
+
+#[tokio::test]
+async fn many_topics_get_few_log_lines_and_metrics_only_if_used() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Node::dev(data.path(), &[]).started();
+    let lines_before = node.line_count();
+    create(&node, 0..6_000);
+    Producer::new(&node.bootstrap(), "tenant_7", 0, 100).await.send(1).await;
+    assert!(node.line_count() - lines_before < 30, "{}", node.output());
+    assert_eq!(node.lines_with(lines_before, "created 1000 topics"), 6, "{}", node.output());
+
+    let (_, metrics) = node.admin("/metrics");
+    assert!(metrics.contains("\nketcd_topic_series_cut 1"), "{metrics}");
+    assert!(metrics.contains(r#"ketcd_topic_produced_records_total{topic="tenant_7"} 1"#), "{metrics}");
+    assert!(!metrics.contains("tenant_8"), "{metrics}");
+}
