@@ -148,9 +148,11 @@ impl ClusterImage {
         topics.chain(configured).collect()
     }
 
-    /// Whether a topic of `before` is gone, or another one has its name.
+    /// Whether a topic of `before` is gone or being deleted, or another one has its name.
     pub fn has_lost_topics(&self, before: &Self) -> bool {
-        before.topic_names.diff(&self.topic_names).any(|change| !matches!(change, DiffItem::Add(..)))
+        let is_lost = |id: &TopicId| self.topics.get(id).is_none_or(|topic| topic.deleting);
+        before.topics.diff(&self.topics).any(|change| is_lost(changed_key(&change)))
+            || before.topic_names.diff(&self.topic_names).any(|change| !matches!(change, DiffItem::Add(..)))
     }
 
     /// Up to `most` topics from the id `from` on, and the id of the next one.

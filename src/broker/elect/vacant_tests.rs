@@ -285,13 +285,13 @@ fn deleted_topic_is_removed() {
 
 #[test]
 fn large_failover_is_sent_in_batches() {
-    let partitions = vec![[1, 2].as_slice(); 10_000];
+    let partitions = vec![[1, 2].as_slice(); 2 * BALLOTS_MAX + 10];
     let topics = [topic(1, &partitions)];
     let mut campaign = Campaign::new();
     campaign.observe(&image(&[1, 2], &topics), 0);
     campaign.observe(&image(&[2], &topics), 1);
     let mut sent = 0;
-    for expected in [BALLOTS_MAX, BALLOTS_MAX, 10_000 - 2 * BALLOTS_MAX, 0] {
+    for expected in [BALLOTS_MAX, BALLOTS_MAX, 10, 0] {
         let ballots = campaign.ballots(1);
         assert_eq!(ballots.len(), expected);
         sent += ballots.len();
@@ -300,7 +300,7 @@ fn large_failover_is_sent_in_batches() {
             campaign.vacancies.outcome(ballot, &written, ms(1), 0.5);
         }
     }
-    assert_eq!(sent, 10_000);
+    assert_eq!(sent, partitions.len());
 }
 
 #[test]
