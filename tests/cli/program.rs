@@ -114,7 +114,7 @@ impl Broker {
         if std::env::var_os("KETCD_TEST_BROKER").is_some() {
             return None;
         }
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = crate::brokers::fixed_port();
         Some(Self::on(TempDir::new().unwrap(), port))
     }
 

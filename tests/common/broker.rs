@@ -250,7 +250,7 @@ fn port_of(line: &str) -> Option<u16> {
 }
 
 /// A free port. With `--nodes 3`, the broker also uses the next two.
-fn fixed_port() -> u16 {
+pub fn fixed_port() -> u16 {
     // Each call starts after the last ports: a broker binds them some time later.
     static TAKEN: AtomicU16 = AtomicU16::new(0);
     let start = 20_000 + u16::try_from(std::process::id() % 100).expect("below 100") * 70;

@@ -2,13 +2,9 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
-use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
-/// A port that was free just now.
-fn port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
+use crate::broker::fixed_port;
 
 /// Starts the script with these variables, waits for the line that other programs wait for, and creates a topic on the broker at `port`.
 fn assert_starts(variables: &[(&str, &str)], port: u16, login: &[&str]) {
@@ -45,7 +41,7 @@ fn assert_starts(variables: &[(&str, &str)], port: u16, login: &[&str]) {
 
 #[test]
 fn start_script_accepts_environment_of_testcontainers() {
-    let (outside, between) = (port(), port());
+    let (outside, between) = (fixed_port(), fixed_port());
     // The same environment as org.testcontainers.kafka.KafkaContainer sets.
     let variables = [
         ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw"),
@@ -72,7 +68,7 @@ fn start_script_accepts_environment_of_testcontainers() {
 
 #[test]
 fn users_of_bitnamis_variables_can_log_in() {
-    let port = port();
+    let port = fixed_port();
     let variables = [
         ("KAFKA_CFG_NODE_ID", "0"),
         ("KAFKA_CFG_PROCESS_ROLES", "controller,broker"),
