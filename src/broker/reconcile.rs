@@ -36,6 +36,8 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
         for work in work.drain(..) {
             workers.spawn(work);
         }
+        // Images may follow each other for seconds, and elections run on this thread too.
+        tokio::task::yield_now().await;
         work = tokio::select! {
             biased;
             () = stop.cancelled() => return,
@@ -52,7 +54,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
             () = tokio::time::sleep(OPEN_AGAIN), if !reconciler.not_opened.is_empty() => {
                 reconciler.carry_out(&images.borrow_and_update().clone())
             }
-            () = tokio::task::yield_now(), if reconciler.sweep.is_some() => {
+            () = std::future::ready(()), if reconciler.sweep.is_some() => {
                 reconciler.sweep_next();
                 Vec::new()
             }

@@ -51,6 +51,8 @@ const REMEMBER_INTERVAL: Duration = Duration::from_secs(5);
 const DELIVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of keys whose errors are remembered as logged.
 const LOGGED_MAX: usize = 1_000;
+/// Entries of a full read that are applied before other tasks get a turn.
+const ENTRIES_IN_STEP: usize = 256;
 
 /// Maintains the image.
 pub(super) struct Feed {
@@ -187,9 +189,18 @@ impl Feed {
     async fn load(&self, known: &ClusterImage) -> Result<(Applied, Ledger), CallError> {
         let mut pages = Pages::new(&self.context.connector, &self.context.keys, 0);
         let (mut loading, mut ledger) = (Loading::new(&self.context.keys, known), Ledger::default());
-        while let Some(page) = pages.next().await? {
+        let mut next = pages.next().await?;
+        while let Some(page) = next {
             ledger.note(&page);
-            loading.add(page);
+            // In steps, so that the request for the next page leaves, and etcd works meanwhile.
+            let add = async {
+                let mut entries = page.into_iter().peekable();
+                while entries.peek().is_some() {
+                    loading.add(entries.by_ref().take(ENTRIES_IN_STEP));
+                    tokio::task::yield_now().await;
+                }
+            };
+            next = tokio::join!(pages.next(), add).0?;
         }
         ledger.revision = pages.revision;
         Ok((loading.finish(pages.revision), ledger))

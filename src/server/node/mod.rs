@@ -100,8 +100,10 @@ impl Node {
         let to_brokers = Arc::clone(&security.to_brokers);
         let broker = Broker::new(Arc::clone(&config), metadata, log_dirs, to_brokers, clock);
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        start_tasks(&broker, &tasks, &stop);
+        tasks.spawn(reconcile::run(Arc::clone(&broker), stop.clone()));
         broker.wait_until_applied(broker.image().revision, FIRST_RECONCILE).await?;
+        // Only now: most begin with a look at all topics, which clients need not wait for.
+        start_tasks(&broker, &tasks, &stop);
         broker.create_initial_users().await?;
         tasks.spawn(Arc::clone(&security).follow_files(stop.clone()));
         tasks.spawn(security.follow_keys(stop.clone()));
@@ -226,7 +228,6 @@ fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationTok
     for coordinator in broker.coordinators() {
         tasks.spawn(coordinator.run_timers(stop.clone()));
     }
-    tasks.spawn(reconcile::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(elect::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(drain::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(evidence::run(Arc::clone(broker), stop.clone()));
