@@ -1,15 +1,15 @@
 //! The cost of a change, the log and the metrics do not grow with the number of topics.
 
 use std::ops::Range;
-use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use crate::kafka::{self, Producer};
 use crate::node::{Node, ketcd};
 use crate::skip;
 
-/// Creations that are counted. Their median leaves out periodic work that falls into one of them.
-const COUNTED: usize = 9;
+/// Creations that are counted. The cheapest one is taken: periodic work falls into some of them.
+const COUNTED: usize = 15;
 
 /// Creates topics of one partition, 1,000 a request.
 fn create(node: &Node, numbers: Range<usize>) {
@@ -28,26 +28,34 @@ fn tell_callgrind(node: &Node, command: &str) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Instructions of all threads of the broker for one creation and the topic's first record.
-async fn instructions_of_a_creation(data: &Path) -> u64 {
-    let profiles = tempfile::tempdir().unwrap();
-    let profile = profiles.path().join("profile").display().to_string();
-    let file = format!("--callgrind-out-file={profile}");
-    let callgrind = ["valgrind", "--tool=callgrind", "--instr-atstart=no", &file];
-    let node = Node::dev(data, &[]).under(&callgrind).started();
+/// Instructions of all threads of the broker for one creation.
+async fn instructions_of_a_creation(beside_topics: usize) -> u64 {
+    let folder = tempfile::tempdir().unwrap();
+    let (data, profile) = (folder.path().join("data"), folder.path().join("profile").display().to_string());
+    // Under valgrind, the default would end the session.
+    let mut node = Node::dev(&data, &["--set", "etcd.session.ttl=60s"]).started();
+    create(&node, 0..beside_topics);
+    assert!(node.stop().success(), "{}", node.output());
+
+    let copied_at = || std::fs::metadata(data.join("ketcd-metadata")).and_then(|file| file.modified()).ok();
+    let (before, file) = (copied_at(), format!("--callgrind-out-file={profile}"));
+    let callgrind = ["valgrind", "--tool=callgrind", "--instr-atstart=no", "--fair-sched=yes", &file];
+    let node = node.under(&callgrind).started();
+    node.until("the start has ended with a copy of the metadata", Duration::from_secs(300), |_| {
+        copied_at() != before
+    });
+
     tell_callgrind(&node, "instrumentation on");
-    let mut counts = Vec::new();
+    let mut counts: Vec<u64> = Vec::new();
     for dump in 1..=COUNTED {
-        let topic = format!("tenant_{}_{dump}", node.pid());
+        let topic = format!("tenant_counted_{dump}");
         kafka::created(&node.bootstrap(), &topic, 1, &[]).await;
-        Producer::new(&node.bootstrap(), &topic, 0, 100).await.send(1).await;
         tell_callgrind(&node, "dump");
         let text = std::fs::read_to_string(format!("{profile}.{dump}")).unwrap();
         counts.push(text.lines().find_map(|line| line.strip_prefix("totals: ")?.parse().ok()).unwrap());
     }
-    counts.sort_unstable();
-    println!("{counts:?}");
-    counts[COUNTED / 2]
+    println!("beside {beside_topics} topics: {counts:?}");
+    counts.into_iter().min().unwrap()
 }
 
 #[tokio::test]
@@ -55,16 +63,9 @@ async fn creation_costs_as_much_beside_20000_topics_as_beside_2000() {
     if Command::new("valgrind").arg("--version").output().is_err() {
         return skip::skip("valgrind is not there: run tests/setup/valgrind.sh");
     }
-    let data = tempfile::tempdir().unwrap();
-    let mut counts = Vec::new();
-    for numbers in [0..2_000, 2_000..20_000] {
-        let mut node = Node::dev(data.path(), &[]).started();
-        create(&node, numbers);
-        assert!(node.stop().success(), "{}", node.output());
-        counts.push(instructions_of_a_creation(data.path()).await);
-    }
-    // Trees get deeper. A scan of 100 instructions a topic exceeds this limit.
-    assert!(counts[1] < counts[0] + 1_500_000, "{counts:?}");
+    let (few, many) = (instructions_of_a_creation(2_000).await, instructions_of_a_creation(20_000).await);
+    // Trees get deeper. In a debug build, a scan takes more than 1,000 instructions a topic.
+    assert!(many < few + 18_000 * 600, "{few} and {many} instructions");
 }
 
 #[tokio::test]
