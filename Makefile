@@ -137,7 +137,7 @@ bench-peers: dist ## Measure ketcd and Apache Kafka in turns, and the costs of t
 	@for peer in python kafka; do $(SETUP)/$$peer.sh || exit 1; done
 	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked --bench peers
 
-bench-topics: build-needs etcd ## Measure three brokers with many topics, and Apache Kafka (20 minutes); RUNS="ketcd:100000 kafka:1000" chooses
+bench-topics: build-needs etcd ## Measure three brokers with many topics, and Apache Kafka (30 minutes); RUNS="ketcd:100000 kafka:1000" chooses
 	@$(SETUP)/kafka.sh
 	$(CARGO) bench --locked --bench topics -- $(RUNS)
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use etcd_client::Client;
 use ketcd::protocol::peer::Peer;
+use ketcd::protocol::peer::messages::MetadataRequest;
 use tempfile::TempDir;
 
 use crate::etcd::Release;
@@ -43,6 +44,10 @@ impl Cluster {
         let mut cluster = Self { etcd, data, ports, brokers: [None, None, None] };
         for id in 1..=3 {
             cluster.start_broker(id).await;
+        }
+        let (mut first, no_topics) = (cluster.peer(1).await, MetadataRequest::default());
+        while first.call(&no_topics).await.unwrap().brokers.len() < 3 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         cluster
     }
