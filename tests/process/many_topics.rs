@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use ketcd::protocol::error::ErrorCode;
 
 use crate::kafka::{self, Producer};
 use crate::node::{Node, ketcd};
@@ -10,6 +12,8 @@ use crate::skip;
 
 /// Creations that are counted. The cheapest one is taken: periodic work falls into some of them.
 const COUNTED: usize = 15;
+/// Time limit for a step of a broker that valgrind runs.
+const UNDER_VALGRIND: Duration = Duration::from_secs(300);
 
 /// Creates topics of one partition, 1,000 a request.
 fn create(node: &Node, numbers: Range<usize>) {
@@ -20,6 +24,18 @@ fn create(node: &Node, numbers: Range<usize>) {
         arguments.extend(names.iter().map(String::as_str));
         let (code, output) = ketcd(&arguments);
         assert_eq!(code, Some(0), "{output}");
+    }
+}
+
+/// While valgrind translates code that runs for the first time, the broker may find its store unreachable.
+async fn create_patiently(node: &Node, topic: &str) {
+    let deadline = Instant::now() + UNDER_VALGRIND;
+    loop {
+        match kafka::create_topic(&node.bootstrap(), topic, 1, &[]).await.unwrap() {
+            (ErrorCode::None | ErrorCode::TopicAlreadyExists, _) => return,
+            (ErrorCode::RequestTimedOut, _) if Instant::now() < deadline => {}
+            refused => panic!("{refused:?}"),
+        }
     }
 }
 
@@ -40,16 +56,15 @@ async fn instructions_of_a_creation(beside_topics: usize) -> u64 {
     let copied_at = || std::fs::metadata(data.join("ketcd-metadata")).and_then(|file| file.modified()).ok();
     let (before, file) = (copied_at(), format!("--callgrind-out-file={profile}"));
     let callgrind = ["valgrind", "--tool=callgrind", "--instr-atstart=no", "--fair-sched=yes", &file];
-    let node = node.under(&callgrind).started();
-    node.until("the start has ended with a copy of the metadata", Duration::from_secs(300), |_| {
-        copied_at() != before
-    });
+    let (from, mut node) = (node.line_count(), node.under(&callgrind));
+    node.spawn();
+    node.wait_for_line(from, "ready in", UNDER_VALGRIND);
+    node.until("the start has ended with a copy of the metadata", UNDER_VALGRIND, |_| copied_at() != before);
 
     tell_callgrind(&node, "instrumentation on");
     let mut counts: Vec<u64> = Vec::new();
     for dump in 1..=COUNTED {
-        let topic = format!("tenant_counted_{dump}");
-        kafka::created(&node.bootstrap(), &topic, 1, &[]).await;
+        create_patiently(&node, &format!("tenant_counted_{dump}")).await;
         tell_callgrind(&node, "dump");
         let text = std::fs::read_to_string(format!("{profile}.{dump}")).unwrap();
         counts.push(text.lines().find_map(|line| line.strip_prefix("totals: ")?.parse().ok()).unwrap());
