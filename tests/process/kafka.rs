@@ -85,10 +85,16 @@ pub async fn create_topic(
     Ok((code(topic.error_code), topic.error_message.as_deref().unwrap_or_default().to_owned()))
 }
 
-/// Same as [`create_topic`], but panics on an error.
+/// Same as [`create_topic`], but panics on an error. Waits until the broker knows enough others: they may have started just now.
 pub async fn created(bootstrap: &str, name: &str, partitions: i32, configs: &[(&str, &str)]) {
-    let (code, message) = create_topic(bootstrap, name, partitions, configs).await.unwrap();
-    assert_eq!(code, ErrorCode::None, "{message}");
+    let begun = Instant::now();
+    loop {
+        let (code, message) = create_topic(bootstrap, name, partitions, configs).await.unwrap();
+        if code != ErrorCode::InvalidReplicationFactor || begun.elapsed() > SEND_DEADLINE {
+            return assert_eq!(code, ErrorCode::None, "{message}");
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }
 
 /// Error code and message of the response to IncrementalAlterConfigs for one key of a topic.
