@@ -45,8 +45,10 @@ impl Cluster {
         for id in 1..=3 {
             cluster.start_broker(id).await;
         }
-        let (mut first, no_topics) = (cluster.peer(1).await, MetadataRequest::default());
-        while first.call(&no_topics).await.unwrap().brokers.len() < 3 {
+        // Apache Kafka answers before it knows the other brokers.
+        let (mut first, begun) = (cluster.peer(1).await, Instant::now());
+        while first.call(&MetadataRequest::default()).await.unwrap().brokers.len() < 3 {
+            assert!(begun.elapsed() < PATIENCE, "the brokers do not register");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         cluster

@@ -19,7 +19,7 @@ use ketcd::protocol::peer::messages::metadata_response::MetadataResponseTopic;
 use tokio::time::sleep;
 
 use cluster::{Cluster, PATIENCE, Product};
-use requests::{all_topics, create, name, produce, without_new_leader};
+use requests::{all_topics, create, delete, name, produce, without_new_leader};
 
 /// Without arguments. Kafka needs an open file for each partition, which 100,000 topics exceed on most machines.
 const COLUMNS: [&str; 5] = ["ketcd:1000", "ketcd:10000", "ketcd:100000", "kafka:1000", "kafka:10000"];
@@ -121,6 +121,16 @@ fn list(cluster: &Cluster, column: &mut Column) {
     }
 }
 
+/// With the start of Java.
+fn list_with_kafkas_tool(cluster: &Cluster, column: &mut Column) {
+    let mut tool = Command::new("java");
+    tool.arg("-cp").arg(etcd::peers().join("kafka/lib/*")).arg("org.apache.kafka.tools.TopicCommand");
+    let begun = Instant::now();
+    let output = tool.args(["--list", "--bootstrap-server", &cluster.address(1)]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    column.add("`kafka-topics --list`", shown(begun.elapsed()));
+}
+
 fn ask_admin_port(cluster: &Cluster, column: &mut Column) {
     for (row, path) in [("`/metrics`", "metrics"), ("`/readyz`", "readyz")] {
         let (begun, mut response) = (Instant::now(), String::new());
@@ -177,6 +187,13 @@ async fn restart(cluster: &mut Cluster, column: &mut Column) {
     column.add("start it, until it is in every ISR, to a second", shown(begun.elapsed()));
 }
 
+async fn delete_some(cluster: &Cluster, column: &mut Column) {
+    let names = (0..BATCH).map(|number| name(format!("tenant_{number}")));
+    let (mut peer, begun) = (cluster.peer(1).await, Instant::now());
+    delete(&mut peer, names).await;
+    column.add("delete 1,000 in a request", shown(begun.elapsed()));
+}
+
 async fn measure(product: Product, topics: usize) -> Column {
     let (mut cluster, mut column) = (Cluster::start(product).await, Column::default());
     create_all(&cluster, topics, &mut column).await;
@@ -185,6 +202,7 @@ async fn measure(product: Product, topics: usize) -> Column {
     sleep(REST).await;
     idle(&cluster, &mut column).await;
     list(&cluster, &mut column);
+    list_with_kafkas_tool(&cluster, &mut column);
     if let Some(size) = cluster.database_mb().await {
         ask_admin_port(&cluster, &mut column);
         column.add("etcd's database", format!("{size} MB"));
@@ -199,6 +217,7 @@ async fn measure(product: Product, topics: usize) -> Column {
     if let Some(size) = cluster.database_mb().await {
         column.add("etcd's database after all this", format!("{size} MB"));
     }
+    delete_some(&cluster, &mut column).await;
     column
 }
 

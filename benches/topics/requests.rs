@@ -8,7 +8,8 @@ use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
 use ketcd::protocol::peer::messages::metadata_response::MetadataResponseTopic;
 use ketcd::protocol::peer::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ketcd::protocol::peer::messages::{
-    CreateTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest, ProduceRequest, TopicName,
+    CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest,
+    ProduceRequest, TopicName,
 };
 use ketcd::protocol::peer::{Peer, StrBytes};
 
@@ -26,6 +27,12 @@ pub async fn create(peer: &mut Peer, names: impl IntoIterator<Item = TopicName>)
     let request = CreateTopicsRequest::default().with_topics(names.into_iter().map(topic).collect());
     let response = peer.call(&request.with_timeout_ms(300_000)).await.unwrap();
     assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{:?}", response.topics.first());
+}
+
+pub async fn delete(peer: &mut Peer, names: impl IntoIterator<Item = TopicName>) {
+    let request = DeleteTopicsRequest::default().with_topic_names(names.into_iter().collect());
+    let response = peer.call_at(&request.with_timeout_ms(300_000), 5).await.unwrap();
+    assert!(response.responses.iter().all(|topic| topic.error_code == 0), "{:?}", response.responses.first());
 }
 
 /// Finds the leader of a topic and produces to it with acks=all, until a record is acknowledged. `peers`: the brokers 1 to 3.

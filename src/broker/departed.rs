@@ -7,11 +7,12 @@
 //!
 //! Nothing here waits. Work that waits for a disk or for etcd is returned as [`Work`], and its result comes back as [`WorkDone`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use tracing::{error, info, warn};
 
 use super::Broker;
@@ -25,6 +26,9 @@ use crate::types::{MaybeFuture, PartitionEpoch, TopicId, TopicPartition};
 
 /// Pause before a failed etcd request is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Most reports to etcd that are on their way.
+const REPORTS_AT_ONCE: usize = 32;
 
 /// Work that follows from an image and waits for a disk or for etcd.
 pub type Work = BoxFuture<'static, WorkDone>;
@@ -55,6 +59,8 @@ pub struct Departed {
     deletions: BTreeMap<TopicId, usize>,
     /// Topics whose deletion has begun.
     deleted: SelectedTopics,
+    /// Those of them for which a report to etcd may be due.
+    unreported: BTreeSet<TopicId>,
     reporting: bool,
 }
 
@@ -64,6 +70,7 @@ impl Default for Departed {
             replicas: BTreeMap::new(),
             deletions: BTreeMap::new(),
             deleted: SelectedTopics::new(|_, topic| topic.deleting),
+            unreported: BTreeSet::new(),
             reporting: false,
         }
     }
@@ -82,50 +89,90 @@ impl Departed {
         self.replicas.remove(&(topic, index))?.partition
     }
 
-    /// Deletes the local logs of topics that are marked as deleted. Other topics can use their names at once.
-    pub fn delete_topics(&mut self, broker: &Broker, image: &Arc<ClusterImage>) -> Vec<Work> {
-        let mut work = Vec::new();
-        let unopened = broker.log_dirs().unopened();
-        for topic in self.deleted.of(image) {
-            let mut logs = Vec::new();
-            let held = broker.partitions().topic_by_id(topic.id);
-            let held = held.iter().flat_map(|held| held.partitions().cloned());
-            let departing = self.take_topic(topic.id).into_iter().filter_map(|replica| replica.partition);
-            for partition in held.chain(departing) {
-                partition.close();
-                logs.push((partition.name().clone(), broker.log_dirs().delete_log(partition.log())));
-            }
-            for (name, _) in unopened.iter().filter(|(_, id)| *id == Some(topic.id)) {
-                logs.push((name.clone(), broker.log_dirs().delete_unopened(name)));
-            }
-            for (index, deletion) in broker.log_dirs().delete_renamed_strays(topic.id) {
-                logs.push((TopicPartition::new(topic.name.clone(), index), deletion));
-            }
+    /// Applies `image`, which follows `before`: deletes the local logs of topics that are marked as deleted. Other topics can use their names
+    /// at once.
+    pub fn delete_topics(
+        &mut self,
+        broker: &Broker,
+        image: &Arc<ClusterImage>,
+        before: &ClusterImage,
+        changed: &BTreeSet<TopicId>,
+    ) -> Vec<Work> {
+        let (mut work, mut names) = (Vec::new(), Vec::new());
+        let mut unopened: BTreeMap<Option<TopicId>, Vec<TopicPartition>> = BTreeMap::new();
+        for (name, id) in broker.log_dirs().unopened() {
+            unopened.entry(id).or_default().push(name);
+        }
+        for topic in image.topics_or_all(Some(changed)).filter(|topic| topic.deleting) {
+            self.unreported.insert(topic.id);
+            let logs = self.delete_logs(broker, topic, unopened.remove(&Some(topic.id)).unwrap_or_default());
             if !logs.is_empty() {
-                info!(topic = %topic.name, id = %topic.id, logs = logs.len(), "topic deleted: its logs are being removed");
+                names.push(topic.name.as_str());
                 work.push(self.delete(topic.id, logs));
             }
         }
-        let is_after_restore = broker.metadata().is_after_restore();
-        for (name, id) in unopened {
-            let topic = id.and_then(|id| image.topics.get(&id)).filter(|topic| !topic.deleting);
-            if let Some(topic) = topic
-                && readable(image, topic.id, name.partition)
-                    .is_some_and(|state| !state.replicas.contains(&broker.id()))
-            {
-                if is_after_restore {
-                    // The record may be older than the log, which may be the only one with the records.
-                    broker.log_dirs().keep_unopened(
-                        &name,
-                        "etcd went back to a state in which other brokers have this partition",
-                    );
-                    continue;
-                }
-                let departing = || Departing { partition: None, asked: None };
-                self.replicas.entry((topic.id, name.partition)).or_insert_with(departing);
-            }
+        if !names.is_empty() {
+            info!(topics = names.join(", "), "topics are deleted: their logs are being removed");
+        }
+        if image.controller != before.controller
+            || image.brokers != before.brokers
+            || image.broker_meta != before.broker_meta
+        {
+            // A deletion may have waited for a broker that is unregistered now.
+            self.unreported.extend(self.deleted.of(image).map(|topic| topic.id));
+        }
+        for (topic, names) in unopened {
+            let topic = topic.and_then(|id| image.topics.get(&id)).filter(|topic| !topic.deleting);
+            topic.into_iter().for_each(|topic| self.add_unopened(broker, image, topic.id, &names));
         }
         work
+    }
+
+    fn delete_logs(
+        &mut self,
+        broker: &Broker,
+        topic: &TopicImage,
+        unopened: Vec<TopicPartition>,
+    ) -> Vec<Deleted> {
+        let mut logs = Vec::new();
+        let held = broker.partitions().topic_by_id(topic.id);
+        let held = held.iter().flat_map(|held| held.partitions().cloned());
+        let departing = self.take_topic(topic.id).into_iter().filter_map(|replica| replica.partition);
+        for partition in held.chain(departing) {
+            partition.close();
+            logs.push((partition.name().clone(), broker.log_dirs().delete_log(partition.log())));
+        }
+        for name in unopened {
+            logs.push((name.clone(), broker.log_dirs().delete_unopened(&name)));
+        }
+        for (index, deletion) in broker.log_dirs().delete_renamed_strays(topic.id) {
+            logs.push((TopicPartition::new(topic.name.clone(), index), deletion));
+        }
+        logs
+    }
+
+    /// Adds those of these logs on the disk whose partitions other brokers have.
+    fn add_unopened(
+        &mut self,
+        broker: &Broker,
+        image: &ClusterImage,
+        topic: TopicId,
+        names: &[TopicPartition],
+    ) {
+        let is_elsewhere = |name: &&TopicPartition| {
+            readable(image, topic, name.partition).is_some_and(|state| !state.replicas.contains(&broker.id()))
+        };
+        for name in names.iter().filter(is_elsewhere) {
+            if broker.metadata().is_after_restore() {
+                // The record may be older than the log, which may be the only one with the records.
+                let why = "etcd went back to a state in which other brokers have this partition";
+                broker.log_dirs().keep_unopened(name, why);
+            } else {
+                self.replicas
+                    .entry((topic, name.partition))
+                    .or_insert(Departing { partition: None, asked: None });
+            }
+        }
     }
 
     fn take_topic(&mut self, id: TopicId) -> Vec<Departing> {
@@ -168,16 +215,23 @@ impl Departed {
             |(id, records)| Some(confirm(Arc::clone(broker), image.topics.get(&id)?.clone(), records));
         let mut work: Vec<Work> = records.into_iter().filter_map(confirm).collect();
         if !self.reporting {
-            let deleted = self.deleted.of(image);
-            let is_gone =
-                |id| !self.deletions.contains_key(&id) && broker.partitions().topic_by_id(id).is_none();
-            let endings = housekeeping::endings(image, &deleted, broker.id(), is_gone);
-            if !endings.is_empty() {
-                self.reporting = true;
-                work.push(report(Arc::clone(broker), endings));
-            }
+            let endings = self.endings(broker, image);
+            self.reporting = !endings.is_empty();
+            work.extend(self.reporting.then(|| report(Arc::clone(broker), endings)));
         }
         work
+    }
+
+    /// What etcd must be told about deleted topics. Forgets those with nothing to tell: they may wait for another broker for days.
+    fn endings(&mut self, broker: &Broker, image: &ClusterImage) -> Vec<Ending> {
+        let mut endings = Vec::new();
+        self.unreported.retain(|id| {
+            let has_logs = self.deletions.contains_key(id) || broker.partitions().topic_by_id(*id).is_some();
+            let ending = housekeeping::ending(image, *id, broker.id()).filter(|_| !has_logs);
+            endings.extend(ending);
+            ending.is_some()
+        });
+        endings
     }
 
     /// Applies the result of some work and returns the work that follows. `image` is the newest one whose roles are applied.
@@ -191,6 +245,7 @@ impl Departed {
                 if left > 1 {
                     self.deletions.insert(topic, left - 1);
                 }
+                self.unreported.insert(topic);
             }
             WorkDone::Report => self.reporting = false,
             WorkDone::Confirmation(topic, records, is_current) => {
@@ -279,16 +334,18 @@ fn confirm(broker: Arc<Broker>, topic: Arc<TopicImage>, records: Vec<(i32, Parti
 /// Reports the progress of topic deletions to etcd.
 fn report(broker: Arc<Broker>, endings: Vec<Ending>) -> Work {
     Box::pin(async move {
-        for ending in endings {
+        let metadata = broker.metadata();
+        let write = |ending| async move {
             let (topic, reported) = match ending {
-                Ending::Removed(id) => (id, broker.metadata().note_topic_removed(id).await),
-                Ending::Finish(id) => (id, broker.metadata().finish_topic_deletion(id).await),
+                Ending::Removed(id) => (id, metadata.note_topic_removed(id).await),
+                Ending::Finish(id) => (id, metadata.finish_topic_deletion(id).await),
             };
-            if let Err(cause) = reported {
-                warn!(%topic, %cause, "deletion of a topic could not be finished: trying again");
-                tokio::time::sleep(RETRY_AFTER).await;
-                break;
-            }
+            reported.map(drop).map_err(|cause| (topic, cause))
+        };
+        let written = stream::iter(endings).map(Ok).try_for_each_concurrent(REPORTS_AT_ONCE, write);
+        if let Err((topic, cause)) = written.await {
+            warn!(%topic, %cause, "deletion of a topic could not be finished: trying again");
+            tokio::time::sleep(RETRY_AFTER).await;
         }
         WorkDone::Report
     })

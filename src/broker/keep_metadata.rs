@@ -161,7 +161,7 @@ impl Copies {
             }
         }
         // It contains the verifiers of passwords.
-        small_file::replace_secret(&path, &Backup::of_image(image, now).encode())?;
+        small_file::replace_secret(&path, &Backup::encode_image(image, now))?;
         // Its records are older than the copy now.
         small_file::remove(&self.directory.join(changes::FILE_NAME))?;
         (self.present, self.has_changes) = (Some(Arc::clone(image)), false);

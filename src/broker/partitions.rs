@@ -51,7 +51,9 @@ impl Topic {
 
     /// Replaces the configuration, here and in the logs.
     pub fn set_config(&self, config: &Arc<TopicConfig>) {
-        self.config.store(Arc::clone(config));
+        if !Arc::ptr_eq(&self.config.load(), config) {
+            self.config.store(Arc::clone(config));
+        }
         for partition in self.partitions() {
             partition.log().update_config(Arc::clone(config));
         }
@@ -84,9 +86,9 @@ impl Partitions {
         self.0.load().by_id.get(&id).cloned()
     }
 
-    /// Every topic, in no order.
+    /// Every topic, in the order of the names.
     pub fn topics(&self) -> Vec<Arc<Topic>> {
-        self.0.load().by_id.values().cloned().collect()
+        self.0.load().by_name.values().cloned().collect()
     }
 
     /// The partitions of all topics, in no order.

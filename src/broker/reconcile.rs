@@ -123,10 +123,10 @@ impl Reconciler {
             self.broker.groups().set_settings(self.broker.config().groups(&dynamic));
             self.broker.transactions().set_settings(self.broker.config().transactions(&dynamic));
         }
-        // First: a topic that was created since may have the name of one that was deleted.
-        let mut work = self.departed.delete_topics(&self.broker, image);
-        let mut put = Vec::new();
         let changed = image.changed_topics(&self.seen);
+        // First: a topic that was created since may have the name of one that was deleted.
+        let mut work = self.departed.delete_topics(&self.broker, image, &self.seen, &changed);
+        let mut put = Vec::new();
         let mut removed = self.lost_topics(image, &changed);
         let not_opened = std::mem::take(&mut self.not_opened);
         let visited = (!defaults_changed && !all_changed).then(|| changed.union(&not_opened));

@@ -44,6 +44,17 @@ pub struct TopicSpec {
     pub is_one_of_many: bool,
 }
 
+/// What the deletions of one request share.
+#[derive(Default)]
+pub struct Deletions {
+    pub strays: StraySearch,
+    pub timeout: Duration,
+    /// The client, for the audit trail.
+    pub who: String,
+    /// The caller logs one line for all topics.
+    pub are_many: bool,
+}
+
 impl TopicSpec {
     fn places_partitions(&self) -> bool {
         self.partitions.is_some() || self.replication_factor.is_some() || self.assignment.is_some()
@@ -85,7 +96,7 @@ impl Broker {
         let (new_id, adoption) = adopted.unzip();
         let assignment = match &adoption {
             Some(adoption) => adoption.assignment.clone(),
-            None => self.assignment_of(&image, &spec)?,
+            None => self.placed(&image, |image| self.assignment_of(image, &spec)).await?,
         };
         self.check_replica_limit(&image, &assignment)?;
         let entries = spec.configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
@@ -102,10 +113,14 @@ impl Broker {
         })?;
         let count = created.assignment.len();
         let what = format!("created topic {} with {count} partitions", created.name);
-        let audit = if spec.is_one_of_many { Metadata::add_to_trail } else { Metadata::audit };
-        audit(self.metadata(), &spec.who, &what, revision);
+        self.audit_topic(&spec.who, spec.is_one_of_many, &what, revision);
         self.wait_until_applied(revision, timeout).await?;
         Ok(created)
+    }
+
+    fn audit_topic(&self, who: &str, is_one_of_many: bool, what: &str, revision: i64) {
+        let audit = if is_one_of_many { Metadata::add_to_trail } else { Metadata::audit };
+        audit(self.metadata(), who, what, revision);
     }
 
     /// An image that contains this broker. After an outage of etcd the broker registers again, and is missing for a moment.
@@ -126,6 +141,18 @@ impl Broker {
         // If the broker stays unregistered, placement uses the image without it.
         let _ = tokio::time::timeout(REGISTERED_WITHIN, shown).await;
         self.image()
+    }
+
+    /// The replicas that `place` chooses. It refuses only by a current image: `image` may lack brokers that have just registered.
+    async fn placed<T>(
+        &self,
+        image: &ClusterImage,
+        place: impl Fn(&ClusterImage) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        match place(image) {
+            Err(_) if self.metadata().catch_up().await.is_ok() => place(&self.image()),
+            placed => placed,
+        }
     }
 
     /// Rejects new replicas if a broker would hold more than `max.broker.partitions`.
@@ -190,7 +217,8 @@ impl Broker {
             )));
         }
         check_count(count)?;
-        let added = added_replicas(&image, topic, count - now, added)?;
+        let added =
+            self.placed(&image, |image| added_replicas(image, topic, count - now, added.clone())).await?;
         self.check_replica_limit(&image, &added)?;
         if validate_only {
             return Ok(());
@@ -201,14 +229,8 @@ impl Broker {
     }
 
     /// Marks a topic for deletion and waits until this broker has removed its logs. If the topic is not in etcd, deletes the logs of it
-    /// that are in `strays`.
-    pub async fn delete_topic(
-        self: &Arc<Self>,
-        id: TopicId,
-        strays: &StraySearch,
-        timeout: Duration,
-        who: &str,
-    ) -> Result<(), Refusal> {
+    /// that brokers still have.
+    pub async fn delete_topic(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), Refusal> {
         if !self.broker_config().delete_topic_enable {
             return Err(Refusal::new(
                 ErrorCode::TopicDeletionDisabled,
@@ -217,7 +239,7 @@ impl Broker {
         }
         let image = self.image();
         let Some(topic) = image.topics.get(&id) else {
-            return self.delete_strays(id, strays, timeout, who).await;
+            return self.delete_strays(id, request).await;
         };
         if topic.deleting {
             return Err(not_found(id));
@@ -232,17 +254,12 @@ impl Broker {
             )));
         }
         let revision = self.metadata().delete_topic(topic.id).await?;
-        self.audit(who, format!("deleted topic {}", topic.name), revision);
-        Ok(self.wait_until_applied(revision, timeout).await?)
+        self.audit_topic(&request.who, request.are_many, &format!("deleted topic {}", topic.name), revision);
+        Ok(self.wait_until_applied(revision, request.timeout).await?)
     }
 
-    async fn delete_strays(
-        self: &Arc<Self>,
-        id: TopicId,
-        strays: &StraySearch,
-        timeout: Duration,
-        who: &str,
-    ) -> Result<(), Refusal> {
+    async fn delete_strays(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), Refusal> {
+        let Deletions { strays, timeout, who, .. } = request;
         let found = strays.find(self, id).await;
         let (name, holders) = found.ok_or_else(|| not_found(id))?;
         let brokers = holders.len();
@@ -252,7 +269,7 @@ impl Broker {
             format!("deleted the logs of topic {id}, which was not in etcd, on {brokers} brokers"),
             revision,
         );
-        Ok(self.wait_until_applied(revision, timeout).await?)
+        Ok(self.wait_until_applied(revision, *timeout).await?)
     }
 }
 

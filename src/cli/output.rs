@@ -4,9 +4,9 @@ use std::fmt::Display;
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
-use comfy_table::{ContentArrangement, Table as Grid, presets};
 use serde::Serialize;
 use serde_json::Value;
+use unicode_width::UnicodeWidthStr;
 
 use super::exit::Outcome;
 use crate::telemetry::logging::write_printable;
@@ -134,16 +134,21 @@ impl Table {
             return self.rows.iter().map(|row| row.join("\t") + "\n").collect();
         }
         let shown = if format == Format::Table { self.narrow } else { self.headings.len() };
-        let mut grid = Grid::new();
-        grid.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-        grid.set_header(self.headings.iter().take(shown));
-        for row in &self.rows {
-            grid.add_row(row.iter().take(shown));
+        let headings: Vec<String> = self.headings.iter().map(|heading| (*heading).to_owned()).collect();
+        let rows = || std::iter::once(&headings).chain(&self.rows);
+        let widest =
+            |column| rows().filter_map(|row| row.get(column).map(|cell: &String| cell.width())).max();
+        let widths: Vec<usize> = (0..shown).filter_map(widest).collect();
+        let mut text = String::new();
+        for row in rows() {
+            for (cell, width) in row.iter().zip(&widths) {
+                text.push_str(cell);
+                text.extend(std::iter::repeat_n(' ', width + 2 - cell.width()));
+            }
+            text.truncate(text.trim_end_matches(' ').len());
+            text.push('\n');
         }
-        for column in grid.column_iter_mut() {
-            column.set_padding((0, 2));
-        }
-        grid.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
+        text
     }
 
     /// Prints the table, or the message for a table without rows.

@@ -3,9 +3,7 @@
 //! A deleted topic keeps its key until every broker that may have logs of it has deleted them and removed itself from `remaining`. A
 //! broker that is not running does so after its next start; an unregistered broker is ignored.
 
-use std::sync::Arc;
-
-use crate::metadata::image::{ClusterImage, TopicImage};
+use crate::metadata::image::ClusterImage;
 use crate::types::{BrokerId, TopicId};
 
 /// A change of a deleted topic's key.
@@ -17,29 +15,20 @@ pub enum Ending {
     Finish(TopicId),
 }
 
-/// Returns the changes that `me` has to write for the `deleted` topics. `removed` returns whether this broker has no log of a topic.
-pub fn endings(
-    image: &ClusterImage,
-    deleted: &[&Arc<TopicImage>],
-    me: BrokerId,
-    removed: impl Fn(TopicId) -> bool,
-) -> Vec<Ending> {
+/// The change that `me` has to write for a topic of which it has no log; `None` also if the topic is not being deleted.
+pub fn ending(image: &ClusterImage, topic: TopicId, me: BrokerId) -> Option<Ending> {
+    let remaining = &image.topic_values.get(&topic).filter(|value| value.deleting)?.remaining;
     let controls = image.controller.is_some_and(|(controller, _)| controller == me);
-    deleted
-        .iter()
-        .filter(|topic| removed(topic.id))
-        .filter_map(|topic| {
-            let remaining = image.topic_values.get(&topic.id).map_or(&[][..], |value| &value.remaining);
-            if controls && !remaining.iter().any(|id| *id != me && image.knows(*id)) {
-                return Some(Ending::Finish(topic.id));
-            }
-            remaining.contains(&me).then_some(Ending::Removed(topic.id))
-        })
-        .collect()
+    if controls && !remaining.iter().any(|id| *id != me && image.knows(*id)) {
+        return Some(Ending::Finish(topic));
+    }
+    remaining.contains(&me).then_some(Ending::Removed(topic))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use uuid::Uuid;
 
     use super::*;
@@ -58,19 +47,11 @@ mod tests {
         }
         image.controller = Some((BrokerId(1), ControllerEpoch(7)));
         let name = TopicName::new("t").unwrap();
-        let topic = TopicImage {
-            id: id(),
-            name: name.clone(),
-            mod_revision: 5,
-            deleting: true,
-            partitions: Vec::new(),
-        };
-        image.topics.insert(id(), Arc::new(topic));
         let value = TopicValue {
             name,
             created_ms: 0,
             assignment: Vec::new(),
-            epochs: Vec::new(),
+            epochs: [].into(),
             leader_epoch: LeaderEpoch(0),
             deleting: true,
             remaining: remaining.iter().copied().map(BrokerId).collect(),
@@ -80,8 +61,7 @@ mod tests {
     }
 
     fn endings_of(remaining: &[i32], me: i32) -> Vec<Ending> {
-        let image = image(remaining);
-        endings(&image, &image.topics.values().collect::<Vec<_>>(), BrokerId(me), |_| true)
+        ending(&image(remaining), id(), BrokerId(me)).into_iter().collect()
     }
 
     #[test]
@@ -94,9 +74,10 @@ mod tests {
     }
 
     #[test]
-    fn no_change_while_logs_remain() {
-        let image = image(&[1]);
-        assert_eq!(endings(&image, &image.topics.values().collect::<Vec<_>>(), BrokerId(1), |_| false), []);
+    fn topic_that_is_not_being_deleted_stays() {
+        let mut image = image(&[]);
+        Arc::make_mut(&mut image.topic_values[&id()]).deleting = false;
+        assert_eq!(ending(&image, id(), BrokerId(1)), None);
     }
 
     #[test]

@@ -28,7 +28,7 @@ use crate::types::BrokerId;
 /// In earlier versions, a client above its quota for changes only pauses (KIP-599).
 const FIRST_VERSION_WITH_QUOTAS: i16 = 6;
 /// A request with more topics gets one line in the log.
-const LOGGED_ONE_BY_ONE: usize = 10;
+pub(super) const LOGGED_ONE_BY_ONE: usize = 10;
 
 impl AsyncApi for CreateTopicsRequest {
     const VERSIONS: Versions = 2..=7;
@@ -50,16 +50,18 @@ impl AsyncApi for CreateTopicsRequest {
         let created: Vec<_> = created.collect();
         let results = join_all(created).await;
         let created = results.iter().filter(|topic| are_many && topic.error_code == 0);
-        let names: Vec<&str> = created.map(|topic| topic.name.as_str()).collect();
-        if !names.is_empty() {
-            Metadata::log_change(
-                &context.who(),
-                &format!("created {} topics: {}", names.len(), names.join(", ")),
-            );
-        }
+        log_many(&context, "created", created.map(|topic| &topic.name));
         CreateTopicsResponse::default()
             .with_topics(results)
             .with_throttle_time_ms(mutations.throttle_time_ms())
+    }
+}
+
+/// Logs the one line of a request with many topics.
+pub(super) fn log_many<'n>(context: &RequestContext, done: &str, names: impl Iterator<Item = &'n TopicName>) {
+    let names: Vec<&str> = names.map(|name| name.as_str()).collect();
+    if !names.is_empty() {
+        Metadata::log_change(&context.who(), &format!("{done} {} topics: {}", names.len(), names.join(", ")));
     }
 }
 

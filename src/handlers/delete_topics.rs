@@ -2,21 +2,19 @@
 //!
 //! - The id of a topic that etcd does not contain deletes the logs that brokers still have for it.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 
 use super::access::{Access, Operation};
+use super::create_topics::{LOGGED_ONE_BY_ONE, log_many};
 use super::endpoint::{AsyncApi, RequestContext, Versions};
 use super::outcome::{check_once, timeout};
 use super::quotas::Mutations;
 use super::wire::{repeated, topic_name};
 use crate::broker::errors::Refusal;
-use crate::broker::strays::StraySearch;
-use crate::broker::topics::not_found;
+use crate::broker::topics::{Deletions, not_found};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::types::TopicId;
@@ -32,7 +30,9 @@ impl AsyncApi for DeleteTopicsRequest {
             self.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));
         let all: Vec<_> = self.topics.into_iter().chain(named).collect();
         let repeated = repeated(all.iter().map(|topic| (topic.name.clone(), topic.topic_id)));
-        let strays = StraySearch::default();
+        let are_many = all.len() > LOGGED_ONE_BY_ONE;
+        let (timeout, who) = (timeout(self.timeout_ms), context.who());
+        let request = Deletions { timeout, who, are_many, ..Deletions::default() };
         let mut mutations = Mutations::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let image = context.broker.image();
         let deleted = all.into_iter().map(|topic| {
@@ -40,10 +40,13 @@ impl AsyncApi for DeleteTopicsRequest {
             let existing = found.as_ref().ok().and_then(|id| image.topics.get(id));
             let counted = mutations.count(existing.map_or(0, |topic| topic.partitions.len()));
             let once = check_once(&repeated, &(topic.name.clone(), topic.topic_id), "topic");
-            delete(&context, topic, once.and(counted).and(found), &strays, timeout(self.timeout_ms))
+            delete(&context, topic, once.and(counted).and(found), &request)
         });
         let deleted: Vec<_> = deleted.collect();
-        let response = DeleteTopicsResponse::default().with_responses(join_all(deleted).await);
+        let results = join_all(deleted).await;
+        let deleted = results.iter().filter(|topic| are_many && topic.error_code == 0);
+        log_many(&context, "deleted", deleted.filter_map(|topic| topic.name.as_ref()));
+        let response = DeleteTopicsResponse::default().with_responses(results);
         response.with_throttle_time_ms(mutations.throttle_time_ms())
     }
 }
@@ -52,13 +55,12 @@ async fn delete(
     context: &RequestContext,
     asked: DeleteTopicState,
     found: Result<TopicId, Refusal>,
-    strays: &StraySearch,
-    timeout: Duration,
+    request: &Deletions,
 ) -> DeletableTopicResult {
     let image = context.broker.image();
     let deleted = async {
         let id = found?;
-        match context.broker.delete_topic(id, strays, timeout, &context.who()).await {
+        match context.broker.delete_topic(id, request).await {
             Err(refusal) if refusal.code == ErrorCode::UnknownTopicOrPartition && asked.name.is_none() => {
                 Err(Refusal::new(ErrorCode::UnknownTopicId, format!("no topic has the id {id}")))
             }

@@ -8,7 +8,8 @@ use super::access::{Access, Operation};
 use super::endpoint::{AsyncApi, RequestContext, Versions};
 use super::wire::text;
 use crate::broker::Broker;
-use crate::log::DirectoryInfo;
+use crate::broker::partitions::Topic;
+use crate::log::{DirectoryInfo, Log};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribedLog, DescribedLogDir,
@@ -50,21 +51,19 @@ fn describe(broker: &Broker, directory: &DirectoryInfo, requested: Option<&Reque
         };
         requested.is_none_or(of_topic)
     };
-    let mut topics: BTreeMap<TopicName, Vec<DescribedLog>> = BTreeMap::new();
-    for topic in broker.partitions().topics() {
-        for partition in
-            topic.partitions().filter(|partition| Some(partition.log().directory_id()) == directory.id)
-        {
-            let name = partition.name();
-            if is_wanted(name) {
-                topics.entry(name.topic.clone()).or_default().push(DescribedLog {
-                    index: name.partition,
-                    size_bytes: signed(partition.log().size_bytes()),
-                    ..DescribedLog::default()
-                });
-            }
-        }
-    }
+    let of_topic = |topic: Arc<Topic>| {
+        let is_here =
+            |log: &&Arc<Log>| Some(log.directory_id()) == directory.id && is_wanted(log.partition());
+        let logs =
+            topic.partitions().map(|partition| partition.log()).filter(is_here).map(|log| DescribedLog {
+                index: log.partition().partition,
+                size_bytes: signed(log.size_bytes()),
+                ..DescribedLog::default()
+            });
+        Some((topic.name.clone(), logs.collect::<Vec<_>>())).filter(|(_, logs)| !logs.is_empty())
+    };
+    let mut topics: BTreeMap<TopicName, _> =
+        broker.partitions().topics().into_iter().filter_map(of_topic).collect();
     for future in broker.log_dirs().future_logs() {
         let name = &future.partition;
         if is_wanted(name) && Some(future.directory_id) == directory.id {

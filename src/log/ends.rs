@@ -77,7 +77,7 @@ impl LogEnd {
 impl LogEnds {
     /// Encodes the file.
     pub fn encode(&self) -> Vec<u8> {
-        checksum::add(TITLE, &serde_json::to_vec(self).expect("plain data is JSON"))
+        checksum::add(TITLE, serde_json::to_vec(self).expect("plain data is JSON"))
     }
 
     /// Decodes the file of directory `directory_id`; `None` if it is damaged or belongs to another directory.

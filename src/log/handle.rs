@@ -184,7 +184,10 @@ impl Log {
 
     /// Changes the configuration, from the next operation on.
     pub fn update_config(&self, config: Arc<TopicConfig>) {
-        self.config.store(config);
+        // A store visits every thread.
+        if !Arc::ptr_eq(&self.config.load(), &config) {
+            self.config.store(config);
+        }
     }
 
     /// Whether the log's offsets are known. Otherwise the log must be opened first, for example after an unclean stop.

@@ -22,8 +22,10 @@ use super::scrub;
 use super::signal::Stop;
 use super::storage::join;
 
-/// Interval of the rounds, and maximum age of the checkpoints.
+/// Interval of the rounds.
 const ROUND: Duration = Duration::from_secs(1);
+/// Kafka's checkpoints can only be written whole. Those that may lag wait a round for so many lines, so that their cost has a limit.
+const LINES_PER_ROUND: usize = 5_000;
 /// Rounds between two checks for expired producers (`producer.id.expiration.check.interval.ms`).
 const EXPIRY_ROUNDS: u64 = 600;
 /// Rounds between two checks whether too many bytes of files are mapped. Mapping them again costs a third of reading them.
@@ -32,7 +34,8 @@ const UNMAP_ROUNDS: u64 = 10;
 const MAPPED_BYTES_MAX: u64 = 64 << 20;
 
 /// The checkpoints that [`checkpoint`] writes.
-const WRITTEN: [Checkpoint; 3] = [Checkpoint::RecoveryPoint, Checkpoint::LogStart, Checkpoint::HighWatermark];
+pub(super) const WRITTEN: [Checkpoint; 3] =
+    [Checkpoint::RecoveryPoint, Checkpoint::LogStart, Checkpoint::HighWatermark];
 
 /// The threads.
 #[derive(Debug)]
@@ -81,6 +84,8 @@ pub(super) struct Rounds {
     next_retention: Millis,
     /// Next write of the high watermarks, on [`crate::types::Clock::elapsed`]. Checked once per round: at most a second late.
     next_high_watermarks: Duration,
+    /// The same for the recovery points.
+    next_recovery_points: Duration,
     /// Logs with open files, or with offsets that a checkpoint lacks. A round costs nothing for the others.
     active: Vec<Arc<Log>>,
 }
@@ -116,16 +121,11 @@ impl Rounds {
         if self.number.is_multiple_of(EXPIRY_ROUNDS) {
             expire_producers(&self.active, now);
         }
-        let elapsed = shared.clock.elapsed();
-        let with_high_watermarks = elapsed >= self.next_high_watermarks;
-        if with_high_watermarks {
-            self.next_high_watermarks =
-                elapsed.saturating_add(shared.options.high_watermark_checkpoint_interval);
-        }
+        let due = self.take_due(shared);
         for home in &shared.homes {
             canary(home);
             home.look_at_space();
-            if checkpoint(home, self.active.iter().filter(|log| log.is_in(home)), with_high_watermarks) {
+            if checkpoint(home, self.active.iter().filter(|log| log.is_in(home)), &due) {
                 home.delete_due_files(elapsed_ms);
             }
             home.resume_removals();
@@ -133,6 +133,30 @@ impl Rounds {
         self.active.retain(stays_active);
         self.number += 1;
     }
+
+    /// Those of the checkpoints that may lag whose time has come.
+    fn take_due(&mut self, shared: &LogDirsInner) -> Vec<Checkpoint> {
+        let (now, mut due) = (shared.clock.elapsed(), Vec::new());
+        for (kind, next, interval) in [
+            (Checkpoint::RecoveryPoint, &mut self.next_recovery_points, Duration::ZERO),
+            (
+                Checkpoint::HighWatermark,
+                &mut self.next_high_watermarks,
+                shared.options.high_watermark_checkpoint_interval,
+            ),
+        ] {
+            if now >= *next {
+                let lines = shared.homes.iter().map(|home| home.checkpoints.lock().lines(kind)).sum();
+                *next = now.saturating_add(interval.max(pause_after(lines)));
+                due.push(kind);
+            }
+        }
+        due
+    }
+}
+
+fn pause_after(lines: usize) -> Duration {
+    ROUND.saturating_mul(u32::try_from(lines / LINES_PER_ROUND).unwrap_or(u32::MAX))
 }
 
 /// Whether housekeeping must look at the log again, also if nobody changes it until then. See [`Log::activate`].
@@ -212,12 +236,13 @@ fn canary(home: &Home) {
     }
 }
 
-/// Writes the offset checkpoints of a directory that are out of date. Returns whether deleted files may be removed: until the new log start
+/// Writes the log start offsets of a directory, and the other checkpoints that are `due`, if they are out of date.
+/// Returns whether deleted files may be removed: until the new log start
 /// offsets are on the disk, a start needs the files to know that they were deleted. Only a full disk does not wait.
 pub(super) fn checkpoint<'a>(
     home: &Home,
     logs: impl Iterator<Item = &'a Arc<Log>> + Clone,
-    with_high_watermarks: bool,
+    due: &[Checkpoint],
 ) -> bool {
     if home.check().is_err() {
         return false;
@@ -243,7 +268,9 @@ pub(super) fn checkpoint<'a>(
         }
         matches!(stored, Ok(()) | Err(Unusable::DiskFull { .. }))
     };
-    fill(Checkpoint::RecoveryPoint);
+    if due.contains(&Checkpoint::RecoveryPoint) {
+        fill(Checkpoint::RecoveryPoint);
+    }
     let may_remove = fill(Checkpoint::LogStart);
     // Settled before this round: all logs whose log start offset may be missing are among `logs`.
     if home.is_settled.load(Ordering::Acquire)
@@ -251,7 +278,7 @@ pub(super) fn checkpoint<'a>(
     {
         tracing::debug!(directory = %home.path().display(), %error, "checksum of the log start offsets cannot be written");
     }
-    if with_high_watermarks {
+    if due.contains(&Checkpoint::HighWatermark) {
         fill(Checkpoint::HighWatermark);
     }
     may_remove

@@ -114,6 +114,11 @@ impl OffsetCheckpoints {
         self.files.get(&kind)?.get(partition).copied()
     }
 
+    /// The number of partitions in a checkpoint.
+    pub fn lines(&self, kind: Checkpoint) -> usize {
+        self.files.get(&kind).map_or(0, Offsets::len)
+    }
+
     /// Partitions whose offset is not 0.
     pub fn partitions_with(&self, kind: Checkpoint) -> Vec<TopicPartition> {
         let beyond = self.files.get(&kind).into_iter().flatten().filter(|(_, offset)| **offset > 0);

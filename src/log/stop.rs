@@ -14,7 +14,7 @@ use super::ends::{LogEnd, LogEnds};
 use super::error::Unusable;
 use super::handle::Log;
 use super::home::Home;
-use super::housekeeping::Housekeeper;
+use super::housekeeping::{Housekeeper, WRITTEN, checkpoint};
 use super::identity::{self, Lost, NONE_SEEN, RunProof, newest_incarnations};
 use super::storage::Work;
 
@@ -178,11 +178,11 @@ impl LogDirsInner {
                     .collect(),
             };
             let is_clean = mine().all(|(_, end)| end.is_ok()) && home.check().is_ok();
-            if super::housekeeping::checkpoint(home, mine().map(|(log, _)| log), true) {
+            if checkpoint(home, mine().map(|(log, _)| log), &WRITTEN) {
                 home.delete_due_files(i64::MAX);
             }
             // The disk may have been full before.
-            super::housekeeping::checkpoint(home, mine().map(|(log, _)| log), true);
+            checkpoint(home, mine().map(|(log, _)| log), &WRITTEN);
             if is_clean {
                 if let Err(error) = identity::leave_clean_ends(&home.volume, &ends) {
                     tracing::error!(directory = %home.path().display(), %error, "the clean shutdown marker cannot be written");

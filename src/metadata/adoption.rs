@@ -171,7 +171,7 @@ fn put_topic(backup: &mut Backup, image: &ClusterImage, topic: &TopicImage, adop
     let value = TopicValue {
         name: topic.name.clone(),
         created_ms,
-        epochs: vec![EpochsFrom { from: 0, brokers: brokers.into_iter().map(entry).collect() }],
+        epochs: [EpochsFrom { from: 0, brokers: brokers.into_iter().map(entry).collect() }].into(),
         assignment: adopted.assignment,
         leader_epoch,
         deleting: false,

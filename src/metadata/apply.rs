@@ -18,7 +18,7 @@ use crate::config::{KEEP_ALL_RECORDS, KEEP_ALL_RECORDS_BY_DEFAULT};
 use crate::security::access::{AclEntry, Operation, Permission};
 use crate::types::{BrokerEpoch, BrokerId, ControllerEpoch, PartitionEpoch, TopicId};
 
-/// Topics that are searched for an equal partition.
+/// Topics that are searched for something equal to share.
 const NEIGHBOURS: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -298,7 +298,9 @@ impl Builder<'_> {
             }
             Key::TopicByName(name) => {
                 let TopicNameValue { id } = Record::decode(value)?.value;
-                image.topic_names.insert(name.clone(), id);
+                // One copy of the text.
+                let known = image.topics.get(&id).map(|topic| &topic.name).filter(|known| *known == name);
+                image.topic_names.insert(known.unwrap_or(name).clone(), id);
             }
             Key::TopicById(id) => self.put_topic(*id, Record::decode(value)?.value, mod_revision),
             Key::Partition(topic, partition) => {
@@ -346,6 +348,7 @@ impl Builder<'_> {
 
     /// Partitions with a record keep their state; the others get the assignment in `value`.
     fn put_topic(&mut self, id: TopicId, value: TopicValue, mod_revision: i64) {
+        let value = self.compact(id, value);
         let known = self.image.topics.get(&id);
         let mut partitions: Vec<Arc<PartitionImage>> = Vec::with_capacity(value.assignment.len());
         for (index, replicas) in (0..).zip(&value.assignment) {
@@ -366,6 +369,16 @@ impl Builder<'_> {
             TopicImage { id, name: value.name.clone(), mod_revision, deleting: value.deleting, partitions };
         self.image.topics.insert(id, Arc::new(topic));
         self.image.topic_values.insert(id, Arc::new(value));
+    }
+
+    /// Gives back what the parser has reserved, and shares the broker epochs with a neighbour: they differ only after a restart.
+    fn compact(&self, id: TopicId, mut value: TopicValue) -> TopicValue {
+        value.assignment.shrink_to_fit();
+        let mut neighbours = self.image.topic_values.range(..id).rev().take(NEIGHBOURS);
+        if let Some((_, equal)) = neighbours.find(|(_, other)| other.epochs == value.epochs) {
+            value.epochs = Arc::clone(&equal.epochs);
+        }
+        value
     }
 
     fn put_partition(

@@ -6,6 +6,7 @@
 //! Format: see [`checksum`]. The contents are one JSON object.
 
 pub mod changes;
+mod of_image;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,12 +19,9 @@ use super::apply::{self, Change, KeyEvent};
 use super::changes::producer_ids::first_after_rollback;
 use super::error::MetadataError;
 use super::features;
-use super::image::{ClusterImage, ReplicaData, ReplicaEntry};
-use super::keys::{
-    AclsValue, BrokerLastValue, ClusterValue, ConfigValue, Key, Keys, ProducerIdsValue, Record,
-    TopicNameValue,
-};
-use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, checksum};
+use super::image::ClusterImage;
+use super::keys::{BrokerLastValue, ClusterValue, Key, Keys, ProducerIdsValue, Record};
+use crate::types::{BrokerId, LeaderEpoch, Millis, checksum};
 
 /// Name of the file in which a broker keeps the metadata.
 pub const FILE_NAME: &str = "ketcd-metadata";
@@ -115,74 +113,11 @@ impl Backup {
         Ok(backup)
     }
 
-    /// The metadata that a broker has in memory. Fields that only later versions define are missing, except those of partitions.
-    pub fn of_image(image: &ClusterImage, taken_ms: Millis) -> Self {
-        let mut cluster = ClusterValue::new(image.cluster_id.to_string(), taken_ms);
-        cluster.restore_generation = image.restore_generation;
-        cluster.restored_revision = image.restored_revision;
-        // The image does not list features at their `level_before`, while the new value has the newest levels.
-        let known = features::FEATURES.iter().map(|feature| (feature.name.to_owned(), image.level(feature)));
-        cluster.finalize(known.chain(image.features.iter().map(|(name, level)| (name.clone(), *level))));
-        let mut backup = Self::new(cluster, image.revision, taken_ms);
-        for (id, value) in &image.topic_values {
-            backup.put(&Key::TopicById(*id), value.as_ref().clone());
-        }
-        for (name, id) in &image.topic_names {
-            backup.put(&Key::TopicByName(name.clone()), TopicNameValue { id: *id });
-        }
-        for topic in image.topics.values() {
-            for (partition, index) in topic.partitions.iter().zip(0..) {
-                if partition.partition_epoch.get() > 0
-                    && let Some(record) = image.partition_record(topic.id, index)
-                {
-                    let key = Key::Partition(topic.id, index);
-                    backup.put_record(&key, &record);
-                    backup.revisions.insert(name_of(&key), partition.partition_epoch.get());
-                }
-            }
-        }
-        for (entity, entries) in &image.configs {
-            backup.put(&Key::Config(entity.clone()), ConfigValue { entries: entries.as_ref().clone() });
-        }
-        for (resource, entries) in image.acls.iter() {
-            backup.put(&Key::Acls(resource.clone()), AclsValue { entries: entries.as_ref().clone() });
-        }
-        for (broker, meta) in &image.broker_meta {
-            backup.put(&Key::BrokerMeta(*broker), meta.as_ref().clone());
-        }
-        // Other brokers' disks then count as older than their last registration: they catch up.
-        for (broker, live) in &image.brokers {
-            let directories = live.directories.clone();
-            backup.put(
-                &Key::BrokerLast(*broker),
-                BrokerLastValue { incarnation: live.incarnation, directories },
-            );
-        }
-        if image.producer_ids_next > 0 {
-            backup.put(&Key::ProducerIds, ProducerIdsValue { next: image.producer_ids_next });
-        }
-        backup.mark_lost(image);
-        backup
-    }
-
-    /// Writes into the partitions' records which replicas may have lost data. In etcd the revision of `brokers/intact` has that
-    /// information, and a revision cannot be copied.
+    /// See [`of_image::with_lost_marked`].
     fn mark_lost(&mut self, image: &ClusterImage) {
-        let mark = |entry: &ReplicaEntry| match image.replica_data(*entry) {
-            ReplicaData::MaybeLost => ReplicaEntry { epoch: BrokerEpoch(0), ..*entry },
-            ReplicaData::Intact | ReplicaData::BrokerAway => *entry,
-        };
-        for topic in image.topics.values().filter(|topic| !topic.deleting) {
-            for (partition, index) in topic.partitions.iter().zip(0..) {
-                let (isr, elr): (Vec<_>, Vec<_>) =
-                    (partition.isr.iter().map(mark).collect(), partition.elr.iter().map(mark).collect());
-                // A single replica leads, whatever it has lost.
-                let is_marked =
-                    partition.replicas.len() > 1 && (isr != partition.isr || elr != partition.elr);
-                if let Some(mut record) = image.partition_record(topic.id, index).filter(|_| is_marked) {
-                    (record.value.isr, record.value.elr) = (isr, elr);
-                    self.put_record(&Key::Partition(topic.id, index), &record);
-                }
+        for (topic, index, _) in of_image::partitions(image) {
+            if let Some(record) = of_image::with_lost_marked(image, topic, index) {
+                self.put_record(&Key::Partition(topic.id, index), &record);
             }
         }
     }
@@ -193,8 +128,7 @@ impl Backup {
     }
 
     fn put_record<T: Serialize>(&mut self, key: &Key, record: &Record<T>) {
-        let value = to_raw_value(record).expect("values are structs of strings, numbers and lists");
-        self.entries.insert(name_of(key), value);
+        self.entries.extend([entry(key, record)]);
     }
 
     /// Prepares the backup for an etcd that has lost later changes: their leader epochs and producer ids are not used again.
@@ -323,9 +257,7 @@ impl Backup {
 
     /// Encodes the file.
     pub fn encode(&self) -> Vec<u8> {
-        let mut json = serde_json::to_vec(self).expect("plain data is JSON");
-        json.push(b'\n');
-        checksum::add(TITLE, &json)
+        checksum::add_to_json(TITLE, self)
     }
 
     pub fn decode(file: &[u8]) -> Result<Self, String> {
@@ -338,6 +270,10 @@ impl Backup {
 
 fn skip(epoch: &mut LeaderEpoch) {
     *epoch = LeaderEpoch(epoch.get().saturating_add(EPOCHS_SKIPPED));
+}
+
+fn entry<T: Serialize>(key: &Key, record: &Record<T>) -> (String, Box<RawValue>) {
+    (name_of(key), to_raw_value(record).expect("values are structs of strings, numbers and lists"))
 }
 
 fn name_of(key: &Key) -> String {

@@ -118,6 +118,12 @@ impl Metadata {
         self.run(async move { cell.wait_for(revision, timeout).await }).await?
     }
 
+    /// Waits until the image has all that etcd has now.
+    pub async fn catch_up(&self) -> Result<(), MetadataError> {
+        let context = self.0.context.clone();
+        self.run(async move { context.catch_up().await }).await?
+    }
+
     /// Prevents another registration if the session ends from now on. Call it when the broker no longer serves requests, so that no
     /// new broker epoch is registered while the logs are closed.
     pub fn end_with_registration(&self) {

@@ -233,23 +233,24 @@ fn changed_key<'i, K, V>(change: &DiffItem<'i, 'i, K, V>) -> &'i K {
 }
 
 /// The topics for which a condition holds, from image to image. Each costs what it has changed.
-#[derive(Debug)]
 pub struct SelectedTopics {
     seen: Arc<ClusterImage>,
     ids: BTreeSet<TopicId>,
-    is_selected: fn(&ClusterImage, &TopicImage) -> bool,
+    is_selected: Box<Condition>,
 }
 
+type Condition = dyn Fn(&ClusterImage, &TopicImage) -> bool + Send + Sync;
+
 impl SelectedTopics {
-    pub fn new(is_selected: fn(&ClusterImage, &TopicImage) -> bool) -> Self {
-        Self { seen: Arc::default(), ids: BTreeSet::new(), is_selected }
+    pub fn new(is_selected: impl Fn(&ClusterImage, &TopicImage) -> bool + Send + Sync + 'static) -> Self {
+        Self { seen: Arc::default(), ids: BTreeSet::new(), is_selected: Box::new(is_selected) }
     }
 
     /// Those in `image`.
-    pub fn of<'i>(&mut self, image: &'i Arc<ClusterImage>) -> Vec<&'i Arc<TopicImage>> {
+    pub fn of<'i>(&mut self, image: &'i Arc<ClusterImage>) -> impl Iterator<Item = &'i Arc<TopicImage>> {
         if self.seen.restored_revision != image.restored_revision {
             // See `is_from_backup`.
-            *self = Self::new(self.is_selected);
+            (self.seen, self.ids) = Default::default();
         }
         for id in image.changed_topics(&self.seen) {
             if image.topics.get(&id).is_some_and(|topic| (self.is_selected)(image, topic)) {
@@ -259,7 +260,7 @@ impl SelectedTopics {
             }
         }
         self.seen = Arc::clone(image);
-        self.ids.iter().filter_map(|id| image.topics.get(id)).collect()
+        self.ids.iter().filter_map(|id| image.topics.get(id))
     }
 }
 

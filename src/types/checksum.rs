@@ -3,10 +3,17 @@
 //! Format: a line `<title> <CRC-32C of the rest, 8 hex digits>`, then the contents.
 
 /// The file with this title and these contents.
-pub fn add(title: &str, contents: &[u8]) -> Vec<u8> {
-    let mut file = format!("{title} {:08x}\n", crc32c::crc32c(contents)).into_bytes();
-    file.extend(contents);
-    file
+pub fn add(title: &str, mut contents: Vec<u8>) -> Vec<u8> {
+    let first_line = format!("{title} {:08x}\n", crc32c::crc32c(&contents));
+    contents.splice(..0, first_line.into_bytes());
+    contents
+}
+
+/// The file with this title and one line of JSON.
+pub fn add_to_json(title: &str, contents: &impl serde::Serialize) -> Vec<u8> {
+    let mut json = serde_json::to_vec(contents).expect("plain data is JSON");
+    json.push(b'\n');
+    add(title, json)
 }
 
 /// The contents of a file. `None` if the title is another one, or the checksum does not match.
@@ -22,7 +29,7 @@ mod tests {
 
     #[test]
     fn changed_or_incomplete_file_is_not_read() {
-        let file = add("title 1", b"contents");
+        let file = add("title 1", b"contents".to_vec());
         assert_eq!(strip("title 1", &file), Some(&b"contents"[..]));
         assert_eq!(strip("title 2", &file), None);
         for at in 0..file.len() {

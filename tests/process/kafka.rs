@@ -85,15 +85,21 @@ pub async fn create_topic(
     Ok((code(topic.error_code), topic.error_message.as_deref().unwrap_or_default().to_owned()))
 }
 
-/// Same as [`create_topic`], but panics on an error. Waits until the broker knows enough others: they may have started just now.
+/// Same as [`create_topic`], but panics on an error.
 pub async fn created(bootstrap: &str, name: &str, partitions: i32, configs: &[(&str, &str)]) {
+    let (code, message) = create_topic(bootstrap, name, partitions, configs).await.unwrap();
+    assert_eq!(code, ErrorCode::None, "{message}");
+}
+
+/// As [`leader_of`], but waits for an election.
+pub async fn elected(all: &[String], topic: &str, partition: i32) -> String {
     let begun = Instant::now();
     loop {
-        let (code, message) = create_topic(bootstrap, name, partitions, configs).await.unwrap();
-        if code != ErrorCode::InvalidReplicationFactor || begun.elapsed() > SEND_DEADLINE {
-            return assert_eq!(code, ErrorCode::None, "{message}");
+        if let Some(leader) = leader_of(all, topic, partition).await {
+            return leader;
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        assert!(begun.elapsed() < SEND_DEADLINE, "no leader is elected");
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 

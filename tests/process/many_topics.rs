@@ -8,7 +8,7 @@ use ketcd::protocol::error::ErrorCode;
 
 use crate::kafka::{self, Producer};
 use crate::node::{Node, ketcd};
-use crate::skip;
+use crate::{SOON, skip};
 
 /// Creations that are counted. The cheapest one is taken: periodic work falls into some of them.
 const COUNTED: usize = 15;
@@ -97,4 +97,13 @@ async fn many_topics_get_few_log_lines_and_metrics_only_if_used() {
     assert!(metrics.contains("\nketcd_topic_series_cut 1"), "{metrics}");
     assert!(metrics.contains(r#"ketcd_topic_produced_records_total{topic="tenant_7"} 1"#), "{metrics}");
     assert!(!metrics.contains("tenant_8"), "{metrics}");
+
+    let (bootstrap, lines_before) = (node.bootstrap(), node.line_count());
+    let names: Vec<String> = (0..1_000).map(|number| format!("tenant_{number}")).collect();
+    let mut arguments = vec!["topic", "delete", "-b", &bootstrap, "--yes", "--timeout", "5m"];
+    arguments.extend(names.iter().map(String::as_str));
+    let (code, output) = ketcd(&arguments);
+    assert_eq!(code, Some(0), "{output}");
+    node.wait_for_line(lines_before, "deleted 1000 topics", SOON);
+    assert_eq!(node.lines_with(lines_before, "the cluster was changed"), 1, "{}", node.output());
 }

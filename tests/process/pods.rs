@@ -230,7 +230,7 @@ async fn send(all: &[String], records: i32) -> String {
     let start = Instant::now();
     loop {
         assert!(start.elapsed() < SOON, "no broker accepts records");
-        let Some(leader) = kafka::leader_of(all, "t", 0).await else { continue };
+        let leader = kafka::elected(all, "t", 0).await;
         producer.move_to(&leader);
         if matches!(producer.try_send(records).await, Ok(ErrorCode::None)) {
             return leader;

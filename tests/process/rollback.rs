@@ -142,14 +142,7 @@ impl Restored {
         let all: Vec<String> = self.brokers.iter().map(Node::bootstrap).collect();
         in_sync(&all[0], 3).await;
         // The backup has three replicas in sync too, before the election.
-        let begun = std::time::Instant::now();
-        let leader = loop {
-            if let Some(leader) = kafka::leader_of(&all, "t", 0).await {
-                break leader;
-            }
-            assert!(begun.elapsed() < SOON, "no leader is elected");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        };
+        let leader = kafka::elected(&all, "t", 0).await;
         assert_eq!(kafka::read_all(&leader, "t", 0, 0).await.len(), 101);
     }
 }

@@ -69,7 +69,7 @@ impl World {
             name: topic_name(),
             created_ms: 0,
             assignment,
-            epochs: vec![EpochsFrom { from: 0, brokers: brokers.clone() }],
+            epochs: [EpochsFrom { from: 0, brokers: brokers.clone() }].into(),
             leader_epoch: LeaderEpoch::default(),
             deleting: false,
             remaining: Vec::new(),

@@ -10,7 +10,7 @@ use tracing::{debug, info, warn};
 use super::super::Broker;
 use super::super::images::Images;
 use super::super::partitions::partitions_of;
-use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
+use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry, SelectedTopics};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::metadata::{MetadataError, PartitionOutcome};
 use crate::replication::election::{self, HandOver};
@@ -33,18 +33,18 @@ const REDIRECTED_WITHIN: Duration = Duration::from_millis(300);
 /// Copies `ketcd.draining` into the flag of the registration, and hands leaderships over while it is set, until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     let mut images = Images::new(&broker, stop);
-    let mut busy = false;
+    let (mut busy, mut led) = (false, led_by(broker.id()));
     while let Some(image) = images.next(busy.then_some(RETRY)).await {
-        busy = follow_configuration(&broker, &image).await;
+        busy = follow_configuration(&broker, &image, &mut led).await;
         if busy {
-            // Each round scans the whole image: it must not run for every changed record.
+            // Partitions without a successor are examined in each round.
             images.rest(RETRY / 10).await;
         }
     }
 }
 
 /// Runs one round. Returns whether there may be more to do without a new image.
-async fn follow_configuration(broker: &Broker, image: &ClusterImage) -> bool {
+async fn follow_configuration(broker: &Broker, image: &Arc<ClusterImage>, led: &mut SelectedTopics) -> bool {
     let me = broker.replica_entry();
     let wanted = broker.config().is_draining(&broker.dynamic(image));
     let Some(live) = image.brokers.get(&me.id).filter(|live| live.epoch == me.epoch) else { return wanted };
@@ -61,7 +61,7 @@ async fn follow_configuration(broker: &Broker, image: &ClusterImage) -> bool {
         return true;
     }
     if wanted && !broker.elections.is_leaving() {
-        let changes = hand_overs(broker, image, me, false);
+        let changes = hand_overs(broker, image, led, false);
         if !changes.is_empty() {
             send(broker, changes).await;
         }
@@ -103,7 +103,7 @@ pub async fn leave(broker: &Broker, limit: Duration) {
         Some(Err(error)) => warn!(%error, "stopping without having handed over all leaderships"),
         None => warn!(
             limit_ms = limit.as_millis(),
-            partitions = left_behind(&broker.image(), broker.replica_entry()).count(),
+            partitions = left_behind(&broker.image(), me),
             "stopping although some partitions still rely on this broker"
         ),
     }
@@ -133,9 +133,9 @@ async fn leave_in_order(broker: &Broker, progress: &AtomicUsize) -> Result<usize
     // Set both flags first, in one change: no broker hands leaderships to this broker, all other leaders remove it from their ISRs, and no
     // new leader adds it again (KIP-841).
     broker.metadata().set_flags(true, true).await?;
-    let mut handed_over = 0;
+    let (mut handed_over, mut led) = (0, led_by(broker.id()));
     loop {
-        let changes = hand_overs(broker, &broker.image(), broker.replica_entry(), true);
+        let changes = hand_overs(broker, &broker.image(), &mut led, true);
         if changes.is_empty() {
             break;
         }
@@ -148,7 +148,12 @@ async fn leave_in_order(broker: &Broker, progress: &AtomicUsize) -> Result<usize
         }
     }
     let mut images = broker.metadata().images();
-    let gone = images.wait_for(|image| left_behind(image, broker.replica_entry()).next().is_none());
+    let id = broker.id();
+    let mut joined = replicated_with(move |state| state.isr.iter().any(|entry| entry.id == id));
+    let gone = images.wait_for(|image| {
+        let mut partitions = joined.of(image).flat_map(|topic| &topic.partitions);
+        !partitions.any(|state| relies_on(image, state, broker.replica_entry()))
+    });
     gone.await.map_err(|_| MetadataError::Closed)?;
     let revision = broker.image().revision;
     // Wait until the roles have ended here too, so that every delayed request gets the new leader.
@@ -156,11 +161,27 @@ async fn leave_in_order(broker: &Broker, progress: &AtomicUsize) -> Result<usize
     Ok(handed_over)
 }
 
-/// Returns the changes that hand over the partitions that `me` leads and another broker can lead. If it `stops`, it also leaves their ISRs.
-fn hand_overs(broker: &Broker, image: &ClusterImage, me: ReplicaEntry, stops: bool) -> Vec<PartitionChange> {
-    let mut changes = Vec::new();
+/// The topics with a replicated partition in such a state.
+fn replicated_with(is_such: impl Fn(&PartitionImage) -> bool + Send + Sync + 'static) -> SelectedTopics {
+    SelectedTopics::new(move |_, topic| {
+        !topic.deleting && topic.partitions.iter().any(|state| state.replicas.len() > 1 && is_such(state))
+    })
+}
+
+fn led_by(id: BrokerId) -> SelectedTopics {
+    replicated_with(move |state| state.leader.is_some_and(|leader| leader.id == id))
+}
+
+/// Returns the changes that hand over the partitions that this broker leads and another broker can lead. If it `stops`, it also leaves their ISRs.
+fn hand_overs(
+    broker: &Broker,
+    image: &Arc<ClusterImage>,
+    led: &mut SelectedTopics,
+    stops: bool,
+) -> Vec<PartitionChange> {
+    let (mut changes, me) = (Vec::new(), broker.replica_entry());
     let why = format!("broker {} is {}", me.id, if stops { "stopping" } else { "draining" });
-    for topic in image.topics.values().filter(|topic| !topic.deleting) {
+    for topic in led.of(image) {
         let mut min_insync_replicas = None;
         for (index, state) in (0..).zip(&topic.partitions) {
             let Some(to) = successor(image, state, me) else { continue };
@@ -199,16 +220,16 @@ async fn send(broker: &Broker, changes: Vec<PartitionChange>) -> usize {
     written
 }
 
-/// The partitions that still depend on `me` although they need not: `me` leads and another broker could, or `me` is in the ISR of a
-/// live leader.
-pub(super) fn left_behind(image: &ClusterImage, me: ReplicaEntry) -> impl Iterator<Item = &PartitionImage> {
-    let relies = move |state: &&PartitionImage| {
-        let led_elsewhere =
-            state.leader.is_some_and(|leader| leader.id != me.id && image.is_registered(leader));
-        (led_elsewhere && state.isr.iter().any(|entry| entry.id == me.id))
-            || successor(image, state, me).is_some()
-    };
-    partitions_of(image).map(|(_, _, state)| state).filter(relies)
+/// Whether a partition still depends on `me` although it need not: `me` leads and another broker could, or `me` is in the ISR of a live leader.
+fn relies_on(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> bool {
+    let led_elsewhere = state.leader.is_some_and(|leader| leader.id != me.id && image.is_registered(leader));
+    (led_elsewhere && state.isr.iter().any(|entry| entry.id == me.id))
+        || successor(image, state, me).is_some()
+}
+
+/// How many partitions do.
+fn left_behind(image: &ClusterImage, me: ReplicaEntry) -> usize {
+    partitions_of(image).filter(|(.., state)| relies_on(image, state, me)).count()
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ pub fn write(plan: &Plan, data: &Path) -> Outcome {
     };
     let path = data.join(FILE_NAME);
     // It contains the verifiers of passwords.
-    small_file::replace_secret(&path, &checksum::add(TITLE, &serde_json::to_vec(&part)?))
+    small_file::replace_secret(&path, &checksum::add(TITLE, serde_json::to_vec(&part)?))
         .map_err(|error| CliError::cannot_write(&path, &error))
 }
 

@@ -39,9 +39,7 @@ impl Change {
 
     /// The record for the file.
     pub fn encode(&self) -> Vec<u8> {
-        let mut json = serde_json::to_vec(self).expect("plain data is JSON");
-        json.push(b'\n');
-        checksum::add(TITLE, &json)
+        checksum::add_to_json(TITLE, self)
     }
 }
 
@@ -126,7 +124,7 @@ mod tests {
         let mut image = ClusterImage { revision: 1, ..ClusterImage::default() };
         image.put_topic(ids[0], 1, vec![state(1), state(1)]);
         image.put_topic(ids[1], 1, vec![state(1)]);
-        std::fs::write(&copy, Backup::of_image(&image, 0).encode()).unwrap();
+        std::fs::write(&copy, Backup::encode_image(&image, 0)).unwrap();
 
         let mut file = Change::between(&ClusterImage::default(), &image, 0).encode();
         let mut later = |change: &dyn Fn(&mut ClusterImage)| {

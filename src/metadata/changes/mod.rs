@@ -129,6 +129,11 @@ impl EtcdContext {
         Err(error.into())
     }
 
+    pub async fn catch_up(&self) -> Result<(), MetadataError> {
+        let (_, revision) = self.read(&self.keys.bytes(&Key::Cluster)).await?;
+        self.visible(revision).await.map(drop)
+    }
+
     /// A linearizable read of one key, and its revision. Fails at once during an outage.
     async fn read(&self, key: &[u8]) -> Result<(Option<Stored>, i64), MetadataError> {
         self.session.check_reachable()?;

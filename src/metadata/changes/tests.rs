@@ -23,7 +23,7 @@ fn topic(deleting: bool) -> TopicValue {
         name: TopicName::new("t").unwrap(),
         created_ms: 1,
         assignment: vec![vec![BrokerId(1)]; 3],
-        epochs: Vec::new(),
+        epochs: [].into(),
         leader_epoch: LeaderEpoch(0),
         deleting,
         remaining: Vec::new(),

@@ -66,7 +66,7 @@ impl Metadata {
             name,
             created_ms: self.0.context.clock.now_ms(),
             assignment: vec![holders.clone()],
-            epochs: Vec::new(),
+            epochs: [].into(),
             leader_epoch: LeaderEpoch::default(),
             deleting: true,
             remaining: holders,
@@ -144,7 +144,7 @@ impl NewTopic {
                 name: self.name.clone(),
                 created_ms,
                 assignment: self.assignment.clone(),
-                epochs: self.epochs(brokers),
+                epochs: self.epochs(brokers).into(),
                 leader_epoch: self.adopts_logs_from.unwrap_or_default(),
                 deleting: false,
                 remaining: Vec::new(),
@@ -185,7 +185,8 @@ fn extend(
     now.write_with_brokers(added, |brokers| {
         let from = i32::try_from(expected).unwrap_or(i32::MAX);
         // Earlier partitions keep their recorded broker epochs: a newer registration did not hold their records.
-        record.value.epochs.push(EpochsFrom { from, brokers: brokers.to_vec() });
+        let added_epochs = EpochsFrom { from, brokers: brokers.to_vec() };
+        record.value.epochs = record.value.epochs.iter().cloned().chain([added_epochs]).collect();
         record.value.assignment.extend_from_slice(added);
         let txn = GuardedTxn::new(format!("extension of topic {name}"));
         shapes::with_registrations(txn, &now.keys, brokers)

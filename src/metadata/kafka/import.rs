@@ -93,7 +93,7 @@ impl Import<'_> {
             name: name.clone(),
             created_ms: self.backup.taken_ms,
             assignment: topic.partitions.values().map(replicas).collect(),
-            epochs: Vec::new(),
+            epochs: [].into(),
             leader_epoch: LeaderEpoch(0),
             deleting: false,
             remaining: Vec::new(),

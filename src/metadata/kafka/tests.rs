@@ -30,7 +30,7 @@ fn cluster() -> Backup {
         name: name.clone(),
         created_ms: 1,
         assignment: vec![vec![BrokerId(1), BrokerId(2)], vec![BrokerId(2)]],
-        epochs: Vec::new(),
+        epochs: [].into(),
         leader_epoch: LeaderEpoch(4),
         deleting: false,
         remaining: Vec::new(),

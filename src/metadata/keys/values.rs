@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -265,7 +266,7 @@ pub struct TopicValue {
     /// Replicas of each partition, in preference order.
     pub assignment: Vec<Vec<BrokerId>>,
     /// Broker epochs of the assigned brokers: one entry for the creation and for each addition of partitions, by ascending `from`.
-    pub epochs: Vec<EpochsFrom>,
+    pub epochs: Arc<[EpochsFrom]>,
     /// The first leader epoch of its partitions: above 0 if their logs are older than this topic.
     #[serde(default, skip_serializing_if = "is_default")]
     pub leader_epoch: LeaderEpoch,

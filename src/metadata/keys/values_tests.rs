@@ -21,10 +21,11 @@ fn topic() -> TopicValue {
         name: TopicName::new("t").unwrap(),
         created_ms: 5,
         assignment: vec![vec![BrokerId(1), BrokerId(2)], vec![BrokerId(2)], vec![BrokerId(1)]],
-        epochs: vec![
+        epochs: [
             EpochsFrom { from: 0, brokers: vec![entry(1, 10), entry(2, 11)] },
             EpochsFrom { from: 2, brokers: vec![entry(1, 20)] },
-        ],
+        ]
+        .into(),
         leader_epoch: LeaderEpoch(3),
         deleting: false,
         remaining: vec![BrokerId(2)],

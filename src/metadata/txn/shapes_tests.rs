@@ -9,7 +9,7 @@ fn topic() -> Record<TopicValue> {
         name: TopicName::new("t").unwrap(),
         created_ms: 1,
         assignment: vec![vec![BrokerId(1)]; 3],
-        epochs: vec![EpochsFrom { from: 0, brokers: vec![] }],
+        epochs: [EpochsFrom { from: 0, brokers: vec![] }].into(),
         leader_epoch: LeaderEpoch(0),
         deleting: false,
         remaining: vec![],

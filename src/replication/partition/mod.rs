@@ -115,17 +115,17 @@ struct Assigned {
     /// Set while the replica is out of service: it then neither leads nor follows, whatever the image contains.
     withdrawn: Option<withdrawn::Withdrawn>,
     /// Left by the last leadership. It counts if this broker leads again in the same epoch.
-    unsettled: Option<UnsettledChange>,
+    unsettled: Option<Box<UnsettledChange>>,
 }
 
-/// What this replica does. It belongs to the epoch of [`Assigned::role`].
+/// What this replica does. It belongs to the epoch of [`Assigned::role`]. Most replicas follow, and should not have the size of a leader.
 enum ActiveRole {
     /// Nothing yet: the log is not recovered, or an append of the previous role is in progress.
     Starting(Start),
     /// It leads as the only replica: a record is committed as soon as it is appended (rule L3 with one replica).
     Single,
     /// It leads a replicated partition.
-    Leader(Leader),
+    Leader(Box<Leader>),
     /// It follows the leader, if there is one.
     Follower {
         /// The leader's log start; `None` until its first response.

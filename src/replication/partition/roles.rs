@@ -129,7 +129,7 @@ impl Partition {
         let id = Arc::clone(&start.id);
         let before = std::mem::replace(&mut *self.active.lock(), ActiveRole::Starting(start));
         if let ActiveRole::Leader(leader) = before {
-            assigned.unsettled = leader.unsettled();
+            assigned.unsettled = leader.unsettled().map(Box::new);
         }
         assigned.role = role;
         drop(assigned);
@@ -237,10 +237,10 @@ impl Partition {
                 let (high_watermark, now) = (self.log.high_watermark(), self.clock.elapsed());
                 let mut leader = Leader::new(me, &state, &image, rules, log_end, high_watermark, now);
                 if let Some(unsettled) = assigned.unsettled.take() {
-                    leader.resume(unsettled);
+                    leader.resume(*unsettled);
                 }
                 self.advance(&mut leader);
-                ActiveRole::Leader(leader)
+                ActiveRole::Leader(Box::new(leader))
             }
         };
         if matches!(*active, ActiveRole::Leader(_)) {
