@@ -2,8 +2,8 @@
 //! reassignments, a few partitions at a time.
 //!
 //! The request is stored in etcd as dynamic configuration: [`LEAVING`] for a broker that leaves the cluster, [`REBALANCE`] for the cluster.
-//! So the work continues if the command or the controller that started it ends. Each round computes the plan again from the image; there is
-//! no other state.
+//! So the work continues if the command or the controller that started it ends. Each round computes the plan again from the image.
+//! Brokers that are away for too long are emptied without a request: see [`super::replacement`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,8 +17,10 @@ use super::Broker;
 use super::elections::{Elect, ElectionKind};
 use super::errors::Refusal;
 use super::partitions::partitions_of;
+use super::problems::Kind;
 use super::reassignments::Reassign;
-use crate::config::CORDONED_LOG_DIRS;
+use super::replacement::{Absences, Space};
+use crate::config::{Balancing, CORDONED_LOG_DIRS};
 use crate::controller::balance::{self, Aim, Member, Move, Part, Placed, Plan};
 use crate::controller::plan::is_imbalanced;
 use crate::metadata::MetadataError;
@@ -38,6 +40,8 @@ pub const OUTLOOK_ENTRY: &str = "ketcd.rebalance.plan";
 
 /// Time between two rounds while there is nothing to move.
 const IDLE: Duration = Duration::from_secs(1);
+/// While replicas cannot move, so many topics add [`IDLE`] once more.
+const TOPICS_PER_IDLE: f64 = 5_000.0;
 /// Time between two rounds while replicas move.
 const BUSY: Duration = Duration::from_millis(200);
 /// New brokers get replicas once the set of brokers has not changed for this time.
@@ -52,6 +56,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const WHO: &str = "controller";
 /// Most bytes of the moves in an [`Outlook`]: strings in Kafka's protocol hold at most 32,767.
 const MOVES_BYTES_MAX: usize = 24_000;
+
+/// Whether a broker gives away all of its replicas.
+type Leaves<'a> = &'a (dyn Fn(BrokerId) -> bool + Sync);
 
 /// The moves that a rebalance would make, or still has to make.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,71 +89,146 @@ pub struct Change {
     pub to: Vec<i32>,
 }
 
+/// What a controller remembers from round to round.
+struct Memory {
+    /// Brokers that already got their share.
+    supplied: BTreeSet<BrokerId>,
+    absences: Absences,
+}
+
 /// Runs a round whenever this broker is the controller, until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let (mut known, mut pause) = (None, Duration::ZERO);
+    let (mut memory, mut pause) = (None, Duration::ZERO);
     while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
-        pause = if broker.is_acting_controller() {
-            move_replicas(&broker, known.get_or_insert_with(|| in_use(&broker.image()))).await
+        let (next, stuck) = if broker.is_acting_controller() {
+            let supplied = || with_replicas(&broker, &broker.image()).into_keys().collect();
+            round(
+                &broker,
+                memory.get_or_insert_with(|| Memory { supplied: supplied(), absences: Absences::default() }),
+            )
+            .await
         } else {
-            known = None;
-            IDLE
+            memory = None;
+            (IDLE, None)
         };
+        broker.set_problem(Kind::ReplicasNotReplaced, stuck);
+        pause = next;
     }
 }
 
-/// One round: starts the moves that may start now. `known`: brokers that already got their share. Returns the time until the next round.
-async fn move_replicas(broker: &Broker, known: &mut BTreeSet<BrokerId>) -> Duration {
+/// Returns the time until the next round, and the replicas that cannot be replaced.
+async fn round(broker: &Broker, memory: &mut Memory) -> (Duration, Option<(usize, String)>) {
     let image = broker.image();
-    let settled = broker.brokers_settled_for();
     let keys = broker.config().balancing(&broker.dynamic(&image));
-    // An unregistered broker counts as new if it returns.
-    known.retain(|id| image.knows(*id));
-    let newcomers = image.brokers.keys().any(|id| !known.contains(id));
-    if newcomers && settled >= SETTLED {
-        if keys.on_join && !keys.asked {
-            info!(brokers = image.brokers.len(), "new brokers joined: starting a rebalance");
-            let begin = |entries: &mut BTreeMap<String, String>| {
-                entries.insert(REBALANCE.to_owned(), true.to_string());
-            };
-            if let Err(cause) = broker.edit_config(ConfigEntity::ClusterDefault, begin).await {
-                warn!(%cause, "cannot start a rebalance yet");
-                return IDLE;
-            }
+    let mut counts = with_replicas(broker, &image);
+    let away = image.broker_meta.keys().chain(counts.keys()).filter(|id| !image.brokers.contains_key(*id));
+    memory.absences.observe(away.copied(), broker.clock.elapsed(), keys.replace_after);
+    let gone = &memory.absences.gone;
+    // A broker that was emptied counts as new if it is used again.
+    memory.supplied.retain(|id| image.knows(*id) && !is_leaving(&image, *id) && !gone.contains(id));
+    supply_newcomers(broker, &image, keys, &mut memory.supplied).await;
+    let is_settled = broker.brokers_settled_for() >= GONE;
+    let left = marked(&image).filter(|id| is_settled && has_left(&image, *id));
+    let emptied = gone.iter().copied().filter(|id| !counts.contains_key(id));
+    unregister(broker, left.chain(emptied).collect()).await;
+
+    counts.retain(|id, _| gone.contains(id));
+    if !keys.asked && counts.is_empty() && !marked(&image).any(|id| is_leaving(&image, id)) {
+        return (IDLE, None);
+    }
+    match move_replicas(broker, &image, keys, &counts.keys().copied().collect()).await {
+        Some(pause) => (pause, None),
+        // A plan visits all partitions, and this state may last for days.
+        None => (IDLE.mul_f64(1.0 + image.topics.len() as f64 / TOPICS_PER_IDLE), not_replaced(&counts)),
+    }
+}
+
+/// The number of replicas of each broker that has some.
+fn with_replicas(broker: &Broker, image: &Arc<ClusterImage>) -> BTreeMap<BrokerId, usize> {
+    let mut counts = broker.replica_counts.lock().of(image).clone();
+    counts.retain(|_, count| *count > 0);
+    counts
+}
+
+fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<(usize, String)> {
+    let (first, count) = (gone.keys().next()?, gone.values().sum());
+    let text = format!(
+        "{count} replicas of brokers that are gone, such as broker {first}, cannot be replaced: their partitions have no leader, or no other \
+         broker is left or has room (replica.replacement.disk.percent): start a broker, or give the others larger disks"
+    );
+    Some((count, text))
+}
+
+/// Starts a rebalance if brokers have joined and the configuration asks for it.
+async fn supply_newcomers(
+    broker: &Broker,
+    image: &ClusterImage,
+    keys: Balancing,
+    supplied: &mut BTreeSet<BrokerId>,
+) {
+    let staying = || image.brokers.keys().filter(|id| !is_leaving(image, **id));
+    if staying().all(|id| supplied.contains(id)) || broker.brokers_settled_for() < SETTLED {
+        return;
+    }
+    if keys.on_join && !keys.asked {
+        info!(brokers = image.brokers.len(), "new brokers joined: starting a rebalance");
+        let begin = |entries: &mut BTreeMap<String, String>| {
+            entries.insert(REBALANCE.to_owned(), true.to_string());
+        };
+        if let Err(cause) = broker.edit_config(ConfigEntity::ClusterDefault, begin).await {
+            return warn!(%cause, "cannot start a rebalance yet");
         }
-        known.extend(image.brokers.keys());
     }
-    if settled >= GONE {
-        unregister_left_brokers(broker, &image).await;
-    }
-    if !keys.asked && !image.brokers.keys().chain(image.broker_meta.keys()).any(|id| is_leaving(&image, *id))
-    {
-        return IDLE;
-    }
-    let aim = if keys.asked { Aim::Even } else { Aim::Leave };
-    let given_up = if settled >= SETTLED { unreachable_additions(&image) } else { Vec::new() };
+    supplied.extend(staying());
+}
+
+/// Starts the moves that may start now, those away from `gone` brokers first. Returns the time until the next round; `None` if nothing moves.
+async fn move_replicas(
+    broker: &Broker,
+    image: &ClusterImage,
+    keys: Balancing,
+    gone: &BTreeSet<BrokerId>,
+) -> Option<Duration> {
+    let leaves = &|id| gone.contains(&id) || is_leaving(image, id);
+    let is_settled = broker.brokers_settled_for() >= SETTLED;
+    let given_up = if is_settled { unreachable_additions(image, leaves) } else { Vec::new() };
     if !given_up.is_empty() && begin(broker, given_up).await == BUSY {
-        return BUSY;
+        return Some(BUSY);
     }
-    let moving = under_way(&image);
+    let moving = under_way(image);
     let free = keys.partitions_max.saturating_sub(moving);
     if free == 0 {
-        return BUSY;
+        return Some(BUSY);
     }
-    let plan = balance::plan(&members(&image), &placed(&image), aim, free);
+    let mut plan = Plan::default();
+    if !gone.is_empty() {
+        let (mut members, mut placed) = (members(image, gone, leaves), placed(image, leaves));
+        Space::measure(broker, image, &members, keys.disk_percent_max).await.limit(&mut members, &mut placed);
+        plan = balance::plan(&members, &placed, Aim::Leave, free);
+    }
+    if plan.is_empty() {
+        let aim = if keys.asked { Aim::Even } else { Aim::Leave };
+        plan = requested_plan(image, aim, free);
+    }
     if !plan.moves.is_empty() {
-        begin(broker, asks(&image, &plan.moves)).await
+        Some(begin(broker, asks(image, &plan.moves)).await)
     } else if moving > 0 {
-        BUSY
+        Some(BUSY)
     } else if !plan.leaders.is_empty() {
-        begin(broker, asks(&image, &plan.leaders)).await
+        Some(begin(broker, asks(image, &plan.leaders)).await)
     } else {
         if keys.asked {
-            finish(broker, &image).await;
+            finish(broker, image).await;
         }
         // A leaving broker may have replicas that no other broker can take: see `check_leaving`.
-        IDLE
+        None
     }
+}
+
+/// The plan for what an operator has requested.
+fn requested_plan(image: &ClusterImage, aim: Aim, most: usize) -> Plan {
+    let leaves = &|id| is_leaving(image, id);
+    balance::plan(&members(image, &BTreeSet::new(), leaves), &placed(image, leaves), aim, most)
 }
 
 /// Starts or cancels reassignments. Returns the time until the next round.
@@ -179,13 +261,8 @@ async fn finish(broker: &Broker, image: &ClusterImage) {
 }
 
 /// Unregisters brokers that gave away all of their replicas and are gone, so that the cluster's health does not list them.
-async fn unregister_left_brokers(broker: &Broker, image: &ClusterImage) {
-    let marked =
-        image.configs.range(ConfigEntity::Broker(BrokerId(0))..).map_while(|(entity, _)| match entity {
-            ConfigEntity::Broker(id) => Some(*id),
-            _ => None,
-        });
-    for id in marked.filter(|id| has_left(image, *id)).collect::<Vec<_>>() {
+async fn unregister(broker: &Broker, left: BTreeSet<BrokerId>) {
+    for id in left {
         let unregistered = match broker.unregister(id, WHO).await {
             // Clear the mark last: while it is set, this is tried again. A broker that returns with this id is an ordinary one.
             Ok(()) | Err(MetadataError::NotFound { .. }) => {
@@ -206,6 +283,14 @@ fn clear_marks(entries: &mut BTreeMap<String, String>) {
     entries.retain(|key, _| ![LEAVING, DRAINING, CORDONED_LOG_DIRS].contains(&key.as_str()));
 }
 
+/// The brokers with a configuration of their own, which may mark them as leaving.
+fn marked(image: &ClusterImage) -> impl Iterator<Item = BrokerId> {
+    image.configs.range(ConfigEntity::Broker(BrokerId(0))..).map_while(|(entity, _)| match entity {
+        ConfigEntity::Broker(id) => Some(*id),
+        _ => None,
+    })
+}
+
 /// Whether a broker is marked as leaving the cluster.
 pub fn is_leaving(image: &ClusterImage, id: BrokerId) -> bool {
     let marks = image.config(&ConfigEntity::Broker(id));
@@ -217,11 +302,6 @@ pub fn has_left(image: &ClusterImage, id: BrokerId) -> bool {
     !image.brokers.contains_key(&id)
         && is_leaving(image, id)
         && partitions_of(image).all(|(_, _, state)| !state.replicas.contains(&id))
-}
-
-/// Brokers that have replicas when a broker becomes the controller.
-fn in_use(image: &ClusterImage) -> BTreeSet<BrokerId> {
-    partitions_of(image).flat_map(|(_, _, state)| state.replicas.iter().copied()).collect()
 }
 
 /// Number of reassignments that make progress. One that waits for a broker that is away, or for a leader, does not count.
@@ -249,53 +329,51 @@ fn waits_for_others(state: &PartitionImage) -> bool {
 
 /// Cancels moves from a leaving broker to a broker that is away or takes no records, so that the next plan chooses another target; and moves
 /// to a broker that has left before they were complete.
-fn unreachable_additions(image: &ClusterImage) -> Vec<Reassign> {
+fn unreachable_additions(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Reassign> {
     partitions_of(image)
         .filter(|(_, _, state)| {
-            let leaves = state.removing.iter().any(|id| is_leaving(image, *id));
+            let is_left = state.removing.iter().any(|id| leaves(*id));
             // Otherwise the next plan would choose the full disk again, as soon as the incomplete copy is deleted.
             let has_other_target = || {
                 image.brokers.values().any(|live| {
-                    live.takes_replicas() && !is_leaving(image, live.id) && !state.replicas.contains(&live.id)
+                    live.takes_replicas() && !leaves(live.id) && !state.replicas.contains(&live.id)
                 })
             };
             let is_away = |id: &&BrokerId| {
                 !image.brokers.contains_key(*id) || (!takes_records(image, **id) && has_other_target())
             };
-            state.adding.iter().filter(is_away).any(|id| leaves || is_leaving(image, *id))
+            state.adding.iter().filter(is_away).any(|id| is_left || leaves(*id))
         })
         .map(|(topic, partition, _)| Reassign { topic: topic.name.as_str().into(), partition, target: None })
         .collect()
 }
 
-fn members(image: &ClusterImage) -> Vec<Member> {
-    let live = image.brokers.values().map(|live| Member {
-        id: live.id,
-        rack: live.rack.clone(),
-        part: match (is_leaving(image, live.id), live.takes_replicas()) {
+/// All known brokers, and the `gone` ones, which may be known only by their replicas.
+fn members(image: &ClusterImage, gone: &BTreeSet<BrokerId>, leaves: Leaves<'_>) -> Vec<Member> {
+    let ids: BTreeSet<_> =
+        image.brokers.keys().chain(image.broker_meta.keys()).chain(gone).copied().collect();
+    let member = |id| {
+        let live = image.brokers.get(&id);
+        let rack = live.map(|live| &live.rack).or(image.broker_meta.get(&id).map(|meta| &meta.rack));
+        let part = match (leaves(id), live.is_some_and(|live| live.takes_replicas())) {
             (true, _) => Part::Leaves,
             (false, true) => Part::Takes,
             (false, false) => Part::Keeps,
-        },
-    });
-    let away = image.broker_meta.iter().filter(|(id, _)| !image.brokers.contains_key(*id));
-    let away = away.map(|(id, meta)| Member {
-        id: *id,
-        rack: meta.rack.clone(),
-        part: if is_leaving(image, *id) { Part::Leaves } else { Part::Keeps },
-    });
-    live.chain(away).collect()
+        };
+        Member { id, rack: rack.cloned().flatten(), part, room_bytes: u64::MAX }
+    };
+    ids.into_iter().map(member).collect()
 }
 
-fn placed(image: &ClusterImage) -> Vec<Placed> {
+fn placed(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Placed> {
     let place = |(topic, partition, state): (&TopicImage, i32, &PartitionImage)| {
         let replicas = target_replicas(state);
         // If one of the brokers that it waits for leaves too, another target completes the reassignment.
-        let is_stuck = waits_for_others(state) && replicas.iter().any(|id| is_leaving(image, *id));
+        let is_stuck = waits_for_others(state) && replicas.iter().any(|id| leaves(*id));
         let is_moving = (reassignment::in_progress(state) && !is_stuck)
             // Without a leader, no new replica can get the records.
             || election::leader_now(image, state).is_none();
-        Placed { topic: topic.id, partition, replicas, is_moving }
+        Placed { topic: topic.id, partition, replicas, is_moving, size_bytes: 0 }
     };
     partitions_of(image).map(place).collect()
 }
@@ -318,7 +396,7 @@ impl Broker {
     pub fn outlook(&self) -> Outlook {
         let image = self.image();
         let asked = self.config().balancing(&self.dynamic(&image)).asked;
-        let plan = balance::plan(&members(&image), &placed(&image), Aim::Even, usize::MAX);
+        let plan = requested_plan(&image, Aim::Even, usize::MAX);
         outlook(&image, &plan, asked)
     }
 }

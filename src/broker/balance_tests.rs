@@ -26,6 +26,14 @@ fn image(live: &[i32], away: &[i32], leaving: &[i32], replicas: &[i32]) -> Clust
     image
 }
 
+fn placed(image: &ClusterImage) -> Vec<Placed> {
+    super::placed(image, &|id| is_leaving(image, id))
+}
+
+fn unreachable_additions(image: &ClusterImage) -> Vec<Reassign> {
+    super::unreachable_additions(image, &|id| is_leaving(image, id))
+}
+
 fn put(image: &mut ClusterImage, partition: PartitionImage) {
     let (id, name) = (TopicId::new(Uuid::from_u128(1)).unwrap(), TopicName::new("t").unwrap());
     let topic = TopicImage {
@@ -91,7 +99,10 @@ fn moving_replicas_count_at_their_target_and_absent_brokers_get_none() {
     assert_eq!(under_way(&image), 0, "broker 3 is away");
     let given_up = unreachable_additions(&image);
     assert_eq!((given_up.len(), &given_up[0].target), (1, &None));
-    let parts: Vec<Part> = members(&image).iter().map(|member| member.part).collect();
+    let parts: Vec<Part> = members(&image, &BTreeSet::new(), &|id| is_leaving(&image, id))
+        .iter()
+        .map(|member| member.part)
+        .collect();
     assert_eq!(parts, [Part::Takes, Part::Leaves, Part::Keeps]);
     let returned = BrokerImage::of(BrokerId(3), BrokerEpoch(9));
     image.brokers.insert(BrokerId(3), Arc::new(returned));
@@ -128,7 +139,7 @@ fn move_that_waits_for_a_broker_that_leaves_too_gets_another_target() {
         let mut image = image(&[1, 3, 4], &[2], leaving, &[]);
         put(&mut image, stuck.clone());
         assert_eq!((under_way(&image), placed(&image)[0].is_moving), (0, is_moving));
-        let plan = balance::plan(&members(&image), &placed(&image), Aim::Leave, 10);
+        let plan = requested_plan(&image, Aim::Leave, 10);
         let targets: Vec<_> = plan.moves.iter().map(|one| one.replicas.clone()).collect();
         assert_eq!(targets, if is_moving { vec![] } else { vec![ids(&[4, 3])] });
     }

@@ -45,6 +45,7 @@ pub mod quotas;
 pub mod reassignments;
 pub mod reconcile;
 pub mod repair;
+mod replacement;
 pub mod restored;
 pub mod rounds;
 pub mod seen;
@@ -107,6 +108,8 @@ pub struct Broker {
     leader_throttle: SharedThrottle,
     creating: internal::Creating,
     replica_counts: Mutex<ReplicaCounts>,
+    /// See [`Broker::set_problem`].
+    found_problems: Mutex<Vec<problems::Problem>>,
     restored_topics: Mutex<SelectedTopics>,
     /// The limit of topics that Metadata requests create.
     pub auto_creations: auto_create::AutoCreations,
@@ -181,6 +184,7 @@ impl Broker {
             leader_throttle,
             creating: internal::Creating::default(),
             replica_counts: Mutex::default(),
+            found_problems: Mutex::default(),
             restored_topics: Mutex::new(SelectedTopics::new(restored::is_restored)),
             auto_creations: auto_create::AutoCreations::default(),
             listings: listings::Listings::default(),

@@ -3,14 +3,15 @@
 //! `/readyz?verbose` and the metric `ketcd_problems{kind=...}` show them. Kafka clients get them as the read-only entry [`CONFIG_ENTRY`] of
 //! this broker's configuration (DescribeConfigs): `ketcd cluster health` reads it from every broker.
 //!
-//! To add a problem, add a [`Kind`] and a function that [`Broker::problems`] calls. It may read a disk, but must not use the network.
+//! To add a problem, add a [`Kind`] and a function that [`Broker::problems`] calls. It may read a disk, but must not use the network:
+//! what a task finds there, it keeps with [`Broker::set_problem`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::{Broker, strays};
+use super::{Broker, balance, strays};
 use crate::log::{DamagedLog, DirectoryInfo, Stray};
 use crate::metadata::keys::Key;
 use crate::metadata::{EtcdDatabase, SessionState};
@@ -37,6 +38,10 @@ enumeration! {
         EtcdFull => "etcd_full",
         /// etcd's database is near its limit.
         EtcdNearlyFull => "etcd_nearly_full",
+        /// Members of etcd do not answer, do not vote or are behind.
+        EtcdMembers => "etcd_members",
+        /// etcd has found that the data of a member is damaged.
+        EtcdCorrupt => "etcd_corrupt",
         /// This broker's session in etcd has ended: other brokers may take over its partitions.
         Fenced => "fenced",
         /// Replicas have newer leader epochs than etcd, which was restored from a backup.
@@ -57,6 +62,14 @@ enumeration! {
         LostRecords => "lost_records",
         /// Logs are missing, and the number of their records is unknown.
         LostLogs => "lost_logs",
+        /// This broker was asked to stop, and waits until its partitions can do without it.
+        Draining => "draining",
+        /// This broker has given all its replicas away, and still runs.
+        Drained => "drained",
+        /// The controller cannot replace replicas of brokers that are gone.
+        ReplicasNotReplaced => "replicas_not_replaced",
+        /// An advertised address refuses connections.
+        AddressRefused => "address_refused",
     }
 }
 
@@ -83,7 +96,7 @@ impl Broker {
         let mut problems = failed_or_full_directories(&self.log_dirs().directories());
         problems.extend(self.logs_not_opened());
         problems.extend(ended_session(&self.metadata().session()));
-        problems.extend(full_database(self.metadata().etcd_database()));
+        problems.extend(of_etcd(&self.metadata().etcd_database()));
         problems.extend(self.rolled_back());
         problems.extend(self.waits_for_logs());
         problems.extend(accepted_rollback(self.broker_config().etcd.accept_rollback));
@@ -93,7 +106,31 @@ impl Broker {
         problems.extend(self.damaged());
         problems.extend(self.not_compacted());
         problems.extend(self.lost());
+        problems.extend(self.drained());
+        problems.extend(self.found_problems.lock().iter().cloned());
         problems
+    }
+
+    /// Keeps a problem that a task has found, with its count and text, and logs it when it begins. `None`: it has ended.
+    pub fn set_problem(&self, kind: Kind, found: Option<(usize, String)>) {
+        let mut problems = self.found_problems.lock();
+        let is_new = problems.iter().all(|problem| problem.kind != kind);
+        problems.retain(|problem| problem.kind != kind);
+        if let Some((count, text)) = found {
+            if is_new {
+                tracing::warn!(problem = kind.name(), "{text}");
+            }
+            problems.push(Problem::new(kind, count, text));
+        }
+    }
+
+    fn drained(&self) -> Option<Problem> {
+        let (image, id) = (self.image(), self.id());
+        let is_empty = || self.replica_counts.lock().of(&image).get(&id).is_none_or(|count| *count == 0);
+        let text = format!(
+            "it is drained and takes no replicas: stop it for good, or use it again: ketcd cluster drain {id} --undo; ketcd cluster rebalance"
+        );
+        (balance::is_leaving(&image, id) && is_empty()).then(|| Problem::new(Kind::Drained, 1, text))
     }
 
     /// The partitions of this broker that have had a problem since the start.
@@ -306,7 +343,20 @@ fn ended_session(session: &SessionState) -> Option<Problem> {
     Some(Problem::new(kind, 1, text))
 }
 
-fn full_database(database: EtcdDatabase) -> Option<Problem> {
+fn of_etcd(database: &EtcdDatabase) -> impl Iterator<Item = Problem> {
+    let text = format!(
+        "{}: etcd has fewer members to lose; etcdctl endpoint status --cluster shows all, and docs/failures.md how to replace one",
+        database.weak_members.join("; ")
+    );
+    let count = database.weak_members.len();
+    let members = (count > 0).then(|| Problem::new(Kind::EtcdMembers, count, text));
+    let text = "etcd has raised its CORRUPT alarm and takes no changes: replace the member that etcdctl alarm list names, then run etcdctl \
+                alarm disarm";
+    let corrupt = database.is_corrupt.then(|| Problem::new(Kind::EtcdCorrupt, 1, text.to_owned()));
+    [full_database(database), members, corrupt].into_iter().flatten()
+}
+
+fn full_database(database: &EtcdDatabase) -> Option<Problem> {
     const REPAIR: &str = "compact its history (etcdctl compact) and defragment its members (etcdctl defrag; the leader last, \
          after etcdctl move-leader), or raise --quota-backend-bytes";
     let size = database.size_bytes;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tracing::error;
+use tracing::{error, warn};
 
 use super::departed::{Departed, Work, WorkDone};
 use super::partitions::PartitionId;
@@ -81,6 +81,8 @@ struct Reconciler {
     not_opened: BTreeSet<TopicId>,
     /// Partitions whose logs may be in a directory that could not be opened.
     out_of_reach: BTreeSet<PartitionId>,
+    /// Logs that were found missing and are not logged yet.
+    missing_logs: usize,
     /// The first registration of this process.
     began: BrokerEpoch,
 }
@@ -97,6 +99,7 @@ impl Reconciler {
             sweep: None,
             not_opened: BTreeSet::new(),
             out_of_reach: BTreeSet::new(),
+            missing_logs: 0,
             began: broker.replica_entry().epoch,
         }
     }
@@ -157,6 +160,12 @@ impl Reconciler {
             }
         }
         self.broker.partitions.change(put, &removed);
+        if let partitions @ 1.. = std::mem::take(&mut self.missing_logs) {
+            warn!(
+                partitions,
+                "logs of this broker are missing, as on a new disk: they are copied from other replicas"
+            );
+        }
         self.broker.lead_coordinators(image);
         if image.revision > 0 {
             self.broker.log_dirs.all_known_are_open();
@@ -242,6 +251,7 @@ impl Reconciler {
                         let was_here = !state.adding.contains(&me.id) && is_older;
                         if was_here && self.broker.log_dirs.misses_files(partition.log()) {
                             drop(partition.withdraw(Withdrawal::Gone));
+                            self.missing_logs += 1;
                         } else {
                             self.broker.log_dirs.create_directory_of(partition.log());
                         }

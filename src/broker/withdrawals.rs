@@ -14,7 +14,7 @@ use crate::coordinator::runtime::AnyCoordinator as _;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::protocol::peer::{Peer, PeerError};
-use crate::replication::{Partition, Stage};
+use crate::replication::{Partition, Stage, Withdrawal};
 use crate::types::{Offset, TopicPartition};
 
 /// Pause before a partition is checked again whose change was rejected or has an unknown outcome.
@@ -61,6 +61,7 @@ pub(super) fn repair(broker: &Arc<Broker>, partitions: &[Arc<Partition>], tasks:
                 Ok(missing) => {
                     match missing {
                         Some(missing) if stage == Stage::LastCopy => partition.note_lost(missing),
+                        _ if matches!(partition.withdrawn(), Some((Withdrawal::Gone, _))) => {}
                         _ => info!(
                             partition = %partition.name(),
                             from = missing.map(|missing| missing.from.get()),

@@ -7,6 +7,7 @@ use super::config::refuse;
 use super::dev_security::DevSecurity;
 use super::nodes;
 use super::runtime::StopSignals;
+use crate::broker::elect::needed;
 use crate::cli::prelude::*;
 use crate::config::{self, Config, Entry, LoadOptions, Mode};
 use crate::log::OpenError;
@@ -244,6 +245,10 @@ async fn run(config: Config, ready: impl FnOnce(&Node)) -> Outcome {
     };
     ready(&node);
     tracing::info!("{}: stopping", stop.recv().await);
+    tokio::select! {
+        () = needed::wait_until_dispensable(node.broker()) => {}
+        signal = stop.recv() => tracing::warn!("{signal} again: stopping without waiting for other brokers"),
+    }
     node.stop().await;
     tracing::info!("stopped");
     Ok(())
@@ -279,6 +284,10 @@ pub fn start_error(error: &anyhow::Error) -> CliError {
         Some(OpenError::Mismatch { key: "pod", .. }) => config(text)
             .help("give each pod the volumes that it had")
             .help("if the StatefulSet was renamed, or its volumes were moved, on purpose: log.dirs.accept.moved=true"),
+        Some(OpenError::NoDirectory { .. } | OpenError::Io { .. }) => config(text)
+            .help("log.dirs must be writable for this user, on a disk that works and is not mounted read-only")
+            .help("in a pod: mount a volume there without readOnly, and set fsGroup")
+            .help("another directory: --set log.dirs=DIR, or ketcd dev --data DIR"),
         Some(_) => config(text).help("another directory: ketcd dev --data DIR"),
         None => CliError::failure(text),
     }

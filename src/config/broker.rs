@@ -143,7 +143,15 @@ fn etcd(keys: EtcdConfig, settings: &Settings, problems: &mut Vec<Problem>) -> E
     let credentials = pair(settings, "etcd.user", "etcd.password", problems);
     let tls_identity = pair(settings, "etcd.tls.cert", "etcd.tls.key", problems);
     let plain = matches!(&endpoints, EtcdEndpoints::Servers(urls) if urls.iter().any(|url| url.starts_with("http://")));
-    if credentials.is_some() && plain && !settings.boolean("etcd.insecure") {
+    let creates_login = settings.boolean("etcd.login.create");
+    if creates_login && credentials.as_ref().is_some_and(|(user, _)| user != "root") {
+        problems.push(
+            Problem::error("etcd.login.create makes only the user root")
+                .at(&settings.origin("etcd.user"))
+                .help("set etcd.user=root, or create the user yourself and remove etcd.login.create"),
+        );
+    }
+    if credentials.is_some() && plain && !creates_login && !settings.boolean("etcd.insecure") {
         problems.push(
             Problem::error("etcd.password would be sent without encryption")
                 .at(&settings.origin("etcd.endpoints"))

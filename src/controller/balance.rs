@@ -32,6 +32,8 @@ pub struct Member {
     pub rack: Option<String>,
     /// Its part in the plan.
     pub part: Part,
+    /// It takes replicas of leaving brokers while their bytes stay below this.
+    pub room_bytes: u64,
 }
 
 /// A partition.
@@ -44,6 +46,8 @@ pub struct Placed {
     pub replicas: Vec<BrokerId>,
     /// It is being reassigned: its replicas count, and the plan does not change them.
     pub is_moving: bool,
+    /// Size of one replica; 0 if it does not matter.
+    pub size_bytes: u64,
 }
 
 /// New replicas of a partition.
@@ -120,6 +124,8 @@ struct Draft<'a> {
     /// The number of replicas per broker, in total and per topic.
     counts: BTreeMap<BrokerId, usize>,
     topic_counts: BTreeMap<(TopicId, BrokerId), usize>,
+    /// Bytes that this plan gives to each broker.
+    given_bytes: BTreeMap<BrokerId, u64>,
     changed: BTreeSet<usize>,
     most: usize,
     stuck: Vec<(TopicId, i32)>,
@@ -133,6 +139,7 @@ impl<'a> Draft<'a> {
             replicas: partitions.iter().map(|placed| placed.replicas.clone()).collect(),
             counts: members.iter().map(|member| (member.id, 0)).collect(),
             topic_counts: BTreeMap::new(),
+            given_bytes: BTreeMap::new(),
             changed: BTreeSet::new(),
             most,
             stuck: Vec::new(),
@@ -199,6 +206,7 @@ impl<'a> Draft<'a> {
         if let Some(replica) = replicas.iter_mut().find(|id| **id == from) {
             *replica = to;
             self.changed.insert(index);
+            *self.given_bytes.entry(to).or_default() += placed.size_bytes;
             self.count(placed.topic, from, -1);
             self.count(placed.topic, to, 1);
         }
@@ -207,13 +215,18 @@ impl<'a> Draft<'a> {
     /// The best broker to replace `from`: in a rack without another replica of the partition if possible, then with the fewest
     /// replicas in total, then of the topic.
     fn taker(&self, index: usize, from: BrokerId) -> Option<BrokerId> {
-        let topic = self.partitions.get(index)?.topic;
+        let Placed { topic, size_bytes, .. } = *self.partitions.get(index)?;
         let replicas = self.replicas_of(index);
         let racks = self.racks(replicas.iter().copied().filter(|id| *id != from));
-        let others = self.takers().filter(|id| !replicas.contains(id));
+        let others = self.takers().filter(|id| !replicas.contains(id) && self.has_room(*id, size_bytes));
         others.min_by_key(|id| {
             (racks.contains(&self.rack(*id)), self.count_of(*id), self.topic_count(topic, *id), *id)
         })
+    }
+
+    fn has_room(&self, id: BrokerId, size_bytes: u64) -> bool {
+        let needed = self.given_bytes.get(&id).copied().unwrap_or(0).saturating_add(size_bytes);
+        self.members.get(&id).is_some_and(|member| needed < member.room_bytes)
     }
 
     fn empty_leaving(&mut self) {

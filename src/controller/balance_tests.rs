@@ -11,7 +11,12 @@ fn topic(number: u128) -> TopicId {
 fn members(brokers: &[(i32, Option<&str>, Part)]) -> Vec<Member> {
     brokers
         .iter()
-        .map(|(id, rack, part)| Member { id: BrokerId(*id), rack: rack.map(str::to_owned), part: *part })
+        .map(|(id, rack, part)| Member {
+            id: BrokerId(*id),
+            rack: rack.map(str::to_owned),
+            part: *part,
+            room_bytes: u64::MAX,
+        })
         .collect()
 }
 
@@ -31,9 +36,23 @@ fn placed_on(brokers: &[Member], topics: u128, partitions: i32, replicas: i32) -
             partition,
             replicas,
             is_moving: false,
+            size_bytes: 0,
         }));
     }
     all
+}
+
+#[test]
+fn replicas_go_only_to_brokers_with_room_for_them() {
+    let mut brokers = taking(1..=3);
+    let mut partitions = placed_on(&brokers[..1], 1, 4, 1);
+    (brokers[0].part, brokers[1].room_bytes, brokers[2].room_bytes) = (Part::Leaves, 50, 250);
+    partitions.iter_mut().for_each(|placed| placed.size_bytes = 100);
+    partitions[3].size_bytes = 10;
+    let plan = plan(&brokers, &partitions, Aim::Leave, 10);
+    let targets: Vec<_> = plan.moves.iter().map(|one| (one.partition, one.replicas[0].get())).collect();
+    assert_eq!(targets, [(0, 3), (1, 3), (3, 2)]);
+    assert_eq!(plan.stuck, [(topic(0), 2)]);
 }
 
 fn applied(partitions: &[Placed], plan: &Plan) -> Vec<Placed> {
@@ -131,12 +150,14 @@ fn cluster() -> impl Strategy<Value = (Vec<Member>, Vec<Placed>)> {
                 id: BrokerId(id),
                 rack: (racks > 0).then(|| format!("rack-{}", id as usize % racks)),
                 part,
+                room_bytes: u64::MAX,
             });
             let placed = (0..).zip(partitions).map(|(partition, (number, order, factor))| Placed {
                 topic: topic(number),
                 partition,
                 replicas: order.into_iter().take(factor).map(BrokerId).collect(),
                 is_moving: false,
+                size_bytes: 0,
             });
             (members.collect(), placed.collect())
         })

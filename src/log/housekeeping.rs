@@ -297,3 +297,14 @@ fn offset_for(kind: Checkpoint, log: &Log) -> i64 {
 fn is_behind(written: &OffsetCheckpoints, kind: Checkpoint, log: &Log) -> bool {
     offset_for(kind, log) != written.get(kind, log.partition())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_long_checkpoints_are_written_less_often() {
+        assert_eq!(pause_after(4_999), Duration::ZERO);
+        assert_eq!(pause_after(100_000), Duration::from_secs(20));
+    }
+}

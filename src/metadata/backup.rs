@@ -286,6 +286,29 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::metadata::image::PartitionImage;
+
+    #[test]
+    fn image_above_has_only_topics_with_newer_records() {
+        let ids = [1, 2].map(|number| crate::types::TopicId::new(Uuid::from_u128(number)).unwrap());
+        let with_epochs = |epochs: [i32; 2]| {
+            let mut backup = Backup::new(ClusterValue::new("x".to_owned(), 0), 9, 0);
+            for (id, epoch) in ids.into_iter().zip(epochs) {
+                let topic =
+                    serde_json::json!({"name": id, "created_ms": 0, "assignment": [[1]], "epochs": []});
+                backup.put(&Key::TopicById(id), topic);
+                let key = Key::Partition(id, 0);
+                backup.put(
+                    &key,
+                    PartitionImage { leader_epoch: LeaderEpoch(epoch), ..PartitionImage::default() },
+                );
+                backup.revisions.insert(name_of(&key), 5);
+            }
+            backup
+        };
+        let above = with_epochs([3, 4]).image_above(&with_epochs([3, 3]).image());
+        assert_eq!(above.topics.keys().collect::<Vec<_>>(), [&ids[1]]);
+    }
 
     #[test]
     fn backup_of_image_keeps_all_feature_levels() {

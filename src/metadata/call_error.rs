@@ -9,6 +9,10 @@ use super::error::MetadataError;
 
 /// In the message for a lease that does not exist.
 const LEASE_GONE: &str = "lease not found";
+/// In the message for a login at an etcd without authentication.
+pub(super) const NO_LOGINS: &str = "authentication is not enabled";
+/// In the message for a request without a login.
+pub(super) const LOGIN_NEEDED: &str = "user name is empty";
 
 /// Why a call failed. Retries, waits and responses to clients follow from this classification alone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +58,7 @@ impl CallError {
         if says(&[LEASE_GONE]) {
             return Self::LeaseGone;
         }
-        if says(&["authentication failed", "authentication is not enabled", "user name is empty"]) {
+        if says(&["authentication failed", NO_LOGINS, LOGIN_NEEDED]) {
             return Self::Operator(why);
         }
         if says(&["not supported for learner", "too many requests", "auth store is old"]) {
@@ -78,6 +82,11 @@ impl CallError {
     /// Whether the requested revision is compacted.
     pub fn is_compacted(&self) -> bool {
         matches!(self, Self::Request(why) if why.contains("compacted"))
+    }
+
+    /// Whether nothing shows that the server runs.
+    pub fn is_silence(&self) -> bool {
+        matches!(self, Self::Passing { why, .. } if !why.contains("etcdserver:"))
     }
 
     /// Whether the answer exceeded the client's limit.

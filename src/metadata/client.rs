@@ -13,7 +13,7 @@ use etcd_client::{
 };
 use parking_lot::Mutex;
 
-use super::call_error::CallError;
+use super::call_error::{CallError, LOGIN_NEEDED, NO_LOGINS};
 use super::error::MetadataError;
 use super::keys::prefix_end;
 use super::options::ConnectionOptions;
@@ -44,6 +44,7 @@ struct Inner {
 #[derive(Default)]
 struct CurrentClient {
     client: Option<Client>,
+    is_logged_in: bool,
     /// Index of the endpoint in use.
     endpoint: usize,
     /// Increases with each dropped client.
@@ -86,22 +87,28 @@ impl Connector {
             (endpoints.get(state.endpoint % endpoints.len()).cloned(), state.generation)
         };
         let endpoint = endpoint.ok_or_else(|| Error::InvalidArgs("no endpoint".into()))?;
-        let client = Client::connect([endpoint], Some(self.connect_options()?)).await?;
+        let (client, is_logged_in) =
+            match Client::connect([&endpoint], Some(self.connect_options(true)?)).await {
+                Err(error) if self.0.options.is_login_optional && error.to_string().contains(NO_LOGINS) => {
+                    (Client::connect([&endpoint], Some(self.connect_options(false)?)).await?, false)
+                }
+                connected => (connected?, self.0.options.user.is_some()),
+            };
         let mut state = self.0.state.lock();
         if state.generation == generation && state.client.is_none() {
-            state.client = Some(client.clone());
+            (state.client, state.is_logged_in) = (Some(client.clone()), is_logged_in);
         }
         Ok((client, generation))
     }
 
-    fn connect_options(&self) -> Result<ConnectOptions, Error> {
+    fn connect_options(&self, logs_in: bool) -> Result<ConnectOptions, Error> {
         let options = &self.0.options;
         let mut connect = ConnectOptions::new()
             .with_keep_alive(PING_INTERVAL, PING_TIMEOUT)
             .with_keep_alive_while_idle(false)
             .with_connect_timeout(options.request_timeout)
             .with_require_leader(true);
-        if let (Some(user), Some(password)) = (&options.user, &options.password) {
+        if logs_in && let (Some(user), Some(password)) = (&options.user, &options.password) {
             // The crate could renew an expired login, but only with the same password: a new connection reads it again.
             let unreadable = || Error::InvalidArgs("etcd.password cannot be read now".into());
             connect = connect.with_user(user, password.read().ok_or_else(unreadable)?);
@@ -110,6 +117,11 @@ impl Connector {
             connect = connect.with_tls(tls::read(tls)?);
         }
         Ok(connect)
+    }
+
+    /// Whether the last client has logged in.
+    pub(super) fn is_logged_in(&self) -> bool {
+        self.0.state.lock().is_logged_in
     }
 
     /// Drops the current client. Running calls keep it.
@@ -180,6 +192,13 @@ impl Connector {
                 let why = "no answer in time".to_owned();
                 (CallError::Passing { why, changed_nothing: false }, generation)
             }
+        };
+        let error = match error {
+            // Authentication was enabled after this client had connected.
+            CallError::Operator(why) if self.0.options.user.is_some() && why.contains(LOGIN_NEEDED) => {
+                CallError::Passing { why, changed_nothing: true }
+            }
+            error => error,
         };
         if matches!(error, CallError::Passing { .. }) {
             self.failed(generation);

@@ -15,6 +15,7 @@ use super::client::Connector;
 use super::context::EtcdContext;
 use super::error::MetadataError;
 use super::handle::{Inner, Metadata, Task};
+use super::members::Members;
 use super::options::MetadataOptions;
 use super::session::Session;
 use super::session::register::Registrar;
@@ -43,7 +44,7 @@ impl Metadata {
             counters: Arc::default(),
             clock: options.clock.clone(),
         };
-        let upkeep_options = options.upkeep;
+        let (upkeep_options, members) = (options.upkeep, Members::new(&options.connection)?);
         // Without a limit for etcd there is none for the first image either.
         let image_timeout =
             if options.start_timeout == Duration::MAX { Duration::MAX } else { FIRST_IMAGE_TIMEOUT };
@@ -84,7 +85,7 @@ impl Metadata {
             drop(written);
         });
         let (found, database) = watch::channel(EtcdDatabase::default());
-        runtime.spawn(upkeep::run(context.clone(), upkeep_options, found, feed_closing));
+        runtime.spawn(upkeep::run(context.clone(), members, upkeep_options, found, feed_closing));
         let metadata = Self(Arc::new(Inner {
             context,
             producer_ids: Arc::new(ProducerIds::new(state_file, first_producer_id)),

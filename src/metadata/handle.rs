@@ -103,7 +103,7 @@ impl Metadata {
 
     /// State of etcd's database, at most 30 s old.
     pub fn etcd_database(&self) -> EtcdDatabase {
-        *self.0.database.borrow()
+        self.0.database.borrow().clone()
     }
 
     /// Counters for metrics.

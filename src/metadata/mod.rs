@@ -29,6 +29,8 @@ pub mod image;
 pub mod inspect;
 pub mod kafka;
 pub mod keys;
+mod login;
+pub mod members;
 mod options;
 mod restored;
 mod session;

@@ -20,6 +20,8 @@ pub struct ConnectionOptions {
     /// User name, for servers with authentication.
     pub user: Option<String>,
     pub password: Option<Password>,
+    /// Whether a server without authentication is accepted although there is a user.
+    pub is_login_optional: bool,
     /// TLS; `None`: plain text.
     pub tls: Option<TlsOptions>,
     /// Maximum wait for one answer.
@@ -93,6 +95,8 @@ pub struct MetadataOptions {
     pub clock: Clock,
     /// Continue although etcd's revision went backwards.
     pub accept_rollback: bool,
+    /// `etcd.login.create`.
+    pub creates_login: bool,
     /// Monitoring and compaction of etcd's database.
     pub upkeep: UpkeepOptions,
     /// Continue although this etcd stores a Kubernetes control plane.
@@ -132,7 +136,14 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 impl ConnectionOptions {
     /// Plain text and no authentication.
     pub fn new(endpoints: Vec<String>) -> Self {
-        Self { endpoints, user: None, password: None, tls: None, request_timeout: REQUEST_TIMEOUT }
+        Self {
+            endpoints,
+            user: None,
+            password: None,
+            is_login_optional: false,
+            tls: None,
+            request_timeout: REQUEST_TIMEOUT,
+        }
     }
 }
 
@@ -168,6 +179,7 @@ impl MetadataOptions {
             state_dir,
             clock: Clock::system(),
             accept_rollback: false,
+            creates_login: false,
             upkeep: UpkeepOptions::default(),
             allow_kubernetes: false,
             start_timeout: Duration::from_secs(30),

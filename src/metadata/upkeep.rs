@@ -1,4 +1,4 @@
-//! Maintenance of etcd's database: monitors its size and, if the servers are dedicated to ketcd, compacts its history.
+//! Maintenance of etcd's database: monitors its size, alarms and members and, if the servers are dedicated to ketcd, compacts its history.
 
 use std::time::Duration;
 
@@ -10,10 +10,16 @@ use tracing::{info, warn};
 use super::call_error::CallError;
 use super::client::Connector;
 use super::context::EtcdContext;
+use super::members::Members;
 use super::options::UpkeepOptions;
 
+/// While a member is weak, so many checks fall into one interval.
+const CHECKS_WHILE_WEAK: u32 = 15;
+/// Checks in a row after which weak members are reported: a member that starts or restarts is no problem.
+const WEAK_CHECKS: u64 = 6;
+
 /// The database of the etcd server that this broker uses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EtcdDatabase {
     /// Its newest revision.
     pub revision: i64,
@@ -23,6 +29,10 @@ pub struct EtcdDatabase {
     pub quota_bytes: Option<u64>,
     /// The NOSPACE alarm is raised: etcd refuses every write until an operator disarms it.
     pub is_full: bool,
+    /// The CORRUPT alarm is raised.
+    pub is_corrupt: bool,
+    /// A sentence about each member that has been missing, learning or behind for a while.
+    pub weak_members: Vec<String>,
 }
 
 impl EtcdDatabase {
@@ -35,12 +45,13 @@ impl EtcdDatabase {
 /// Checks the database regularly until `stop`.
 pub(super) async fn run(
     context: EtcdContext,
+    members: Members,
     options: UpkeepOptions,
     database: watch::Sender<EtcdDatabase>,
     stop: CancellationToken,
 ) {
     let mut history = History { kept: options.history, remembered: None };
-    let mut is_refused = false;
+    let (mut is_refused, mut weak_checks) = (false, 0);
     loop {
         let found = match context.connector.database().await {
             Ok(found) => Some(found),
@@ -57,15 +68,24 @@ pub(super) async fn run(
             // The session reports an unavailable etcd.
             Err(_) => None,
         };
-        if let Some(found) = found {
+        if let Some(mut found) = found {
+            let weak = members.weak(&context.connector).await.unwrap_or_default();
+            weak_checks = if weak.is_empty() { 0 } else { weak_checks + 1 };
+            if weak_checks == WEAK_CHECKS {
+                warn!(members = weak.join("; "), "etcd has fewer members to lose");
+            }
+            if weak_checks >= WEAK_CHECKS {
+                found.weak_members = weak;
+            }
             if found.is_full && !database.borrow().is_full {
                 warn!(size_bytes = found.size_bytes, "etcd has raised its NOSPACE alarm: it refuses changes");
             }
+            let newest = found.revision;
             database.send_replace(found);
             let is_controller = || context.session.state(&context.cell.image()).is_controller();
             if options.is_dedicated
                 && is_controller()
-                && let Some(revision) = history.compact_at(context.clock.elapsed(), found.revision)
+                && let Some(revision) = history.compact_at(context.clock.elapsed(), newest)
             {
                 match context.connector.compact(revision).await {
                     Ok(()) => info!(revision, "history of etcd is compacted"),
@@ -75,9 +95,10 @@ pub(super) async fn run(
                 }
             }
         }
+        let pause = if weak_checks > 0 { options.interval / CHECKS_WHILE_WEAK } else { options.interval };
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(options.interval) => {}
+            () = tokio::time::sleep(pause) => {}
         }
     }
 }
@@ -88,12 +109,15 @@ impl Connector {
         self.call(|client: Client| async move {
             let mut client = client.maintenance_client();
             let status = client.status().await?;
-            let alarms = client.alarm(AlarmAction::Get, AlarmType::Nospace, None).await?;
+            let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await?;
+            let is_raised = |alarm| alarms.alarms().iter().any(|one| one.alarm() == alarm);
             Ok(EtcdDatabase {
                 revision: status.header().map_or(0, etcd_client::ResponseHeader::revision),
                 size_bytes: status.db_size().unsigned_abs(),
                 quota_bytes: Some(status.db_size_quota().unsigned_abs()).filter(|quota| *quota > 0),
-                is_full: alarms.alarms().iter().any(|one| one.alarm() == AlarmType::Nospace),
+                is_full: is_raised(AlarmType::Nospace),
+                is_corrupt: is_raised(AlarmType::Corrupt),
+                weak_members: Vec::new(),
             })
         })
         .await
@@ -159,7 +183,7 @@ mod tests {
     #[test]
     fn database_is_nearly_full_if_less_than_a_fifth_of_the_quota_is_left() {
         let database =
-            |size_bytes, quota_bytes| EtcdDatabase { revision: 1, size_bytes, quota_bytes, is_full: false };
+            |size_bytes, quota_bytes| EtcdDatabase { size_bytes, quota_bytes, ..EtcdDatabase::default() };
         assert!(!database(800, Some(1_000)).is_nearly_full());
         assert!(database(801, Some(1_000)).is_nearly_full());
         assert!(!database(801, None).is_nearly_full());

@@ -47,6 +47,29 @@ pub fn isr_size(image: &ClusterImage, isr: &[ReplicaEntry]) -> usize {
     isr.iter().filter(|entry| image.replica_data(**entry) != ReplicaData::MaybeLost).count()
 }
 
+/// The members of the ISR that run, have their data, and do not stop.
+pub fn staying(image: &ClusterImage, state: &PartitionImage) -> impl Iterator<Item = BrokerId> {
+    let intact = state.isr.iter().filter(|entry| image.replica_data(**entry) == ReplicaData::Intact);
+    intact.map(|entry| entry.id).filter(|id| image.brokers.get(id).is_some_and(|live| !live.stopping))
+}
+
+/// Whether the partition could take writes with acks=all without one of its replicas.
+pub fn has_replicas_to_spare(state: &PartitionImage, min_insync_replicas: usize) -> bool {
+    state.replicas.len() > min_isr_of(min_insync_replicas, state)
+}
+
+/// Whether the partition has enough in-sync replicas only with `broker`, although another replica could take its place (rule U6).
+pub fn needs(
+    image: &ClusterImage,
+    state: &PartitionImage,
+    broker: BrokerId,
+    min_insync_replicas: usize,
+) -> bool {
+    has_replicas_to_spare(state, min_insync_replicas)
+        && staying(image, state).any(|id| id == broker)
+        && staying(image, state).count() == min_isr_of(min_insync_replicas, state)
+}
+
 /// The ELR that belongs to a new ISR (rule U2): while the ISR is smaller than `min_isr`, its former members and the former ELR.
 /// Without entries that may have lost data, members of the new ISR, and brokers that are not replicas. `isr` has no entry that may
 /// have lost data, except its leader's.

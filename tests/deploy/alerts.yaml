@@ -33,6 +33,9 @@ tests:
       - {series: 'ketcd_log_directory_free_bytes{namespace="a", pod="ketcd-0"}', values: 10x60}
       - {series: 'ketcd_log_size_bytes{namespace="a", pod="ketcd-0"}', values: 90x60}
       - {series: 'ketcd_group_lag{namespace="a", pod="ketcd-0", group="g", topic="t", partition="0"}', values: 20000+100x60}
+      - {series: 'ketcd_problems{namespace="a", pod="ketcd-0", kind="etcd_members"}', values: 1x60}
+      - {series: 'ketcd_problems{namespace="a", pod="ketcd-1", kind="etcd_members"}', values: 1x60}
+      - {series: 'ketcd_problems{namespace="a", pod="ketcd-0", kind="etcd_corrupt"}', values: 1x60}
     promql_expr_test:
       - expr: sort_desc(count by (alertname) (ALERTS{alertstate="firing"}))
         eval_time: 50m
@@ -40,5 +43,7 @@ tests:
           - {labels: '{alertname="KetcdPartitionsOffline"}', value: 1}
           - {labels: '{alertname="KetcdNoController"}', value: 1}
           - {labels: '{alertname="KetcdWithoutEtcd"}', value: 1}
+          - {labels: '{alertname="KetcdEtcdMemberWeak"}', value: 1}
+          - {labels: '{alertname="KetcdEtcdAlarm"}', value: 1}
           - {labels: '{alertname="KetcdDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="KetcdGroupFallsBehind"}', value: 1}

@@ -34,6 +34,8 @@ fn environment(objects: &[Value], container: &Value, ordinal: u64) -> BTreeMap<S
     for variable in entries(&container["env"]) {
         let value = match &variable["value"] {
             Value::String(value) => value.clone(),
+            _ if variable["valueFrom"]["secretKeyRef"]["key"] == "user" => "root".to_owned(),
+            _ if variable["valueFrom"]["secretKeyRef"].is_object() => "secret".to_owned(),
             _ => field(variable["valueFrom"]["fieldRef"]["fieldPath"].as_str().unwrap(), ordinal),
         };
         environment.insert(variable["name"].as_str().unwrap().to_owned(), value);

@@ -42,14 +42,14 @@ fn inline_configuration(objects: &mut Vec<Value>) {
     let Some(position) = objects.iter().position(is_configuration) else { return };
     let mut data = objects.remove(position)["data"].take();
     remove_unused_protocols(&mut data);
-    let is_brokers =
-        |object: &&mut Value| object["kind"] == "StatefulSet" && object["metadata"]["name"] == "ketcd";
-    let brokers = objects.iter_mut().find(is_brokers).unwrap();
-    let container = brokers.pointer_mut("/spec/template/spec/containers/0").unwrap();
-    container.as_object_mut().unwrap().remove("envFrom");
-    let variables = container["env"].as_array_mut().unwrap();
-    for (name, value) in data.as_object().unwrap() {
-        variables.push(json!({"name": name, "value": value.as_str().unwrap().replace('$', "$$")}));
+    for object in objects {
+        let pod =
+            if object["kind"] == "CronJob" { "/spec/jobTemplate/spec/template" } else { "/spec/template" };
+        let Some(container) = object.pointer_mut(&format!("{pod}/spec/containers/0")) else { continue };
+        if container.as_object_mut().unwrap().remove("envFrom").is_some() {
+            let variable = |(name, value): (&String, &Value)| json!({"name": name, "value": value.as_str().unwrap().replace('$', "$$")});
+            container["env"].as_array_mut().unwrap().extend(data.as_object().unwrap().iter().map(variable));
+        }
     }
 }
 
@@ -59,6 +59,9 @@ fn comparable(mut objects: Vec<Value>) -> Vec<Value> {
     objects.retain(|object| object["kind"] != "Namespace");
     for object in &mut objects {
         object["metadata"].as_object_mut().unwrap().remove("namespace");
+        if object["metadata"]["annotations"] == json!({"helm.sh/resource-policy": "keep"}) {
+            object["metadata"].as_object_mut().unwrap().remove("annotations");
+        }
         // The default type of services.
         if object["kind"] == "Service" && object["spec"].get("type").is_none() {
             object["spec"]["type"] = "ClusterIP".into();
@@ -112,6 +115,8 @@ fn helm_refuses_values_that_broker_would_refuse() {
         ("config: {log.retention.hour: 3}", "log.retention.hour"),
         ("config: {min.insync.replicas: many}", "min.insync.replicas"),
         ("listeners: [{name: internal, port: 9092, type: route}]", "type"),
+        ("config: {log.retention.hours: zwei}", "log.retention.hours"),
+        ("config: {log.segment.bytes: 3 large}", "log.segment.bytes"),
         ("replica: 3", "replica"),
         // The etcd of the chart has no TLS.
         ("security: {tlsSecret: tls, usersSecret: users}", "etcd.type=external"),
@@ -138,6 +143,34 @@ fn values_of_user_reach_broker_unchanged() {
     assert_eq!(variable(&objects, "KETCD_LOG_SEGMENT_BYTES"), "1073741824");
     assert_eq!(variable(&objects, "KETCD_LOG_RETENTION_MS"), "7d");
     assert_eq!(variable(&objects, "KETCD_AUTO_REPLICA_REBALANCE_ENABLE"), "false");
+}
+
+#[test]
+fn all_pods_and_objects_get_placement_labels_and_annotations() {
+    let values = "{imagePullSecrets: [{name: registry}], nodeSelector: {pool: kafka}, tolerations: [{key: kafka, operator: Exists}], \
+        labels: {team: a}, annotations: {owner: b}, podAnnotations: {mesh: 'no'}, backup: {enabled: true}, \
+        monitoring: {enabled: true, labels: {release: prom}}, networkPolicy: {enabled: true}}";
+    let Some(rendered) = with_values(values) else { return };
+    let (objects, mut pods) = (rendered.unwrap(), 0);
+    for object in &objects {
+        assert_eq!(object["metadata"]["labels"]["team"], "a", "{object}");
+        assert_eq!(object["metadata"]["annotations"]["owner"], "b", "{object}");
+        let Some(pod) =
+            object.pointer("/spec/template").or(object.pointer("/spec/jobTemplate/spec/template"))
+        else {
+            continue;
+        };
+        assert_eq!(pod["metadata"]["labels"]["team"], "a", "{pod}");
+        assert_eq!(pod["metadata"]["annotations"]["mesh"], "no", "{pod}");
+        assert_eq!(pod["spec"]["imagePullSecrets"][0]["name"], "registry", "{pod}");
+        assert_eq!(pod["spec"]["nodeSelector"]["pool"], "kafka", "{pod}");
+        assert_eq!(pod["spec"]["tolerations"][0]["key"], "kafka", "{pod}");
+        pods += 1;
+    }
+    assert_eq!(pods, 4);
+    for kind in ["PodMonitor", "PrometheusRule"] {
+        assert_eq!(named(&objects, kind, "ketcd")["metadata"]["labels"]["release"], "prom");
+    }
 }
 
 /// `kubectl rollout undo` restores the template of the pods and nothing else.

@@ -8,8 +8,8 @@ use serde_json::Value;
 use crate::{etcd, skip};
 
 /// The overlays. The chart has an example of the same name for each.
-pub const OVERLAYS: [&str; 6] =
-    ["dev", "cluster", "production", "external-nodeport", "external-loadbalancer", "monitoring"];
+pub const OVERLAYS: [&str; 7] =
+    ["dev", "cluster", "production", "external-nodeport", "external-loadbalancer", "monitoring", "backup"];
 
 /// A program that `tests/setup/deploy.sh` installs. `None`: the test is skipped.
 pub fn program(name: &str) -> Option<PathBuf> {

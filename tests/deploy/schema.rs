@@ -6,12 +6,16 @@ use serde_json::{Map, Value, json};
 
 const FILE: &str = "deploy/helm/ketcd/values.schema.json";
 
+const SIZE: &str = "^(-?[0-9]+|[0-9.]+ *([kKmMgGtTpP][iI]?)?[bB]?)$";
+const TIME: &str = "^(-?[0-9]+|([0-9.]+ *(ms|msec|millis|s|sec|secs|seconds?|m|min|mins|minutes?|h|hr|hrs|hours?|d|days?|w|weeks?|M|months?|y|years?) *)+)$";
+
 /// The schema of the YAML value of `key`.
 fn schema_of(key: &Key) -> Value {
     let number = |kind: &str| match key.unit {
         Unit::None => json!({"type": kind}),
-        // Also accepts 7d or 64MiB.
-        _ => json!({"type": [kind, "string"]}),
+        // Also accepts 64MiB or 7d.
+        Unit::Bytes => json!({"type": [kind, "string"], "pattern": SIZE}),
+        _ => json!({"type": [kind, "string"], "pattern": TIME}),
     };
     let mut schema = match key.kind {
         Kind::Boolean => json!({"type": "boolean"}),

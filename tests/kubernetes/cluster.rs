@@ -3,11 +3,26 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::commands::{LIMIT, attempt, kubectl};
+use crate::commands::{LIMIT, attempt, kubectl, until_says};
 use crate::directory::{self, View};
 
 /// The time limit for steps that take a moment on an idle machine.
 pub const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The secret with which the bundled etcd asks for a login.
+pub fn create_login(namespace: &str) {
+    kubectl(
+        namespace,
+        &[
+            "create",
+            "secret",
+            "generic",
+            "ketcd-etcd-login",
+            "--from-literal=user=root",
+            "--from-literal=password=secret",
+        ],
+    );
+}
 
 /// The brokers of one namespace.
 pub struct Cluster {
@@ -18,6 +33,12 @@ pub struct Cluster {
 impl Cluster {
     /// Creates a namespace that allows only restricted pods, applies an overlay to it, and waits until its pods are ready.
     pub fn apply(overlay: &str, namespace: &str, brokers: i32) -> Self {
+        let _ = attempt("kubectl", &["create", "namespace", namespace]);
+        create_login(namespace);
+        Self::apply_without_login(overlay, namespace, brokers)
+    }
+
+    pub fn apply_without_login(overlay: &str, namespace: &str, brokers: i32) -> Self {
         // The namespace exists already if the overlay contains it.
         let _ = attempt("kubectl", &["create", "namespace", namespace]);
         let restricted = "pod-security.kubernetes.io/enforce=restricted";
@@ -28,6 +49,23 @@ impl Cluster {
         cluster
     }
 
+    /// Runs kubectl with the words of `command`.
+    pub fn kubectl(&self, command: &str) -> String {
+        self.attempt(command).unwrap_or_else(|error| panic!("kubectl {command}: {error}"))
+    }
+
+    pub fn attempt(&self, command: &str) -> Result<String, String> {
+        attempt(
+            "kubectl",
+            &["--namespace", &self.namespace].into_iter().chain(command.split(' ')).collect::<Vec<_>>(),
+        )
+    }
+
+    /// Waits until `ketcd cluster health` in a pod says this.
+    pub fn until_health(&self, pod: &str, part: &str) -> String {
+        until_says(part, || self.attempt(&format!("exec {pod} -- ketcd cluster health")))
+    }
+
     /// Waits until all pods of every StatefulSet are ready and have the newest template.
     pub fn until_rolled_out(&self) {
         for set in kubectl(&self.namespace, &["get", "statefulsets", "-o", "name"]).lines() {
@@ -35,7 +73,7 @@ impl Cluster {
         }
     }
 
-    /// Deletes the namespace with everything in it. Kubernetes takes about 15 s for that; this does not wait.
+    /// Deletes the namespace with everything in it. Brokers that are needed take 90 s for that; this does not wait.
     pub fn delete(self) {
         kubectl(&self.namespace, &["delete", "namespace", &self.namespace, "--wait=false"]);
     }

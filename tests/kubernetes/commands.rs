@@ -16,7 +16,11 @@ pub fn run(program: &str, arguments: &[&str]) -> String {
 pub fn attempt(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = Command::new(program).args(arguments).output().map_err(|error| error.to_string())?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    if output.status.success() {
+        Ok(text(&output.stdout))
+    } else {
+        Err(text(&[output.stdout, output.stderr].concat()))
+    }
 }
 
 /// Runs a script of `tests/kubernetes/cluster/`.
@@ -28,6 +32,19 @@ pub fn script(name: &str, arguments: &[&str]) -> String {
 /// Runs kubectl for one namespace.
 pub fn kubectl(namespace: &str, arguments: &[&str]) -> String {
     run("kubectl", &[&["--namespace", namespace], arguments].concat())
+}
+
+/// Repeats a question until its answer contains `part`. Errors count as answers.
+pub fn until_says(part: &str, mut ask: impl FnMut() -> Result<String, String>) -> String {
+    let begun = Instant::now();
+    loop {
+        let answer = ask().unwrap_or_else(|error| error);
+        if answer.contains(part) {
+            return answer;
+        }
+        assert!(begun.elapsed() < Duration::from_secs(180), "no {part:?} in:\n{answer}");
+        std::thread::sleep(Duration::from_millis(500));
+    }
 }
 
 /// Prints how long a step took.

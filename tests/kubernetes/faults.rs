@@ -35,7 +35,7 @@ fn until_refused(pod: &str) {
     }
 }
 
-fn longest_pause(load: &Load, since_ms: u64) -> u64 {
+pub fn longest_pause(load: &Load, since_ms: u64) -> u64 {
     let mut last = BTreeMap::new();
     let mut longest = 0;
     for entry in load.history.entries() {
@@ -66,7 +66,7 @@ async fn faults_of_pods_and_nodes_lose_no_acknowledged_record() {
     })
     .await;
 
-    after("a mistake in the configuration, and back", &cluster, &load, || {
+    after("two mistakes in the configuration, and back", &cluster, &load, || {
         kubectl(NAMESPACE, &["apply", "-k", "tests/kubernetes/mistake"]);
         until_refused("ketcd-2");
         let ready = "jsonpath={.status.readyReplicas}";
@@ -75,7 +75,11 @@ async fn faults_of_pods_and_nodes_lose_no_acknowledged_record() {
             "2",
             "the other brokers keep running"
         );
-        kubectl(NAMESPACE, &["apply", "-k", "deploy/kubernetes/overlays/cluster"]);
+        let described = kubectl(NAMESPACE, &["describe", "pod", "ketcd-2"]);
+        assert!(described.contains("log.retention.hours"), "the reason is shown: {described}");
+        // After a second mistake, `rollout undo` alone would return to the first.
+        kubectl(NAMESPACE, &["set", "env", "statefulset/ketcd", "KETCD_NUM_PARTITIONS=few"]);
+        kubectl(NAMESPACE, &["rollout", "undo", "statefulset/ketcd", "--to-revision=2"]);
         kubectl(NAMESPACE, &["rollout", "status", "statefulset/ketcd", LIMIT]);
     })
     .await;
@@ -109,6 +113,7 @@ async fn faults_of_pods_and_nodes_lose_no_acknowledged_record() {
 
     after("a member of etcd is lost", &cluster, &load, at(&["delete", "pod", "ketcd-etcd-0", "--now"])).await;
 
+    // They stop one after the other, each when the others can go on.
     let all = [&["delete", "pods"], &BROKERS[..]].concat();
     after("all brokers are deleted at once", &cluster, &load, at(&all)).await;
 

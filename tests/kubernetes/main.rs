@@ -35,7 +35,9 @@ mod replicas;
 
 mod cluster;
 mod commands;
+mod etcd_members;
 mod faults;
+mod guards;
 mod outside;
 mod overlays;
 mod readme;

@@ -38,5 +38,8 @@ fn a_client_outside_produces_to_every_broker_through_node_ports() {
         records.lines().collect::<BTreeSet<_>>(),
         BTreeSet::from(["record-0", "record-1", "record-2"])
     );
+    assert!(cluster.until_health("ketcd-0", "3 brokers").contains("  healthy"));
+    cluster.kubectl("scale statefulset/ketcd --replicas=4");
+    cluster.until_health("ketcd-0", ":31095, where connections are refused");
     cluster.delete();
 }

@@ -19,6 +19,7 @@ crate::on_every_server!(
     periodic_full_reads_find_no_difference,
     wait_for_ends_at_revision_of_another_writer,
     silent_watch_is_opened_again,
+    image_that_has_caught_up_has_the_last_change,
 );
 
 fn topic_puts(n: usize) -> [TxnOp; 2] {
@@ -139,6 +140,15 @@ async fn wait_for_ends_at_revision_of_another_writer(server: &mut Server) {
     assert!(metadata.image().revision >= revision);
     let never = metadata.wait_for(revision + 1_000, Duration::from_millis(200)).await;
     assert!(never.unwrap_err().retriable());
+}
+
+async fn image_that_has_caught_up_has_the_last_change(server: &mut Server) {
+    let other = Broker::start(&server.endpoint(), 2).await;
+    // etcd serves a new watch up to 100 ms late.
+    let broker = Broker::start(&server.endpoint(), 1).await;
+    let revision = other.metadata.set_flags(true, false).await.unwrap();
+    broker.metadata.catch_up().await.unwrap();
+    assert!(broker.metadata.image().revision >= revision);
 }
 
 /// The server answers calls, but its watch no longer delivers. The next full read is minutes away.

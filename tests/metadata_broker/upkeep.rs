@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
-use etcd_client::{AlarmAction, AlarmType, GetOptions};
+use etcd_client::{AlarmAction, AlarmType, GetOptions, MemberAddOptions};
 use ketcd::metadata::MetadataOptions;
 
 use crate::server::{Broker, Server};
 
-crate::on_real_servers!(full_database_is_reported_until_its_alarm_is_disarmed, controller_compacts_history);
+crate::on_real_servers!(
+    full_database_is_reported_until_its_alarm_is_disarmed,
+    member_that_does_not_vote_is_reported,
+    controller_compacts_history
+);
 
 fn often(options: &mut MetadataOptions) {
     options.upkeep.interval = Duration::from_millis(50);
@@ -22,6 +26,20 @@ async fn full_database_is_reported_until_its_alarm_is_disarmed(server: &mut Serv
     broker.until("the alarm", |metadata| metadata.etcd_database().is_full).await;
     client.alarm(AlarmAction::Deactivate, AlarmType::Nospace, None).await.unwrap();
     broker.until("the end of the alarm", |metadata| !metadata.etcd_database().is_full).await;
+    client.alarm(AlarmAction::Activate, AlarmType::Corrupt, None).await.unwrap();
+    broker.until("the other alarm", |metadata| metadata.etcd_database().is_corrupt).await;
+}
+
+async fn member_that_does_not_vote_is_reported(server: &mut Server) {
+    let broker = Broker::start_with(&server.endpoint(), 1, often).await;
+    // It never starts: this test holds its port.
+    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (peer, learner) =
+        (format!("http://{}", port.local_addr().unwrap()), MemberAddOptions::new().with_is_learner());
+    server.client().await.member_add([peer.clone()], Some(learner)).await.unwrap();
+    broker
+        .until("the member", |metadata| metadata.etcd_database().weak_members.concat().contains(&peer))
+        .await;
 }
 
 async fn controller_compacts_history(server: &mut Server) {

@@ -1,10 +1,10 @@
-//! The password for etcd changes while a broker runs.
+//! The login for etcd: a broker creates it, and it changes while a broker runs.
 
 use etcd_client::{Client, ConnectOptions};
 use ketcd::protocol::error::ErrorCode;
 
 use crate::etcd::{RealEtcd, Release};
-use crate::node::Node;
+use crate::node::{Node, START_DEADLINE};
 use crate::outage::created_now;
 use crate::{kafka, skip};
 
@@ -40,4 +40,47 @@ async fn changed_password_is_read_from_its_file_without_a_restart() {
         created_now(&node.bootstrap(), "after").await;
         assert_eq!(node.lines_with(0, "registration is gone"), 0, "the session went on:\n{}", node.output());
     }
+}
+
+const CREATES_LOGIN: [&str; 3] = ["etcd.login.create=true", "etcd.user=root", "etcd.password=secret"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_brokers_enable_authentication() {
+    let etcd = match RealEtcd::start(Release::Current).await {
+        Ok(etcd) => etcd,
+        Err(why) => return skip::skip(&why),
+    };
+    let data = tempfile::tempdir().unwrap();
+    let mut nodes = ["node.id=1", "node.id=2", "node.id=3"].map(|id| {
+        Node::broker(&data.path().join(id), &etcd.endpoint(), &[&CREATES_LOGIN[..], &[id]].concat())
+    });
+    nodes.iter_mut().for_each(Node::spawn);
+    for (node, topic) in nodes.iter().zip(["a", "b", "c"]) {
+        node.wait_for_line(0, "broker serves", START_DEADLINE);
+        kafka::created(&node.bootstrap(), topic, 1, &[]).await;
+    }
+    let refused = etcd.client().await.get("/ketcd/ketcd/cluster", None).await.unwrap_err();
+    assert!(refused.to_string().contains("user name is empty"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn running_cluster_stays_open_until_an_operator_enables_authentication() {
+    let etcd = match RealEtcd::start(Release::Current).await {
+        Ok(etcd) => etcd,
+        Err(why) => return skip::skip(&why),
+    };
+    let data = tempfile::tempdir().unwrap();
+    let mut old = Node::broker(&data.path().join("1"), &etcd.endpoint(), &["node.id=1"]).started();
+    let settings = [&CREATES_LOGIN[..], &["node.id=2"]].concat();
+    let new = Node::broker(&data.path().join("2"), &etcd.endpoint(), &settings).started();
+    kafka::created(&old.bootstrap(), "before", 1, &[]).await;
+    assert!(old.stop().success());
+
+    let mut client = etcd.client().await;
+    client.user_add("root", "secret", None).await.unwrap();
+    client.role_add("root").await.unwrap();
+    client.user_grant_role("root", "root").await.unwrap();
+    client.auth_enable().await.unwrap();
+    kafka::created(&new.bootstrap(), "after", 1, &[]).await;
+    assert_eq!(new.lines_with(0, "registration is gone"), 0, "the session went on:\n{}", new.output());
 }

@@ -100,3 +100,13 @@ fn sigbus_ends_the_process_with_one_line_that_states_the_reason() {
     assert_eq!(node.wait(LIMIT).code(), Some(135), "{}", node.output());
     assert_eq!((node.line_count() - before, node.lines_with(before, "SIGBUS")), (1, 1), "{}", node.output());
 }
+
+#[test]
+fn log_directory_that_cannot_be_written_gets_a_hint() {
+    // Also root cannot create a directory in a file.
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut node = Node::broker(&file.path().join("log"), "embedded", &["node.id=1"]);
+    node.spawn();
+    assert_eq!(node.wait(LIMIT).code(), Some(78), "{}", node.output());
+    assert!(node.output().contains("not mounted read-only"), "{}", node.output());
+}

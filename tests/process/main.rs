@@ -19,6 +19,7 @@ mod admin_port;
 mod crash;
 mod data_commands;
 mod doctor;
+mod etcd_members;
 mod etcd_password;
 mod exit_codes;
 mod failover;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use ketcd::protocol::error::ErrorCode;
 
 use crate::kafka::{self, Producer};
-use crate::node::{Node, ketcd};
-use crate::{SOON, skip};
+use crate::node::{END_DEADLINE, Node, ketcd};
+use crate::skip;
 
 /// Creations that are counted. The cheapest one is taken: periodic work falls into some of them.
 const COUNTED: usize = 15;
@@ -104,6 +104,6 @@ async fn many_topics_get_few_log_lines_and_metrics_only_if_used() {
     arguments.extend(names.iter().map(String::as_str));
     let (code, output) = ketcd(&arguments);
     assert_eq!(code, Some(0), "{output}");
-    node.wait_for_line(lines_before, "deleted 1000 topics", SOON);
+    node.wait_for_line(lines_before, "deleted 1000 topics", END_DEADLINE);
     assert_eq!(node.lines_with(lines_before, "the cluster was changed"), 1, "{}", node.output());
 }

@@ -14,6 +14,7 @@ const TESTS: &[(&str, &str)] = &[
     ("E12", "recreated_topic_is_empty_and_has_another_id"),
     ("L2", "follower_copies_all_bytes_and_the_high_watermark"),
     ("F6", "follower_limits_high_watermark_to_its_log_end"),
+    ("U6", "of_two_brokers_that_stop_together_one_waits_until_a_second_signal"),
     ("C5", "offsets_committed_at_any_version_are_fetched_at_any_version"),
     ("C6", "a_flipped_bit_in_a_sealed_segment_is_never_served"),
     ("T10", "recovery_rebuilds_missing_indexes_and_snapshots"),

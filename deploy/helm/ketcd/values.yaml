@@ -6,7 +6,19 @@ image:
   tag: ""
   pullPolicy: IfNotPresent
 
+imagePullSecrets: []
+#  - name: registry
+
 replicas: 3
+
+# For all pods.
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
+
+# For all objects, and the labels also for their pods.
+labels: {}
+annotations: {}
 
 # Any key of `ketcd config list`, by Kafka's name. A change restarts the brokers one by one, and `kubectl rollout undo` takes it back.
 config: {}
@@ -41,6 +53,7 @@ listeners:
 etcd:
   # bundled: three members of this chart. external: those at `endpoints`, never the control plane's.
   # embedded: inside of the only broker, for development.
+  # A bundled one asks for a login if the secret RELEASE-etcd-login exists: see docs/kubernetes.md.
   type: bundled
   endpoints: []
   # A secret with ca.crt, tls.crt and tls.key for external endpoints.
@@ -56,6 +69,7 @@ security:
   usersSecret: ""
 
 storage:
+  # Of new claims. docs/kubernetes.md says how to change it later.
   size: 10Gi
   # Empty: the cluster's default.
   className: ""
@@ -78,3 +92,13 @@ networkPolicy:
 # A PodMonitor, alerts and a dashboard for the Prometheus operator.
 monitoring:
   enabled: false
+  # kube-prometheus-stack takes only objects with the name of its release.
+  labels:
+    release: kube-prometheus-stack
+
+# Backups of the metadata on a claim of their own, and a job that restores the last one.
+backup:
+  enabled: false
+  schedule: "17 * * * *"
+  keep: 48
+  storage: 5Gi

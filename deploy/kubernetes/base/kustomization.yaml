@@ -29,5 +29,7 @@ configMapGenerator:
       - KETCD_INTER_BROKER_LISTENER_NAME=INTERNAL
       # As long as it takes: to start the container again would not help.
       - KETCD_INITIAL_BROKER_REGISTRATION_TIMEOUT_MS=-1
+      # 30 s less than terminationGracePeriodSeconds.
+      - KETCD_CONTROLLED_SHUTDOWN_WAIT_MS=90000
       # The kubelet's probes and Prometheus come from outside of the pod.
       - KETCD_ADMIN_LISTEN=:9192

@@ -22,7 +22,7 @@ spec:
       automountServiceAccountToken: false
       # Kubernetes' variables for services (KETCD_PORT, ...) look like configuration.
       enableServiceLinks: false
-      # Leaderships and groups are handed over, logs are flushed.
+      # The broker waits while it is needed (controlled.shutdown.wait.ms), hands over leaderships and groups, and flushes its logs.
       terminationGracePeriodSeconds: 120
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
@@ -46,6 +46,8 @@ spec:
           image: ketcd:0.1.0
           imagePullPolicy: IfNotPresent
           args: [broker]
+          # `kubectl describe` shows why a start failed.
+          terminationMessagePolicy: FallbackToLogsOnError
           envFrom:
             - configMapRef:
                 name: ketcd

@@ -3,11 +3,13 @@
 //! [`run`] watches the images for partitions without a leader ([`vacant`], pure), and sends the ballots that
 //! [`crate::replication::election`] decides. No controller is needed: the first valid ballot wins in etcd, and the broker takes
 //! the role from the image that shows it, never from the response to the ballot. [`evidence`] detects dead processes before their
-//! lease ends, [`absent`] delays responses that would name a dead leader, and [`drain`] hands leaderships over.
+//! lease ends, [`absent`] delays responses that would name a dead leader, [`drain`] hands leaderships over, and
+//! [`needed`] delays a stop until that is safe.
 
 pub mod absent;
 pub mod drain;
 pub mod evidence;
+pub mod needed;
 mod vacant;
 
 use std::collections::BTreeMap;

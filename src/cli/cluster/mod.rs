@@ -10,6 +10,7 @@ mod unregister;
 use std::collections::BTreeMap;
 
 use super::topic::list::is_under_replicated;
+use crate::broker::problems::Kind;
 use crate::cli::prelude::*;
 use crate::protocol::peer::messages::metadata_response::MetadataResponsePartition;
 use look::{BrokerProblem, Seen};
@@ -134,16 +135,7 @@ fn report(seen: Seen) -> Report {
     if metadata.controller_id.0 < 0 {
         problems.push("no controller is elected".to_owned());
     }
-    for Broker { id, host, port, reachable, fenced, .. } in &brokers {
-        problems.extend(match (fenced, reachable) {
-            (true, _) if host.is_empty() => {
-                Some(format!("broker {id} is away: it has replicas and is not registered"))
-            }
-            (true, _) => Some(format!("broker {id} is away: it was last seen at {host}:{port}")),
-            (false, false) => Some(format!("broker {id} cannot be reached at {host}:{port}")),
-            (false, true) => None,
-        });
-    }
+    problems.extend(brokers.iter().filter_map(absence));
     problems
         .extend(seen.problems.iter().map(|problem| format!("broker {}: {}", problem.broker, problem.text)));
     for (places, what) in [
@@ -172,6 +164,23 @@ fn report(seen: Seen) -> Report {
         under_replicated_partitions: behind.len(),
         broker_problems: seen.problems,
     }
+}
+
+/// What is wrong with a broker that does not answer, and the repair.
+fn absence(broker: &Broker) -> Option<String> {
+    let Broker { id, host, port, .. } = broker;
+    if !broker.fenced {
+        return (!broker.reachable).then(|| format!("broker {id} cannot be reached at {host}:{port}"));
+    }
+    let seen = match host.as_str() {
+        "" => "it has replicas and is not registered".to_owned(),
+        _ => format!("it was last seen at {host}:{port}"),
+    };
+    let repair = match broker.replicas {
+        0 => format!("unregister {id}"),
+        _ => format!("drain {id} --replicas --wait"),
+    };
+    Some(format!("broker {id} is away: {seen}; start it, or if it is gone for good: ketcd cluster {repair}"))
 }
 
 /// All brokers: registered ones, fenced ones, and those that only have replicas.
@@ -258,8 +267,13 @@ fn brokers_table(report: &Report) -> Table {
     table.wide(&["REPLICAS", "CONTROLLER"]).rows(&report.brokers, |broker| {
         let address = (!broker.host.is_empty()).then(|| format!("{}:{}", broker.host, broker.port));
         let disk = broker.size_bytes.map(output::bytes);
+        let reports = |kind: Kind| {
+            report.broker_problems.iter().any(|it| it.broker == broker.id && it.kind == kind.name())
+        };
         let state = match (broker.fenced, broker.reachable) {
             (true, _) => "away",
+            (false, true) if reports(Kind::Draining) => "draining",
+            (false, true) if reports(Kind::Drained) => "drained",
             (false, true) => "ok",
             (false, false) => "unreachable",
         };

@@ -55,7 +55,7 @@ Examples:
 Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the logs of each partition, and the most
 complete one leads.")]
 pub struct RestoreArgs {
-    /// Backups, or the first of log.dirs of brokers
+    /// Backups, directories of backups, or the first of log.dirs of brokers
     #[arg(value_name = "FILE|DIR", required_unless_present = "accept")]
     from: Vec<PathBuf>,
     /// Replace the metadata if the etcd has the cluster already; brokers may run
@@ -112,26 +112,43 @@ fn name_of(backup: &Backup) -> String {
     format!("{FILE_NAME}.{}.{}.{}", backup.revision, backup.cluster_id, backup.taken_ms)
 }
 
-/// Removes the backups of the cluster that are older than `newest`, except the last ones. The time counts, not the revision: an etcd that was
-/// restored or replaced begins again with lower revisions.
-fn remove_old(directory: &Path, newest: &Backup, keep: u32) -> std::io::Result<()> {
+/// Removes the backups of the cluster that are older than `newest`, except the last ones.
+fn remove_old(directory: &Path, newest: &Backup, keep: u32) -> io::Result<()> {
+    let is_older = |backup: &Backup| {
+        backup.cluster_id == newest.cluster_id && backup != newest && backup.taken_ms <= newest.taken_ms
+    };
+    let kept = usize::try_from(keep).unwrap_or(usize::MAX).saturating_sub(1);
+    backups_in(directory, is_older)?.iter().skip(kept).try_for_each(|path| small_file::remove(path))
+}
+
+/// The wanted backups in a directory, the last one first. The time counts, not the revision: an etcd that was restored or replaced begins again
+/// with lower revisions.
+fn backups_in(directory: &Path, is_wanted: impl Fn(&Backup) -> bool) -> io::Result<Vec<PathBuf>> {
     let volume = Volume::open(directory)?;
     let is_backup = |name: &str| {
         let revision =
             name.strip_prefix(FILE_NAME).and_then(|name| name.strip_prefix('.')?.split('.').next());
         revision.is_some_and(|revision| revision.parse::<i64>().is_ok())
     };
-    let mut old = Vec::new();
+    let mut found = Vec::new();
     for entry in volume.list("")?.unwrap_or_default().into_iter().filter(|entry| is_backup(&entry.name)) {
         let backup = volume.read(&entry.name)?.and_then(|bytes| Backup::decode(&bytes).ok());
-        let is_older = |backup: &Backup| {
-            backup.cluster_id == newest.cluster_id && backup != newest && backup.taken_ms <= newest.taken_ms
-        };
-        old.extend(backup.filter(is_older).map(|backup| (backup.taken_ms, entry.name)));
+        found.extend(backup.filter(&is_wanted).map(|backup| (backup.taken_ms, entry.name)));
     }
-    old.sort_unstable_by(|a, b| b.cmp(a));
-    let kept = usize::try_from(keep).unwrap_or(usize::MAX).saturating_sub(1);
-    old.iter().skip(kept).try_for_each(|(_, name)| volume.remove_file(name))
+    found.sort_unstable_by(|a, b| b.cmp(a));
+    Ok(found.into_iter().map(|(_, name)| directory.join(name)).collect())
+}
+
+/// The file that a path means: in a directory, the copy of a broker, or else the last backup.
+fn file_at(path: &Path) -> Outcome<PathBuf> {
+    let copy = path.join(FILE_NAME);
+    if !read::is_directory(path) {
+        return Ok(path.to_owned());
+    } else if read::exists(&copy) {
+        return Ok(copy);
+    }
+    let backups = backups_in(path, |_| true).map_err(|error| CliError::cannot_read(path, &error))?;
+    Ok(backups.into_iter().next().unwrap_or(copy))
 }
 
 /// Runs `ketcd meta restore`.
@@ -142,7 +159,7 @@ pub async fn restore(args: RestoreArgs) -> Outcome {
     let mut newest: Option<(Backup, PathBuf)> = None;
     let mut last_taken_ms = 0;
     for path in &args.from {
-        let path = if read::is_directory(path) { path.join(FILE_NAME) } else { path.clone() };
+        let path = file_at(path)?;
         let backup = read_backup(&path)?;
         eprintln!("{}: {}", path.display(), describe(&backup));
         if let Some((other, at)) =

@@ -29,13 +29,13 @@ pub struct EtcdArgs {
     #[arg(long, value_name = "NAME", env = "KETCD_ETCD_USER")]
     user: Option<String>,
     /// PEM file with the CA certificates of the etcd servers
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", env = "KETCD_ETCD_TLS_CA")]
     ca: Option<PathBuf>,
     /// PEM file with the client certificate for etcd
-    #[arg(long, value_name = "FILE", requires = "key")]
+    #[arg(long, value_name = "FILE", env = "KETCD_ETCD_TLS_CERT", requires = "key")]
     cert: Option<PathBuf>,
     /// PEM file with the private key of the client certificate
-    #[arg(long, value_name = "FILE", requires = "cert")]
+    #[arg(long, value_name = "FILE", env = "KETCD_ETCD_TLS_KEY", requires = "cert")]
     key: Option<PathBuf>,
     /// Timeout for responses
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = humantime::parse_duration)]
@@ -48,7 +48,7 @@ impl EtcdArgs {
         StoredCluster::new(self.connection(), self.keys()).map_err(|error| self.error(&error))
     }
 
-    fn connection(&self) -> ConnectionOptions {
+    pub fn connection(&self) -> ConnectionOptions {
         let endpoints =
             self.endpoints.split(',').map(|one| one.trim().to_owned()).filter(|one| !one.is_empty());
         let https = self.endpoints.contains("https://");
@@ -61,6 +61,7 @@ impl EtcdArgs {
             endpoints: endpoints.collect(),
             user: self.user.clone(),
             password: std::env::var("KETCD_ETCD_PASSWORD").ok().map(Into::into),
+            is_login_optional: true,
             tls,
             request_timeout: self.timeout,
         }

@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod etcd;
+mod join;
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -30,6 +31,8 @@ commands! {
         Backup(backup::BackupArgs) => backup::backup,
         /// Write a backup into the etcd that replaces a lost one
         Restore(backup::RestoreArgs) => backup::restore,
+        /// Prepare the start of a member of etcd, so that one that has lost its data joins again
+        Join(join::JoinArgs) => join::run,
     }
 }
 

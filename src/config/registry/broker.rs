@@ -54,6 +54,9 @@ keys! {
         /// content of the file, host or host:port. The broker reads the file again while it runs. Until the file exists, the listener is not
         /// advertised.
         advertised_listeners: Vec<AdvertisedListener> = "advertised.listeners (list not-empty high see=listeners)", set_later;
+        /// Listeners to whose advertised addresses the broker connects after its start. It reports a problem while the connection is refused, as
+        /// at a node port without a Service.
+        checked_listeners: Vec<String> = "advertised.listeners.checked (list ketcd see=advertised.listeners)";
         /// How this broker connects to others.
         between_brokers: ClientKeys;
         /// Who may do what; `None`: every client may do everything.
@@ -167,6 +170,9 @@ keys! {
         prefix: String = "etcd.prefix (string ketcd see=cluster.name)", set_later;
         /// User name for etcd. Unset: no authentication.
         credentials: Option<(String, String)> = "etcd.user (string ketcd)", set_later;
+        /// For an etcd of this cluster alone. If it has no authentication and no other broker is registered, the broker creates the user root with
+        /// etcd.password and enables authentication. Until then it works without a login. The password may be sent without TLS.
+        creates_login: bool = "etcd.login.create = false (boolean ketcd see=etcd.user,etcd.password)";
         /// PEM file with the CA certificates of the etcd servers.
         tls_ca: Option<PathBuf> = "etcd.tls.ca (string ketcd)";
         /// PEM file with the client certificate of this broker for etcd.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::table::keys;
 use crate::config::key::short_class;
+use crate::config::value::Value;
 
 keys! {
     /// Configuration of replication.
@@ -37,6 +38,10 @@ keys! {
             |seconds| Duration::from_secs(seconds.into());
         /// Transfer the leadership of partitions to other brokers before a broker stops.
         controlled_shutdown: bool = "controlled.shutdown.enable = true (boolean)";
+        /// Longest time that a broker goes on serving after SIGTERM while partitions would have fewer than min.insync.replicas in sync without
+        /// it. A second signal ends the wait. Unset: 20 seconds in a pod of a StatefulSet, else 0.
+        shutdown_wait: Option<Duration> = "controlled.shutdown.wait.ms (long >=0 ketcd see=controlled.shutdown.enable)",
+            |ms| (ms != Value::UNSET).then(|| ms.into());
         /// The replica from which a consumer reads. RackAwareReplicaSelector: one in the consumer's rack (client.rack). Unset: the leader.
         followers_serve: bool = "replica.selector.class (string \
             class=org.apache.kafka.common.replica.RackAwareReplicaSelector|org.apache.kafka.common.replica.LeaderSelector \
@@ -60,5 +65,12 @@ keys! {
             (boolean cluster-wide ketcd see=ketcd.rebalance,auto.leader.rebalance.enable)";
         /// Maximum number of partitions whose replicas the controller moves at a time.
         partitions_max: usize = "max.moving.partitions = 10 (int >=1 cluster-wide ketcd)";
+        /// The controller gives the replicas of a broker to others when it has been away for this time, and then unregisters it. A new
+        /// controller counts from the beginning. -1: never.
+        replace_after: Option<Duration> = "replica.replacement.delay.ms = 900000 \
+            (long >=-1 cluster-wide ketcd see=replica.replacement.disk.percent,max.moving.partitions)",
+            |ms| ms.unless(|ms| ms < 0);
+        /// A broker gets such replicas only while its disks stay filled to less than this.
+        disk_percent_max: usize = "replica.replacement.disk.percent = 90 (int 0..100 cluster-wide ketcd see=replica.replacement.delay.ms)";
     }
 }

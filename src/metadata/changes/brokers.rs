@@ -5,11 +5,11 @@ use std::sync::Arc;
 use super::{Decision, Present};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
-use crate::metadata::image::{Endpoint, ReplicaEntry};
+use crate::metadata::image::{ClusterImage, Endpoint, ReplicaEntry};
 use crate::metadata::keys::{BrokerImage, BrokerMetaValue, Key, Record};
 use crate::metadata::session::Directories;
 use crate::metadata::txn::{Guard, GuardedTxn, Outcome, shapes};
-use crate::types::BrokerId;
+use crate::types::{BrokerEpoch, BrokerId};
 
 impl Metadata {
     /// Sets the flags of this broker's registration: draining (it accepts no leaderships) and stopping (it leaves every ISR and joins
@@ -35,22 +35,37 @@ impl Metadata {
         self.change_registration(|value| value.endpoints = endpoints).await
     }
 
+    /// Sets both flags of [`Metadata::set_flags`], unless a registration differs from that in `image` (rule U6). Returns whether they are set.
+    pub async fn stop_if_brokers_are_as_in(&self, image: Arc<ClusterImage>) -> Result<bool, MetadataError> {
+        let stop = |value: &mut BrokerImage| (value.draining, value.stopping) = (true, true);
+        let (session, id) = (Arc::clone(&self.0.context.session), self.broker_id());
+        let changed = self.change(Key::BrokerLive(id), move |now| {
+            if !now.image.has_same_brokers(&image) {
+                return Ok(Decision::Stands);
+            }
+            let mut wanted = session.registration.lock().clone();
+            stop(&mut wanted);
+            let Some(txn) = rewrite_registration(now, id, session.epoch(), wanted)? else {
+                return Ok(Decision::Stands);
+            };
+            Ok::<_, MetadataError>(Decision::Write(shapes::with_unchanged_brokers(txn, &now.keys, &image)))
+        });
+        changed.await?;
+        let is_set = self.image().brokers.get(&id).is_some_and(|live| live.stopping);
+        if is_set {
+            stop(&mut self.0.context.session.registration.lock());
+        }
+        Ok(is_set)
+    }
+
     async fn change_registration(&self, change: impl FnOnce(&mut BrokerImage)) -> Result<i64, MetadataError> {
         let session = Arc::clone(&self.0.context.session);
+        // If the broker is not registered now, its next registration will contain the change.
         change(&mut session.registration.lock());
         let id = self.broker_id();
         self.change(Key::BrokerLive(id), move |now| {
-            let stored = now.stored.as_ref().filter(|stored| stored.create_revision == session.epoch().get());
-            let Some((stored, record)) = stored.zip(now.record.clone()) else {
-                // The next registration will contain the change.
-                return Err(MetadataError::NotFound { what: format!("registration of broker {id}") });
-            };
-            let wanted = session.registration.lock().clone();
-            if record.value == wanted {
-                return Ok(Decision::Stands);
-            }
-            let (value, lease, read) = (record.with(wanted), stored.lease, stored.mod_revision);
-            Ok(Decision::Write(shapes::change_registration(&now.keys, id, &value, lease, read)))
+            let txn = rewrite_registration(now, id, session.epoch(), session.registration.lock().clone())?;
+            Ok(txn.map_or(Decision::Stands, Decision::Write))
         })
         .await
     }
@@ -113,4 +128,20 @@ impl Metadata {
         })
         .await
     }
+}
+
+/// The change that gives the registration with this `epoch` the value `wanted`; `None` if it has that.
+fn rewrite_registration(
+    now: &Present<BrokerImage>,
+    id: BrokerId,
+    epoch: BrokerEpoch,
+    wanted: BrokerImage,
+) -> Result<Option<GuardedTxn>, MetadataError> {
+    let stored = now.stored.as_ref().filter(|stored| stored.create_revision == epoch.get());
+    let Some((stored, record)) = stored.zip(now.record.clone()) else {
+        return Err(MetadataError::NotFound { what: format!("registration of broker {id}") });
+    };
+    let (lease, read) = (stored.lease, stored.mod_revision);
+    Ok((record.value != wanted)
+        .then(|| shapes::change_registration(&now.keys, id, &record.with(wanted), lease, read)))
 }

@@ -78,6 +78,9 @@ impl Registrar {
         for _ in 0..ATTEMPTS {
             let (cluster, last) = tokio::join!(self.check_cluster(), self.last_registration());
             let (cluster, last) = (cluster?, last?);
+            if self.first && self.options.creates_login {
+                self.connector.create_login(&self.keys, self.options.connection.password.as_ref()).await?;
+            }
             // Not before: a broker that waits for an operator would hide with its leases that etcd was restored.
             let sent = self.options.clock.elapsed();
             let (lease, granted) = self.connector.grant(self.options.session_ttl).await?;

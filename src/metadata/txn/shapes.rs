@@ -113,7 +113,7 @@ pub fn take_node_id(keys: &Keys, id: BrokerId, value: &Record<AutoIdValue>) -> G
         .put(key, value.encode())
 }
 
-/// Most broker epochs that a change of a topic compares. The election rules handle the other brokers.
+/// Most registrations that one change compares. The election rules handle the other brokers.
 const BROKERS_COMPARED_MAX: usize = 100;
 
 /// Requires that these registrations still exist.
@@ -121,6 +121,13 @@ pub fn with_registrations(txn: GuardedTxn, keys: &Keys, brokers: &[ReplicaEntry]
     let guard =
         |entry: &ReplicaEntry| Guard::CreatedAt(keys.bytes(&Key::BrokerLive(entry.id)), entry.epoch.get());
     brokers.iter().take(BROKERS_COMPARED_MAX).map(guard).fold(txn, GuardedTxn::when)
+}
+
+/// Requires that the registrations in `image` still exist, with the same flags.
+pub fn with_unchanged_brokers(txn: GuardedTxn, keys: &Keys, image: &ClusterImage) -> GuardedTxn {
+    let guard =
+        |live: &BrokerImage| Guard::ChangedAt(keys.bytes(&Key::BrokerLive(live.id)), live.mod_revision);
+    image.brokers.values().take(BROKERS_COMPARED_MAX).map(|live| guard(live)).fold(txn, GuardedTxn::when)
 }
 
 /// Creates a topic of any size: its name and its value.

@@ -39,7 +39,10 @@ impl Partition {
             }
             return withdrawn.stage.subscribe();
         }
-        warn!(partition = %self.name, reason = reason.reason(), "replica is taken out of service");
+        // A new disk lacks all logs: the caller logs one line for them.
+        if reason != Withdrawal::Gone {
+            warn!(partition = %self.name, reason = reason.reason(), "replica is taken out of service");
+        }
         let (stage, stages) = watch::channel(Stage::Pending);
         let last_role = assigned.last_begun;
         assigned.withdrawn = Some(Withdrawn { reason, last_role, stage, applied: false, in_flight: false });
@@ -57,10 +60,11 @@ impl Partition {
     /// Ends a withdrawal: the replica takes its role from the newest image. The log must be intact to its end, or be the best copy
     /// that exists.
     pub fn rejoin(&self) {
-        if self.assigned.write().withdrawn.take().is_some() {
+        let Some(withdrawn) = self.assigned.write().withdrawn.take() else { return };
+        if withdrawn.reason != Withdrawal::Gone {
             info!(partition = %self.name, "replica is back in service");
-            self.isr_checks.request_roles();
         }
+        self.isr_checks.request_roles();
     }
 
     /// Returns the change that removes this replica from the record, if `image` requires one, and marks it as sent until

@@ -1,20 +1,25 @@
 //! The addresses that clients use to reach this broker: how they are registered, and how they change while the broker runs.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::last_error::LastError;
 use crate::broker::Broker;
+use crate::broker::problems::Kind;
 use crate::config::{AdvertisedListener, BrokerConfig};
 use crate::metadata::image::Endpoint;
 use crate::server::BoundListener;
 
 /// Interval between two reads of the files in `advertised.listeners`. Kubernetes itself takes up to a minute to update a mounted file.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
+/// Refused connections in a row after which an address is reported: a Service takes a moment to find a new pod.
+const REFUSALS_REPORTED: u64 = 4;
 
 /// The endpoints for clients: the configured names, with the port that the system chose if none was set. A listener that is not open has
 /// no endpoint.
@@ -75,4 +80,48 @@ async fn update(
         .await
         .context("the new addresses are not stored beyond the registration yet")?;
     Ok(())
+}
+
+/// Connects to the addresses of `advertised.listeners.checked` until all have accepted, or until `stop`. Only a refusal is reported: a firewall
+/// may keep the broker from an address that clients reach.
+pub async fn check(broker: Arc<Broker>, stop: CancellationToken) {
+    let is_checked = |endpoint: &&Endpoint| {
+        broker
+            .broker_config()
+            .checked_listeners
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(&endpoint.listener))
+    };
+    let Some(live) = broker.image().brokers.get(&broker.id()).cloned() else { return };
+    let check = async {
+        let mut refusals = 0;
+        loop {
+            let mut failed = None;
+            for endpoint in live.endpoints.iter().filter(is_checked) {
+                let connected =
+                    tokio::time::timeout(LOOK_AGAIN, TcpStream::connect((&*endpoint.host, endpoint.port)))
+                        .await;
+                let kind = connected
+                    .map_or(Some(ErrorKind::TimedOut), |connected| connected.err().map(|error| error.kind()));
+                failed = failed.or(kind.map(|kind| (endpoint, kind)));
+            }
+            let refused = failed.filter(|(_, kind)| *kind == ErrorKind::ConnectionRefused);
+            refusals = if refused.is_some() { refusals + 1 } else { 0 };
+            let problem =
+                refused.filter(|_| refusals >= REFUSALS_REPORTED).map(|(endpoint, _)| (1, refusal(endpoint)));
+            broker.set_problem(Kind::AddressRefused, problem);
+            if failed.is_none() {
+                return;
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    };
+    stop.run_until_cancelled(check).await;
+}
+
+fn refusal(Endpoint { listener, host, port, .. }: &Endpoint) -> String {
+    format!(
+        "it advertises {listener}://{host}:{port}, where connections are refused: clients of that listener do not reach it; on Kubernetes, \
+         add the Service with this node port"
+    )
 }

@@ -112,6 +112,7 @@ impl Node {
         health.serves(&broker, &server);
         let listeners = server.listeners().to_vec();
         tasks.spawn(addresses::follow_files(Arc::clone(&broker), listeners, stop.clone()));
+        tasks.spawn(addresses::check(Arc::clone(&broker), stop.clone()));
         info!(node = %broker.id(), cluster = %broker.image().cluster_id, "broker serves");
         Ok(Self { broker, server, admin, embedded, tasks, stop })
     }

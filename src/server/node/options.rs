@@ -108,6 +108,7 @@ pub fn etcd_servers(config: &Arc<Config>, endpoints: &[String]) -> ConnectionOpt
     ConnectionOptions {
         user: etcd.credentials.as_ref().map(|(user, _)| user.clone()),
         password,
+        is_login_optional: etcd.creates_login,
         tls: (is_https || etcd.tls_ca.is_some() || etcd.tls_identity.is_some()).then(|| TlsOptions {
             ca: etcd.tls_ca.clone(),
             identity: etcd.tls_identity.clone(),
@@ -186,6 +187,8 @@ pub fn metadata(
     options.session_ttl = keys.etcd.session_ttl;
     options.start_timeout = keys.etcd.start_timeout;
     options.waits_for_operator = matches!(keys.etcd.endpoints, EtcdEndpoints::Servers(_));
+    options.creates_login =
+        keys.etcd.creates_login && matches!(keys.etcd.endpoints, EtcdEndpoints::Servers(_));
     options.accept_rollback = keys.etcd.accept_rollback;
     options.upkeep.is_dedicated = keys.etcd.dedicated;
     options.allow_kubernetes = keys.etcd.allow_kubernetes;

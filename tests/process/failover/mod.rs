@@ -7,3 +7,4 @@ mod clients;
 mod damage;
 mod deaths;
 mod ends;
+mod guards;

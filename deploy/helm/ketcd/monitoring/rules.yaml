@@ -3,6 +3,9 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: ketcd
+  labels:
+    # kube-prometheus-stack takes only objects with the name of its release.
+    release: kube-prometheus-stack
 spec:
   groups:
     - name: ketcd
@@ -43,7 +46,7 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $value }} brokers of the cluster are not registered"
-            description: "If one is gone for good, `ketcd cluster drain ID --replicas` gives its replicas to others and removes it."
+            description: "Its replicas go to others after replica.replacement.delay.ms, or at once with `ketcd cluster drain ID --replicas`."
         - alert: KetcdNotScraped
           expr: up{container="ketcd"} == 0
           for: 3m
@@ -58,8 +61,23 @@ spec:
           annotations:
             summary: "etcd has not answered {{ $labels.pod }} for {{ $value | humanizeDuration }}"
             description: "Clients are served, but nobody can be elected and no topic can be changed."
+        - alert: KetcdEtcdMemberWeak
+          expr: max by (namespace) (ketcd_problems{kind="etcd_members"}) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "Members of etcd are missing, learning or behind: it has fewer to lose"
+            description: "`ketcd cluster health` names them."
+        - alert: KetcdEtcdAlarm
+          expr: max by (namespace, kind) (ketcd_problems{kind=~"etcd_full|etcd_corrupt"}) > 0
+          labels:
+            severity: critical
+          annotations:
+            summary: "etcd has raised an alarm and takes no changes: {{ $labels.kind }}"
+            description: "`ketcd cluster health` says what to do."
         - alert: KetcdProblem
-          expr: ketcd_problems{kind!~"etcd_unreachable|fenced"} > 0
+          expr: ketcd_problems{kind!~"etcd_unreachable|fenced|etcd_members|etcd_full|etcd_corrupt"} > 0
           for: 5m
           labels:
             severity: warning

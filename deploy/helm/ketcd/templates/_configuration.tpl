@@ -1,9 +1,10 @@
 {{- /* The brokers' configuration as variables of the pod, not in a ConfigMap: `kubectl rollout undo` restores the earlier values, and
 pods that are not updated yet keep theirs. */ -}}
 {{- define "ketcd.configuration" -}}
-{{- $listeners := list }}{{ $advertised := list }}{{ $protocols := list }}
+{{- $listeners := list }}{{ $advertised := list }}{{ $protocols := list }}{{ $nodePorts := list }}
 {{- range .Values.listeners }}
 {{- $name := upper .name }}
+{{- if eq .type "nodeport" }}{{ $nodePorts = append $nodePorts $name }}{{ end }}
 {{- $listeners = append $listeners (printf "%s://:%v" $name .port) }}
 {{- $advertised = append $advertised (printf "%s://%s" $name (include "ketcd.advertised" .)) }}
 {{- $protocols = append $protocols (printf "%s:%s" $name (ternary "SASL_SSL" "PLAINTEXT" (ne $.Values.security.tlsSecret ""))) }}
@@ -20,12 +21,19 @@ pods that are not updated yet keep theirs. */ -}}
   "listener.security.protocol.map" (join "," $protocols)
   "inter.broker.listener.name" (upper (first .Values.listeners).name)
   "initial.broker.registration.timeout.ms" -1
+  "controlled.shutdown.wait.ms" 90000
   "admin.listen" ":9192"
   "etcd.endpoints" (include "ketcd.etcdEndpoints" .)
 }}
 {{- if ge (int .Values.replicas) 3 }}
 {{- $_ := set $config "default.replication.factor" 3 }}
 {{- $_ := set $config "min.insync.replicas" 2 }}
+{{- end }}
+{{- if eq .Values.etcd.type "bundled" }}
+{{- $_ := set $config "etcd.login.create" true }}
+{{- end }}
+{{- if $nodePorts }}
+{{- $_ := set $config "advertised.listeners.checked" (join "," $nodePorts) }}
 {{- end }}
 {{- if .Values.etcd.tlsSecret }}
 {{- $_ := set $config "etcd.tls.ca" "/etc/ketcd/etcd/ca.crt" }}

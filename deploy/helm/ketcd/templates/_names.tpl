@@ -5,6 +5,46 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 
 {{- define "ketcd.labels" -}}
 app.kubernetes.io/instance: {{ .Release.Name }}
+{{- with .Values.labels }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- /* The user's annotations, and those of a dictionary that have a value. */ -}}
+{{- define "ketcd.annotations" -}}
+{{- $all := (first .).Values.annotations | default dict | deepCopy }}
+{{- range $key, $value := last . }}
+{{- if $value }}{{ $_ := set $all $key $value }}{{ end }}
+{{- end }}
+{{- with $all }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+{{- end }}
+{{- end }}
+
+{{- define "ketcd.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
+{{- /* Where pods run, and how they get their images. */ -}}
+{{- define "ketcd.placement" -}}
+{{- range $field := list "imagePullSecrets" "nodeSelector" "tolerations" }}
+{{- with index $.Values $field }}
+{{ dict $field . | toYaml }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The login for the bundled etcd, as the two variables that the list names. */ -}}
+{{- define "ketcd.login" -}}
+{{- range $n, $key := list "user" "password" }}
+- name: {{ index $ (add1 $n) }}
+  valueFrom:
+    secretKeyRef:
+      name: {{ (first $).Release.Name }}-etcd-login
+      key: {{ $key }}
+      optional: true
+{{- end }}
 {{- end }}
 
 {{- define "ketcd.etcdSelector" -}}

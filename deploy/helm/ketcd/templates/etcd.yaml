@@ -4,6 +4,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
+  {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
 spec:
@@ -22,6 +23,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
+  {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
 spec:
@@ -31,10 +33,41 @@ spec:
     matchLabels:
       {{- include "ketcd.etcdSelector" . | nindent 6 }}
 ---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+  {{- include "ketcd.annotations" (list $ dict) }}
+  labels:
+    {{- include "ketcd.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "ketcd.etcdSelector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    # Brokers, backups, and members that join.
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/instance: {{ .Release.Name }}
+      ports:
+        - port: client
+    # This port has no login.
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "ketcd.etcdSelector" . | nindent 14 }}
+      ports:
+        - port: peer
+    - ports:
+        - port: metrics
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
 spec:
@@ -49,9 +82,18 @@ spec:
     metadata:
       labels:
         {{- include "ketcd.etcdSelector" . | nindent 8 }}
+        {{- with .Values.labels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      annotations:
+        kubectl.kubernetes.io/default-container: etcd
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
+      {{- include "ketcd.placement" . | nindent 6 }}
       affinity:
         podAntiAffinity:
           # Two members on one node would be lost together.
@@ -70,29 +112,64 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      containers:
-        - name: etcd
-          image: {{ .Values.etcd.image }}
-          command: [etcd]
+      initContainers:
+        # Writes the configuration of etcd. A member with an empty volume joins again if the others know it.
+        - name: join
+          image: {{ include "ketcd.image" . }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
-            - --name=$(POD_NAME)
-            - --data-dir=/data/etcd
-            - --listen-client-urls=http://0.0.0.0:2379
-            - --advertise-client-urls=http://$(POD_NAME).{{ $name }}:2379
-            - --listen-peer-urls=http://0.0.0.0:2380
-            - --initial-advertise-peer-urls=http://$(POD_NAME).{{ $name }}:2380
-            - --initial-cluster={{ range $n := until 3 }}{{ if $n }},{{ end }}{{ $name }}-{{ $n }}=http://{{ $name }}-{{ $n }}.{{ $name }}:2380{{ end }}
-            - --initial-cluster-token={{ .Release.Name }}
-            - --listen-metrics-urls=http://0.0.0.0:2381
-            # Without compaction the history of changes grows until etcd refuses writes.
-            - --auto-compaction-mode=periodic
-            - --auto-compaction-retention=1h
-            - --quota-backend-bytes=4294967296
+            - meta
+            - join
+            - --etcd={{ include "ketcd.etcdEndpoints" . }}
+            - --timeout=3s
+            - --to=/config/etcd.yaml
+            - --settings
+            - |
+              name: $(POD_NAME)
+              data-dir: /data/etcd
+              listen-client-urls: http://0.0.0.0:2379
+              advertise-client-urls: http://$(POD_NAME).{{ $name }}:2379
+              listen-peer-urls: http://0.0.0.0:2380
+              initial-advertise-peer-urls: http://$(POD_NAME).{{ $name }}:2380
+              initial-cluster: {{ range $n := until 3 }}{{ if $n }},{{ end }}{{ $name }}-{{ $n }}=http://{{ $name }}-{{ $n }}.{{ $name }}:2380{{ end }}
+              initial-cluster-token: {{ .Release.Name }}
+              listen-metrics-urls: http://0.0.0.0:2381
+              # Without compaction the history of changes grows until etcd refuses writes.
+              auto-compaction-mode: periodic
+              auto-compaction-retention: 1h
+              quota-backend-bytes: 4294967296
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            {{- include "ketcd.login" (list $ "KETCD_ETCD_USER" "KETCD_ETCD_PASSWORD") | nindent 12 }}
+          resources:
+            requests:
+              cpu: 100m
+              memory: 128Mi
+            limits:
+              memory: 128Mi
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - name: data
+              mountPath: /data
+            - name: config
+              mountPath: /config
+      containers:
+        - name: etcd
+          image: {{ .Values.etcd.image }}
+          command: [etcd]
+          # With this flag, etcd ignores all others.
+          args: [--config-file=/config/etcd.yaml]
+          terminationMessagePolicy: FallbackToLogsOnError
+          env:
+            {{- include "ketcd.login" (list $ "ETCDCTL_USER" "ETCDCTL_PASSWORD") | nindent 12 }}
           ports:
             - name: client
               containerPort: 2379
@@ -125,6 +202,12 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
+            - name: config
+              mountPath: /config
+              readOnly: true
+      volumes:
+        - name: config
+          emptyDir: {}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain

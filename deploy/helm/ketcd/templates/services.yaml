@@ -2,6 +2,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }}
+  {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
 spec:
@@ -30,10 +31,7 @@ metadata:
   name: {{ $name }}-bootstrap
   labels:
     {{- include "ketcd.labels" $ | nindent 4 }}
-  {{- with $bootstrap.host }}
-  annotations:
-    external-dns.alpha.kubernetes.io/hostname: {{ . }}
-  {{- end }}
+  {{- include "ketcd.annotations" (list $ (dict "external-dns.alpha.kubernetes.io/hostname" $bootstrap.host)) }}
 spec:
   type: {{ $type }}
   selector:
@@ -54,10 +52,8 @@ metadata:
   name: {{ $name }}-{{ $n }}
   labels:
     {{- include "ketcd.labels" $ | nindent 4 }}
-  {{- if eq $listener.type "loadbalancer" }}
-  annotations:
-    external-dns.alpha.kubernetes.io/hostname: {{ $more.advertisedHostTemplate | replace "{ordinal}" (toString $n) }}
-  {{- end }}
+  {{- $host := eq $listener.type "loadbalancer" | ternary $more.advertisedHostTemplate "" | replace "{ordinal}" (toString $n) }}
+  {{- include "ketcd.annotations" (list $ (dict "external-dns.alpha.kubernetes.io/hostname" $host)) }}
 spec:
   type: {{ $type }}
   {{- if eq $listener.type "nodeport" }}
@@ -83,6 +79,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ .Release.Name }}
+  {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
 spec:
@@ -99,6 +96,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ .Release.Name }}
+  {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
 spec:

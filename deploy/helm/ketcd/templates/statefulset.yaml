@@ -2,6 +2,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ .Release.Name }}
+  {{- include "ketcd.annotations" (list $ dict) }}
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
 spec:
@@ -18,11 +19,19 @@ spec:
     metadata:
       labels:
         {{- include "ketcd.selector" . | nindent 8 }}
+        {{- with .Values.labels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- with .Values.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       automountServiceAccountToken: false
       # Kubernetes' variables for services (KETCD_PORT, ...) look like configuration.
       enableServiceLinks: false
-      # Leaderships and groups are handed over, logs are flushed.
+      {{- include "ketcd.placement" . | nindent 6 }}
+      # The broker waits while it is needed (controlled.shutdown.wait.ms), hands over leaderships and groups, and flushes its logs.
       terminationGracePeriodSeconds: 120
       topologySpreadConstraints:
         {{- if .Values.spreadOverZones }}
@@ -50,12 +59,17 @@ spec:
           type: RuntimeDefault
       containers:
         - name: ketcd
-          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          image: {{ include "ketcd.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [broker]
+          # `kubectl describe` shows why a start failed.
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             # A change restarts the brokers one by one; a mistake stops at the first of them.
             {{- include "ketcd.configuration" . | trim | nindent 12 }}
+            {{- if eq .Values.etcd.type "bundled" }}
+            {{- include "ketcd.login" (list $ "KETCD_ETCD_USER" "KETCD_ETCD_PASSWORD") | nindent 12 }}
+            {{- end }}
             - name: SERVICE_NAME
               value: {{ .Release.Name }}
             - name: POD_NAME

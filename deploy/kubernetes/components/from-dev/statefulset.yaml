@@ -10,6 +10,7 @@ spec:
           image: ketcd:0.1.0
           # Where there is nothing to copy, or it was copied before, it ends at once.
           args: [meta, copy, --if-exists, --data, /data/log]
+          terminationMessagePolicy: FallbackToLogsOnError
           envFrom:
             - configMapRef:
                 name: ketcd

@@ -24,3 +24,5 @@ configMapGenerator:
     literals:
       - KETCD_LISTENERS=INTERNAL://:9092,EXTERNAL://:9094
       - KETCD_ADVERTISED_LISTENERS=INTERNAL://{pod}.{service}.{namespace}.svc:9092,EXTERNAL://{host_ip}:{31092+ordinal}
+      # `ketcd cluster health` names a broker whose port no Service has.
+      - KETCD_ADVERTISED_LISTENERS_CHECKED=EXTERNAL

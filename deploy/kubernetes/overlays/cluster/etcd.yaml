@@ -27,6 +27,35 @@ spec:
       app.kubernetes.io/name: ketcd-etcd
       app.kubernetes.io/instance: ketcd
 ---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: ketcd-etcd
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: ketcd-etcd
+      app.kubernetes.io/instance: ketcd
+  policyTypes: [Ingress]
+  ingress:
+    # Brokers, backups, and members that join.
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/instance: ketcd
+      ports:
+        - port: client
+    # This port has no login.
+    - from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: ketcd-etcd
+              app.kubernetes.io/instance: ketcd
+      ports:
+        - port: peer
+    - ports:
+        - port: metrics
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -45,6 +74,8 @@ spec:
       labels:
         app.kubernetes.io/name: ketcd-etcd
         app.kubernetes.io/instance: ketcd
+      annotations:
+        kubectl.kubernetes.io/default-container: etcd
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -67,29 +98,86 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      containers:
-        - name: etcd
-          image: gcr.io/etcd-development/etcd:v3.7.3
-          command: [etcd]
+      initContainers:
+        # Writes the configuration of etcd. A member with an empty volume joins again if the others know it.
+        - name: join
+          image: ketcd:0.1.0
+          imagePullPolicy: IfNotPresent
           args:
-            - --name=$(POD_NAME)
-            - --data-dir=/data/etcd
-            - --listen-client-urls=http://0.0.0.0:2379
-            - --advertise-client-urls=http://$(POD_NAME).ketcd-etcd:2379
-            - --listen-peer-urls=http://0.0.0.0:2380
-            - --initial-advertise-peer-urls=http://$(POD_NAME).ketcd-etcd:2380
-            - --initial-cluster=ketcd-etcd-0=http://ketcd-etcd-0.ketcd-etcd:2380,ketcd-etcd-1=http://ketcd-etcd-1.ketcd-etcd:2380,ketcd-etcd-2=http://ketcd-etcd-2.ketcd-etcd:2380
-            - --initial-cluster-token=ketcd
-            - --listen-metrics-urls=http://0.0.0.0:2381
-            # Without compaction the history of changes grows until etcd refuses writes.
-            - --auto-compaction-mode=periodic
-            - --auto-compaction-retention=1h
-            - --quota-backend-bytes=4294967296
+            - meta
+            - join
+            - --etcd=http://ketcd-etcd-0.ketcd-etcd:2379,http://ketcd-etcd-1.ketcd-etcd:2379,http://ketcd-etcd-2.ketcd-etcd:2379
+            - --timeout=3s
+            - --to=/config/etcd.yaml
+            - --settings
+            - |
+              name: $(POD_NAME)
+              data-dir: /data/etcd
+              listen-client-urls: http://0.0.0.0:2379
+              advertise-client-urls: http://$(POD_NAME).ketcd-etcd:2379
+              listen-peer-urls: http://0.0.0.0:2380
+              initial-advertise-peer-urls: http://$(POD_NAME).ketcd-etcd:2380
+              initial-cluster: ketcd-etcd-0=http://ketcd-etcd-0.ketcd-etcd:2380,ketcd-etcd-1=http://ketcd-etcd-1.ketcd-etcd:2380,ketcd-etcd-2=http://ketcd-etcd-2.ketcd-etcd:2380
+              initial-cluster-token: ketcd
+              listen-metrics-urls: http://0.0.0.0:2381
+              # Without compaction the history of changes grows until etcd refuses writes.
+              auto-compaction-mode: periodic
+              auto-compaction-retention: 1h
+              quota-backend-bytes: 4294967296
+          terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: KETCD_ETCD_USER
+              valueFrom:
+                secretKeyRef:
+                  name: ketcd-etcd-login
+                  key: user
+                  optional: true
+            - name: KETCD_ETCD_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: ketcd-etcd-login
+                  key: password
+                  optional: true
+          resources:
+            requests:
+              cpu: 100m
+              memory: 128Mi
+            limits:
+              memory: 128Mi
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - name: data
+              mountPath: /data
+            - name: config
+              mountPath: /config
+      containers:
+        - name: etcd
+          image: gcr.io/etcd-development/etcd:v3.7.3
+          command: [etcd]
+          # With this flag, etcd ignores all others.
+          args: [--config-file=/config/etcd.yaml]
+          terminationMessagePolicy: FallbackToLogsOnError
+          env:
+            - name: ETCDCTL_USER
+              valueFrom:
+                secretKeyRef:
+                  name: ketcd-etcd-login
+                  key: user
+                  optional: true
+            - name: ETCDCTL_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: ketcd-etcd-login
+                  key: password
+                  optional: true
           ports:
             - name: client
               containerPort: 2379
@@ -122,6 +210,12 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
+            - name: config
+              mountPath: /config
+              readOnly: true
+      volumes:
+        - name: config
+          emptyDir: {}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain

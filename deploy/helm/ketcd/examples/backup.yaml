@@ -1,0 +1,3 @@
+# With backups of the metadata.
+backup:
+  enabled: true

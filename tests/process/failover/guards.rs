@@ -1,0 +1,128 @@
+//! The brokers guard themselves: they stop when the others can go on, and replace the replicas of one that is gone.
+
+use ketcd::protocol::error::ErrorCode;
+use rustix::process::Signal;
+
+use super::brokers::{Brokers, LONG_LEASE, SOON};
+use crate::kafka::{self, Producer};
+use crate::node::ketcd;
+
+const LONG_WAIT: &str = "controlled.shutdown.wait.ms=10m";
+const WAITS: &str = "would have fewer than min.insync.replicas in sync without it";
+const TWO_IN_SYNC: &[(&str, &str)] = &[("min.insync.replicas", "2")];
+
+/// Runs a command against a broker, and returns its output.
+fn ask(brokers: &Brokers, id: i32, command: &str) -> String {
+    let bootstrap = brokers.bootstrap(id);
+    ketcd(&command.split(' ').chain(["-b", &bootstrap]).collect::<Vec<_>>()).1
+}
+
+/// Broker 1 leads the topic, and 3 is dead.
+async fn with_two_in_sync(wait: &str) -> Brokers {
+    let mut brokers = Brokers::start(&[LONG_LEASE, wait]).await;
+    brokers.create_topic(1, "t", &[&[1, 2, 3]], TWO_IN_SYNC).await;
+    brokers.kill(3);
+    brokers
+        .until("3 has left the ISR", async || kafka::in_sync(&brokers.bootstrap(2), "t", 0).await == [1, 2])
+        .await;
+    brokers
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn needed_broker_serves_after_sigterm_until_another_replica_is_in_sync() {
+    let mut brokers = with_two_in_sync(LONG_WAIT).await;
+    brokers.signal(2, Signal::TERM);
+    brokers.node(2).wait_for_line(0, "the first is t-0, which waits for broker 3", SOON);
+    assert_eq!(Producer::new(&brokers.bootstrap(1), "t", 0, 100).await.send_once(1).await, ErrorCode::None);
+    let screen = ask(&brokers, 1, "cluster");
+    assert!(screen.contains(WAITS) && screen.contains("draining"), "{screen}");
+    assert!(screen.contains("ketcd cluster drain 3 --replicas --wait"), "{screen}");
+
+    brokers.at(3).start();
+    assert!(brokers.at(2).wait(SOON).success());
+    assert_eq!(brokers.records().await[&0].isr, [1, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_two_brokers_that_stop_together_one_waits_until_a_second_signal() {
+    let mut brokers = Brokers::start(&[LONG_LEASE, LONG_WAIT]).await;
+    brokers.create_topic(1, "t", &[&[1, 2, 3]], TWO_IN_SYNC).await;
+    for id in [2, 3] {
+        brokers
+            .until("the topic is known", async || ask(&brokers, id, "topic list -o plain").starts_with("t\t"))
+            .await;
+    }
+    [2, 3].into_iter().for_each(|id| brokers.signal(id, Signal::TERM));
+    let waiting = || [2, 3].into_iter().find(|id| brokers.node(*id).lines_with(0, WAITS) > 0);
+    brokers.until("one waits", async || waiting().is_some()).await;
+    let waiting = waiting().unwrap();
+    assert!(brokers.at(5 - waiting).wait(SOON).success());
+    assert_eq!(brokers.records().await[&0].isr, [1, i64::from(waiting)]);
+    assert!(brokers.at(waiting).stop().success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn needed_broker_stops_after_the_wait() {
+    let mut brokers = with_two_in_sync("controlled.shutdown.wait.ms=500").await;
+    assert!(brokers.at(2).stop().success());
+    assert_eq!(brokers.node(2).lines_with(0, "stopping although writes may fail"), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn topic_without_a_replica_to_spare_delays_no_stop() {
+    let mut brokers = Brokers::start(&[LONG_LEASE, LONG_WAIT]).await;
+    brokers.create_topic(2, "t", &[&[1, 2], &[2, 1]], TWO_IN_SYNC).await;
+    brokers.create_topic(2, "single", &[&[2]], &[]).await;
+    assert!(brokers.at(2).stop().success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_of_a_broker_that_is_gone_are_replaced_where_there_is_room() {
+    let settings = [LONG_LEASE, "replica.replacement.delay.ms=1000", "replica.replacement.disk.percent=0"];
+    let mut brokers = Brokers::start(&settings).await;
+    brokers.create_topic(1, "t", &[&[1, 3], &[3, 2]], TWO_IN_SYNC).await;
+    Producer::new(&brokers.bootstrap(1), "t", 0, 100).await.send(10).await;
+    brokers.kill(3);
+    let health = || ask(&brokers, 1, "cluster health");
+    brokers
+        .until("no broker has room", async || health().contains("2 replicas of brokers that are gone"))
+        .await;
+    assert_eq!(kafka::in_sync(&brokers.bootstrap(1), "t", 0).await, [1]);
+
+    ask(&brokers, 1, "config set replica.replacement.disk.percent=100");
+    brokers
+        .until("the cluster is healthy without 3", async || health().contains("  healthy  2 brokers"))
+        .await;
+    assert!(brokers.records().await.values().all(|record| record.isr.len() == 2));
+    assert_eq!(kafka::read_all(&brokers.bootstrap(1), "t", 0, 0).await.len(), 10);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn health_names_the_commands_for_a_drained_broker() {
+    let mut brokers = Brokers::start(&[LONG_LEASE]).await;
+    brokers.create_topic(1, "t", &[&[3, 1]], &[]).await;
+    ask(&brokers, 3, "cluster drain 3 --replicas --wait");
+    let health = ask(&brokers, 1, "cluster health");
+    assert!(health.contains("NOT HEALTHY") && health.contains("ketcd cluster drain 3 --undo"), "{health}");
+    ask(&brokers, 3, "cluster drain 3 --undo");
+    assert!(ask(&brokers, 3, "cluster health").contains("  healthy"));
+    assert!(brokers.at(3).stop().success());
+    let names_it = async || ask(&brokers, 1, "cluster health").contains("ketcd cluster unregister 3");
+    brokers.until("the stopped broker is reported", names_it).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broker_with_a_new_disk_logs_no_line_for_each_partition() {
+    let mut brokers = Brokers::start(&[LONG_LEASE]).await;
+    brokers.create_topic(1, "t", &[&[1, 2, 3][..]; 50], &[]).await;
+    assert!(brokers.at(3).stop().success());
+    std::fs::remove_dir_all(brokers.data_of(3)).unwrap();
+    let from = brokers.node(3).line_count();
+    brokers.at(3).start();
+    brokers
+        .records_until("3 is in sync", |records| records.values().all(|record| record.isr.len() == 3))
+        .await;
+    let node = brokers.node(3);
+    assert_eq!(node.lines_with(from, "as on a new disk"), 1, "{}", node.output());
+    assert_eq!(node.lines_with(from, "partition=t-"), 0, "{}", node.output());
+}
