@@ -30,7 +30,7 @@ impl Log {
             WriterState::Closed(closed) => return Ok(self.clean_end(closed)),
             // The next start finds the same damage, and completes the move.
             WriterState::Damaged(_) | WriterState::Moved(_) => return Ok(None),
-            WriterState::Gone(error) => return Err(error.clone()),
+            WriterState::Gone(error) => return Err(Unusable::clone(error)),
             WriterState::Busy => return Err(Unusable::Closed),
         };
         let closed = writer.closed();

@@ -59,8 +59,10 @@ impl Log {
     ) -> MaybeFuture<Result<Option<Missing>, Unusable>> {
         self.submit(move |log, state| {
             let known = match state {
-                WriterState::Damaged(Unusable::EndMissing { known, .. }) => log.known_end().max(known.get()),
-                WriterState::Damaged(_) => log.known_end(),
+                WriterState::Damaged(error) => match **error {
+                    Unusable::EndMissing { known, .. } => log.known_end().max(known.get()),
+                    _ => log.known_end(),
+                },
                 _ => return log.writer(state).map(|_| None),
             };
             // The log may have had readers before the damage was found.
@@ -74,7 +76,7 @@ impl Log {
                 // The next attempt must skip the same offsets.
                 log.close_unfinished(state);
                 let missing = Unusable::EndMissing { end: offset(end), known: offset(to) };
-                *state = WriterState::Damaged(missing);
+                *state = WriterState::Damaged(Box::new(missing));
                 return Err(error);
             }
             Ok(Some(Missing { from: offset(end), to: offset(to) }))
@@ -103,7 +105,7 @@ impl Log {
         if is_new {
             self.recovered.store(false, Ordering::Release);
             let start = self.log_start_offset();
-            slot.state = WriterState::Damaged(Unusable::EndMissing { end: start, known: start });
+            slot.state = WriterState::Damaged(Box::new(Unusable::EndMissing { end: start, known: start }));
         }
         is_new
     }
@@ -116,7 +118,7 @@ impl Log {
     /// Why the log is not served, if records are missing or damaged.
     pub fn damage(&self) -> Option<Unusable> {
         match &self.slot.lock().state {
-            WriterState::Damaged(error) => Some(error.clone()),
+            WriterState::Damaged(error) => Some(Unusable::clone(error)),
             _ => None,
         }
     }

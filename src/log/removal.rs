@@ -55,7 +55,7 @@ impl LogDirs {
                 WriterState::Moved(switch) => switch.discard(),
                 _ => {}
             }
-            *state = WriterState::Gone(Unusable::Closed);
+            *state = WriterState::Gone(Box::new(Unusable::Closed));
             log.set_segments(None);
             // ORDER: a running sync ends before the directory gets another name. A later one does nothing.
             let no_sync = log.syncing.lock();

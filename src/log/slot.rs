@@ -45,18 +45,18 @@ impl std::fmt::Debug for Slot {
     }
 }
 
-/// Where the writer is.
+/// Where the writer is. What is large is boxed: most logs of a broker with many topics are closed.
 pub(super) enum WriterState {
     Open(Box<Writer>),
     Closed(Closed),
     /// A storage thread has the writer, and will run the queued jobs.
     Busy,
     /// The log's files are damaged, and stay as they are: see [`Log::accept_damage`].
-    Damaged(Unusable),
+    Damaged(Box<Unusable>),
     /// The log moves to another log directory: its next use completes the move.
     Moved(Box<Switch>),
     /// The log has no writer any more and cannot be opened again.
-    Gone(Unusable),
+    Gone(Box<Unusable>),
 }
 
 /// The state of a log whose files are not open.
@@ -244,7 +244,7 @@ impl Log {
                     // Another attempt would find the same damage.
                     self.note_open(true);
                     tracing::error!(partition = %self.partition(), %error, "log is not served");
-                    *state = WriterState::Damaged(error.clone());
+                    *state = WriterState::Damaged(Box::new(error.clone()));
                     self.report_damage();
                     return Err(error);
                 }
@@ -256,7 +256,7 @@ impl Log {
         }
         match state {
             WriterState::Open(writer) => Ok(writer),
-            WriterState::Damaged(error) | WriterState::Gone(error) => Err(error.clone()),
+            WriterState::Damaged(error) | WriterState::Gone(error) => Err(Unusable::clone(error)),
             _ => Err(Unusable::Closed),
         }
     }
@@ -296,7 +296,7 @@ impl Log {
             return error;
         }
         match &self.slot.lock().state {
-            WriterState::Damaged(error) | WriterState::Gone(error) => error.clone(),
+            WriterState::Damaged(error) | WriterState::Gone(error) => Unusable::clone(error),
             _ => Unusable::Closed,
         }
     }

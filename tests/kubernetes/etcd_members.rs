@@ -34,7 +34,7 @@ async fn member_joins_again_and_a_backup_replaces_a_lost_etcd() {
     let begun = Instant::now();
     cluster.kubectl("scale statefulset/ketcd statefulset/ketcd-etcd --replicas=0");
     cluster.kubectl("delete pvc data-ketcd-etcd-0 data-ketcd-etcd-1 data-ketcd-etcd-2");
-    cluster.kubectl("delete pods -l app.kubernetes.io/name=ketcd --now");
+    cluster.kubectl("wait --for=delete pods -l app.kubernetes.io/name=ketcd --timeout=3m");
     cluster.kubectl("scale statefulset/ketcd-etcd --replicas=3");
     cluster.until_rolled_out();
     run_job(&cluster, "restore");

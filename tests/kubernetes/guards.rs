@@ -46,9 +46,8 @@ async fn replicas_are_replaced_after_a_scale_down_without_a_drain() {
     cluster.until_health("ketcd-0", "healthy  5 brokers");
     let load = Load::start(&cluster, Work { partitions: 10, ..Work::default() }).await;
 
-    // As an old manifest does. `--now` ends the wait of the second broker, for which nothing would come.
+    // An old manifest. The second broker that it removes waits in vain.
     cluster.kubectl("apply -k deploy/kubernetes/overlays/cluster");
-    cluster.kubectl("delete pods ketcd-3 ketcd-4 --now --ignore-not-found");
     cluster.brokers = 3;
     for part in [
         "ketcd cluster drain 3 --replicas --wait",

@@ -143,8 +143,9 @@ fn report(seen: Seen) -> Report {
         (&few, "under min.insync.replicas"),
         (&behind, "under-replicated"),
     ] {
-        if !places.is_empty() {
-            problems.push(format!("{} {what}: {}", count(places.len(), "partition"), some(places)));
+        if let Some(first) = places.first() {
+            let (count, some) = (count(places.len(), "partition"), some(places));
+            problems.push(format!("{count} {what}: {some}; see ketcd why {first}"));
         }
     }
     for topic in metadata.topics.iter().filter(|topic| topic.error_code != 0) {
@@ -354,12 +355,12 @@ ID  ADDRESS         RACK  LEADERS  DISK     STATE
 cluster dev-7f3a  NOT HEALTHY  1 broker  1 topic  1 partition  1 under-replicated  1 under min ISR  1 without leader
   ! no controller is elected
   ! broker 0 cannot be reached at localhost:9092
-  ! broker 7 is away: it has replicas and is not registered
-  ! broker 8 is away: it was last seen at old:9092
+  ! broker 7 is away: it has replicas and is not registered; start it, or if it is gone for good: ketcd cluster drain 7 --replicas --wait
+  ! broker 8 is away: it was last seen at old:9092; start it, or if it is gone for good: ketcd cluster unregister 8
   ! broker 0: /a is full
-  ! 1 partition without a leader: t-0
-  ! 1 partition under min.insync.replicas: t-0
-  ! 1 partition under-replicated: t-0
+  ! 1 partition without a leader: t-0; see ketcd why t-0
+  ! 1 partition under min.insync.replicas: t-0; see ketcd why t-0
+  ! 1 partition under-replicated: t-0; see ketcd why t-0
 "
         );
         let json = serde_json::to_value(&report).unwrap();

@@ -16,8 +16,8 @@ const ADMITTED_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ketcd meta join --settings \"$(cat etcd.yaml)\" --to /run/etcd.yaml --etcd http://etcd-0:2379,http://etcd-1:2379
-  etcd --config-file /run/etcd.yaml
+  ketcd meta join --settings \"$SETTINGS\" --to etcd.yaml --etcd http://etcd-0:2379,http://etcd-1:2379 && etcd --config-file etcd.yaml
+  ketcd meta join --settings \"$SETTINGS\" --to etcd.yaml --etcd https://etcd-0:2379,https://etcd-1:2379 --ca ca.pem
 
 A member without data that ran before is removed from the cluster and added again. If no member answers, the cluster is new.")]
 pub struct JoinArgs {

@@ -139,7 +139,7 @@ struct Start {
     /// The wait for the log. Also tells this start from later ones.
     id: Arc<beginning::Settling>,
     /// `None`: it follows.
-    leads: Option<Applied>,
+    leads: Option<Box<Applied>>,
 }
 
 impl Partition {

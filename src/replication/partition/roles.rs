@@ -125,7 +125,7 @@ impl Partition {
     /// Replaces the role by `role`, which begins now, or when all appends of the earlier role are done. `leads`: if it leads.
     fn take_role(&self, mut assigned: RwLockWriteGuard<'_, Assigned>, role: Role, leads: Option<Applied>) {
         // The old epoch ends first: its waiting requests fail from here on (rule L11).
-        let start = Start { id: Arc::default(), leads };
+        let start = Start { id: Arc::default(), leads: leads.map(Box::new) };
         let id = Arc::clone(&start.id);
         let before = std::mem::replace(&mut *self.active.lock(), ActiveRole::Starting(start));
         if let ActiveRole::Leader(leader) = before {
@@ -143,7 +143,7 @@ impl Partition {
     fn observe(&self, applied: &Applied) {
         let mut active = self.active.lock();
         match &mut *active {
-            ActiveRole::Starting(Start { leads: Some(leads), .. }) => *leads = applied.clone(),
+            ActiveRole::Starting(Start { leads: Some(leads), .. }) => **leads = applied.clone(),
             ActiveRole::Leader(leader) => {
                 let awaits_fetch =
                     leader.observe(&applied.state, &applied.image, applied.rules, self.clock.elapsed());
@@ -209,7 +209,7 @@ impl Partition {
     fn begin(&self, id: &Arc<Settling>) {
         let mut assigned = self.assigned.write();
         let mut leads = match &*self.active.lock() {
-            ActiveRole::Starting(start) if Arc::ptr_eq(&start.id, id) => start.leads.clone(),
+            ActiveRole::Starting(start) if Arc::ptr_eq(&start.id, id) => start.leads.as_deref().cloned(),
             _ => return,
         };
         let epoch = assigned.role.epoch();

@@ -40,4 +40,4 @@ static() {
 }
 static docker.io/library/pause:1 "$(command -v busybox)" -- busybox sleep 2000000000
 # The name and version that the manifests have.
-static "$(sed -n 's/.*image: \(.*etcd:.*\)/\1/p' "$repository/deploy/kubernetes/overlays/cluster/etcd.yaml")" "$etcd" "${etcd}ctl" -- etcd
+static "$(sed -n 's/.*image: \(.*\/etcd:.*\)/\1/p' "$repository/deploy/kubernetes/overlays/cluster/etcd.yaml")" "$etcd" "${etcd}ctl" -- etcd
