@@ -122,7 +122,8 @@ spec:
             - join
             - --etcd={{ include "ketcd.etcdEndpoints" . }}
             - --timeout=3s
-            - --to=/config/etcd.yaml
+            # Not in an emptyDir, for which `kubectl drain` would need an option.
+            - --to=/data/etcd.yaml
             - --settings
             - |
               name: $(POD_NAME)
@@ -159,14 +160,12 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
-            - name: config
-              mountPath: /config
       containers:
         - name: etcd
           image: {{ .Values.etcd.image }}
           command: [etcd]
           # With this flag, etcd ignores all others.
-          args: [--config-file=/config/etcd.yaml]
+          args: [--config-file=/data/etcd.yaml]
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             {{- include "ketcd.login" (list $ "ETCDCTL_USER" "ETCDCTL_PASSWORD") | nindent 12 }}
@@ -202,12 +201,6 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
-            - name: config
-              mountPath: /config
-              readOnly: true
-      volumes:
-        - name: config
-          emptyDir: {}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain

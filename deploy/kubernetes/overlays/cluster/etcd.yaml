@@ -108,7 +108,8 @@ spec:
             - join
             - --etcd=http://ketcd-etcd-0.ketcd-etcd:2379,http://ketcd-etcd-1.ketcd-etcd:2379,http://ketcd-etcd-2.ketcd-etcd:2379
             - --timeout=3s
-            - --to=/config/etcd.yaml
+            # Not in an emptyDir, for which `kubectl drain` would need an option.
+            - --to=/data/etcd.yaml
             - --settings
             - |
               name: $(POD_NAME)
@@ -156,14 +157,12 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
-            - name: config
-              mountPath: /config
       containers:
         - name: etcd
           image: gcr.io/etcd-development/etcd:v3.7.3
           command: [etcd]
           # With this flag, etcd ignores all others.
-          args: [--config-file=/config/etcd.yaml]
+          args: [--config-file=/data/etcd.yaml]
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             - name: ETCDCTL_USER
@@ -210,12 +209,6 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
-            - name: config
-              mountPath: /config
-              readOnly: true
-      volumes:
-        - name: config
-          emptyDir: {}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
