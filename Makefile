@@ -5,7 +5,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist test test-all lint unit properties fuzz fuzz-smoke metadata broker process clients groups-long sim sim-transactions sim-bugs cluster chaos bank torture steps hostile kubernetes upgrades seeded peers bench bench-failover bench-peers bench-topics bench-instructions clean build-needs etcd
+.PHONY: help run build dist release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process clients groups-long sim sim-transactions sim-bugs cluster chaos bank torture steps hostile kubernetes upgrades seeded peers bench bench-failover bench-peers bench-topics bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
@@ -25,6 +25,14 @@ build: build-needs ## Build target/release/ketcd
 
 dist: build-needs ## Build target/dist/ketcd with link-time optimisation, for images and measurements
 	$(CARGO) build --profile dist --locked
+
+release: release-program release-images release-chart release-checksums ## Write program, images, chart and checksums to target/artifacts
+
+release-program release-images: release-%: dist
+	deploy/release.sh $*
+
+release-chart release-checksums: release-%:
+	deploy/release.sh $*
 
 test: ## Run the format check, the lints and the tests that need nothing but the build and strace
 	@$(SETUP)/test.sh short

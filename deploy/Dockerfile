@@ -2,7 +2,7 @@
 # docker build -f deploy/Dockerfile -t ketcd .
 #   The broker alone: no shell, uid 65532, works with a read-only root. Data is in /data.
 # docker build -f deploy/Dockerfile -t ketcd:kafka --target kafka .
-#   In the place of apache/kafka, for Compose files and Testcontainers: its variables, its start script, a shell.
+#   In the place of apache/kafka and Confluent's images, for Compose files and Testcontainers: their variables and start scripts, a shell.
 # Where no registry is reached, RUST and DEBIAN name images of yours; with --build-context program=FOLDER nothing is compiled:
 # FOLDER has ketcd.
 ARG RUST=rust:1.95-bookworm
@@ -26,11 +26,14 @@ COPY --from=build /src/target/dist/ketcd /ketcd
 FROM ${DEBIAN} AS kafka
 COPY --from=program /ketcd /usr/bin/ketcd
 COPY deploy/kafka/run /etc/kafka/docker/run
-# The user of apache/kafka: volumes that it wrote stay readable.
+COPY deploy/kafka/confluent /etc/confluent/docker
+COPY deploy/kafka/bin /usr/local/bin
+# The user of apache/kafka: volumes that it wrote stay readable. Testcontainers writes scripts as this user.
 RUN useradd --uid 1000 --home-dir /home/appuser --create-home appuser \
- && mkdir -p /var/lib/kafka/data /mnt/shared/config \
- && chown appuser /var/lib/kafka/data
+ && mkdir -p /var/lib/kafka/data /mnt/shared/config /opt/kafka \
+ && chown -R appuser /var/lib/kafka/data /opt/kafka /etc/confluent/docker
 USER appuser
+WORKDIR /home/appuser
 EXPOSE 9092
 CMD ["/etc/kafka/docker/run"]
 

@@ -23,9 +23,11 @@ pub mod protocol;
 pub mod log;
 pub mod metadata;
 // Layer 4
+pub mod admin;
 pub mod controller;
 pub mod coordinator;
 pub mod replication;
+pub mod resources;
 // Layer 5
 pub mod broker;
 // Layer 6

@@ -27,6 +27,8 @@ const LAYERS: &[(&str, u8)] = &[
     ("protocol", 2),
     ("log", 3),
     ("metadata", 3),
+    ("admin", 3),
+    ("resources", 4),
     ("replication", 4),
     ("coordinator", 4),
     ("controller", 4),

@@ -36,7 +36,7 @@ pub struct Denied {
 impl Broker {
     /// The rights of a client; `None` if every client may do everything.
     pub fn rights(&self, login: &Login, host: IpAddr) -> Option<Rights> {
-        self.broker_config().access.as_ref()?;
+        self.broker_config().access.as_ref().filter(|_| !login.is_this_broker())?;
         Some(Rights {
             config: Arc::clone(self.config()),
             image: self.image(),

@@ -4,10 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Broker;
 use crate::metadata::MetadataError;
-use crate::security::access::{AclEntry, AclFilter, ResourcePattern};
-
-/// A rule with its resource.
-pub type Acl = (ResourcePattern, AclEntry);
+use crate::security::access::{Acl, AclEntry, AclFilter, ResourcePattern};
 
 fn listed(entries: &BTreeSet<AclEntry>) -> String {
     entries.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")

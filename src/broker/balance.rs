@@ -16,7 +16,6 @@ use tracing::{info, warn};
 use super::Broker;
 use super::elections::{Elect, ElectionKind};
 use super::errors::Refusal;
-use super::partitions::partitions_of;
 use super::problems::Kind;
 use super::reassignments::Reassign;
 use super::replacement::{Absences, Space};
@@ -245,7 +244,8 @@ async fn begin(broker: &Broker, asks: Vec<Reassign>) -> Duration {
 
 /// Ends a rebalance: elects the preferred leaders and clears [`REBALANCE`].
 async fn finish(broker: &Broker, image: &ClusterImage) {
-    let elect: Vec<Elect> = partitions_of(image)
+    let elect: Vec<Elect> = image
+        .partitions()
         .filter(|(_, _, state)| is_imbalanced(image, state))
         .map(|(topic, partition, _)| Elect { topic: topic.name.as_str().into(), partition })
         .collect();
@@ -301,7 +301,7 @@ pub fn is_leaving(image: &ClusterImage, id: BrokerId) -> bool {
 pub fn has_left(image: &ClusterImage, id: BrokerId) -> bool {
     !image.brokers.contains_key(&id)
         && is_leaving(image, id)
-        && partitions_of(image).all(|(_, _, state)| !state.replicas.contains(&id))
+        && image.partitions().all(|(_, _, state)| !state.replicas.contains(&id))
 }
 
 /// Number of reassignments that make progress. One that waits for a broker that is away, or for a leader, does not count.
@@ -311,7 +311,7 @@ fn under_way(image: &ClusterImage) -> usize {
             && state.adding.iter().all(|id| takes_records(image, *id))
             && !waits_for_others(state)
     };
-    partitions_of(image).filter(|(_, _, state)| reassignment::in_progress(state) && goes_on(state)).count()
+    image.partitions().filter(|(_, _, state)| reassignment::in_progress(state) && goes_on(state)).count()
 }
 
 /// Whether a broker is registered and can store records: its disks may have failed or be full.
@@ -330,7 +330,8 @@ fn waits_for_others(state: &PartitionImage) -> bool {
 /// Cancels moves from a leaving broker to a broker that is away or takes no records, so that the next plan chooses another target; and moves
 /// to a broker that has left before they were complete.
 fn unreachable_additions(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Reassign> {
-    partitions_of(image)
+    image
+        .partitions()
         .filter(|(_, _, state)| {
             let is_left = state.removing.iter().any(|id| leaves(*id));
             // Otherwise the next plan would choose the full disk again, as soon as the incomplete copy is deleted.
@@ -375,7 +376,7 @@ fn placed(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Placed> {
             || election::leader_now(image, state).is_none();
         Placed { topic: topic.id, partition, replicas, is_moving, size_bytes: 0 }
     };
-    partitions_of(image).map(place).collect()
+    image.partitions().map(place).collect()
 }
 
 /// The replicas of a partition after its reassignment.
@@ -416,7 +417,7 @@ fn outlook(image: &ClusterImage, plan: &Plan, asked: bool) -> Outlook {
     };
     Outlook {
         asked,
-        moving: partitions_of(image).filter(|(_, _, state)| reassignment::in_progress(state)).count(),
+        moving: image.partitions().filter(|(_, _, state)| reassignment::in_progress(state)).count(),
         partitions: plan.moves.len(),
         copies: plan.copies(),
         leaders: plan.leaders.len(),
@@ -427,7 +428,7 @@ fn outlook(image: &ClusterImage, plan: &Plan, asked: bool) -> Outlook {
 /// Checks that the remaining brokers can hold all replicas of the partitions that `id` has.
 pub fn check_leaving(image: &ClusterImage, id: BrokerId) -> Result<(), Refusal> {
     let others = image.brokers.keys().filter(|other| **other != id && !is_leaving(image, **other)).count();
-    let needs = partitions_of(image).filter(|(_, _, state)| state.replicas.contains(&id));
+    let needs = image.partitions().filter(|(_, _, state)| state.replicas.contains(&id));
     let too_many = needs
         .map(|(topic, _, state)| (target_replicas(state).len(), topic.name.as_str()))
         .filter(|(size, _)| *size > others);

@@ -39,6 +39,9 @@ fn invalid(entity: &ConfigEntity, error: AlterError) -> Refusal {
 impl ConfigChange {
     /// The description for the audit trail: entity and keys. Without values, because they may be secrets.
     fn description(&self, entity: &ConfigEntity) -> String {
+        if matches!(entity, ConfigEntity::Applied(_)) {
+            return format!("changed {} entries of {entity}", self.keys.len());
+        }
         let keys: Vec<&str> = self.keys.iter().map(|key| key.name.as_str()).collect();
         let how = if self.replace { "replaced" } else { "changed" };
         format!("{how} configuration of {entity}: {}", keys.join(", "))
@@ -66,10 +69,23 @@ impl ConfigChange {
             ConfigEntity::Topic(_) => Owner::Topic,
             ConfigEntity::Group(_) => Owner::Group,
             ConfigEntity::Broker(_) => Owner::Broker,
+            ConfigEntity::Applied(_) => return Ok(unchecked(current, changes)),
             _ => Owner::AllBrokers,
         };
         validate_change(config, &dynamic(image, me), owner, current, &changes)
     }
+}
+
+/// The entries after changes of keys that only the client understands.
+fn unchecked(current: &BTreeMap<String, String>, changes: Vec<Change>) -> BTreeMap<String, String> {
+    let mut entries = current.clone();
+    for Change { name, op, value } in changes {
+        match value.filter(|_| op != AlterOp::Delete) {
+            Some(value) => entries.insert(name, value),
+            None => entries.remove(&name),
+        };
+    }
+    entries
 }
 
 /// What is configured for `entity` itself.
@@ -156,7 +172,7 @@ impl Broker {
 
 impl Broker {
     /// Edits the configuration of `entity` for this broker's own purposes.
-    pub(super) async fn edit_config(
+    pub async fn edit_config(
         &self,
         entity: ConfigEntity,
         edit: impl Fn(&mut BTreeMap<String, String>) + Send + 'static,

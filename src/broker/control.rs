@@ -83,7 +83,7 @@ async fn round(
 
 impl Broker {
     /// Whether this broker is the controller, and can act as it now.
-    pub(super) fn is_acting_controller(&self) -> bool {
+    pub fn is_acting_controller(&self) -> bool {
         let session = self.metadata().session();
         session.is_controller() && session.reachable && !session.fenced
     }

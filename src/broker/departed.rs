@@ -18,7 +18,7 @@ use tracing::{error, info, warn};
 use super::Broker;
 use super::partitions::PartitionId;
 use crate::controller::housekeeping::{self, Ending};
-use crate::log::Unusable;
+use crate::log::{MAY_COME_BACK, Unusable};
 use crate::metadata::image::{ClusterImage, PartitionImage, SelectedTopics, TopicImage};
 use crate::metadata::keys::Key;
 use crate::replication::Partition;
@@ -105,7 +105,8 @@ impl Departed {
         }
         for topic in image.topics_or_all(Some(changed)).filter(|topic| topic.deleting) {
             self.unreported.insert(topic.id);
-            let logs = self.delete_logs(broker, topic, unopened.remove(&Some(topic.id)).unwrap_or_default());
+            let logs =
+                self.delete_logs(broker, image, topic, unopened.remove(&Some(topic.id)).unwrap_or_default());
             if !logs.is_empty() {
                 names.push(topic.name.as_str());
                 work.push(self.delete(topic.id, logs));
@@ -131,23 +132,30 @@ impl Departed {
     fn delete_logs(
         &mut self,
         broker: &Broker,
+        image: &ClusterImage,
         topic: &TopicImage,
         unopened: Vec<TopicPartition>,
     ) -> Vec<Deleted> {
+        let (dirs, is_kept) = (broker.log_dirs(), image.undo(topic.id).is_some());
         let mut logs = Vec::new();
         let held = broker.partitions().topic_by_id(topic.id);
         let held = held.iter().flat_map(|held| held.partitions().cloned());
         let departing = self.take_topic(topic.id).into_iter().filter_map(|replica| replica.partition);
         for partition in held.chain(departing) {
             partition.close();
-            logs.push((partition.name().clone(), broker.log_dirs().delete_log(partition.log())));
+            let removal = if is_kept {
+                dirs.keep_log(partition.log(), MAY_COME_BACK)
+            } else {
+                dirs.delete_log(partition.log())
+            };
+            logs.push((partition.name().clone(), removal));
         }
         for name in unopened {
-            logs.push((name.clone(), broker.log_dirs().delete_unopened(&name)));
+            let removal =
+                if is_kept { dirs.keep_unopened(&name, MAY_COME_BACK) } else { dirs.delete_unopened(&name) };
+            logs.push((name, removal));
         }
-        for (index, deletion) in broker.log_dirs().delete_renamed_strays(topic.id) {
-            logs.push((TopicPartition::new(topic.name.clone(), index), deletion));
-        }
+        logs.extend(delete_strays(broker, image, topic.id));
         logs
     }
 
@@ -166,7 +174,8 @@ impl Departed {
             if broker.metadata().is_after_restore() {
                 // The record may be older than the log, which may be the only one with the records.
                 let why = "etcd went back to a state in which other brokers have this partition";
-                broker.log_dirs().keep_unopened(name, why);
+                // The removal logs its errors.
+                drop(broker.log_dirs().keep_unopened(name, why));
             } else {
                 self.replicas
                     .entry((topic, name.partition))
@@ -246,6 +255,11 @@ impl Departed {
                     self.deletions.insert(topic, left - 1);
                 }
                 self.unreported.insert(topic);
+                // The deletion may have become final while the logs were renamed.
+                let strays = delete_strays(broker, image, topic);
+                if !strays.is_empty() {
+                    work.push(self.delete(topic, strays));
+                }
             }
             WorkDone::Report => self.reporting = false,
             WorkDone::Confirmation(topic, records, is_current) => {
@@ -301,6 +315,15 @@ fn takes_away(state: &PartitionImage, broker: &Broker, used: PartitionEpoch) -> 
 
 type Deleted = (TopicPartition, MaybeFuture<Result<(), Unusable>>);
 
+/// Deletes the strays of a topic whose deletion is final.
+fn delete_strays(broker: &Broker, image: &ClusterImage, id: TopicId) -> Vec<Deleted> {
+    let Some(topic) = image.topics.get(&id).filter(|topic| topic.deleting && image.undo(id).is_none()) else {
+        return Vec::new();
+    };
+    let deletions = broker.log_dirs().delete_renamed_strays(id).into_iter();
+    deletions.map(|(index, deletion)| (TopicPartition::new(topic.name.clone(), index), deletion)).collect()
+}
+
 fn delete_replica(broker: &Broker, (name, partition): (TopicPartition, Option<Arc<Partition>>)) -> Deleted {
     info!(partition = %name, "replica was moved away: its log is being removed");
     let step = match partition {
@@ -338,6 +361,7 @@ fn report(broker: Arc<Broker>, endings: Vec<Ending>) -> Work {
         let write = |ending| async move {
             let (topic, reported) = match ending {
                 Ending::Removed(id) => (id, metadata.note_topic_removed(id).await),
+                Ending::Kept(id) => (id, metadata.note_topic_kept(id).await),
                 Ending::Finish(id) => (id, metadata.finish_topic_deletion(id).await),
             };
             reported.map(drop).map_err(|cause| (topic, cause))

@@ -31,6 +31,7 @@ mod features;
 pub mod fetch;
 pub mod fetcher;
 mod images;
+pub mod initial_topics;
 pub mod internal;
 pub mod isr;
 pub mod keep_metadata;
@@ -54,7 +55,9 @@ pub mod strays;
 pub mod tokens;
 pub mod topics;
 pub mod transactions;
+pub mod undelete;
 pub mod users;
+pub mod why;
 mod withdrawals;
 
 use std::net::IpAddr;

@@ -6,7 +6,6 @@ use arc_swap::{ArcSwap, Guard};
 use imbl::OrdMap;
 
 use crate::config::TopicConfig;
-use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::replication::Partition;
 use crate::types::{TopicId, TopicName};
 
@@ -58,12 +57,6 @@ impl Topic {
             partition.log().update_config(Arc::clone(config));
         }
     }
-}
-
-/// Every partition of the cluster that is not being deleted, with its topic and its index.
-pub fn partitions_of(image: &ClusterImage) -> impl Iterator<Item = (&TopicImage, i32, &PartitionImage)> {
-    let topics = image.topics.values().filter(|topic| !topic.deleting);
-    topics.flat_map(|topic| (0..).zip(&topic.partitions).map(|(index, state)| (&**topic, index, &**state)))
 }
 
 /// Clones share what did not change.

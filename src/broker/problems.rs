@@ -70,6 +70,10 @@ enumeration! {
         ReplicasNotReplaced => "replicas_not_replaced",
         /// An advertised address refuses connections.
         AddressRefused => "address_refused",
+        /// The controller cannot apply the files in `resources.path`.
+        ResourcesNotApplied => "resources_not_applied",
+        /// Topics of `create.topics` cannot be created.
+        TopicsNotCreated => "topics_not_created",
     }
 }
 

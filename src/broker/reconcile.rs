@@ -140,7 +140,7 @@ impl Reconciler {
                 continue;
             }
             if not_opened.contains(&topic.id)
-                || !before.is_some_and(|before| has_same_replicas(before, topic))
+                || !before.is_some_and(|before| !before.deleting && has_same_replicas(before, topic))
             {
                 match self.open_topic(image, topic, me, not_opened.contains(&topic.id)) {
                     Some(topic) => put.push(topic),

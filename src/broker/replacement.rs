@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use tracing::{debug, warn};
 
 use super::Broker;
-use super::partitions::{PartitionId, partitions_of};
+use super::partitions::PartitionId;
 use crate::controller::balance::{Member, Part, Placed};
 use crate::metadata::image::{ClusterImage, PartitionImage};
 use crate::protocol::log_dirs::{DescribeLogDirsRequest, DescribedLogDir};
@@ -65,8 +65,8 @@ impl Space {
                 && in_part(Part::Takes).any(|id| !state.replicas.contains(&id))
                 && election::leader_now(image, state).is_some()
         };
-        let copied = || partitions_of(image).filter(|(.., state)| !state.adding.is_empty());
-        let next = partitions_of(image).filter(|(.., state)| is_next(state)).take(MEASURED_MAX);
+        let copied = || image.partitions().filter(|(.., state)| !state.adding.is_empty());
+        let next = image.partitions().filter(|(.., state)| is_next(state)).take(MEASURED_MAX);
         let asked = copied()
             .chain(next)
             .map(|(topic, index, _)| (StrBytes::from(topic.name.to_string()), vec![index]));

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 
-use super::Broker;
 use super::errors::Refusal;
+use super::{Broker, undelete};
 use crate::log::{Extent, Stray};
-use crate::metadata::image::PartitionImage;
+use crate::metadata::image::{ClusterImage, PartitionImage};
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicName};
 
 /// The entry of a broker's configuration that lists its strays: a JSON array of [`StrayLog`]. Returned only if it is requested by name.
@@ -39,10 +39,13 @@ pub struct StrayLog {
     pub end_offset: Offset,
     /// The broker opened the log when the topic still existed. It cannot be renamed before a restart.
     pub is_open: bool,
+    /// Its topic was deleted, and can come back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_deleted_topic: bool,
 }
 
 impl StrayLog {
-    const fn extent(&self) -> Extent {
+    pub(super) const fn extent(&self) -> Extent {
         Extent { leader_epoch: self.leader_epoch, end: self.end_offset }
     }
 }
@@ -54,10 +57,25 @@ pub struct Adoption {
     pub assignment: Vec<Vec<BrokerId>>,
     /// Newer than every epoch in the logs.
     pub leader_epoch: LeaderEpoch,
+    /// The configuration of a deleted topic.
+    pub configs: BTreeMap<String, String>,
+    /// See [`NewTopic::replaces_revision`](crate::metadata::NewTopic::replaces_revision).
+    pub replaces_revision: i64,
 }
 
 /// The logs of this broker whose topic or partition is not in etcd.
 pub fn strays(broker: &Broker) -> Vec<Stray> {
+    let (mut strays, image) = (with_those_of_deleted_topics(broker), broker.image());
+    strays.retain(|stray| !is_of_deleted_topic(&image, stray));
+    strays
+}
+
+fn is_of_deleted_topic(image: &ClusterImage, stray: &Stray) -> bool {
+    stray.topic_id.and_then(|id| image.topics.get(&id)).is_some_and(|topic| topic.deleting)
+}
+
+/// [`strays`], and the logs that are kept so that a deletion can be undone.
+pub(super) fn with_those_of_deleted_topics(broker: &Broker) -> Vec<Stray> {
     let (image, me) = (broker.image(), broker.id());
     let is_after_restore = broker.metadata().is_after_restore();
     let unused = broker.unused_logs.lock().clone();
@@ -106,6 +124,7 @@ impl StraySearch {
 impl Broker {
     /// The stray logs of this broker and their end offsets. Blocks on the disk: reads the batch headers of each log's last segment.
     pub fn stray_logs(&self) -> Vec<StrayLog> {
+        let image = self.image();
         let describe = |stray: Stray| {
             let is_open = self.log_dirs().open_stray(&stray).is_some();
             let extent = self.log_dirs().extent(&stray);
@@ -115,16 +134,17 @@ impl Broker {
             let Extent { leader_epoch, end } = extent.ok()?;
             Some(StrayLog {
                 partition: stray.index?,
-                topic: stray.partition.map(|partition| partition.topic),
+                topic: stray.partition.as_ref().map(|partition| partition.topic.clone()),
                 topic_id: stray.topic_id,
                 directory: stray.directory.display().to_string(),
                 size_bytes: stray.size_bytes,
                 leader_epoch,
                 end_offset: end,
                 is_open,
+                is_of_deleted_topic: is_of_deleted_topic(&image, &stray),
             })
         };
-        strays(self).into_iter().filter_map(describe).collect()
+        with_those_of_deleted_topics(self).into_iter().filter_map(describe).collect()
     }
 
     /// The stray logs of all registered brokers. Only one search runs at a time: every broker reads its directories for it.
@@ -151,15 +171,22 @@ impl Broker {
     ) -> Result<(TopicId, Adoption), Refusal> {
         let id: TopicId =
             topic_id.parse().map_err(|_| Refusal::invalid(format!("{topic_id:?} is not a topic id")))?;
-        if self.image().topics.contains_key(&id) {
-            return Err(Refusal::invalid(format!("topic {id} exists in etcd: its logs are in use")));
-        }
+        let deleted = match self.image().topics.get(&id) {
+            Some(topic) if topic.deleting => Some(self.when_kept_by_all(id).await?),
+            Some(_) => {
+                return Err(Refusal::invalid(format!("topic {id} exists in etcd: its logs are in use")));
+            }
+            None => None,
+        };
         let strays = self.find_strays().await;
         if let Some(why) = strays.incomplete {
             // That broker may have the most complete copy.
             return Err(Refusal::invalid(why));
         }
         let strays = of_topic(&strays.logs, id);
+        if let Some(deleted) = deleted {
+            return Ok((id, undelete::adoption(&deleted, id, &strays)?));
+        }
         let keeps_name = |stray: &StrayLog| !stray.is_open || stray.topic.as_ref() == Some(name);
         if let Some((broker, stray)) = strays.iter().find(|(_, stray)| !keeps_name(stray)) {
             let old = stray.topic.as_ref().map_or("", |name| name.as_str());
@@ -194,7 +221,8 @@ fn adopt(strays: &[&(BrokerId, StrayLog)]) -> Result<Adoption, Refusal> {
     }
     let newest = copies.values().flat_map(BTreeMap::values).map(|extent| extent.leader_epoch.get()).max();
     let assignment = copies.into_iter().map(|(partition, copies)| by_extent(partition, copies)).collect();
-    Ok(Adoption { assignment, leader_epoch: LeaderEpoch(newest.unwrap_or(-1).saturating_add(1)) })
+    let leader_epoch = LeaderEpoch(newest.unwrap_or(-1).saturating_add(1));
+    Ok(Adoption { assignment, leader_epoch, configs: BTreeMap::new(), replaces_revision: 0 })
 }
 
 /// Sorts the brokers, the most complete copy first. Brokers with equal copies take turns as leader from partition to partition.
@@ -224,6 +252,7 @@ mod tests {
             leader_epoch: LeaderEpoch(epoch),
             end_offset: Offset::new(end).unwrap(),
             is_open: false,
+            is_of_deleted_topic: false,
         };
         (BrokerId(broker), log)
     }

@@ -99,10 +99,14 @@ impl Broker {
             None => self.placed(&image, |image| self.assignment_of(image, &spec)).await?,
         };
         self.check_replica_limit(&image, &assignment)?;
-        let entries = spec.configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
+        let mut configs = adoption.as_ref().map(|adoption| adoption.configs.clone()).unwrap_or_default();
+        configs.append(&mut spec.configs);
+        let entries = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
         let configs = validate_topic_configs(self.config(), &self.dynamic(&image), entries)?;
+        let replaces_revision = adoption.as_ref().map_or(0, |adoption| adoption.replaces_revision);
         let adopts_logs_from = adoption.map(|adoption| adoption.leader_epoch);
-        let mut created = NewTopic { id: TopicId::ZERO, name, assignment, configs, adopts_logs_from };
+        let mut created =
+            NewTopic { id: TopicId::ZERO, name, assignment, configs, adopts_logs_from, replaces_revision };
         if validate_only {
             return Ok(created);
         }
@@ -112,7 +116,8 @@ impl Broker {
             error => error.into(),
         })?;
         let count = created.assignment.len();
-        let what = format!("created topic {} with {count} partitions", created.name);
+        let done = if replaces_revision > 0 { "brought back" } else { "created" };
+        let what = format!("{done} topic {} with {count} partitions", created.name);
         self.audit_topic(&spec.who, spec.is_one_of_many, &what, revision);
         self.wait_until_applied(revision, timeout).await?;
         Ok(created)
@@ -228,8 +233,8 @@ impl Broker {
         Ok(self.wait_until_applied(revision, timeout).await?)
     }
 
-    /// Marks a topic for deletion and waits until this broker has removed its logs. If the topic is not in etcd, deletes the logs of it
-    /// that brokers still have.
+    /// Marks a topic for deletion and waits until this broker has removed its logs. If the topic is not in etcd, or was deleted and can come
+    /// back, deletes the logs of it that brokers still have.
     pub async fn delete_topic(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), Refusal> {
         if !self.broker_config().delete_topic_enable {
             return Err(Refusal::new(
@@ -241,6 +246,11 @@ impl Broker {
         let Some(topic) = image.topics.get(&id) else {
             return self.delete_strays(id, request).await;
         };
+        if image.undo(id).is_some() {
+            let revision = self.metadata().end_undo(id).await?;
+            self.audit(&request.who, format!("deleted topic {} for good", topic.name), revision);
+            return Ok(self.wait_until_applied(revision, request.timeout).await?);
+        }
         if topic.deleting {
             return Err(not_found(id));
         }
@@ -253,7 +263,12 @@ impl Broker {
                 topic.name
             )));
         }
-        let revision = self.metadata().delete_topic(topic.id).await?;
+        let revision = match self.config().delete_undo_ms(&self.dynamic(&image)) {
+            undo_ms @ 1.. if !is_internal(topic.name.as_str()) => {
+                self.metadata().delete_topic_with_undo(id, undo_ms).await?
+            }
+            _ => self.metadata().delete_topic(id).await?,
+        };
         self.audit_topic(&request.who, request.are_many, &format!("deleted topic {}", topic.name), revision);
         Ok(self.wait_until_applied(revision, request.timeout).await?)
     }

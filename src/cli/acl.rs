@@ -2,11 +2,12 @@
 
 use std::convert::Infallible;
 
+use crate::admin::acls::{self, Filter};
 use crate::cli::prelude::*;
-use crate::security::access::{ANY, CLUSTER, Operation, PatternType, Permission, ResourceType};
-
-/// In filters: every value.
-const ANY_CODE: i8 = 1;
+use crate::security::Principal;
+use crate::security::access::{
+    ANY, AclEntry, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,
+};
 
 commands! {
     /// The commands of `ketcd acl`.
@@ -145,6 +146,10 @@ fn word(value: &impl Serialize) -> String {
     text.unwrap_or_default().to_ascii_lowercase().replace('_', "-")
 }
 
+fn principal(user: &str) -> String {
+    Principal::user(user).to_string()
+}
+
 async fn add(args: AddArgs) -> Outcome {
     let Some((kind, name)) = args.resource.get() else {
         return Err(CliError::usage("the resource is missing")
@@ -153,48 +158,29 @@ async fn add(args: AddArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.connect).await?;
     let pattern = if args.prefixed { PatternType::Prefixed } else { PatternType::Literal };
     let permission = if args.deny { Permission::Deny } else { Permission::Allow };
-    let creations = args.operation.iter().map(|operation| {
-        create_acls_request::AclCreation::default()
-            .with_resource_type(kind.code())
-            .with_resource_name(text(name))
-            .with_resource_pattern_type(pattern.code())
-            .with_principal(text(&format!("User:{}", args.user)))
-            .with_host(text(&args.host))
-            .with_operation(operation.code())
-            .with_permission_type(permission.code())
-    });
-    let answer = cluster.ask(&CreateAclsRequest::default().with_creations(creations.collect())).await?;
-    let added = answer.results.iter();
-    let added = added.map(|it| cluster.check("the rule was not added", it.error_code, &it.error_message));
-    first_error(added)?;
+    let resource = ResourcePattern { kind, pattern, name: name.to_owned() };
+    for operation in args.operation.iter().copied() {
+        let entry =
+            AclEntry { principal: principal(&args.user), host: args.host.clone(), operation, permission };
+        acls::create(&mut cluster.first, &(resource.clone(), entry)).await?;
+    }
     let operations = args.operation.iter().map(word).collect::<Vec<_>>().join(", ");
     output::text(&format!("{} {operations} on {} {name} for {}\n", word(&permission), word(&kind), args.user))
 }
 
 async fn list(args: ListArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.common.connect).await?;
-    let (kind, name) = args.resource.get().map_or((ANY_CODE, None), |(kind, name)| (kind.code(), Some(name)));
-    let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(kind)
-        .with_resource_name_filter(name.map(text))
-        .with_pattern_type_filter(ANY_CODE)
-        .with_principal_filter(args.user.map(|user| text(&format!("User:{user}"))))
-        .with_host_filter(None)
-        .with_operation(ANY_CODE)
-        .with_permission_type(ANY_CODE);
-    let answer = cluster.ask(&request).await?;
-    cluster.check("the rules cannot be listed", answer.error_code, &answer.error_message)?;
-    let rules = answer.resources.iter().flat_map(|resource| {
-        resource.acls.iter().map(|acl| AccessRule {
-            principal: acl.principal.to_string(),
-            permission: word(&Permission::from_code(acl.permission_type)),
-            operation: word(&Operation::from_code(acl.operation)),
-            resource: word(&ResourceType::from_code(resource.resource_type)),
-            name: resource.resource_name.to_string(),
-            pattern: word(&PatternType::from_code(resource.pattern_type)),
-            host: acl.host.to_string(),
-        })
-    });
+    let filter = Filter { resource: args.resource.get(), principal: args.user.as_deref().map(principal) };
+    let rules =
+        acls::list(&mut cluster.first, &filter).await?.into_iter().map(|(resource, entry)| AccessRule {
+            principal: entry.principal,
+            permission: word(&entry.permission),
+            operation: word(&entry.operation),
+            resource: word(&resource.kind),
+            name: resource.name,
+            pattern: word(&resource.pattern),
+            host: entry.host,
+        });
     let table = Table::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
     args.common.output.list(
         &rules.collect::<Vec<_>>(),
@@ -208,20 +194,7 @@ async fn delete(args: DeleteArgs) -> Outcome {
     let of = resource.map_or_else(String::new, |(kind, name)| format!(" on {} {name}", word(&kind)));
     confirm(args.yes, &format!("delete the access rules for {}{of}", args.user))?;
     let mut cluster = Cluster::connect(&args.connect).await?;
-    let (kind, name) = resource.map_or((ANY_CODE, None), |(kind, name)| (kind.code(), Some(name)));
-    let filter = delete_acls_request::DeleteAclsFilter::default()
-        .with_resource_type_filter(kind)
-        .with_resource_name_filter(name.map(text))
-        .with_pattern_type_filter(ANY_CODE)
-        .with_principal_filter(Some(text(&format!("User:{}", args.user))))
-        .with_host_filter(None)
-        .with_operation(ANY_CODE)
-        .with_permission_type(ANY_CODE);
-    let answer = cluster.ask(&DeleteAclsRequest::default().with_filters(vec![filter])).await?;
-    let mut deleted = 0;
-    for result in &answer.filter_results {
-        cluster.check("the rules were not deleted", result.error_code, &result.error_message)?;
-        deleted += result.matching_acls.len();
-    }
+    let filter = Filter { resource, principal: Some(principal(&args.user)) };
+    let deleted = acls::delete_all(&mut cluster.first, &filter).await?;
     output::text(&format!("deleted {}\n", output::count(deleted, "rule")))
 }

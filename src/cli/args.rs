@@ -3,7 +3,7 @@
 use clap::Parser;
 
 use super::{
-    acl, adopt, cluster, config, doctor, group, log, meta, perf, quota, run, shell, topic, txn, user,
+    acl, adopt, apply, cluster, config, doctor, group, log, meta, perf, quota, run, shell, topic, txn, user,
     version, why,
 };
 use crate::cli::prelude::*;
@@ -20,6 +20,7 @@ Use a cluster of ketcd or Apache Kafka
   group    list, describe, lag, seek, delete
   txn      transactions: list, describe, abort, hanging
   user, acl, quota   who may log in, what users may do, how much clients may use
+  apply, export      topics, users, rules and quotas as files
   cluster  brokers and health; rebalance, drain, elect, unregister, features
   perf     measure throughput and latency: produce, consume, e2e
   doctor   find out why a client cannot use its cluster
@@ -79,6 +80,10 @@ commands! {
         /// Manage quotas: how much clients may write, read and ask for
         #[command(subcommand)]
         Quota(quota::QuotaCommand) => quota::QuotaCommand::run,
+        /// Make topics, users, access rules and quotas look as files say
+        Apply(apply::ApplyArgs) => apply::apply,
+        /// Print the topics, users, access rules and quotas of a cluster as such a file
+        Export(apply::ExportArgs) => apply::export,
         /// Show brokers and health; rebalance, drain or remove brokers
         Cluster(cluster::ClusterArgs) => cluster::run,
         /// Measure the throughput and latency of a broker

@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::client::configs::Resource;
 use super::client::reader::PartitionReader;
 use super::client::records::{produce_request, version_max};
 use super::client::{CLIENT_ID, addresses, bracketed, by_leader};
 use super::input::Acks;
 use super::perf::batch::Batch;
 use super::perf::setup;
-use super::topic::create::new_topic;
-use super::topic::delete::delete;
+use crate::admin::configs::Resource;
+use crate::admin::topics::{self, new_topic};
 use crate::cli::prelude::*;
 use crate::protocol::compression::Codec;
 use crate::protocol::peer::{Peer, PeerError};
@@ -271,7 +270,8 @@ async fn write_and_read(report: &mut Report, cluster: &mut Cluster, topic: Optio
         }
     }
     if topic.is_none()
-        && let Err(error) = delete(cluster, std::slice::from_ref(&own), &[]).await
+        && let Err(error) =
+            topics::delete(&mut cluster.first, std::slice::from_ref(&own), &[]).await.map_err(CliError::from)
     {
         eprint!("{error}");
     }

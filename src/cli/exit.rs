@@ -5,10 +5,11 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
+use crate::admin::{self, AdminError};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::peer::PeerError;
 
-/// The exit codes of all commands (those above 2 are from `sysexits.h`).
+/// The exit codes of all commands (those above 3 are from `sysexits.h`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
@@ -18,6 +19,8 @@ pub enum Exit {
     Failure = 1,
     /// The command line is wrong.
     Usage = 2,
+    /// `ketcd apply --dry-run`: the cluster differs from the files.
+    Differs = 3,
     /// A broker or etcd is unreachable.
     Unreachable = 69,
     /// A bug in ketcd.
@@ -106,16 +109,16 @@ impl CliError {
         self
     }
 
-    /// The error for an error code in a response: `what` failed at `place`. The broker's message takes precedence over Kafka's default
-    /// message.
+    /// The error for an error code in a response: `what` has failed.
     pub fn from_code(what: impl fmt::Display, code: i16, message: Option<&str>) -> Self {
-        let Some(error) = ErrorCode::from_code(code) else {
-            return Self::failure(format!("{what}: error {code}, which Kafka 4.3 does not know"));
-        };
-        let detail = message.filter(|text| !text.is_empty()).unwrap_or_else(|| error.message());
-        let exit = if error.retriable() { Exit::Temporary } else { Exit::Failure };
-        let mut built = Self::new(exit, format!("{what}: {} ({detail})", error.name()));
-        built.cures.extend(cure_of(error).map(str::to_owned));
+        let error = ErrorCode::from_code(code);
+        // A producer may know a topic before the broker does. A person has named one that does not exist.
+        let is_missing =
+            matches!(error, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId));
+        let may_pass = error.is_some_and(ErrorCode::retriable) && !is_missing;
+        let exit = if may_pass { Exit::Temporary } else { Exit::Failure };
+        let mut built = Self::new(exit, format!("{what}: {}", admin::reason(code, message)));
+        built.cures.extend(error.and_then(cure_of).map(str::to_owned));
         built
     }
 }
@@ -230,6 +233,17 @@ impl From<PeerError> for CliError {
             _ => Exit::Failure,
         };
         cures.iter().fold(Self::new(exit, error.to_string()), |built, cure| built.help(*cure))
+    }
+}
+
+impl From<AdminError> for CliError {
+    fn from(error: AdminError) -> Self {
+        match error {
+            AdminError::Peer(error) => error.into(),
+            AdminError::Refused { what, code, message, by } => {
+                Self::from_code(what, code, message.as_deref()).at(by)
+            }
+        }
     }
 }
 

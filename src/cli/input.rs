@@ -1,9 +1,11 @@
 //! What users enter: the values of options, and confirmations.
 
+use std::io::Read as _;
 use std::io::{BufRead as _, IsTerminal as _};
 
 use super::exit::{CliError, Outcome};
 use crate::protocol::compression::Codec;
+use crate::sys;
 
 /// Reads `KEY=VALUE`, for clap.
 pub fn key_value(text: &str) -> Result<(String, String), String> {
@@ -31,6 +33,13 @@ pub enum Acks {
     /// Only the leader.
     #[value(name = "1")]
     Leader = 1,
+}
+
+/// All of stdin, as [`sys::read::text`] reads a file.
+pub fn stdin_text() -> std::io::Result<String> {
+    let mut bytes = Vec::new();
+    std::io::stdin().read_to_end(&mut bytes)?;
+    Ok(sys::text_file::decode_or_latin_1(bytes)?)
 }
 
 /// Asks on the terminal for a confirmation of `what`, unless `yes` is set.

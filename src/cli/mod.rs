@@ -7,6 +7,7 @@
 
 pub mod acl;
 pub mod adopt;
+pub mod apply;
 pub mod args;
 pub mod client;
 pub mod cluster;
@@ -15,6 +16,7 @@ mod dev_security;
 pub mod doctor;
 pub mod exit;
 pub mod group;
+mod habits;
 pub mod input;
 pub mod log;
 pub mod meta;
@@ -70,9 +72,15 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn parse(arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let mut command = without_foreign_variables(Cli::command());
-    let mut matches = command.try_get_matches_from_mut(arguments)?;
+fn parse(mut arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let mut command = habits::with_aliases(without_foreign_variables(Cli::command()));
+    let mut matches = loop {
+        match command.try_get_matches_from_mut(&arguments) {
+            Ok(matches) => break matches,
+            Err(error) if habits::make_argument(&command, &mut arguments, &error) => {}
+            Err(error) => return Err(habits::with_hint(&command, &arguments, error)),
+        }
+    };
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 

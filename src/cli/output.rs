@@ -1,16 +1,23 @@
 //! Writes to stdout: tables for people, JSON for programs. Messages go to stderr.
 
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, BufWriter, Write};
+use std::ops::Range;
 use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::Value;
-use unicode_width::UnicodeWidthStr;
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use super::exit::Outcome;
 use crate::telemetry::logging::write_printable;
 use crate::types::Clock;
+
+/// Blanks between two columns.
+const GAP: usize = 2;
+/// No column is cut below this: numbers stay whole.
+const COLUMN_WIDTH_MIN: usize = 13;
 
 /// The output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -18,7 +25,7 @@ pub enum Format {
     /// Aligned columns with headings.
     #[default]
     Table,
-    /// As table, with more columns.
+    /// As table, with more columns, and never cut to the width of a terminal.
     Wide,
     /// One JSON document; its fields are stable.
     Json,
@@ -89,18 +96,25 @@ pub fn json_line<T: Serialize>(value: &T, out: &mut impl Write) -> Outcome {
 #[derive(Debug, Default)]
 pub struct Table {
     headings: Vec<&'static str>,
-    narrow: usize,
+    /// The columns that `-o table` leaves out.
+    wide: Range<usize>,
     rows: Vec<Vec<String>>,
     if_empty: String,
 }
 
 impl Table {
     pub fn new(headings: &[&'static str]) -> Self {
-        Self { headings: headings.to_vec(), narrow: headings.len(), ..Self::default() }
+        Self { headings: headings.to_vec(), ..Self::default() }
     }
 
     /// Adds headings that only `-o wide` and `-o plain` show.
     pub fn wide(mut self, headings: &[&'static str]) -> Self {
+        self.wide = self.headings.len()..self.headings.len() + headings.len();
+        self.last(headings)
+    }
+
+    /// Adds headings after the wide ones, so that no column gets another place in any format.
+    pub fn last(mut self, headings: &[&'static str]) -> Self {
         self.headings.extend_from_slice(headings);
         self
     }
@@ -114,12 +128,10 @@ impl Table {
     /// Adds a row: a JSON array with one cell for each heading. Lists in it get commas. Control characters are escaped: names and messages
     /// may come from clients.
     pub fn row(&mut self, cells: &Value) {
-        let printable = |cell: &Value| {
-            let mut text = String::new();
-            let _ = write_printable(&plain(cell), &mut text);
-            if text.is_empty() { "-".to_owned() } else { text }
+        let text = |cell| {
+            Some(printable(&plain(cell))).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
         };
-        self.rows.push(cells.as_array().into_iter().flatten().map(printable).collect());
+        self.rows.push(cells.as_array().into_iter().flatten().map(text).collect());
     }
 
     /// Adds a row for each item.
@@ -128,22 +140,30 @@ impl Table {
         self
     }
 
-    /// Formats the table; empty cells are printed as `-`.
+    /// Formats the table; empty cells are printed as `-`. On a terminal, `-o table` fits its width.
     pub fn render(&self, format: Format) -> String {
+        let terminal = terminal_size::terminal_size_of(io::stdout()).filter(|_| format == Format::Table);
+        self.render_within(format, terminal.map(|(width, _)| width.0.into()))
+    }
+
+    fn render_within(&self, format: Format, width: Option<usize>) -> String {
         if format == Format::Plain {
             return self.rows.iter().map(|row| row.join("\t") + "\n").collect();
         }
-        let shown = if format == Format::Table { self.narrow } else { self.headings.len() };
         let headings: Vec<String> = self.headings.iter().map(|heading| (*heading).to_owned()).collect();
         let rows = || std::iter::once(&headings).chain(&self.rows);
+        let columns =
+            || (0..headings.len()).filter(|column| format != Format::Table || !self.wide.contains(column));
         let widest =
             |column| rows().filter_map(|row| row.get(column).map(|cell: &String| cell.width())).max();
-        let widths: Vec<usize> = (0..shown).filter_map(widest).collect();
+        let mut widths: Vec<usize> = columns().filter_map(widest).collect();
+        width.into_iter().for_each(|width| fit(&mut widths, width));
         let mut text = String::new();
         for row in rows() {
-            for (cell, width) in row.iter().zip(&widths) {
-                text.push_str(cell);
-                text.extend(std::iter::repeat_n(' ', width + 2 - cell.width()));
+            for (cell, width) in columns().filter_map(|column| row.get(column)).zip(&widths) {
+                let cell = cut(cell, *width);
+                text.push_str(&cell);
+                text.extend(std::iter::repeat_n(' ', (width + GAP).saturating_sub(cell.width())));
             }
             text.truncate(text.trim_end_matches(' ').len());
             text.push('\n');
@@ -159,6 +179,42 @@ impl Table {
         }
         text(&self.render(format))
     }
+}
+
+/// Narrows the widest columns until all fit into `total` with their gaps, but none below [`COLUMN_WIDTH_MIN`].
+fn fit(widths: &mut [usize], total: usize) {
+    let needed = widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1);
+    for _ in total..needed {
+        match widths.iter_mut().max() {
+            Some(widest) if *widest > COLUMN_WIDTH_MIN => *widest -= 1,
+            _ => return,
+        }
+    }
+}
+
+/// A text that is too wide loses its middle: names differ at their ends too.
+fn cut(text: &str, width: usize) -> Cow<'_, str> {
+    if text.width() <= width {
+        return text.into();
+    }
+    let within = |most: usize| {
+        let mut used = 0;
+        move |letter: &char| {
+            used += letter.width().unwrap_or(0);
+            used <= most
+        }
+    };
+    let start: String = text.chars().take_while(within(width / 2)).collect();
+    let end: Vec<char> =
+        text.chars().rev().take_while(within(width.saturating_sub(start.width() + 1))).collect();
+    format!("{start}…{}", end.iter().rev().collect::<String>()).into()
+}
+
+/// The text with escapes for its control characters.
+pub fn printable(text: &str) -> String {
+    let mut escaped = String::new();
+    let _ = write_printable(text, &mut escaped);
+    escaped
 }
 
 /// A JSON value as people read it.
@@ -204,6 +260,16 @@ pub fn bytes(count: u64) -> String {
     bytesize::ByteSize::b(count).display().iec().to_string()
 }
 
+/// A time in its two largest units, as one word: `3m10s`, `2d5h`.
+pub fn seconds(count: u64) -> String {
+    match count {
+        0..60 => format!("{count}s"),
+        60..3_600 => format!("{}m{}s", count / 60, count % 60),
+        3_600..86_400 => format!("{}h{}m", count / 3_600, count / 60 % 60),
+        _ => format!("{}d{}h", count / 86_400, count / 3_600 % 24),
+    }
+}
+
 /// `1 broker`, `3 topics`: a count with its noun.
 pub fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
@@ -219,6 +285,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn widest_columns_lose_their_middle_on_a_narrow_terminal() {
+        let mut table = Table::new(&["NAME", "END"]).wide(&["ID"]).last(&["SIZE"]);
+        table.row(&serde_json::json!(["company.billing.invoices.v2", 1_234_567, "x", "1 GiB"]));
+        table.row(&serde_json::json!(["注文注文注文注文注文注文", 7, "y", "0 B"]));
+        let fitted =
+            "NAME            END      SIZE\ncompany…ces.v2  1234567  1 GiB\n注文注…文注文   7        0 B\n";
+        assert_eq!(table.render_within(Format::Table, Some(30)), fitted);
+        assert!(table.render_within(Format::Table, Some(80)).contains("company.billing.invoices.v2"));
+    }
 
     #[test]
     fn table_is_aligned_without_trailing_blanks() {

@@ -3,11 +3,12 @@
 pub use serde::Serialize;
 pub use serde_json::json;
 
-pub use super::client::{Cluster, ConnectArgs, name_of, text, topic_name};
+pub use super::client::{Cluster, ConnectArgs, name_of};
 pub use super::exit::{CliError, Exit, Outcome, check, first_error, successes};
 pub use super::input::{confirm, key_value};
 pub use super::output::{self, Format, OutputArgs, Progress, Table, count};
 pub use super::wait::retry;
+pub use crate::admin::{text, topic_name};
 pub use crate::protocol::error::ErrorCode;
 pub use crate::protocol::peer::messages::metadata_response::MetadataResponseTopic;
 pub use crate::protocol::peer::messages::*;

@@ -2,15 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::admin::quotas;
 use crate::cli::prelude::*;
-use crate::protocol::peer::messages::alter_client_quotas_request::OpData;
-
-/// Stands for all clients without their own quota.
-const ALL_OTHERS: &str = "*";
-
-/// Match types of `DescribeClientQuotas`.
-const MATCH_EXACT: i8 = 0;
-const MATCH_DEFAULT: i8 = 1;
+use crate::types::quota::QuotaEntity;
 
 commands! {
     /// The commands of `ketcd quota`.
@@ -98,12 +92,8 @@ pub struct UnsetArgs {
 }
 
 impl EntityArgs {
-    /// The parts as the protocol names them, with `None` for all others.
-    fn parts(&self) -> impl Iterator<Item = (&'static str, Option<&str>)> {
-        [("user", &self.user), ("client-id", &self.client_id), ("ip", &self.ip)]
-            .into_iter()
-            .filter_map(|(kind, name)| Some((kind, name.as_deref()?)))
-            .map(|(kind, name)| (kind, Some(name).filter(|name| *name != ALL_OTHERS)))
+    fn get(&self) -> QuotaEntity {
+        QuotaEntity::from_texts(self.user.as_deref(), self.client_id.as_deref(), self.ip.as_deref())
     }
 }
 
@@ -118,24 +108,9 @@ struct ClientQuotas {
 
 /// The quotas of exactly this entity; without any part, all quotas.
 async fn quotas(cluster: &mut Cluster, entity: &EntityArgs) -> Outcome<Vec<ClientQuotas>> {
-    let components = entity.parts().map(|(kind, name)| {
-        describe_client_quotas_request::ComponentData::default()
-            .with_entity_type(text(kind))
-            .with_match_type(if name.is_some() { MATCH_EXACT } else { MATCH_DEFAULT })
-            .with_match(name.map(text))
-    });
-    let components: Vec<_> = components.collect();
-    let strict = !components.is_empty();
-    let request = DescribeClientQuotasRequest::default().with_components(components).with_strict(strict);
-    let answer = cluster.ask(&request).await?;
-    cluster.check("the quotas cannot be listed", answer.error_code, &answer.error_message)?;
-    let rows = answer.entries.unwrap_or_default().into_iter().map(|entry| {
-        let part = |kind: &str| {
-            let part = entry.entity.iter().find(|part| part.entity_type.as_str() == kind)?;
-            Some(part.entity_name.as_ref().map_or_else(|| ALL_OTHERS.to_owned(), |name| name.to_string()))
-        };
-        let quotas = entry.values.iter().map(|quota| (quota.key.to_string(), quota.value)).collect();
-        ClientQuotas { user: part("user"), client_id: part("client-id"), ip: part("ip"), quotas }
+    let rows = quotas::list(&mut cluster.first, &entity.get()).await?.into_iter().map(|(entity, quotas)| {
+        let [user, client_id, ip] = entity.texts();
+        ClientQuotas { user, client_id, ip, quotas }
     });
     let mut rows: Vec<ClientQuotas> = rows.collect();
     rows.sort_by(|a, b| (&a.user, &a.client_id, &a.ip).cmp(&(&b.user, &b.client_id, &b.ip)));
@@ -166,7 +141,7 @@ async fn list(args: ListArgs) -> Outcome {
 async fn set(args: SetArgs) -> Outcome {
     let mut operations = Vec::new();
     for (name, value) in &args.quotas {
-        operations.push(OpData::default().with_key(text(name)).with_value(number(name, value)?));
+        operations.push((name.as_str(), Some(number(name, value)?)));
     }
     alter(&mut Cluster::connect(&args.connect).await?, &args.entity, operations).await
 }
@@ -195,24 +170,13 @@ async fn unset(args: UnsetArgs) -> Outcome {
     if names.is_empty() {
         return Err(CliError::failure("there is no such quota").help("list the quotas: ketcd quota list"));
     }
-    let operations = names.iter().map(|name| OpData::default().with_key(text(name)).with_remove(true));
+    let operations = names.iter().map(|name| (name.as_str(), None));
     alter(&mut cluster, &args.entity, operations.collect()).await
 }
 
-async fn alter(cluster: &mut Cluster, entity: &EntityArgs, operations: Vec<OpData>) -> Outcome {
-    let names: Vec<String> = operations.iter().map(|operation| operation.key.to_string()).collect();
-    let parts = entity.parts().map(|(kind, name)| {
-        alter_client_quotas_request::EntityData::default()
-            .with_entity_type(text(kind))
-            .with_entity_name(name.map(text))
-    });
-    let entry =
-        alter_client_quotas_request::EntryData::default().with_entity(parts.collect()).with_ops(operations);
-    let answer = cluster.ask(&AlterClientQuotasRequest::default().with_entries(vec![entry])).await?;
-    let changed = answer.entries.iter();
-    let changed =
-        changed.map(|it| cluster.check("the quota was not changed", it.error_code, &it.error_message));
-    first_error(changed)?;
+async fn alter(cluster: &mut Cluster, entity: &EntityArgs, operations: Vec<(&str, Option<f64>)>) -> Outcome {
+    quotas::alter(&mut cluster.first, &entity.get(), &operations).await?;
+    let names: Vec<&str> = operations.iter().map(|(name, _)| *name).collect();
     output::text(&format!("changed {}\n", names.join(", ")))
 }
 
@@ -233,6 +197,6 @@ mod tests {
     #[test]
     fn star_stands_for_all_others() {
         let entity = EntityArgs { user: Some("*".into()), client_id: Some("batch".into()), ip: None };
-        assert!(entity.parts().eq([("user", None), ("client-id", Some("batch"))]));
+        assert!(entity.get().parts().eq([("client-id", Some("batch")), ("user", None)]));
     }
 }

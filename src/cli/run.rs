@@ -9,7 +9,7 @@ use super::nodes;
 use super::runtime::StopSignals;
 use crate::broker::elect::needed;
 use crate::cli::prelude::*;
-use crate::config::{self, Config, Entry, LoadOptions, Mode};
+use crate::config::{self, Config, Entry, EtcdEndpoints, LoadOptions, Mode};
 use crate::log::OpenError;
 use crate::metadata::MetadataError;
 use crate::metadata::embedded::StartError;
@@ -34,7 +34,7 @@ const NODES_MAX: u8 = 9;
 #[command(after_help = "\
 Examples:
   ketcd dev
-  ketcd dev --port 19092 --ephemeral
+  ketcd dev --port 19092 --ephemeral --topic orders:6
   ketcd dev --tls --sasl
   ketcd dev --data /tmp/k --set auto.create.topics.enable=false --set log.retention.hours=1")]
 pub struct DevArgs {
@@ -56,6 +56,9 @@ pub struct DevArgs {
     /// Let clients log in with a user and a password, which are created in the data directory
     #[arg(long, conflicts_with = "nodes")]
     pub sasl: bool,
+    /// Create a topic if it does not exist: NAME[:PARTITIONS[:REPLICAS[:compact]]] (repeatable)
+    #[arg(long = "topic", value_name = "TOPIC")]
+    pub topics: Vec<String>,
     /// Set a configuration key (repeatable; see `ketcd config list`)
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = key_value)]
     pub set: Vec<(String, String)>,
@@ -87,7 +90,10 @@ pub struct BrokerArgs {
 }
 
 /// Runs a development broker until a signal stops it.
-pub async fn dev(args: DevArgs) -> Outcome {
+pub async fn dev(mut args: DevArgs) -> Outcome {
+    if !args.topics.is_empty() {
+        args.set.push(("create.topics".to_owned(), args.topics.join(",")));
+    }
     if let Some(count) = args.nodes.filter(|count| *count > 1) {
         return nodes::dev(args, count).await;
     }
@@ -297,7 +303,17 @@ pub fn start_error(error: &anyhow::Error) -> CliError {
 fn screen(node: &Node, data: &str, security: Option<&DevSecurity>, seconds: f64) -> String {
     let kafka = node.listeners().first().map_or_else(|| "-".to_owned(), |bound| bound.address.to_string());
     let admin = node.admin_address().map_or_else(|| "off".to_owned(), |at| format!("http://{at}"));
-    let etcd = node.etcd_endpoint().unwrap_or_else(|| "configured servers".to_owned());
+    let keys = node.broker().broker_config();
+    let (what, etcd) = match &keys.etcd.endpoints {
+        EtcdEndpoints::Embedded { .. } => (
+            "one node, embedded metadata: not a cluster".to_owned(),
+            node.etcd_endpoint().unwrap_or_default(),
+        ),
+        EtcdEndpoints::Servers(servers) => (
+            format!("node {} of the cluster {:?} in an external etcd", node.broker().id(), keys.cluster_name),
+            servers.join(","),
+        ),
+    };
     // The options that commands need.
     let mut options = if kafka.ends_with(":9092") { String::new() } else { format!(" -b {kafka}") };
     let mut for_clients = String::new();
@@ -307,7 +323,7 @@ fn screen(node: &Node, data: &str, security: Option<&DevSecurity>, seconds: f64)
         for_clients = format!("\x20 clients    need the settings in {settings} (kcat -F)\n");
     }
     format!(
-        "ketcd {version} dev broker   one node, embedded metadata: not a cluster\n\
+        "ketcd {version} dev broker   {what}\n\
          \x20 kafka      {kafka:<25} data   {data}\n\
          \x20 admin      {admin:<25} etcd   {etcd}\n\
          {for_clients}\

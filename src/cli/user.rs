@@ -1,15 +1,12 @@
-//! `ketcd user`: users with SCRAM credentials (KIP-554). Only the salted password leaves this program.
+//! `ketcd user`: users with SCRAM credentials (KIP-554).
 
-use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
-
+use crate::admin::users;
+use crate::cli::input;
 use crate::cli::prelude::*;
-use crate::security::password_in;
+use crate::security::password_in_first_line;
 use crate::security::sasl::Mechanism;
-use crate::security::scram::{Hash, ITERATIONS};
 use crate::sys;
 use crate::types::random;
 
@@ -80,47 +77,20 @@ async fn add(args: AddArgs) -> Outcome {
     let given = args.password_file.as_deref().map(read_password).transpose()?;
     let password = given.clone().unwrap_or_else(|| random::uuid().simple().to_string());
     let mut cluster = Cluster::connect(&args.connect).await?;
-    if !args.replace && users(&mut cluster).await?.iter().any(|known| known.user == args.user) {
+    if !args.replace && users::list(&mut cluster.first).await?.contains_key(&args.user) {
         return Err(CliError::failure(format!("the user {:?} exists", args.user))
             .help("change its password with --replace"));
     }
-    // Apache Kafka refuses two credentials of a user in one request.
-    for hash in Hash::ALL {
-        let salt = random::uuid().into_bytes();
-        let salted = hash.salted(&password, &salt, ITERATIONS);
-        let credential = alter_user_scram_credentials_request::ScramCredentialUpsertion::default()
-            .with_name(text(&args.user))
-            .with_mechanism(hash.code())
-            .with_iterations(i32::try_from(ITERATIONS).unwrap_or(i32::MAX))
-            .with_salt(Bytes::copy_from_slice(&salt))
-            .with_salted_password(Bytes::from(salted));
-        let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![credential]);
-        alter(&mut cluster, request, "changed").await?;
-    }
+    users::set_password(&mut cluster.first, &args.user, &password).await?;
     let shown = if given.is_some() { "set" } else { &password };
     output::text(&format!("{}: the password is {shown}\n", args.user))
 }
 
 fn read_password(path: &Path) -> Outcome<String> {
-    let text = if path.as_os_str() == "-" {
-        let mut bytes = Vec::new();
-        std::io::stdin().read_to_end(&mut bytes).and_then(|_| Ok(sys::text_file::decode_or_latin_1(bytes)?))
-    } else {
-        sys::read::text(path)
-    };
+    let text = if path.as_os_str() == "-" { input::stdin_text() } else { sys::read::text(path) };
     let text = text.map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
-    let password = password_in(text.split(['\r', '\n']).next().unwrap_or_default());
+    let password = password_in_first_line(&text);
     if password.is_empty() { Err(CliError::usage("the password is empty")) } else { Ok(password.to_owned()) }
-}
-
-/// Sends a change, and returns the first refused user.
-async fn alter(cluster: &mut Cluster, request: AlterUserScramCredentialsRequest, done: &str) -> Outcome {
-    let answer = cluster.ask(&request).await?;
-    let results = answer.results.iter().map(|result| {
-        let what = format_args!("user {:?} was not {done}", result.user.as_str());
-        cluster.check(what, result.error_code, &result.error_message)
-    });
-    first_error(results)
 }
 
 /// One user, as `-o json` prints it.
@@ -130,21 +100,13 @@ struct User {
     mechanisms: Vec<&'static str>,
 }
 
-async fn users(cluster: &mut Cluster) -> Outcome<Vec<User>> {
-    let answer = cluster.ask(&DescribeUserScramCredentialsRequest::default()).await?;
-    cluster.check("the users cannot be listed", answer.error_code, &answer.error_message)?;
-    let users = answer.results.iter().map(|result| {
-        let mut hashes: Vec<Hash> =
-            result.credential_infos.iter().filter_map(|info| Hash::from_code(info.mechanism)).collect();
-        hashes.sort_unstable();
-        let mechanisms = hashes.into_iter().map(|hash| Mechanism::Scram(hash).name()).collect();
-        User { user: result.user.to_string(), mechanisms }
-    });
-    Ok(users.collect())
-}
-
 async fn list(args: ListArgs) -> Outcome {
-    let users = users(&mut Cluster::connect(&args.common.connect).await?).await?;
+    let users = users::list(&mut Cluster::connect(&args.common.connect).await?.first).await?;
+    let users = users.into_iter().map(|(user, hashes)| User {
+        user,
+        mechanisms: hashes.into_iter().map(|hash| Mechanism::Scram(hash).name()).collect(),
+    });
+    let users: Vec<User> = users.collect();
     let table = Table::new(&["USER", "MECHANISMS"]).if_empty("no users");
     args.common.output.list(&users, table, |it| json!([it.user, it.mechanisms.join(", ")]))
 }
@@ -152,22 +114,15 @@ async fn list(args: ListArgs) -> Outcome {
 async fn delete(args: DeleteArgs) -> Outcome {
     confirm(args.yes, &format!("delete {}", args.users.join(", ")))?;
     let mut cluster = Cluster::connect(&args.connect).await?;
-    let known: BTreeMap<String, Vec<&str>> =
-        users(&mut cluster).await?.into_iter().map(|known| (known.user, known.mechanisms)).collect();
-    let mut deletions = Vec::new();
-    for user in &args.users {
-        let mechanisms = known.get(user).ok_or_else(|| {
+    let mut known = users::list(&mut cluster.first).await?;
+    if let Some(user) = args.users.iter().find(|user| !known.contains_key(*user)) {
+        return Err(
             CliError::failure(format!("there is no user {user:?}")).help("list the users: ketcd user list")
-        })?;
-        let hashes =
-            Hash::ALL.into_iter().filter(|hash| mechanisms.contains(&Mechanism::Scram(*hash).name()));
-        deletions.extend(hashes.map(|hash| {
-            alter_user_scram_credentials_request::ScramCredentialDeletion::default()
-                .with_name(text(user))
-                .with_mechanism(hash.code())
-        }));
+        );
     }
-    alter(&mut cluster, AlterUserScramCredentialsRequest::default().with_deletions(deletions), "deleted")
-        .await?;
+    known.retain(|user, _| args.users.contains(user));
+    for (user, hashes) in &known {
+        users::delete(&mut cluster.first, user, hashes).await?;
+    }
     output::text(&args.users.iter().map(|user| format!("deleted {user}\n")).collect::<String>())
 }

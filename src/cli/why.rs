@@ -1,82 +1,32 @@
-//! `ketcd why`: the state of a partition in etcd: its leader, the replicas in sync and whether their data is intact, and who changed it
-//! last and why. Needs etcd, not a broker.
+//! `ketcd why`: the state of a partition and why it changed last, from etcd or from a broker.
 
-use jiff::Timestamp;
-
+use super::client::security::ClientSecurityArgs;
 use super::meta::etcd::EtcdArgs;
+use crate::admin::configs::{self, Resource};
+use crate::broker::why::{CONFIG_ENTRY, Report, report};
 use crate::cli::prelude::*;
-use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry, TopicImage};
-use crate::metadata::keys::AuditValue;
-use crate::replication::election;
-use crate::types::BrokerId;
-
-/// Maximum number of entries from the audit trail.
-const AUDIT_MAX: usize = 10;
 
 /// Options of `ketcd why`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   ketcd why orders-3
+  ketcd why orders-3 -b kafka-0:9092
   ketcd why __consumer_offsets-17 --etcd http://etcd-0:2379 --cluster prod
   ketcd why orders-3 -o json | jq .why")]
 pub struct WhyArgs {
     /// Partition, as TOPIC-NUMBER
     #[arg(value_name = "TOPIC-PARTITION")]
     partition: String,
+    /// Ask these brokers instead of etcd: HOST[:PORT], separated by commas
+    #[arg(short = 'b', long, value_name = "HOST:PORT")]
+    bootstrap: Option<String>,
+    #[command(flatten)]
+    security: ClientSecurityArgs,
     #[command(flatten)]
     etcd: EtcdArgs,
     #[command(flatten)]
     output: OutputArgs,
-}
-
-/// A partition, as `-o json` prints it.
-#[derive(Debug, Serialize)]
-struct Report {
-    topic: String,
-    topic_id: String,
-    partition: i32,
-    leader: Option<i32>,
-    /// Whether the leader's registration is still the one that was elected.
-    led: bool,
-    leader_epoch: i32,
-    /// Revision of the record in etcd; 0 if the partition has not changed since its topic was created.
-    partition_epoch: i64,
-    /// Why the record was last changed.
-    why: String,
-    adding: Vec<i32>,
-    removing: Vec<i32>,
-    last_known_leader: Option<i32>,
-    recovering: bool,
-    replicas: Vec<Replica>,
-    audit: Vec<Audit>,
-}
-
-#[derive(Debug, Serialize)]
-struct Replica {
-    broker: i32,
-    /// `alive`, `draining`, `stopping` or `away`.
-    state: &'static str,
-    /// `isr`, `elr` or nothing.
-    member: Option<&'static str>,
-    /// `counts` if the data is intact and the broker is registered, `unknown` while the broker is away, `refuted` if it may have lost data
-    /// since.
-    standing: Option<&'static str>,
-    leader: bool,
-    preferred: bool,
-    /// The broker epoch that was in sync.
-    entry_epoch: Option<i64>,
-    /// The current broker epoch.
-    broker_epoch: Option<i64>,
-}
-
-#[derive(Debug, Serialize)]
-struct Audit {
-    at: String,
-    broker: i32,
-    who: String,
-    what: String,
-    revision: i64,
 }
 
 /// Runs the command.
@@ -84,6 +34,42 @@ pub async fn run(args: WhyArgs) -> Outcome {
     let (name, index) = split(&args.partition).ok_or_else(|| {
         CliError::usage(format!("{:?} is not a partition: name it as TOPIC-NUMBER", args.partition))
     })?;
+    let report = match &args.bootstrap {
+        Some(bootstrap) => from_broker(&args, bootstrap, name, index).await?,
+        None => from_etcd(&args, name, index).await?,
+    };
+    args.output.print(&report, |format| match format {
+        Format::Plain => replicas_table(&report).render(format),
+        _ => screen(&report, format),
+    })
+}
+
+async fn from_broker(args: &WhyArgs, bootstrap: &str, name: &str, index: usize) -> Outcome<Report> {
+    let connect = ConnectArgs {
+        bootstrap: bootstrap.to_owned(),
+        timeout: args.etcd.timeout,
+        security: args.security.clone(),
+    };
+    let mut cluster = Cluster::connect(&connect).await?;
+    let partitions = cluster.topic(name).await?.partitions.len();
+    if index >= partitions {
+        return Err(no_such_partition(name, partitions));
+    }
+    let key = format!("{CONFIG_ENTRY}{index}");
+    let values =
+        configs::describe_one(&mut cluster.first, &Resource::Topic(name.to_owned()), Some(&[&key])).await?;
+    let report =
+        values.into_iter().find(|one| one.key == key).and_then(|one| serde_json::from_str(&one.value?).ok());
+    report.ok_or_else(|| {
+        CliError::failure("this broker does not say why a partition has changed").at(cluster.address()).help(
+            format!(
+                "for Apache Kafka: ketcd topic describe {name}; for an earlier ketcd: --etcd instead of -b"
+            ),
+        )
+    })
+}
+
+async fn from_etcd(args: &WhyArgs, name: &str, index: usize) -> Outcome<Report> {
     let stored = args.etcd.stored()?;
     let (image, audit) = stored.look().await.map_err(|error| args.etcd.error(&error))?;
     if image.topics.is_empty() {
@@ -93,99 +79,18 @@ pub async fn run(args: WhyArgs) -> Outcome {
         CliError::failure(format!("topic {name:?} does not exist"))
             .help("see what there is: ketcd meta get topics/name")
     })?;
-    let state = topic.partitions.get(index).ok_or_else(|| {
-        CliError::failure(format!("topic {name:?} has {}", count(topic.partitions.len(), "partition")))
-    })?;
-    let report = report(&image, topic, index, state, &audit);
-    args.output.print(&report, |format| match format {
-        Format::Plain => replicas_table(&report).render(format),
-        _ => screen(&report, format),
-    })
+    let state = topic.partitions.get(index).ok_or_else(|| no_such_partition(name, topic.partitions.len()))?;
+    Ok(report(&image, topic, index, state, &audit))
+}
+
+fn no_such_partition(name: &str, partitions: usize) -> CliError {
+    CliError::failure(format!("topic {name:?} has {}", count(partitions, "partition")))
 }
 
 /// `orders-3`: the topic and the number after the last hyphen.
 fn split(partition: &str) -> Option<(&str, usize)> {
     let (topic, index) = partition.rsplit_once('-')?;
     Some((topic, index.parse().ok()?)).filter(|_| !topic.is_empty())
-}
-
-fn report(
-    image: &ClusterImage,
-    topic: &TopicImage,
-    index: usize,
-    state: &PartitionImage,
-    audit: &[AuditValue],
-) -> Report {
-    let partition = i32::try_from(index).unwrap_or(i32::MAX);
-    let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.get()).collect();
-    let replicas = state.replicas.iter().map(|id| replica(image, state, *id)).collect();
-    let why = match (state.why.as_str(), state.partition_epoch.get()) {
-        ("", 0) => "as the topic was created".to_owned(),
-        (why, _) => why.to_owned(),
-    };
-    let about = audit.iter().rev().filter(|entry| is_about(entry, topic.name.as_str(), partition));
-    Report {
-        topic: topic.name.to_string(),
-        topic_id: topic.id.to_string(),
-        partition,
-        leader: state.leader.map(|leader| leader.id.get()),
-        led: election::leader_now(image, state).is_some(),
-        leader_epoch: state.leader_epoch.get(),
-        partition_epoch: state.partition_epoch.get(),
-        why,
-        adding: ids(&state.adding),
-        removing: ids(&state.removing),
-        last_known_leader: state.last_known_leader.map(BrokerId::get),
-        recovering: state.recovering,
-        replicas,
-        audit: about.take(AUDIT_MAX).map(audit_entry).collect(),
-    }
-}
-
-fn replica(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> Replica {
-    let live = image.brokers.get(&id);
-    let entry_in = |entries: &[ReplicaEntry]| entries.iter().find(|entry| entry.id == id).copied();
-    let (member, entry) = match (entry_in(&state.isr), entry_in(&state.elr)) {
-        (Some(entry), _) => (Some("isr"), Some(entry)),
-        (None, Some(entry)) => (Some("elr"), Some(entry)),
-        (None, None) => (None, None),
-    };
-    Replica {
-        broker: id.get(),
-        state: match live {
-            None => "away",
-            Some(live) if live.stopping => "stopping",
-            Some(live) if live.draining => "draining",
-            Some(_) => "alive",
-        },
-        member,
-        standing: entry.map(|entry| match image.replica_data(entry) {
-            ReplicaData::Intact => "counts",
-            ReplicaData::BrokerAway => "unknown",
-            ReplicaData::MaybeLost => "refuted",
-        }),
-        leader: state.leader.is_some_and(|leader| leader.id == id),
-        preferred: state.replicas.first() == Some(&id),
-        entry_epoch: entry.map(|entry| entry.epoch.get()),
-        broker_epoch: live.map(|live| live.epoch.get()),
-    }
-}
-
-/// Whether the audit entry names the topic or this partition.
-fn is_about(entry: &AuditValue, topic: &str, partition: i32) -> bool {
-    let place = format!("{topic}-{partition}");
-    let mut words = entry.what.split(|letter: char| letter.is_whitespace() || matches!(letter, ',' | ':'));
-    words.any(|word| word == topic || word == place)
-}
-
-fn audit_entry(entry: &AuditValue) -> Audit {
-    Audit {
-        at: format!("{:.3}", Timestamp::from_millisecond(entry.at_ms).unwrap_or_default()),
-        broker: entry.broker.get(),
-        who: entry.who.clone(),
-        what: entry.what.clone(),
-        revision: entry.revision,
-    }
 }
 
 fn screen(report: &Report, format: Format) -> String {
@@ -242,8 +147,10 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::metadata::image::BrokerImage;
-    use crate::types::{BrokerEpoch, LeaderEpoch, PartitionEpoch, TopicId, TopicName};
+    use crate::broker::why::is_about;
+    use crate::metadata::image::{BrokerImage, ClusterImage, PartitionImage, ReplicaEntry, TopicImage};
+    use crate::metadata::keys::AuditValue;
+    use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicName};
 
     const fn entry(id: i32) -> ReplicaEntry {
         ReplicaEntry { id: BrokerId(id), epoch: BrokerEpoch(10) }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use super::initial_topics;
 use super::merge::Settings;
 use super::origin::{Origin, ReadText};
 use super::problem::Problem;
@@ -52,6 +53,7 @@ pub fn build(
         admin_certificate: keys.admin_tls.then(|| security::of_admin_port(settings)),
         access,
         initial_users: security::initial_users(settings, has_sasl, problems),
+        initial_topics: initial_topics::read(settings, problems),
         queued_max_request_bytes: queued.filter(|bytes| *bytes > 0).unwrap_or(memory_limit_bytes / 4),
         memory_limit_bytes,
         log_dirs: log_dirs(settings),

@@ -132,6 +132,11 @@ impl Config {
         self.effective(CORDONED_LOG_DIRS, dynamic).into()
     }
 
+    /// `delete.undo.ms`.
+    pub fn delete_undo_ms(&self, dynamic: &Dynamic<'_>) -> i64 {
+        self.effective("delete.undo.ms", dynamic).into()
+    }
+
     /// `delete.internal.topics.enable`.
     pub fn may_delete_internal_topics(&self, dynamic: &Dynamic<'_>) -> bool {
         self.effective("delete.internal.topics.enable", dynamic).into()

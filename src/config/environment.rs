@@ -39,6 +39,8 @@ const OF_SCRIPTS: &[&str] = &[
     "KAFKA_JMX_",
     "KAFKA_LOG4J_",
     "KAFKA_TOOLS_LOG4J_",
+    "KAFKA_CREATE_TOPICS_SEPARATOR",
+    "KAFKA_REST_",
     "KAFKA_ENABLE_KRAFT",
     "KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS",
     "KAFKA_INITIAL_CONTROLLERS",
@@ -117,6 +119,23 @@ pub fn read(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<
         }
     }
     entries
+}
+
+/// The variables of a file for `docker run --env-file`, Compose or systemd. `None` if a line is not `NAME=VALUE` with a name in capitals.
+pub fn in_file(text: &str) -> Option<BTreeMap<String, String>> {
+    let lines =
+        text.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let variables = lines.map(|line| {
+        let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=')?;
+        let (name, value) = (name.trim(), value.trim());
+        let is_name = name
+            .bytes()
+            .all(|letter| letter.is_ascii_uppercase() || letter.is_ascii_digit() || letter == b'_');
+        let unquoted =
+            ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
+        is_name.then(|| (name.to_owned(), unquoted.unwrap_or(value).to_owned()))
+    });
+    variables.collect()
 }
 
 /// The users of Bitnami's image as `scram.initial.users`, and the login of its brokers as `sasl.jaas.config`.

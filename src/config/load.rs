@@ -18,7 +18,7 @@ use super::{broker, environment, listeners, machine, properties, toml_file, unus
 pub struct LoadOptions {
     /// Selects the defaults with the lowest precedence.
     pub mode: Mode,
-    /// The configuration file: TOML if it ends in `.toml`, else Kafka's properties.
+    /// The configuration file: TOML if it ends in `.toml`, variables if it has only such, else Kafka's properties.
     pub file: Option<PathBuf>,
     /// The environment, as `std::env::vars()` gives it.
     pub env: BTreeMap<String, String>,
@@ -138,6 +138,11 @@ fn read_file(file: &Path, merger: &mut Merger<'_>) {
         }
     };
     let mut problems = Vec::new();
+    if let Some(variables) = environment::in_file(&text) {
+        let entries = environment::read(&variables, merger.read, &mut problems);
+        merger.problems.append(&mut problems);
+        return merger.add(entries, false);
+    }
     let toml = file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
     let entries = if toml {
         toml_file::read(&path, &text, &mut problems)

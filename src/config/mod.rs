@@ -15,6 +15,7 @@ pub mod convert;
 pub mod describe;
 mod dynamic;
 pub mod environment;
+pub mod initial_topics;
 pub mod key;
 mod listeners;
 mod load;

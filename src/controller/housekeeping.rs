@@ -11,6 +11,8 @@ use crate::types::{BrokerId, TopicId};
 pub enum Ending {
     /// This broker has deleted its logs of the topic: remove it from `remaining`.
     Removed(TopicId),
+    /// The deletion can be undone, and this broker has kept its logs as strays: add it to `kept_by`.
+    Kept(TopicId),
     /// As controller: all brokers have deleted their logs, so delete the key.
     Finish(TopicId),
 }
@@ -18,6 +20,9 @@ pub enum Ending {
 /// The change that `me` has to write for a topic of which it has no log; `None` also if the topic is not being deleted.
 pub fn ending(image: &ClusterImage, topic: TopicId, me: BrokerId) -> Option<Ending> {
     let remaining = &image.topic_values.get(&topic).filter(|value| value.deleting)?.remaining;
+    if let Some(undo) = image.undo(topic) {
+        return (remaining.contains(&me) && !undo.kept_by.contains(&me)).then_some(Ending::Kept(topic));
+    }
     let controls = image.controller.is_some_and(|(controller, _)| controller == me);
     if controls && !remaining.iter().any(|id| *id != me && image.knows(*id)) {
         return Some(Ending::Finish(topic));
@@ -32,7 +37,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::metadata::keys::{BrokerMetaValue, TopicValue};
+    use crate::metadata::keys::{BrokerMetaValue, TopicValue, Undo};
     use crate::types::{ControllerEpoch, LeaderEpoch, TopicName};
 
     fn id() -> TopicId {
@@ -55,6 +60,7 @@ mod tests {
             leader_epoch: LeaderEpoch(0),
             deleting: true,
             remaining: remaining.iter().copied().map(BrokerId).collect(),
+            undo: None,
         };
         image.topic_values.insert(id(), Arc::new(value));
         image
@@ -71,6 +77,21 @@ mod tests {
         assert_eq!(endings_of(&[1, 2], 1), [Ending::Removed(id())]);
         assert_eq!(endings_of(&[1], 1), [Ending::Finish(id())]);
         assert_eq!(endings_of(&[], 1), [Ending::Finish(id())]);
+    }
+
+    #[test]
+    fn deletion_that_can_be_undone_is_not_finished() {
+        let mut image = image(&[1, 2]);
+        let undo = Undo {
+            deleted_ms: 0,
+            until_ms: 9,
+            configs: [].into(),
+            leader_epoch: LeaderEpoch(0),
+            kept_by: vec![BrokerId(1)],
+        };
+        Arc::make_mut(&mut image.topic_values[&id()]).undo = Some(Box::new(undo));
+        let endings = [1, 2, 3].map(|me| ending(&image, id(), BrokerId(me)));
+        assert_eq!(endings, [None, Some(Ending::Kept(id())), None]);
     }
 
     #[test]

@@ -19,11 +19,10 @@ use super::access::Access;
 use super::endpoint::{Api, AsyncApi, RequestContext, Versions};
 use super::outcome::with_outcome;
 use super::wire::text;
-use crate::broker::acls::Acl;
 use crate::broker::errors::Refusal;
 use crate::protocol::error::ErrorCode;
 use crate::security::access::{
-    AclEntry, AclFilter, CLUSTER, NameFilter, Operation, PatternType, Permission, ResourcePattern,
+    Acl, AclEntry, AclFilter, CLUSTER, NameFilter, Operation, PatternType, Permission, ResourcePattern,
     ResourceType,
 };
 use crate::types::MaybeFuture;

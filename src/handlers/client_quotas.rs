@@ -26,11 +26,6 @@ use crate::broker::errors::Refusal;
 use crate::types::MaybeFuture;
 use crate::types::quota::{Quota, QuotaEntity, QuotaName};
 
-/// Kafka's names of the parts of an entity.
-const USER: &str = "user";
-const CLIENT_ID: &str = "client-id";
-const IP: &str = "ip";
-
 impl AsyncApi for AlterClientQuotasRequest {
     const VERSIONS: Versions = 0..=1;
 
@@ -124,7 +119,7 @@ impl Api for DescribeClientQuotasRequest {
 
 fn invalid(component: &ComponentData) -> Option<Refusal> {
     let kind = component.entity_type.as_str();
-    let is_known = [USER, CLIENT_ID, IP].contains(&kind);
+    let is_known = [QuotaEntity::USER, QuotaEntity::CLIENT_ID, QuotaEntity::IP].contains(&kind);
     let is_valid = match component.match_type {
         EXACT => component._match.is_some(),
         DEFAULT | ANY => component._match.is_none(),
@@ -135,7 +130,7 @@ fn invalid(component: &ComponentData) -> Option<Refusal> {
 
 /// Whether an entity has a part for each component, and with `strict` no others.
 fn selects(components: &[ComponentData], strict: bool, entity: &QuotaEntity) -> bool {
-    let parts: BTreeMap<&str, Option<&str>> = parts(entity).collect();
+    let parts: BTreeMap<&str, Option<&str>> = entity.parts().collect();
     let matches = |component: &ComponentData| {
         let part = parts.get(component.entity_type.as_str());
         part.is_some_and(|name| component.match_type == ANY || *name == component._match.as_deref())
@@ -144,7 +139,7 @@ fn selects(components: &[ComponentData], strict: bool, entity: &QuotaEntity) -> 
 }
 
 fn described(entity: &QuotaEntity, quotas: &BTreeMap<String, String>) -> DescribedEntry {
-    let parts = parts(entity).map(|(kind, name)| {
+    let parts = entity.parts().map(|(kind, name)| {
         DescribedEntity::default().with_entity_type(text(kind)).with_entity_name(name.map(text))
     });
     let values = quotas.iter().filter_map(|(key, value)| {
@@ -161,9 +156,9 @@ fn entity_of<'a>(
     let mut entity = QuotaEntity::default();
     for (kind, name) in parts {
         let part = match kind.as_str() {
-            USER => &mut entity.user,
-            CLIENT_ID => &mut entity.client_id,
-            IP => &mut entity.ip,
+            QuotaEntity::USER => &mut entity.user,
+            QuotaEntity::CLIENT_ID => &mut entity.client_id,
+            QuotaEntity::IP => &mut entity.ip,
             other => return Err(invalid(format!("{other} is none of user, client-id and ip"))),
         };
         let name = match name {
@@ -189,13 +184,4 @@ fn entity_of<'a>(
         },
         _ => Ok(entity),
     }
-}
-
-/// The parts of an entity with Kafka's names, in Kafka's order; the name of the default is `None`.
-fn parts(entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, Option<&str>)> {
-    let parts = [(CLIENT_ID, &entity.client_id), (USER, &entity.user), (IP, &entity.ip)];
-    parts.into_iter().filter_map(|(kind, name)| match name.as_ref()? {
-        QuotaName::Default => Some((kind, None)),
-        QuotaName::Is(name) => Some((kind, Some(name.as_str()))),
-    })
 }

@@ -2,7 +2,7 @@
 //! documentation, all from the one registry of keys.
 //!
 //! - Resources: 2 topic; 4 broker (its own id, or the empty name for the cluster-wide dynamic values); 32 group,
-//!   whether it exists or not.
+//!   whether it exists or not; 99, only in ketcd: what `ketcd apply` has made for an owner.
 
 use std::sync::Arc;
 
@@ -18,10 +18,11 @@ use super::wire::{config_entity, keep_first, text};
 use crate::broker::configs::entries;
 use crate::broker::errors::Refusal;
 use crate::broker::topics::not_found;
-use crate::broker::{Broker, balance, problems, restored, strays};
+use crate::broker::{Broker, balance, problems, restored, strays, undelete, why};
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
 use crate::metadata::image::ConfigEntity;
+use crate::protocol::error::ErrorCode;
 
 impl AsyncApi for DescribeConfigsRequest {
     const VERSIONS: Versions = 1..=4;
@@ -30,21 +31,26 @@ impl AsyncApi for DescribeConfigsRequest {
         keep_first(&mut self.resources, |one| (one.resource_type, one.resource_name.clone()));
         let reports = reports(&context, &access, &self.resources).await;
         let (synonyms, documentation) = (self.include_synonyms, self.include_documentation);
-        let results = self.resources.iter().map(|resource| {
+        let mut results = Vec::with_capacity(self.resources.len());
+        for resource in &self.resources {
+            let described = async {
+                let rows = rows(&context, &access, resource, &reports)?;
+                let wanted = rows.into_iter().filter(|row| is_asked(resource, row.name));
+                let mut entries: Vec<_> = wanted.map(|row| entry(row, synonyms, documentation)).collect();
+                entries.extend(without_keys(&context, &access, resource).await?.into_iter().map(read_only));
+                Ok::<_, Refusal>(entries)
+            };
             let result = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name.clone());
-            match rows(&context, &access, resource, &reports) {
-                Ok(rows) => {
-                    let wanted = rows.into_iter().filter(|row| is_asked(resource, row.name));
-                    result.with_configs(wanted.map(|row| entry(row, synonyms, documentation)).collect())
-                }
+            results.push(match described.await {
+                Ok(entries) => result.with_configs(entries),
                 Err(refusal) => {
                     result.with_error_code(refusal.code.code()).with_error_message(refusal.text())
                 }
-            }
-        });
-        DescribeConfigsResponse::default().with_results(results.collect())
+            });
+        }
+        DescribeConfigsResponse::default().with_results(results)
     }
 }
 
@@ -93,6 +99,12 @@ const REPORTS: &[Report] = &[
         only_by_name: true,
         value: |broker| serde_json::to_string(&broker.stray_logs()),
         documentation: "Logs on this broker whose topic is not in etcd, as JSON; not a setting",
+    },
+    Report {
+        name: undelete::CONFIG_ENTRY,
+        only_by_name: true,
+        value: |broker| serde_json::to_string(&broker.deleted_topics()),
+        documentation: "Deleted topics that can come back, as JSON; not a setting",
     },
     Report {
         name: restored::CONFIG_ENTRY,
@@ -155,11 +167,46 @@ fn rows(
             "broker {} returns only its own configuration: send the request to broker {id}",
             broker.id()
         ))),
+        ConfigEntity::Applied(_) => Ok(Vec::new()),
         ConfigEntity::ClientMetrics(_)
         | ConfigEntity::User(_)
         | ConfigEntity::Token(_)
         | ConfigEntity::Quota(_) => Err(Refusal::invalid("client metrics have no configuration here")),
     }
+}
+
+/// The entries whose names are not in the registry of keys: what was applied, and the report about one partition.
+async fn without_keys(
+    context: &RequestContext,
+    access: &Access,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<(String, String)>, Refusal> {
+    let mut keys = resource.configuration_keys.iter().flatten();
+    let asked = keys.find_map(|key| Some((key, key.strip_prefix(why::CONFIG_ENTRY)?.parse::<usize>().ok()?)));
+    let image = context.broker.image();
+    match (entity(access, resource)?, asked) {
+        (entity @ ConfigEntity::Applied(_), _) => Ok(entries(&image, &entity).clone().into_iter().collect()),
+        (ConfigEntity::Topic(name), Some((key, index))) => {
+            // The audit trail names other clients.
+            access.cluster(Operation::DescribeConfigs)?;
+            let topic = image.topic(name.as_str()).ok_or_else(|| not_found(&name))?;
+            let state = topic.partitions.get(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            // The rest is of use in an outage of etcd too.
+            let trail = context.broker.metadata().audit_trail().await.unwrap_or_default();
+            let report = serde_json::to_string(&why::report(&image, topic, index, state, &trail));
+            Ok(vec![(key.to_string(), report.unwrap_or_default())])
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+fn read_only((name, value): (String, String)) -> DescribeConfigsResourceResult {
+    DescribeConfigsResourceResult::default()
+        .with_name(text(name))
+        .with_value(Some(text(value)))
+        .with_read_only(true)
+        .with_config_source(ConfigSource::Default.code())
+        .with_config_type(Kind::String.code())
 }
 
 /// Whether a key is requested. A null or empty list requests all of them.

@@ -14,7 +14,6 @@ use super::endpoint::{AsyncApi, RequestContext, Versions};
 use super::outcome::{timeout, with_outcome};
 use super::wire::text;
 use crate::broker::elections::{Elect, ElectionKind, is_not_needed};
-use crate::broker::partitions::partitions_of;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 
@@ -68,7 +67,8 @@ impl AsyncApi for ElectLeadersRequest {
 }
 
 fn all_that_need(image: &ClusterImage, kind: ElectionKind) -> Vec<Elect> {
-    partitions_of(image)
+    image
+        .partitions()
         .filter(|(_, _, state)| !is_not_needed(image, kind, state))
         .map(|(topic, partition, _)| Elect { topic: topic.name.as_str().into(), partition })
         .collect()

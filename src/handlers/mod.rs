@@ -9,6 +9,7 @@
 
 mod access;
 pub mod endpoint;
+pub mod own;
 mod quotas;
 pub mod refused_batches;
 pub mod reply;

@@ -6,6 +6,7 @@ use kafka_protocol::messages::{BrokerId as WireBrokerId, TopicName as WireTopicN
 use kafka_protocol::protocol::StrBytes;
 
 use super::access::{Access, Operation};
+use crate::admin::configs::RESOURCE_APPLIED;
 use crate::broker::configs::broker_entity;
 use crate::broker::errors::Refusal;
 pub use crate::broker::topics::is_internal;
@@ -147,6 +148,7 @@ pub fn config_entity(
             Err(Refusal::invalid("groups have no common configuration: name one"))
         }
         RESOURCE_GROUP => Ok(ConfigEntity::Group(name.to_owned())),
+        RESOURCE_APPLIED if !name.is_empty() => Ok(ConfigEntity::Applied(name.to_owned())),
         other => Err(Refusal::invalid(format!(
             "resource type {other} has no configuration here: topics are 2, brokers 4, groups 32"
         ))),

@@ -89,7 +89,7 @@ pub use producers::{Batch, ProducerEntry, ProducerState, Producers};
 pub use read::{Read, ReadCursor, ReadOptions};
 pub use search::FoundOffset;
 pub use storage::Storage;
-pub use strays::{Extent, Stray};
+pub use strays::{Extent, MAY_COME_BACK, Stray};
 pub use transactions::AbortedTransaction;
 pub use validate::{AppendOptions, Origin, VerificationGuard};
 pub use verify::DamagedLog;

@@ -73,23 +73,34 @@ impl LogDirs {
 
     /// Deletes the log of a partition that was found on the disk and never opened.
     pub fn delete_unopened(&self, partition: &TopicPartition) -> MaybeFuture<Result<(), Unusable>> {
+        self.remove_unopened(partition, |_| Fate::Deleted(0))
+    }
+
+    /// As [`LogDirs::delete_log`], but the log is synced and kept as a stray, for the reason `why`.
+    pub fn keep_log(&self, log: &Arc<Log>, why: &'static str) -> MaybeFuture<Result<(), Unusable>> {
+        // The log's queue runs this first. If it fails, a later use recovers the log.
+        drop(log.close_files());
+        self.take_away(&mut self.shared.logs.lock(), log, Fate::Stray(log.log_start_offset(), why))
+    }
+
+    /// As [`LogDirs::keep_log`], for a log that was found on the disk and never opened.
+    pub fn keep_unopened(
+        &self,
+        partition: &TopicPartition,
+        why: &'static str,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        self.remove_unopened(partition, |found| Fate::Stray(found.log_start(partition), why))
+    }
+
+    fn remove_unopened(
+        &self,
+        partition: &TopicPartition,
+        fate: impl FnOnce(&Found) -> Fate,
+    ) -> MaybeFuture<Result<(), Unusable>> {
         // Held until the name is taken: another thread may open the partition at the same time.
         let _logs = self.shared.logs.lock();
         let found = self.shared.found.lock().remove(partition);
-        found.map_or(MaybeFuture::Ready(Ok(())), |found| {
-            self.remove_found(partition, &found, Fate::Deleted(0))
-        })
-    }
-
-    /// Keeps the log of a partition that was found on the disk and never opened as a stray, for the reason `why`.
-    pub fn keep_unopened(&self, partition: &TopicPartition, why: &'static str) {
-        // Held until the name is taken: another thread may open the partition at the same time.
-        let _logs = self.shared.logs.lock();
-        if let Some(found) = self.shared.found.lock().remove(partition) {
-            let fate = Fate::Stray(found.log_start(partition), why);
-            // The removal logs its errors.
-            drop(self.remove_found(partition, &found, fate));
-        }
+        found.map_or(MaybeFuture::Ready(Ok(())), |found| self.remove_found(partition, &found, fate(&found)))
     }
 
     /// Removes the files of a log that was found on the disk.

@@ -34,6 +34,8 @@ use super::writer::Writer;
 const KEEP: &str = "keeping a log as a stray";
 /// Why a stray is renamed.
 pub(super) const NAME_IS_TAKEN: &str = "another topic uses the name of its directory";
+/// Why the log of a deleted topic is kept.
+pub const MAY_COME_BACK: &str = "its deletion can be undone";
 /// Why a log is kept although its topic exists.
 const LEADER_LACKS_RECORDS: &str = "the leader lacks committed records";
 /// Why one of two logs of a partition is kept aside.
@@ -286,7 +288,9 @@ pub(super) fn keep(
     let start = checkpoint::encode_offsets([(partition, log_start.get())].into_iter());
     home.volume.write_atomically(&format!("{partition}/{LOG_START_CHECKPOINT}"), start.as_bytes())?;
     home.volume.rename(&partition.to_string(), &name)?;
-    tracing::warn!(%partition, stray = name, "a log is kept as a stray: {why}");
+    if why != MAY_COME_BACK {
+        tracing::warn!(%partition, stray = name, "a log is kept as a stray: {why}");
+    }
     home.renamed_strays.lock().push(Renamed::read(&home.volume, name));
     Ok(())
 }

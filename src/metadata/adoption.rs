@@ -176,6 +176,7 @@ fn put_topic(backup: &mut Backup, image: &ClusterImage, topic: &TopicImage, adop
         leader_epoch,
         deleting: false,
         remaining: Vec::new(),
+        undo: None,
     };
     backup.put(&Key::TopicById(topic.id), value);
     backup.put(&Key::TopicByName(topic.name.clone()), TopicNameValue { id: topic.id });

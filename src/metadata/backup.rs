@@ -115,7 +115,7 @@ impl Backup {
 
     /// See [`of_image::with_lost_marked`].
     fn mark_lost(&mut self, image: &ClusterImage) {
-        for (topic, index, _) in of_image::partitions(image) {
+        for (topic, index, _) in image.partitions() {
             if let Some(record) = of_image::with_lost_marked(image, topic, index) {
                 self.put_record(&Key::Partition(topic.id, index), &record);
             }

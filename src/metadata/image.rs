@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
 pub use super::keys::{BrokerImage, ConfigEntity, Endpoint, PartitionImage, ReplicaEntry};
-use super::keys::{BrokerMetaValue, Key, Record, TopicValue};
+use super::keys::{BrokerMetaValue, Key, Record, TopicValue, Undo};
 use crate::security::access::Acls;
 use crate::types::quota::{Quota, QuotaEntity};
 use crate::types::{BrokerEpoch, BrokerId, ControllerEpoch, TopicId, TopicName};
@@ -129,6 +129,18 @@ impl ClusterImage {
         self.topics.get(&topic)?.partition(index)
     }
 
+    /// Every partition with its topic and its index, except those of topics that are being deleted.
+    pub fn partitions(&self) -> impl Iterator<Item = (&TopicImage, i32, &PartitionImage)> {
+        let topics = self.topics.values().filter(|topic| !topic.deleting);
+        topics
+            .flat_map(|topic| (0..).zip(&topic.partitions).map(|(index, state)| (&**topic, index, &**state)))
+    }
+
+    /// What a deleted topic needs to come back; `None` if it cannot, or is not deleted.
+    pub fn undo(&self, topic: TopicId) -> Option<&Undo> {
+        self.topic_values.get(&topic)?.undo.as_deref()
+    }
+
     /// The topics with these ids that exist; `None`: all topics.
     pub fn topics_or_all<'t>(
         &self,
@@ -148,10 +160,11 @@ impl ClusterImage {
         topics.chain(configured).collect()
     }
 
-    /// Whether a topic of `before` is gone or being deleted, or another one has its name.
+    /// Whether a topic of `before` is gone or being deleted, has come back, or another one has its name.
     pub fn has_lost_topics(&self, before: &Self) -> bool {
         let is_lost = |id: &TopicId| self.topics.get(id).is_none_or(|topic| topic.deleting);
-        before.topics.diff(&self.topics).any(|change| is_lost(changed_key(&change)))
+        let mut changed = before.topics.diff(&self.topics).map(|change| changed_key(&change));
+        changed.any(|id| is_lost(id) || before.undo(*id).is_some())
             || before.topic_names.diff(&self.topic_names).any(|change| !matches!(change, DiffItem::Add(..)))
     }
 

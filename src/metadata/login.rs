@@ -21,7 +21,7 @@ impl Connector {
     ) -> Result<(), CallError> {
         let Some(password) = password.and_then(Password::read) else {
             warn!(
-                "etcd.login.create has no effect without etcd.user and etcd.password: whoever reaches etcd can change the cluster"
+                "etcd.login.create has no effect without etcd.user and etcd.password: any client that can connect to etcd can change the cluster"
             );
             return Ok(());
         };

@@ -72,6 +72,15 @@ pub fn assignment(bytes: &[u8]) -> Result<(Partitions, bool), Malformed> {
     Ok((partitions, user_data.is_some_and(|data| !data.is_empty())))
 }
 
+/// Writes a subscription to topics, in the version that all consumers read.
+pub fn encode_subscription(topics: Vec<Arc<str>>) -> Bytes {
+    let mut writer = Writer::new(64, 0, false);
+    0_i16.write(&mut writer);
+    topics.write(&mut writer);
+    writer.length(None);
+    writer.buffer.freeze()
+}
+
 /// Writes an assignment without user data.
 pub fn encode_assignment(version: i16, partitions: &Partitions) -> Bytes {
     let mut writer = Writer::new(64, version, false);

@@ -58,6 +58,19 @@ pub fn encode_frame<R: Request>(
     Ok(writer.finish_frame().pop().unwrap_or_default())
 }
 
+/// The response in a frame without its length, which the broker at `address` has sent for the request with the correlation id `expected`.
+pub fn decode_frame<R: Request>(
+    address: &Arc<str>,
+    frame: &Bytes,
+    version: i16,
+    expected: i32,
+) -> Result<R::Response, PeerError> {
+    let from = Answerer { address, api_key: R::KEY, version };
+    let has_tagged_fields = <R::Response as HeaderVersion>::header_version(version) >= 1;
+    let mut body = from.body(frame, expected, has_tagged_fields)?;
+    R::Response::decode(&mut body, version).map_err(|error| from.undecodable(&error))
+}
+
 /// A broker that has answered a request.
 pub(super) struct Answerer<'a> {
     pub address: &'a Arc<str>,
@@ -159,6 +172,11 @@ impl Peer {
         &self.address
     }
 
+    /// The time limit of each call.
+    pub const fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
     /// The socket address of the broker.
     pub const fn remote(&self) -> Option<SocketAddr> {
         self.remote
@@ -209,7 +227,7 @@ impl Peer {
         let correlation_id = self.next_correlation_id();
         let frame = encode_frame(request, version, correlation_id, &self.client_id)?;
         let answer = self.exchange(apis::name(R::KEY), &frame, timeout).await?;
-        self.decode::<R>(&answer, version, correlation_id)
+        decode_frame::<R>(&self.address, &answer, version, correlation_id)
     }
 
     /// Sends a whole frame (length included) and returns the response frame without its length. For tests with raw
@@ -251,18 +269,6 @@ impl Peer {
         tokio::time::timeout(timeout, answered).await.map_err(|_| late())?
     }
 
-    fn decode<R: Request>(
-        &self,
-        answer: &Bytes,
-        version: i16,
-        expected: i32,
-    ) -> Result<R::Response, PeerError> {
-        let from = Answerer { address: &self.address, api_key: R::KEY, version };
-        let has_tagged_fields = <R::Response as HeaderVersion>::header_version(version) >= 1;
-        let mut body = from.body(answer, expected, has_tagged_fields)?;
-        R::Response::decode(&mut body, version).map_err(|error| from.undecodable(&error))
-    }
-
     fn next_correlation_id(&mut self) -> i32 {
         self.last_correlation_id = self.last_correlation_id.checked_add(1).unwrap_or(0);
         self.last_correlation_id
@@ -283,7 +289,7 @@ impl Peer {
         let error_code = answer.get(4..6).map(|mut code| code.get_i16());
         let answered = if error_code == Some(UNSUPPORTED_VERSION) { 0 } else { version };
         let response: ApiVersionsResponse =
-            self.decode::<ApiVersionsRequest>(&answer, answered, correlation_id)?;
+            decode_frame::<ApiVersionsRequest>(&self.address, &answer, answered, correlation_id)?;
         self.versions =
             response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
         Ok(())

@@ -116,6 +116,9 @@ pub struct AclEntry {
     pub permission: Permission,
 }
 
+/// A rule with its resource.
+pub type Acl = (ResourcePattern, AclEntry);
+
 /// All rules of a cluster.
 pub type Acls = BTreeMap<ResourcePattern, Arc<BTreeSet<AclEntry>>>;
 

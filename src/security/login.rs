@@ -24,6 +24,8 @@ pub struct Login {
     grants: Arc<Grants>,
     /// Checks the tokens of OAUTHBEARER.
     tokens: Option<Arc<TokenVerifier>>,
+    /// See [`Login::of_this_broker`].
+    is_this_broker: bool,
 }
 
 /// An authenticated client.
@@ -57,6 +59,15 @@ impl Login {
     /// The login of a client that is known without SASL: by its certificate, or anonymous.
     pub fn of(principal: Principal) -> Self {
         Self { client: ArcSwapOption::from_pointee(Client::from(principal)), ..Self::default() }
+    }
+
+    /// The login for requests that a broker hands to itself, without a socket. Access rules do not apply to it.
+    pub fn of_this_broker() -> Self {
+        Self { is_this_broker: true, ..Self::of(Principal::anonymous()) }
+    }
+
+    pub const fn is_this_broker(&self) -> bool {
+        self.is_this_broker
     }
 
     /// The login of a client that may send a token.

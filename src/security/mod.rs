@@ -30,4 +30,4 @@ pub mod tls;
 pub mod tokens;
 
 pub use principal::Principal;
-pub use secret::{Secret, kept_password, password_in};
+pub use secret::{Secret, kept_password, password_in, password_in_first_line};

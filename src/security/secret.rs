@@ -30,6 +30,11 @@ pub fn password_in(text: &str) -> &str {
     text.trim_end()
 }
 
+/// The password in a file that may have other lines after it.
+pub fn password_in_first_line(text: &str) -> &str {
+    password_in(text.split(['\r', '\n']).next().unwrap_or_default())
+}
+
 /// The password that an earlier start has kept in the file at `path`, else a new one.
 pub fn kept_password(path: &Path) -> io::Result<String> {
     let text = small_file::if_present(read::text(path))?.unwrap_or_default();

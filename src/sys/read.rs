@@ -50,6 +50,11 @@ pub fn text(path: &Path) -> io::Result<String> {
     Ok(text_file::decode_or_latin_1(std::fs::read(path)?)?)
 }
 
+/// The size of a regular file; `None` for a pipe or a terminal.
+pub fn size_of_file(path: &Path) -> Option<u64> {
+    path.metadata().ok().filter(std::fs::Metadata::is_file).map(|file| file.len())
+}
+
 /// Whether the path exists.
 pub fn exists(path: &Path) -> bool {
     path.exists()

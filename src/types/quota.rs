@@ -48,7 +48,47 @@ impl fmt::Display for QuotaEntity {
     }
 }
 
+impl QuotaName {
+    /// Stands for [`QuotaName::Default`] in commands and files.
+    const ALL_OTHERS: &str = "*";
+
+    pub fn from_text(text: &str) -> Self {
+        if text == Self::ALL_OTHERS { Self::Default } else { Self::Is(text.to_owned()) }
+    }
+
+    pub fn text(&self) -> &str {
+        self.name().unwrap_or(Self::ALL_OTHERS)
+    }
+
+    /// As requests have it.
+    fn name(&self) -> Option<&str> {
+        if let Self::Is(name) = self { Some(name) } else { None }
+    }
+}
+
 impl QuotaEntity {
+    /// Kafka's names of the parts.
+    pub const USER: &str = "user";
+    pub const CLIENT_ID: &str = "client-id";
+    pub const IP: &str = "ip";
+
+    /// The entity as commands and files name it.
+    pub fn from_texts(user: Option<&str>, client_id: Option<&str>, ip: Option<&str>) -> Self {
+        let [user, client_id, ip] = [user, client_id, ip].map(|part| part.map(QuotaName::from_text));
+        Self { user, client_id, ip }
+    }
+
+    /// The reverse of [`QuotaEntity::from_texts`].
+    pub fn texts(&self) -> [Option<String>; 3] {
+        [&self.user, &self.client_id, &self.ip].map(|part| part.as_ref().map(|name| name.text().to_owned()))
+    }
+
+    /// The parts with Kafka's names, in Kafka's order; the name of the default is `None`.
+    pub fn parts(&self) -> impl Iterator<Item = (&'static str, Option<&str>)> {
+        let parts = [(Self::CLIENT_ID, &self.client_id), (Self::USER, &self.user), (Self::IP, &self.ip)];
+        parts.into_iter().filter_map(|(kind, name)| Some((kind, name.as_ref()?.name())))
+    }
+
     /// The entities that a client belongs to. The quota of the first one with a quota applies.
     pub fn of_client(user: &str, client_id: &str) -> [Self; 8] {
         let is = |name: &str| Some(QuotaName::Is(name.to_owned()));

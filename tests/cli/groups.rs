@@ -192,7 +192,7 @@ fn active_classic_group_is_described_and_not_changed() {
         let lag = broker.run(&["group", "lag", &group, "-o", "json"]).json();
         assert_eq!(
             lag[0]["partitions"],
-            json!([{"topic": topic, "partition": 1, "committed": null, "end": 5, "lag": null, "member": member, "client": "reader", "host": "127.0.0.1"}])
+            json!([{"topic": topic, "partition": 1, "committed": null, "end": 5, "lag": null, "member": member, "client": "reader", "host": "127.0.0.1", "behind_ms": null}])
         );
         for refused in [
             &["group", "seek", &group, "--topic", &topic, "--to-earliest", "--yes"][..],

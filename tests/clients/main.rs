@@ -42,6 +42,7 @@ mod adopt;
 mod aiokafka;
 mod confluent_kafka;
 mod connect;
+mod everyday;
 mod franz_go;
 mod java;
 mod kafka_python;

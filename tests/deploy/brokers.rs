@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ketcd::config::{BrokerConfig, LoadOptions, Mode, load};
+use ketcd::resources::files::Files;
 use serde_json::Value;
 
 use crate::rendered::{OVERLAYS, entries, named, of_kind, overlay};
@@ -136,4 +137,21 @@ fn configuration_change_restarts_pods() {
     let name = maps[0]["metadata"]["name"].as_str().unwrap();
     let hash = name.strip_prefix("ketcd-").expect("a hash of the content behind the name");
     assert!(hash.len() >= 8, "{name}");
+}
+
+#[test]
+fn example_of_resources_is_mounted_where_brokers_read_it_and_has_no_errors() {
+    let (Some(brokers), Some(objects)) = (brokers("resources"), overlay("resources")) else { return };
+    let container = &named(&objects, "StatefulSet", "ketcd")["spec"]["template"]["spec"]["containers"][0];
+    let folder = brokers[0].resources_path.as_deref().unwrap();
+    assert!(
+        entries(&container["volumeMounts"])
+            .iter()
+            .any(|mount| mount["mountPath"] == folder.to_str().unwrap())
+    );
+    let mut files = Files::default();
+    for (name, text) in named(&objects, "ConfigMap", "ketcd-resources")["data"].as_object().unwrap() {
+        files.add_text(name, folder, text.as_str().unwrap().to_owned());
+    }
+    assert_eq!((files.errors, files.wanted.topics["orders"].partitions), (vec![], Some(6)));
 }

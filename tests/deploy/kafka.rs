@@ -40,33 +40,6 @@ fn assert_starts(variables: &[(&str, &str)], port: u16, login: &[&str]) {
 }
 
 #[test]
-fn start_script_accepts_environment_of_testcontainers() {
-    let (outside, between) = (fixed_port(), fixed_port());
-    // The same environment as org.testcontainers.kafka.KafkaContainer sets.
-    let variables = [
-        ("CLUSTER_ID", "4L6g3nShT-eMCtK--X86sw"),
-        ("KAFKA_LISTENERS", &*format!("PLAINTEXT://:{outside},BROKER://:{between},CONTROLLER://:9094")),
-        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"),
-        ("KAFKA_INTER_BROKER_LISTENER_NAME", "BROKER"),
-        ("KAFKA_PROCESS_ROLES", "broker,controller"),
-        ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
-        ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@localhost:9094"),
-        ("KAFKA_NODE_ID", "1"),
-        ("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR", "1"),
-        ("KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS", "1"),
-        ("KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR", "1"),
-        ("KAFKA_TRANSACTION_STATE_LOG_MIN_ISR", "1"),
-        ("KAFKA_LOG_FLUSH_INTERVAL_MESSAGES", "9223372036854775807"),
-        ("KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS", "0"),
-        (
-            "KAFKA_ADVERTISED_LISTENERS",
-            &format!("PLAINTEXT://localhost:{outside},BROKER://localhost:{between}"),
-        ),
-    ];
-    assert_starts(&variables, outside, &[]);
-}
-
-#[test]
 fn users_of_bitnamis_variables_can_log_in() {
     let port = fixed_port();
     let variables = [

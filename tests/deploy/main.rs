@@ -17,3 +17,4 @@ mod objects;
 mod own;
 mod rendered;
 mod schema;
+mod testcontainers;

@@ -8,8 +8,16 @@ use serde_json::Value;
 use crate::{etcd, skip};
 
 /// The overlays. The chart has an example of the same name for each.
-pub const OVERLAYS: [&str; 7] =
-    ["dev", "cluster", "production", "external-nodeport", "external-loadbalancer", "monitoring", "backup"];
+pub const OVERLAYS: [&str; 8] = [
+    "dev",
+    "cluster",
+    "production",
+    "external-nodeport",
+    "external-loadbalancer",
+    "monitoring",
+    "backup",
+    "resources",
+];
 
 /// A program that `tests/setup/deploy.sh` installs. `None`: the test is skipped.
 pub fn program(name: &str) -> Option<PathBuf> {

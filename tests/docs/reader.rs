@@ -46,7 +46,16 @@ pub fn programs() -> Result<Vec<PathBuf>, String> {
 /// Runs a program in new namespaces. All processes there end with it.
 fn isolated() -> Command {
     let mut command = Command::new("timeout");
-    command.args([LIMIT, "unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]);
+    command.args([
+        "--signal=KILL",
+        LIMIT,
+        "unshare",
+        "--net",
+        "--pid",
+        "--fork",
+        "--kill-child",
+        "--mount-proc",
+    ]);
     if !rustix::process::geteuid().is_root() {
         command.arg("--map-root-user");
     }

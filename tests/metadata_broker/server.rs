@@ -211,5 +211,6 @@ pub fn new_topic(name: &str, partitions: usize) -> NewTopic {
         assignment: vec![vec![BrokerId(1)]; partitions],
         configs: Default::default(),
         adopts_logs_from: None,
+        replaces_revision: 0,
     }
 }

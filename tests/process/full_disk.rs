@@ -89,6 +89,31 @@ async fn write_again(producer: &mut Producer) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn disk_that_fills_up_ends_the_undo_of_the_oldest_deletion() {
+    let disk = match SmallDisk::mount("256m") {
+        Ok(disk) => disk,
+        Err(why) => return skip::skip(&why),
+    };
+    let node =
+        Node::dev(&disk.path().join("log"), &[&SETTINGS[..], &["--set", "delete.undo.ms=1h"]].concat())
+            .started();
+    let bootstrap = node.bootstrap();
+    for (topic, batches) in [("older", 10), ("newer", 1)] {
+        kafka::created(&bootstrap, topic, 1, &[]).await;
+        let mut producer = Producer::new(&bootstrap, topic, 0, 50_000).await;
+        for _ in 0..batches {
+            producer.send(20).await;
+        }
+        assert_eq!(ketcd(&["topic", "delete", topic, "--yes", "-b", &bootstrap]).0, Some(0));
+    }
+    // A little less than a tenth stays free.
+    std::fs::write(disk.path().join("filler"), vec![1; (free_bytes(disk.path()) - (20 << 20)) as usize])
+        .unwrap();
+    node.wait_for_line(0, "deleted topic older for good: a disk fills up", Duration::from_secs(60));
+    node.until("its space is free", Duration::from_secs(60), |_| free_bytes(disk.path()) > 28 << 20);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_rejects_writes_and_serves_reads_until_space_is_free() {
     let disk = match SmallDisk::mount("64m") {
         Ok(disk) => disk,

@@ -118,6 +118,13 @@ async fn backups_are_written_checked_and_limited_in_number() {
         ketcd(&["meta", "restore", names[0], "--etcd", &endpoint, "--cluster", "prod", "--yes"]);
     assert!(code == Some(1) && text.contains("has the cluster already"), "{text}");
 
+    let (code, text) = ketcd(&["meta", "restore", &target]);
+    assert!(code == Some(0) && text.contains("3 topics"), "{text}");
+    let _other = Node::broker(&place.path().join("other"), &endpoint, &["cluster.name=test"]).started();
+    assert_eq!(ketcd(&["meta", "backup", &target, "--etcd", &endpoint, "--cluster", "test"]).0, Some(0));
+    let (code, text) = ketcd(&["meta", "restore", &target]);
+    assert!(code == Some(1) && text.contains("several clusters"), "{text}");
+
     let mut damaged = std::fs::read(&files[0]).unwrap();
     *damaged.last_mut().unwrap() ^= 1;
     std::fs::write(&files[0], damaged).unwrap();

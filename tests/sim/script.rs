@@ -73,8 +73,9 @@ impl World {
             leader_epoch: LeaderEpoch::default(),
             deleting: false,
             remaining: Vec::new(),
+            undo: None,
         });
-        let txn = shapes::create_topic(keys(), topic_id(), &value, &brokers);
+        let txn = shapes::create_topic(keys(), topic_id(), &value, &brokers, 0);
         let now = self.now;
         self.etcd.handle(Request::Txn(txn), now);
         self.etcd_has_written(None);

@@ -24,6 +24,10 @@ annotations: {}
 config: {}
 #  log.retention.hours: 48
 
+# Topics, users, access rules and quotas: the texts of files as for `ketcd apply`, by their names. The controller applies them when they
+# change; no broker restarts. Passwords are in the secret RELEASE-passwords, as USER.password. See examples/resources.yaml.
+resourceFiles: {}
+
 # As in Strimzi. The first one is also for the brokers among themselves. Types:
 #   internal      a name for each broker inside of Kubernetes
 #   nodeport      a port of the nodes for each broker

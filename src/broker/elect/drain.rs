@@ -9,7 +9,6 @@ use tracing::{debug, info, warn};
 
 use super::super::Broker;
 use super::super::images::Images;
-use super::super::partitions::partitions_of;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry, SelectedTopics};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::metadata::{MetadataError, PartitionOutcome};
@@ -229,7 +228,7 @@ fn relies_on(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> 
 
 /// How many partitions do.
 fn left_behind(image: &ClusterImage, me: ReplicaEntry) -> usize {
-    partitions_of(image).filter(|(.., state)| relies_on(image, state, me)).count()
+    image.partitions().filter(|(.., state)| relies_on(image, state, me)).count()
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 use crate::broker::Broker;
-use crate::broker::partitions::partitions_of;
 use crate::broker::problems::Kind;
 use crate::metadata::MetadataError;
 use crate::metadata::image::ClusterImage;
@@ -50,7 +49,7 @@ pub async fn wait_until_dispensable(broker: &Broker) {
 /// Whether waiting can help any partition of this broker.
 fn has_replicas_to_spare(broker: &Broker) -> bool {
     let image = broker.image();
-    partitions_of(&image).any(|(topic, _, state)| {
+    image.partitions().any(|(topic, _, state)| {
         let min = || broker.election_rules(&image, topic).min_insync_replicas;
         state.replicas.contains(&broker.id()) && members::has_replicas_to_spare(state, min())
     })
@@ -77,7 +76,7 @@ async fn try_to_leave(broker: &Broker) -> Option<(usize, String)> {
 }
 
 fn needed_by(broker: &Broker, image: &ClusterImage) -> Option<(usize, String)> {
-    let mut needing = partitions_of(image).filter(|(topic, _, state)| {
+    let mut needing = image.partitions().filter(|(topic, _, state)| {
         members::needs(image, state, broker.id(), broker.election_rules(image, topic).min_insync_replicas)
     });
     let (topic, index, state) = needing.next()?;

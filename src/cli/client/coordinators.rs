@@ -1,7 +1,12 @@
 //! Finds the coordinators of groups and of transactions, and sends requests to them; retries while a coordinator moves or loads.
 
+use std::time::Duration;
+
 use crate::cli::prelude::*;
 use crate::protocol::peer::Request;
+
+/// A little more than the default of `max.poll.interval.ms`.
+const REBALANCE_MAX: Duration = Duration::from_secs(310);
 
 /// What a coordinator coordinates, with the number in FindCoordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,7 +98,10 @@ impl Cluster {
     async fn call<R: Request>(&mut self, broker: i32, request: &impl Fn(i16) -> R) -> Outcome<R::Response> {
         let peer = self.broker(broker).await?;
         let version = peer.version_of::<R>()?;
-        Ok(peer.call_at(&request(version), version).await?)
+        // These are answered when the other members of a group have joined.
+        let waits = R::KEY == JoinGroupRequest::KEY || R::KEY == SyncGroupRequest::KEY;
+        let timeout = if waits { REBALANCE_MAX } else { peer.timeout() };
+        Ok(peer.call_within(&request(version), version, timeout).await?)
     }
 
     /// Fails only if the code says that another broker is the coordinator, or that it is not ready.

@@ -8,7 +8,7 @@ pub mod records;
 pub mod security;
 pub mod start;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -17,7 +17,10 @@ use futures_util::future::join_all;
 use self::security::ClientSecurityArgs;
 use crate::cli::prelude::*;
 use crate::protocol::peer::{Peer, Request, StrBytes, with_port};
+use crate::security::Secret;
 use crate::security::client::ClientSecurity;
+use crate::security::sasl::{Credentials, Mechanism};
+use crate::security::scram::Hash;
 
 /// The `client.id` that the command line sends to brokers.
 pub const CLIENT_ID: &str = "ketcd-cli";
@@ -80,7 +83,14 @@ impl Cluster {
         })
     }
 
-    /// The same in milliseconds, for requests that carry a timeout.
+    /// New connections to the same cluster.
+    pub async fn connect_again(&mut self) -> Outcome<&mut Self> {
+        self.peers.clear();
+        self.first = first_that_answers(&self.security, &self.bootstrap, self.timeout).await?;
+        Ok(self)
+    }
+
+    /// The timeout in milliseconds, for requests that carry a timeout.
     pub fn timeout_ms(&self) -> i32 {
         i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
     }
@@ -217,6 +227,30 @@ impl Cluster {
         })
     }
 
+    /// Whether a user can log in with this password. `None` if the listener offers SCRAM with none of its `hashes`.
+    pub async fn accepts(
+        &self,
+        user: &str,
+        password: &Secret,
+        hashes: &BTreeSet<Hash>,
+    ) -> Outcome<Option<bool>> {
+        // A listener without SASL would log each attempt as a fault.
+        for hash in hashes.iter().rev().filter(|_| self.security.credentials().is_some()) {
+            let mut peer =
+                Peer::connect_bare(&self.security, self.address(), CLIENT_ID, self.timeout).await?;
+            peer.negotiate().await?;
+            let login = Credentials {
+                mechanism: Mechanism::Scram(*hash),
+                user: user.to_owned(),
+                password: password.clone(),
+            };
+            if let Some(is_accepted) = peer.accepts(&login).await? {
+                return Ok(Some(is_accepted));
+            }
+        }
+        Ok(None)
+    }
+
     /// Requests and returns the topic's metadata.
     pub async fn topic(&mut self, name: &str) -> Outcome<MetadataResponseTopic> {
         self.refresh(Some(&[name]), false).await?;
@@ -249,19 +283,9 @@ pub fn by_leader(topic: &MetadataResponseTopic) -> BTreeMap<i32, Vec<i32>> {
     leaders
 }
 
-/// A topic name as a protocol type.
-pub fn topic_name(name: &str) -> TopicName {
-    TopicName(text(name))
-}
-
 /// The name of a topic in the metadata.
 pub fn name_of(topic: &MetadataResponseTopic) -> String {
     topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default()
-}
-
-/// A string as a protocol type.
-pub fn text(value: &str) -> StrBytes {
-    StrBytes::from_string(value.to_owned())
 }
 
 /// Parses the bootstrap list.

@@ -1,8 +1,13 @@
 //! Offsets of partitions: start, end, and by timestamp.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use super::reader::leader;
+use super::records::{fetch_request, records, timestamp, version_max};
 use crate::cli::prelude::*;
+use crate::protocol::batch::split;
+use crate::protocol::records::walk;
 use crate::types::Millis;
 
 /// Instead of a timestamp: the log start offset.
@@ -39,5 +44,38 @@ impl Cluster {
             }
         }
         Ok(found)
+    }
+
+    /// The timestamp of the first record from `offset` on; `Some(None)` if only markers of transactions follow, `None` if it cannot be read.
+    pub async fn timestamp_at(
+        &mut self,
+        topic: &MetadataResponseTopic,
+        partition: i32,
+        mut offset: i64,
+    ) -> Option<Option<Millis>> {
+        loop {
+            // A broker returns the first batch, however large it is.
+            let request = fetch_request(topic, [(partition, offset)], 1, Duration::ZERO);
+            let requests = vec![(leader(topic, partition).ok()?, request)];
+            let answer = self.ask_brokers(requests, version_max(topic)).await.pop()?.1.ok()?;
+            let data = answer
+                .responses
+                .into_iter()
+                .flat_map(|topic| topic.partitions)
+                .find(|data| data.error_code == 0)?;
+            let Some((header, batch)) = split(&data.records.unwrap_or_default()).next().transpose().ok()?
+            else {
+                return Some(None);
+            };
+            let section = records(&header, &batch).ok()?;
+            let mut all =
+                walk(&section, header.record_count).map_while(Result::ok).filter(|_| !header.is_control());
+            if let Some(record) =
+                all.find(|record| header.base_offset + i64::from(record.offset_delta) >= offset)
+            {
+                return Some(timestamp(&header, &record)).filter(|ms| *ms >= 0).map(Some);
+            }
+            offset = Some(header.next_offset()).filter(|next| *next > offset)?;
+        }
     }
 }

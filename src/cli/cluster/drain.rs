@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use crate::admin::configs::Resource;
 use crate::broker::balance::{DRAINING, LEAVING};
-use crate::cli::client::configs::Resource;
 use crate::cli::prelude::*;
 
 /// Default of `--wait`.

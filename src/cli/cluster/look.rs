@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
+use crate::admin::configs::Resource;
 use crate::broker::problems::CONFIG_ENTRY;
-use crate::cli::client::configs::Resource;
 use crate::cli::prelude::*;
 use crate::cli::topic::list::is_under_replicated;
 use crate::cli::topic::reassign::running::running;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use crate::admin::configs::Resource;
 use crate::broker::balance::{OUTLOOK_ENTRY, Outlook, REBALANCE};
-use crate::cli::client::configs::Resource;
 use crate::cli::prelude::*;
 
 /// Options of `ketcd cluster rebalance`.

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::cli::client::configs::{ConfigValue, Resource};
+use crate::admin::configs::{ConfigValue, Resource};
 use crate::cli::prelude::*;
 
 /// Whose configuration.

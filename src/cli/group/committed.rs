@@ -46,6 +46,34 @@ pub async fn committed(cluster: &mut Cluster, group: &str) -> Outcome<Offsets> {
 
 /// Commits `offsets` for a group without members.
 pub async fn commit(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
+    let answer = commit_as(cluster, group, ("", -1), offsets).await?;
+    for topic in &answer.topics {
+        for partition in &topic.partitions {
+            let what =
+                format!("the offset of {}-{} was not moved", topic.name.as_str(), partition.partition_index);
+            cluster.check(what, partition.error_code, &None).map_err(|error| {
+                // Kafka's error for a commit without a member id to a group that has members.
+                let has_joined = partition.error_code == ErrorCode::UnknownMemberId.code();
+                if has_joined { error.help("a consumer has joined meanwhile: stop it first") } else { error }
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// The first error code in the answer to a commit.
+pub fn first_code(answer: &OffsetCommitResponse) -> i16 {
+    let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
+    codes.find(|code| *code != ErrorCode::None.code()).unwrap_or_default()
+}
+
+/// Commits `offsets` as a member in a generation.
+pub async fn commit_as(
+    cluster: &mut Cluster,
+    group: &str,
+    (member, generation): (&str, i32),
+    offsets: &Offsets,
+) -> Outcome<OffsetCommitResponse> {
     let partition = |(partition, offset): (&i32, &i64)| {
         offset_commit_request::OffsetCommitRequestPartition::default()
             .with_partition_index(*partition)
@@ -60,24 +88,11 @@ pub async fn commit(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Ou
                 .with_name(topic_name(topic))
                 .with_partitions(partitions)
         });
-        OffsetCommitRequest::default().with_group_id(group_id(group)).with_topics(topics.collect())
+        OffsetCommitRequest::default()
+            .with_group_id(group_id(group))
+            .with_member_id(text(member))
+            .with_generation_id_or_member_epoch(generation)
+            .with_topics(topics.collect())
     };
-    let answer = cluster
-        .ask_coordinator(Kind::Group, group, request, |answer| {
-            let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
-            codes.find(|code| *code != ErrorCode::None.code()).unwrap_or_default()
-        })
-        .await?;
-    for topic in &answer.topics {
-        for partition in &topic.partitions {
-            let what =
-                format!("the offset of {}-{} was not moved", topic.name.as_str(), partition.partition_index);
-            cluster.check(what, partition.error_code, &None).map_err(|error| {
-                // Kafka's error for a commit without a member id to a group that has members.
-                let has_joined = partition.error_code == ErrorCode::UnknownMemberId.code();
-                if has_joined { error.help("a consumer has joined meanwhile: stop it first") } else { error }
-            })?;
-        }
-    }
-    Ok(())
+    cluster.ask_coordinator(Kind::Group, group, request, first_code).await
 }

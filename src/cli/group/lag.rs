@@ -7,6 +7,7 @@ use super::members::{Group, Member, describe, no_such_group};
 use crate::cli::client::coordinators::Kind;
 use crate::cli::client::offsets::END;
 use crate::cli::prelude::*;
+use crate::types::Clock;
 
 /// Options of `ketcd group lag`.
 #[derive(Debug, clap::Args)]
@@ -16,7 +17,7 @@ Examples:
   ketcd group lag billing --topic orders
   ketcd group lag billing -o json | jq '.[0].lag'
 
-END is the high watermark. A partition without a committed offset or without a leader has no lag.")]
+END is the high watermark. Without a committed offset or a leader, the lag is unknown. BEHIND is the age of the first unread record.")]
 pub struct LagArgs {
     /// Names of the groups [default: all]
     #[arg(value_name = "GROUP")]
@@ -35,6 +36,8 @@ struct GroupLag {
     state: String,
     /// Sum over all partitions with a known lag.
     lag: i64,
+    /// Partitions whose lag is unknown.
+    unknown_partitions: usize,
     partitions: Vec<PartitionLag>,
 }
 
@@ -49,6 +52,8 @@ struct PartitionLag {
     member: Option<String>,
     client: Option<String>,
     host: Option<String>,
+    /// Age of the first record that the group has not read; 0 if there is none.
+    behind_ms: Option<i64>,
 }
 
 /// Runs the command.
@@ -74,7 +79,10 @@ pub async fn run(args: LagArgs) -> Outcome {
         }
     }
     let ends = ends(&mut cluster, &seen).await?;
-    let lags: Vec<_> = seen.iter().map(|(group, committed)| lag_of(group, committed, &ends)).collect();
+    let mut lags: Vec<_> = seen.iter().map(|(group, committed)| lag_of(group, committed, &ends)).collect();
+    for partition in lags.iter_mut().flat_map(|group| &mut group.partitions) {
+        partition.behind_ms = behind_ms(&mut cluster, partition).await;
+    }
     args.common.output.print(&lags, |format| {
         if lags.iter().all(|group| group.partitions.is_empty()) && format != Format::Plain {
             eprintln!("no committed offsets");
@@ -115,6 +123,16 @@ async fn ends(cluster: &mut Cluster, groups: &[(Group, Offsets)]) -> Outcome<Off
     Ok(ends)
 }
 
+/// `None` if the record cannot be read: the user may lack the right, or retention has deleted it.
+async fn behind_ms(cluster: &mut Cluster, of: &PartitionLag) -> Option<i64> {
+    if of.lag? == 0 {
+        return Some(0);
+    }
+    let topic = cluster.known_topic(&of.topic).ok()?;
+    let at_ms = cluster.timestamp_at(&topic, of.partition, of.committed?).await?;
+    Some(at_ms.map_or(0, |at_ms| Clock::system().now_ms().saturating_sub(at_ms).max(0)))
+}
+
 fn lag_of(group: &Group, committed: &Offsets, ends: &Offsets) -> GroupLag {
     let mut owners: BTreeMap<(&str, i32), Option<&Member>> = BTreeMap::new();
     for (topic, partitions) in committed {
@@ -140,6 +158,7 @@ fn lag_of(group: &Group, committed: &Offsets, ends: &Offsets) -> GroupLag {
                 member: owner.map(|member| member.member.clone()),
                 client: owner.map(|member| member.client.clone()),
                 host: owner.map(|member| member.host.clone()),
+                behind_ms: None,
             }
         })
         .collect();
@@ -147,20 +166,55 @@ fn lag_of(group: &Group, committed: &Offsets, ends: &Offsets) -> GroupLag {
         group: group.group.clone(),
         state: group.state.clone(),
         lag: partitions.iter().filter_map(|partition| partition.lag).sum(),
+        unknown_partitions: partitions.iter().filter(|partition| partition.lag.is_none()).count(),
         partitions,
     }
+}
+
+/// `20`, `20 (3m10s behind)`, `20 or more` or `unknown`.
+fn total(group: &GroupLag) -> String {
+    let lag = match group.unknown_partitions {
+        0 => group.lag.to_string(),
+        _ if group.lag == 0 => return "unknown".to_owned(),
+        _ => format!("{} or more", group.lag),
+    };
+    match group.partitions.iter().filter_map(|partition| partition.behind_ms).max() {
+        Some(ms @ 1_000..) => format!("{lag} ({} behind)", age(ms)),
+        _ => lag,
+    }
+}
+
+fn age(ms: i64) -> String {
+    output::seconds(ms.unsigned_abs() / 1_000)
 }
 
 fn page(groups: &[GroupLag], format: Format) -> String {
     let rows = groups.iter().flat_map(|group| group.partitions.iter().map(|it| (&group.group, it)));
     let table = Table::new(&["GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "CONSUMER", "HOST"]);
-    let table = table.wide(&["MEMBER"]).rows(rows, |(group, it)| {
-        json!([group, it.topic, it.partition, it.committed, it.end, it.lag, it.client, it.host, it.member])
+    let table = table.wide(&["MEMBER"]).last(&["BEHIND"]).rows(rows, |(group, it)| {
+        let (lag, behind) = match (format, it.lag) {
+            (Format::Plain, lag) => (json!(lag), json!(it.behind_ms)),
+            (_, lag) => (lag.map_or(json!("unknown"), |lag| json!(lag)), json!(it.behind_ms.map(age))),
+        };
+        json!([
+            group,
+            it.topic,
+            it.partition,
+            it.committed,
+            it.end,
+            lag,
+            it.client,
+            it.host,
+            it.member,
+            behind
+        ])
     });
     let mut page = table.render(format);
     if format != Format::Plain {
         let with_offsets = groups.iter().filter(|group| !group.partitions.is_empty());
-        let sums: Vec<_> = with_offsets.map(|group| format!("{} {}", group.group, group.lag)).collect();
+        let sums: Vec<_> = with_offsets
+            .map(|group| format!("{} {}", output::printable(&group.group), total(group)))
+            .collect();
         page.push_str(&format!("total lag: {}\n", sums.join(", ")));
     }
     page
@@ -204,18 +258,20 @@ mod tests {
             ("hello".to_owned(), [(0, 140), (1, 7)].into()),
             ("again".to_owned(), [(0, 2)].into()),
         ]);
-        let lag = lag_of(&group(), &committed, &ends);
+        let mut lag = lag_of(&group(), &committed, &ends);
+        lag.partitions[2].behind_ms = Some(190_400);
         assert_eq!(
             page(&[lag], Format::Table),
             "\
-GROUP  TOPIC  PARTITION  COMMITTED  END  LAG  CONSUMER  HOST
-bill   again  0          9          2    0    -         -
-bill   gone   3          5          -    -    -         -
-bill   hello  0          120        140  20   py-1      127.0.0.1
-bill   hello  1          -          7    -    py-1      127.0.0.1
-total lag: bill 20
+GROUP  TOPIC  PARTITION  COMMITTED  END  LAG      CONSUMER  HOST       BEHIND
+bill   again  0          9          2    0        -         -          -
+bill   gone   3          5          -    unknown  -         -          -
+bill   hello  0          120        140  20       py-1      127.0.0.1  3m10s
+bill   hello  1          -          7    unknown  py-1      127.0.0.1  -
+total lag: bill 20 or more (3m10s behind)
 "
         );
+        assert_eq!(total(&lag_of(&group(), &Offsets::new(), &ends)), "unknown");
     }
 
     #[test]
@@ -226,7 +282,7 @@ total lag: bill 20
         group.members.clear();
         assert_eq!(
             serde_json::to_string(&lag_of(&group, &committed, &ends)).unwrap(),
-            r#"{"group":"bill","state":"Stable","lag":2,"partitions":[{"topic":"hello","partition":0,"committed":1,"end":3,"lag":2,"member":null,"client":null,"host":null}]}"#
+            r#"{"group":"bill","state":"Stable","lag":2,"unknown_partitions":0,"partitions":[{"topic":"hello","partition":0,"committed":1,"end":3,"lag":2,"member":null,"client":null,"host":null,"behind_ms":null}]}"#
         );
     }
 }

@@ -118,12 +118,12 @@ fn remove_old(directory: &Path, newest: &Backup, keep: u32) -> io::Result<()> {
         backup.cluster_id == newest.cluster_id && backup != newest && backup.taken_ms <= newest.taken_ms
     };
     let kept = usize::try_from(keep).unwrap_or(usize::MAX).saturating_sub(1);
-    backups_in(directory, is_older)?.iter().skip(kept).try_for_each(|path| small_file::remove(path))
+    backups_in(directory, is_older)?.iter().skip(kept).try_for_each(|(path, _)| small_file::remove(path))
 }
 
-/// The wanted backups in a directory, the last one first. The time counts, not the revision: an etcd that was restored or replaced begins again
-/// with lower revisions.
-fn backups_in(directory: &Path, is_wanted: impl Fn(&Backup) -> bool) -> io::Result<Vec<PathBuf>> {
+/// The wanted backups in a directory with their cluster ids, the last one first. The time counts, not the revision: an etcd that was restored
+/// or replaced begins again with lower revisions.
+fn backups_in(directory: &Path, is_wanted: impl Fn(&Backup) -> bool) -> io::Result<Vec<(PathBuf, String)>> {
     let volume = Volume::open(directory)?;
     let is_backup = |name: &str| {
         let revision =
@@ -133,10 +133,11 @@ fn backups_in(directory: &Path, is_wanted: impl Fn(&Backup) -> bool) -> io::Resu
     let mut found = Vec::new();
     for entry in volume.list("")?.unwrap_or_default().into_iter().filter(|entry| is_backup(&entry.name)) {
         let backup = volume.read(&entry.name)?.and_then(|bytes| Backup::decode(&bytes).ok());
-        found.extend(backup.filter(&is_wanted).map(|backup| (backup.taken_ms, entry.name)));
+        found
+            .extend(backup.filter(&is_wanted).map(|backup| (backup.taken_ms, entry.name, backup.cluster_id)));
     }
     found.sort_unstable_by(|a, b| b.cmp(a));
-    Ok(found.into_iter().map(|(_, name)| directory.join(name)).collect())
+    Ok(found.into_iter().map(|(_, name, cluster)| (directory.join(name), cluster)).collect())
 }
 
 /// The file that a path means: in a directory, the copy of a broker, or else the last backup.
@@ -148,7 +149,16 @@ fn file_at(path: &Path) -> Outcome<PathBuf> {
         return Ok(copy);
     }
     let backups = backups_in(path, |_| true).map_err(|error| CliError::cannot_read(path, &error))?;
-    Ok(backups.into_iter().next().unwrap_or(copy))
+    let Some((newest, cluster)) = backups.first() else { return Ok(copy) };
+    match backups.iter().find(|(_, other)| other != cluster) {
+        None => Ok(newest.clone()),
+        Some((other, _)) => {
+            Err(CliError::failure("the directory has backups of several clusters: name a file")
+                .at(path.display())
+                .help(format!("the last one: {}", newest.display()))
+                .help(format!("the last one of another cluster: {}", other.display())))
+        }
+    }
 }
 
 /// Runs `ketcd meta restore`.

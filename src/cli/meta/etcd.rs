@@ -39,7 +39,7 @@ pub struct EtcdArgs {
     key: Option<PathBuf>,
     /// Timeout for responses
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = humantime::parse_duration)]
-    timeout: Duration,
+    pub timeout: Duration,
 }
 
 impl EtcdArgs {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::report::{Latencies, LatencySummary, Report, Sample, Totals};
 use super::setup::RunArgs;
+use crate::admin::topics;
 use crate::cli::prelude::*;
-use crate::cli::topic::delete::delete;
 use crate::types::Clock;
 
 /// Counters of all connections. They run on one thread, so no locks are needed.
@@ -92,7 +92,7 @@ impl Run {
         report.end_to_end_us = self.end_to_end.borrow().summary();
         report.tcp_echo_us = self.tcp_echo;
         if args.delete {
-            delete(cluster, std::slice::from_ref(&args.topic), &[]).await?;
+            topics::delete(&mut cluster.first, std::slice::from_ref(&args.topic), &[]).await?;
         }
         args.output.print(&report, |_| report.page())
     }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use crate::admin::topics::{self, new_topic};
 use crate::cli::client::offsets::END;
 use crate::cli::prelude::*;
-use crate::cli::topic::create::{self, new_topic};
 
 /// Options of every `ketcd perf` command.
 #[derive(Debug, Clone, clap::Args)]
@@ -52,7 +52,7 @@ pub async fn ensure(
     topic: create_topics_request::CreatableTopic,
 ) -> Outcome<MetadataResponseTopic> {
     let name = topic.name.to_string();
-    for result in create::request(cluster, vec![topic], false).await?.topics {
+    for result in topics::create(&mut cluster.first, vec![topic], false).await?.topics {
         if result.error_code != ErrorCode::TopicAlreadyExists.code() {
             let what = format_args!("topic {name:?} was not made");
             cluster.check(what, result.error_code, &result.error_message)?;

@@ -1,6 +1,7 @@
 //! `ketcd topic alter`: CreatePartitions and IncrementalAlterConfigs.
 
-use crate::cli::client::configs::Resource;
+use crate::admin::configs::Resource;
+use crate::admin::topics;
 use crate::cli::prelude::*;
 
 /// Options of `ketcd topic alter`.
@@ -46,16 +47,7 @@ pub async fn run(args: AlterArgs) -> Outcome {
         cluster.alter_configs(&Resource::Topic(args.topic.clone()), changes).await?;
     }
     if let Some(total) = args.partitions {
-        let topic = create_partitions_request::CreatePartitionsTopic::default()
-            .with_name(topic_name(&args.topic))
-            .with_count(total);
-        let request = CreatePartitionsRequest::default()
-            .with_topics(vec![topic.with_assignments(None)])
-            .with_timeout_ms(cluster.timeout_ms());
-        for result in cluster.ask(&request).await?.results {
-            let what = format_args!("topic {:?} did not get {total} partitions", args.topic);
-            cluster.check(what, result.error_code, &result.error_message)?;
-        }
+        topics::extend(&mut cluster.first, &args.topic, total).await?;
     }
     let altered = Altered {
         name: args.topic,

@@ -1,17 +1,20 @@
 //! `ketcd topic consume`: sends one long-polling Fetch to each leader and prints the records to stdout.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::format::{Header, Pattern, Shown, Text};
+use super::format::{Header, Pattern, RecordFormat, Shown, Text};
+use super::member::Member;
+use super::meter::Meter;
 use crate::cli::client::by_leader;
 use crate::cli::client::records::{fetch_request, records, timestamp, timestamp_type, version_max};
 use crate::cli::client::start::Start;
 use crate::cli::output::{Stdout, json_line};
 use crate::cli::prelude::*;
+use crate::cli::runtime::StopSignals;
 use crate::protocol::batch::{BatchError, BatchHeader, split};
 use crate::protocol::records::walk;
 
@@ -22,20 +25,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Bytes requested from one partition at a time.
 const PARTITION_BYTES: i32 = 1 << 20;
 
-/// The output formats of records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum RecordFormat {
-    /// In the format of -f
-    Plain,
-    /// One JSON document per line
-    Json,
-}
-
 /// Options of `ketcd topic consume`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   ketcd topic consume hello --from start
+  ketcd topic consume orders --group readers
   ketcd topic consume orders --from 10m --exit-at-end -o json
   ketcd topic consume orders --from -5 -e -f '%p:%o %T %k=%s\\n'
 
@@ -48,6 +43,12 @@ pub struct ConsumeArgs {
     /// Where to start: start, end, OFFSET, -N (the last N), @MILLIS, RFC 3339 time, or an age such as 10m
     #[arg(long, value_name = "WHERE", default_value = "end", allow_hyphen_values = true)]
     from: Start,
+    /// The same as --from start
+    #[arg(long, conflicts_with = "from")]
+    from_beginning: bool,
+    /// Read as a member of this group, and commit what is printed; --from applies where it has no offset
+    #[arg(short = 'g', long, value_name = "GROUP", conflicts_with = "partition", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    group: Option<String>,
     /// Only this partition (repeatable)
     #[arg(long, value_name = "N")]
     partition: Vec<i32>,
@@ -78,7 +79,8 @@ pub struct ConsumeArgs {
 pub async fn run(args: ConsumeArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.connect).await?;
     let topic = cluster.topic(&args.topic).await?;
-    let places = args.from.resolve(&mut cluster, &topic, &args.partition).await?;
+    let from = if args.from_beginning { Start::Start } else { args.from };
+    let places = from.resolve(&mut cluster, &topic, &args.partition).await?;
     let ends = places.iter().map(|(partition, place)| (*partition, place.end)).collect();
     let mut consumer = Consumer {
         topic,
@@ -89,12 +91,53 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
         pattern: args.format,
         format: args.output,
         out: output::stdout(),
+        counted: Counted::default(),
+        // The records themselves show the progress on a terminal.
+        meter: Meter::start("consumed", std::io::stderr().is_terminal() && !std::io::stdout().is_terminal()),
+        high_watermarks: BTreeMap::new(),
+        says_that_it_waits: std::io::stderr().is_terminal() && !args.exit_at_end,
     };
+    if let Some(group) = args.group {
+        return in_group(consumer, Member::new(group, from), &mut cluster).await;
+    }
     while !consumer.is_done() {
         // A broker that restarts is back soon; the offsets are kept in this process.
         retry(Some(cluster.timeout), async || consumer.round(&mut cluster).await).await?;
     }
     Ok(consumer.out.flush()?)
+}
+
+/// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that the others take over at once.
+async fn in_group(mut consumer: Consumer, mut member: Member, cluster: &mut Cluster) -> Outcome {
+    let mut stop = StopSignals::new()?;
+    let reading = async {
+        loop {
+            if let Some(offsets) = member.keep_up(cluster, &consumer.name).await? {
+                // The topic may have new partitions.
+                (consumer.next, consumer.topic) = (offsets, cluster.topic(&consumer.name).await?);
+            }
+            if consumer.is_done() {
+                return Ok(());
+            }
+            retry(Some(cluster.timeout), async || consumer.round(cluster).await).await?;
+            member.has_read(&consumer.next);
+        }
+    };
+    let read: Outcome = tokio::select! {
+        read = reading => read,
+        _ = stop.recv() => Ok(()),
+    };
+    // A request may have been cut off.
+    let left = async { member.leave(cluster.connect_again().await?, &consumer.name).await }.await;
+    read.and(left)
+}
+
+/// What was printed.
+#[derive(Debug, Default)]
+struct Counted {
+    records: u64,
+    /// Of keys and values.
+    bytes: u64,
 }
 
 struct Consumer {
@@ -109,6 +152,12 @@ struct Consumer {
     pattern: Pattern,
     format: RecordFormat,
     out: Stdout,
+    counted: Counted,
+    meter: Meter,
+    /// As last fetched, by partition.
+    high_watermarks: BTreeMap<i32, i64>,
+    /// Until it has said so.
+    says_that_it_waits: bool,
 }
 
 impl Consumer {
@@ -148,11 +197,32 @@ impl Consumer {
             }
         }
         self.out.flush()?;
+        self.report();
         if (is_stale || lost.is_err()) && !self.is_done() {
             tokio::time::sleep(RETRY_PAUSE).await;
             self.topic = cluster.topic(&self.name).await?;
         }
         lost
+    }
+
+    /// Tells a terminal how far the end is.
+    fn report(&mut self) {
+        let ends = self.ends.as_ref().unwrap_or(&self.high_watermarks);
+        let unread = self
+            .next
+            .iter()
+            .map(|(partition, next)| Some((ends.get(partition)? - next).max(0).unsigned_abs()));
+        let unread = unread.sum::<Option<u64>>().map(|unread| unread.min(self.left));
+        let Counted { records, bytes } = self.counted;
+        self.meter.show(
+            records,
+            bytes,
+            unread.filter(|unread| *unread > 0).map(|unread| (records, records + unread)),
+        );
+        if unread == Some(0) && self.left > 0 && std::mem::take(&mut self.says_that_it_waits) {
+            let hint = if records == 0 { "; --from start reads earlier ones" } else { "" };
+            eprintln!("at the end of {}: waiting for new records, until Ctrl-C{hint}", self.name);
+        }
     }
 
     /// Prints a response. Returns true if the metadata is stale.
@@ -183,6 +253,7 @@ impl Consumer {
     fn print_partition(&mut self, data: &fetch_response::PartitionData) -> Outcome {
         let index = data.partition_index;
         let Some(next) = self.next.get(&index).copied() else { return Ok(()) };
+        self.high_watermarks.insert(index, data.high_watermark);
         let mut position = next;
         for batch in split(data.records.as_ref().unwrap_or(&Bytes::new())) {
             let (header, batch) = match batch {
@@ -197,17 +268,25 @@ impl Consumer {
             if self.left == 0 {
                 break;
             }
-            if !header.is_control() {
-                self.print_batch(index, &header, &batch, next)?;
+            let unprinted =
+                if header.is_control() { None } else { self.print_batch(index, &header, &batch, next)? };
+            position = unprinted.unwrap_or_else(|| header.next_offset());
+            if unprinted.is_some() {
+                break;
             }
-            position = header.next_offset();
         }
         self.next.insert(index, position);
         Ok(())
     }
 
-    /// Prints the records of a batch from the offset `next` on, up to the limits.
-    fn print_batch(&mut self, partition: i32, header: &BatchHeader, batch: &Bytes, next: i64) -> Outcome {
+    /// Prints the records of a batch from the offset `next` on, up to the limits. Returns the offset of the first record beyond them.
+    fn print_batch(
+        &mut self,
+        partition: i32,
+        header: &BatchHeader,
+        batch: &Bytes,
+        next: i64,
+    ) -> Outcome<Option<i64>> {
         let end = self.ends.as_ref().and_then(|ends| ends.get(&partition).copied()).unwrap_or(i64::MAX);
         header.verify_crc(batch).map_err(|error| self.corrupt(partition, header.base_offset, error))?;
         let section =
@@ -215,8 +294,11 @@ impl Consumer {
         for record in walk(&section, header.record_count) {
             let record = record.map_err(|error| self.corrupt(partition, header.base_offset, error))?;
             let offset = header.base_offset + i64::from(record.offset_delta);
-            if !(next..end).contains(&offset) || self.left == 0 {
+            if offset < next {
                 continue;
+            }
+            if offset >= end || self.left == 0 {
+                return Ok(Some(offset));
             }
             let shown = Shown {
                 topic: &self.name,
@@ -236,8 +318,11 @@ impl Consumer {
                 RecordFormat::Json => json_line(&shown, &mut self.out)?,
             }
             self.left -= 1;
+            self.counted.records += 1;
+            self.counted.bytes +=
+                [record.key, record.value].iter().flatten().map(|part| part.len() as u64).sum::<u64>();
         }
-        Ok(())
+        Ok(None)
     }
 
     fn corrupt(&self, partition: i32, base_offset: i64, why: impl std::fmt::Display) -> CliError {

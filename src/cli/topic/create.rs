@@ -1,5 +1,6 @@
 //! `ketcd topic create`: CreateTopics.
 
+use crate::admin::topics::{self, new_topic};
 use crate::cli::prelude::*;
 use crate::protocol::peer::messages::create_topics_request::CreatableTopic;
 use crate::types::ids::encode_uuid;
@@ -60,36 +61,6 @@ pub async fn run(args: CreateArgs) -> Outcome {
     create(&mut cluster, topics.collect(), args.if_not_exists, args.dry_run, args.common.output).await
 }
 
-pub fn new_topic(
-    name: &str,
-    partitions: i32,
-    replication_factor: i16,
-    configs: &[(String, String)],
-) -> CreatableTopic {
-    let configs = configs.iter().map(|(key, value)| {
-        create_topics_request::CreatableTopicConfig::default()
-            .with_name(text(key))
-            .with_value(Some(text(value)))
-    });
-    CreatableTopic::default()
-        .with_name(topic_name(name))
-        .with_num_partitions(partitions)
-        .with_replication_factor(replication_factor)
-        .with_configs(configs.collect())
-}
-
-pub async fn request(
-    cluster: &mut Cluster,
-    topics: Vec<CreatableTopic>,
-    dry_run: bool,
-) -> Outcome<CreateTopicsResponse> {
-    let request = CreateTopicsRequest::default()
-        .with_topics(topics)
-        .with_timeout_ms(cluster.timeout_ms())
-        .with_validate_only(dry_run);
-    cluster.ask(&request).await
-}
-
 /// Creates topics, or with `dry_run` only validates them, and prints the results.
 pub async fn create(
     cluster: &mut Cluster,
@@ -98,7 +69,7 @@ pub async fn create(
     dry_run: bool,
     output: OutputArgs,
 ) -> Outcome {
-    let answer = request(cluster, topics, dry_run).await?;
+    let answer = topics::create(&mut cluster.first, topics, dry_run).await?;
     let results = answer.topics.iter().map(|topic| {
         let exists = topic.error_code == ErrorCode::TopicAlreadyExists.code();
         if !exists || !if_not_exists {

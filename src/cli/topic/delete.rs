@@ -1,7 +1,8 @@
 //! `ketcd topic delete`: DeleteTopics, after a confirmation.
 
+use super::undelete;
+use crate::admin::topics::{self, DELETES_BY_ID};
 use crate::cli::prelude::*;
-use crate::protocol::peer::messages::delete_topics_request::DeleteTopicState;
 use crate::types::TopicId;
 use crate::types::ids::encode_uuid;
 
@@ -10,16 +11,19 @@ use crate::types::ids::encode_uuid;
 #[command(after_help = "\
 Examples:
   ketcd topic delete orders
-  ketcd topic delete orders payments --yes
+  ketcd topic delete orders payments --now --yes
   ketcd topic delete maybe --if-exists --yes
-  ketcd topic delete --id ASNFZ4mrze_-3LqYdlQyEA     also a topic of ketcd topic strays")]
+  ketcd topic delete --id ASNFZ4mrze_-3LqYdlQyEA     also one of topic strays or of topic list --deleted")]
 pub struct DeleteArgs {
     /// Names of the topics
     #[arg(value_name = "TOPIC", required_unless_present = "ids")]
     topics: Vec<String>,
     /// Delete the topic with this id (repeatable)
-    #[arg(long = "id", value_name = "ID")]
+    #[arg(long = "id", value_name = "ID", allow_hyphen_values = true)]
     ids: Vec<TopicId>,
+    /// Keep nothing for ketcd topic undelete, also of earlier topics with that name
+    #[arg(long)]
+    now: bool,
     /// Do not ask for confirmation
     #[arg(short = 'y', long)]
     yes: bool,
@@ -43,7 +47,25 @@ pub async fn run(args: DeleteArgs) -> Outcome {
     let all: Vec<String> = args.topics.iter().cloned().chain(ids).collect();
     confirm(args.yes, &format!("delete {} and all records in it", all.join(", ")))?;
     let mut cluster = Cluster::connect(&args.common.connect).await?;
-    let answer = delete(&mut cluster, &args.topics, &args.ids).await?;
+    if !args.ids.is_empty() && cluster.first.version_of::<DeleteTopicsRequest>()? < DELETES_BY_ID {
+        return Err(CliError::failure("this broker deletes topics only by name").at(cluster.address()));
+    }
+    let (mut names, mut ids) = (args.topics, args.ids);
+    if args.now {
+        // Apache Kafka has no such list.
+        let mut kept = undelete::deleted(&mut cluster).await.unwrap_or_default();
+        kept.retain(|topic| names.iter().any(|name| name == topic.name.as_str()) && !ids.contains(&topic.id));
+        ids.extend(kept.iter().map(|topic| topic.id));
+        for topic in kept {
+            if cluster.topic(topic.name.as_str()).await.is_err() {
+                names.retain(|name| name != topic.name.as_str());
+            }
+        }
+    }
+    let answer = topics::delete(&mut cluster.first, &names, &ids).await?;
+    if args.now {
+        end_undo(&mut cluster, &answer).await?;
+    }
     let results = answer.responses.iter().map(|result| {
         let id = || encode_uuid(result.topic_id);
         let name = result.name.as_ref().map_or_else(id, |name| name.to_string());
@@ -62,23 +84,18 @@ pub async fn run(args: DeleteArgs) -> Outcome {
     ended
 }
 
-/// Deletes topics by name and by id.
-pub async fn delete(
-    cluster: &mut Cluster,
-    names: &[String],
-    ids: &[TopicId],
-) -> Outcome<DeleteTopicsResponse> {
-    let version = cluster.first.version_of::<DeleteTopicsRequest>()?;
-    let names = names.iter().map(|name| topic_name(name));
-    let request = DeleteTopicsRequest::default().with_timeout_ms(cluster.timeout_ms());
-    let request = if version >= 6 {
-        let names = names.map(|name| DeleteTopicState::default().with_name(Some(name)));
-        let ids = ids.iter().map(|id| DeleteTopicState::default().with_topic_id(id.uuid()));
-        request.with_topics(names.chain(ids).collect())
-    } else if ids.is_empty() {
-        request.with_topic_names(names.collect())
-    } else {
-        return Err(CliError::failure("this broker deletes topics only by name").at(cluster.address()));
-    };
-    Ok(cluster.first.call_at(&request, version).await?)
+/// Makes the deletion of these topics final, where the cluster has kept them. Others have nothing left, and answer that they are unknown.
+async fn end_undo(cluster: &mut Cluster, answer: &DeleteTopicsResponse) -> Outcome {
+    let deleted = answer.responses.iter().filter(|result| result.error_code == ErrorCode::None.code());
+    let ids: Vec<TopicId> = deleted.filter_map(|result| TopicId::new(result.topic_id)).collect();
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let results = topics::delete(&mut cluster.first, &[], &ids).await?.responses;
+    let known = results.iter().filter(|result| result.error_code != ErrorCode::UnknownTopicId.code());
+    first_error(known.map(|result| {
+        let what =
+            format_args!("topic {} is deleted, but its logs may be kept", encode_uuid(result.topic_id));
+        cluster.check(what, result.error_code, &result.error_message)
+    }))
 }

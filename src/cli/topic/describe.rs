@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::list::is_under_replicated;
-use crate::cli::client::configs::Resource;
+use super::usage::{Usage, UsageArgs, Usages};
+use crate::admin::configs::Resource;
 use crate::cli::client::offsets::{END, START};
 use crate::cli::prelude::*;
 use crate::config::ConfigSource;
@@ -14,7 +15,7 @@ use crate::types::ids::encode_uuid;
 #[command(after_help = "\
 Examples:
   ketcd topic describe orders
-  ketcd topic describe orders --all-configs
+  ketcd topic describe orders --all-configs --size --rate
   ketcd topic describe orders -o json | jq '.[0].partitions[].end_offset'")]
 pub struct DescribeArgs {
     /// Names of the topics
@@ -23,6 +24,8 @@ pub struct DescribeArgs {
     /// Show all configurations, not only those that are set for the topic
     #[arg(long)]
     all_configs: bool,
+    #[command(flatten)]
+    usage: UsageArgs,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -48,25 +51,36 @@ struct Partition {
     offline_replicas: Vec<i32>,
     start_offset: Option<i64>,
     end_offset: Option<i64>,
+    #[serde(flatten)]
+    usage: Usage,
 }
 
 /// Runs the command.
 pub async fn run(args: DescribeArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.common.connect).await?;
-    let mut topics = Vec::new();
+    let (mut named, mut topics) = (Vec::new(), Vec::new());
     for name in &args.topics {
-        topics.push(look(&mut cluster, name, args.all_configs).await?);
+        named.push(cluster.topic(name).await?);
+    }
+    let usages = args.usage.measure(&mut cluster, &named).await?;
+    for topic in &named {
+        topics.push(look(&mut cluster, topic, args.all_configs, &usages).await?);
     }
     args.common.output.print(&topics, |format| match format {
-        Format::Plain => partitions_table(&topics).render(format),
-        _ => topics.iter().map(|topic| page(topic, format)).collect::<Vec<_>>().join("\n"),
+        Format::Plain => partitions_table(&topics, args.usage, format).render(format),
+        _ => topics.iter().map(|topic| page(topic, args.usage, format)).collect::<Vec<_>>().join("\n"),
     })
 }
 
-async fn look(cluster: &mut Cluster, name: &str, all_configs: bool) -> Outcome<Topic> {
-    let topic = cluster.topic(name).await?;
-    let starts = cluster.offsets(&topic, START).await?;
-    let ends = cluster.offsets(&topic, END).await?;
+async fn look(
+    cluster: &mut Cluster,
+    topic: &MetadataResponseTopic,
+    all_configs: bool,
+    usages: &Usages,
+) -> Outcome<Topic> {
+    let name = &name_of(topic);
+    let starts = cluster.offsets(topic, START).await?;
+    let ends = cluster.offsets(topic, END).await?;
     let configs = cluster.describe_configs(&Resource::Topic(name.to_owned())).await?;
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
     let mut partitions: Vec<Partition> = topic
@@ -81,6 +95,7 @@ async fn look(cluster: &mut Cluster, name: &str, all_configs: bool) -> Outcome<T
             offline_replicas: ids(&partition.offline_replicas),
             start_offset: starts.get(&partition.partition_index).copied(),
             end_offset: ends.get(&partition.partition_index).copied(),
+            usage: usages.of(name, Some(partition.partition_index)),
         })
         .collect();
     partitions.sort_by_key(|partition| partition.partition);
@@ -98,7 +113,7 @@ async fn look(cluster: &mut Cluster, name: &str, all_configs: bool) -> Outcome<T
     })
 }
 
-fn page(topic: &Topic, format: Format) -> String {
+fn page(topic: &Topic, usage: UsageArgs, format: Format) -> String {
     let behind = topic.partitions.iter().filter(|p| is_under_replicated(&p.replicas, &p.isr)).count();
     let mut page = format!(
         "topic {}  id {}  {}  replication factor {}  {behind} under-replicated\n",
@@ -107,7 +122,7 @@ fn page(topic: &Topic, format: Format) -> String {
         count(topic.partitions.len(), "partition"),
         topic.replication_factor,
     );
-    page += &partitions_table(std::slice::from_ref(topic)).render(format);
+    page += &partitions_table(std::slice::from_ref(topic), usage, format).render(format);
     if !topic.configs.is_empty() {
         let table = Table::new(&["CONFIG", "VALUE"]);
         let cells = |(key, value): (_, &Option<String>)| json!([key, value.as_deref().unwrap_or("(hidden)")]);
@@ -116,13 +131,27 @@ fn page(topic: &Topic, format: Format) -> String {
     page
 }
 
-fn partitions_table(topics: &[Topic]) -> Table {
+fn partitions_table(topics: &[Topic], usage: UsageArgs, format: Format) -> Table {
     let table = Table::new(&["PARTITION", "LEADER", "REPLICAS", "ISR", "START", "END", "RECORDS"]);
-    table.wide(&["EPOCH", "OFFLINE"]).rows(topics.iter().flat_map(|topic| &topic.partitions), |it| {
-        let (start, end, offline) = (it.start_offset, it.end_offset, &it.offline_replicas);
-        let records = end.zip(start).map(|(end, start)| end - start);
-        json!([it.partition, it.leader, it.replicas, it.isr, start, end, records, it.leader_epoch, offline])
-    })
+    usage.columns(table.wide(&["EPOCH", "OFFLINE"])).rows(
+        topics.iter().flat_map(|topic| &topic.partitions),
+        |it| {
+            let (start, end, offline) = (it.start_offset, it.end_offset, &it.offline_replicas);
+            let records = end.zip(start).map(|(end, start)| end - start);
+            let cells = json!([
+                it.partition,
+                it.leader,
+                it.replicas,
+                it.isr,
+                start,
+                end,
+                records,
+                it.leader_epoch,
+                offline
+            ]);
+            usage.cells(cells, it.usage, format)
+        },
+    )
 }
 
 #[cfg(test)]
@@ -144,6 +173,7 @@ mod tests {
                 offline_replicas: vec![],
                 start_offset: Some(3),
                 end_offset: Some(10),
+                usage: Usage::default(),
             }],
             configs: BTreeMap::from([("retention.ms".to_owned(), Some("1000".to_owned()))]),
         }
@@ -152,7 +182,7 @@ mod tests {
     #[test]
     fn page_shows_partitions_and_configs() {
         assert_eq!(
-            page(&topic(), Format::Table),
+            page(&topic(), UsageArgs::default(), Format::Table),
             "\
 topic orders  id ASNFZ4mrze_-3LqYdlQyEA  1 partition  replication factor 2  1 under-replicated
 PARTITION  LEADER  REPLICAS  ISR  START  END  RECORDS

@@ -7,6 +7,15 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::cli::prelude::*;
 
+/// The formats of records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum RecordFormat {
+    /// Text
+    Plain,
+    /// One JSON document per line
+    Json,
+}
+
 /// A record to print, as `-o json` does, one a line. Fields are stable.
 #[derive(Debug, Clone, Serialize)]
 pub struct Shown<'a> {

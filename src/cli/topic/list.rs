@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use super::undelete;
+use super::usage::{Usage, UsageArgs, Usages};
 use crate::cli::prelude::*;
 use crate::types::ids::encode_uuid;
 
@@ -11,11 +13,17 @@ use crate::types::ids::encode_uuid;
 Examples:
   ketcd topic list
   ketcd topic list --internal -o wide
+  ketcd topic list --size --rate
   ketcd topic list -o json | jq -r '.[].name'")]
 pub struct ListArgs {
     /// Include internal topics
     #[arg(long)]
     internal: bool,
+    /// List the deleted topics that can come back instead
+    #[arg(long, conflicts_with_all = ["internal", "size", "rate"])]
+    deleted: bool,
+    #[command(flatten)]
+    usage: UsageArgs,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -30,12 +38,15 @@ struct ListedTopic {
     replication_factor: usize,
     leaderless_partitions: usize,
     under_replicated_partitions: usize,
+    #[serde(flatten)]
+    usage: Usage,
 }
 
 impl ListedTopic {
-    fn of(topic: &MetadataResponseTopic) -> Self {
+    fn of(topic: &MetadataResponseTopic, usages: &Usages) -> Self {
         let partitions = &topic.partitions;
         Self {
+            usage: usages.of(&name_of(topic), None),
             name: name_of(topic),
             id: (!topic.topic_id.is_nil()).then(|| encode_uuid(topic.topic_id)),
             internal: topic.is_internal,
@@ -59,18 +70,24 @@ pub fn is_under_replicated<T: Ord>(replicas: &[T], isr: &[T]) -> bool {
 /// Runs the command.
 pub async fn run(args: ListArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.common.connect).await?;
-    let metadata = cluster.all_topics().await?;
-    let topics = metadata.topics.iter().filter(|topic| args.internal || !topic.is_internal);
-    let mut topics: Vec<ListedTopic> = topics.map(ListedTopic::of).collect();
+    if args.deleted {
+        return undelete::list(&mut cluster, args.common.output).await;
+    }
+    cluster.all_topics().await?;
+    let mut topics = std::mem::take(&mut cluster.metadata.topics);
+    topics.retain(|topic| args.internal || !topic.is_internal);
+    let usages = args.usage.measure(&mut cluster, &topics).await?;
+    let mut topics: Vec<_> = topics.iter().map(|topic| ListedTopic::of(topic, &usages)).collect();
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     let table = Table::new(&["NAME", "PARTITIONS", "REPLICAS", "HEALTH"]).wide(&["ID", "INTERNAL"]);
-    let table = table.if_empty("no topics yet; create one: ketcd topic create NAME");
+    let table = args.usage.columns(table).if_empty("no topics yet; create one: ketcd topic create NAME");
     args.common.output.list(&topics, table, |it| {
         let health = match (it.leaderless_partitions, it.under_replicated_partitions) {
             (0, 0) => "ok".to_owned(),
             (0, behind) => format!("{behind} under-replicated"),
             (none, _) => format!("{none} without leader"),
         };
-        json!([it.name, it.partitions, it.replication_factor, health, it.id, it.internal])
+        let cells = json!([it.name, it.partitions, it.replication_factor, health, it.id, it.internal]);
+        args.usage.cells(cells, it.usage, args.common.output.format)
     })
 }

@@ -6,14 +6,19 @@ pub mod create;
 pub mod delete;
 pub mod describe;
 pub mod format;
+mod input;
 mod lines;
 pub mod list;
+mod member;
+mod meter;
 pub mod partitioner;
 pub mod produce;
 pub mod reassign;
 pub mod sender;
 pub mod strays;
 pub mod trim;
+pub mod undelete;
+mod usage;
 
 use crate::cli::prelude::*;
 
@@ -32,6 +37,8 @@ commands! {
         Reassign(reassign::ReassignArgs) => reassign::run,
         /// Delete topics and all their records
         Delete(delete::DeleteArgs) => delete::run,
+        /// Bring a deleted topic back, where delete.undo.ms has kept it
+        Undelete(undelete::UndeleteArgs) => undelete::run,
         /// List logs whose topic is missing in etcd
         Strays(strays::StraysArgs) => strays::run,
         /// Create a topic from logs whose topic is missing in etcd

@@ -2,15 +2,17 @@
 //! for each partition and request, so that typed lines are sent at once and files are sent fast.
 
 use std::collections::BTreeMap;
-use std::io::{BufReader, IsTerminal as _, Read};
+use std::io::{IsTerminal as _, Read};
 use std::path::Path;
 
 use tokio::sync::mpsc;
 
-use super::lines::Lines;
+use super::format::RecordFormat;
+use super::input::{Cut, Line, read_lines};
+use super::meter::Meter;
 use super::partitioner::Partitioner;
 use super::sender::{Sender, Written};
-use crate::cli::client::configs::Resource;
+use crate::admin::configs::Resource;
 use crate::cli::input::{Acks, codec};
 use crate::cli::prelude::*;
 use crate::protocol::compression::Codec;
@@ -28,8 +30,8 @@ const RECORD_OVERHEAD_BYTES: usize = 36;
 #[command(after_help = "\
 Examples:
   echo hi | ketcd topic produce hello
-  ketcd topic produce orders -k : -z zstd < orders.txt      lines of KEY:VALUE
-  ketcd topic produce orders -f orders.txt -H source=import --partition 0
+  ketcd topic produce orders -f orders.txt -k : -z zstd -H source=import      lines of KEY:VALUE
+  ketcd topic consume a --from start -e -o json | ketcd topic produce b -i json
 
 Each line is a record. Records with a key go to the same partition as with Java clients (murmur2).")]
 pub struct ProduceArgs {
@@ -39,6 +41,12 @@ pub struct ProduceArgs {
     /// Read lines from a file instead of stdin
     #[arg(short = 'f', long, value_name = "FILE")]
     file: Option<String>,
+    /// json: lines as `ketcd topic consume -o json` prints them, with key, value, headers and timestamp
+    #[arg(short = 'i', long, value_name = "plain|json", value_enum, hide_possible_values = true, conflicts_with_all = ["key_separator", "key", "null"])]
+    input: Option<RecordFormat>,
+    /// With -i json: write each record to the partition that its line names
+    #[arg(long, requires = "input", conflicts_with = "partition")]
+    keep_partitions: bool,
     /// Split each line at the first SEP into key and value
     #[arg(short = 'k', long, value_name = "SEP", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
@@ -78,52 +86,23 @@ struct Produced<'a> {
     partitions: Vec<Written>,
 }
 
-/// A line, split into key and value.
-#[derive(Debug)]
-struct Line {
-    key: Option<Vec<u8>>,
-    value: Option<Vec<u8>>,
-}
-
-/// How lines are converted to records.
-#[derive(Debug, Clone)]
-struct Cut {
-    separator: Option<Vec<u8>>,
-    key: Option<Vec<u8>>,
-    null: bool,
-}
-
-impl Cut {
-    fn cut(&self, line: &[u8]) -> Result<Line, String> {
-        let (key, value) = match &self.separator {
-            None => (self.key.clone(), line),
-            Some(separator) => {
-                let at = line.windows(separator.len()).position(|window| window == separator);
-                let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-                let at = at.ok_or_else(|| format!("no {:?} in {:?}", text(separator), text(line)))?;
-                let (key, rest) = line.split_at(at);
-                (Some(key.to_vec()), rest.get(separator.len()..).unwrap_or_default())
-            }
-        };
-        let nullable = |bytes: &Vec<u8>| !self.null || !bytes.is_empty();
-        Ok(Line { key: key.filter(nullable), value: Some(value.to_vec()).filter(nullable) })
-    }
-}
-
 /// Runs the command.
 pub async fn run(args: ProduceArgs) -> Outcome {
     let mut producer = Producer::open(&args).await?;
     let mut lines = read_ahead(&args)?;
     let mut waiting = Vec::new();
-    let mut progress = Progress::start();
+    let (size_bytes, mut read_bytes) =
+        (read::size_of_file(Path::new(args.file.as_deref().unwrap_or("/dev/stdin"))), 0);
+    // Whoever types the lines needs no meter.
+    let is_watched = std::io::stderr().is_terminal() && !std::io::stdin().is_terminal();
+    let mut meter = Meter::start("produced", args.file.is_some() || is_watched);
     while lines.recv_many(&mut waiting, LINES_AHEAD_MAX).await > 0 {
         for line in waiting.drain(..) {
+            read_bytes += line.as_ref().map_or(0, |line| line.size_bytes as u64);
             producer.add(line).await?;
         }
         producer.send().await?;
-        if args.file.is_some() {
-            progress.show(|| format!("produced {}", records(&producer.sender.written())));
-        }
+        meter.show(producer.sent_lines, producer.added_bytes, size_bytes.map(|size| (read_bytes, size)));
     }
     let written = producer.sender.written();
     let produced = Produced {
@@ -151,6 +130,8 @@ struct Producer<'a> {
     sent_lines: u64,
     /// How many lines were sent or are in the batches.
     lines: u64,
+    /// Of their keys and values.
+    added_bytes: u64,
 }
 
 impl<'a> Producer<'a> {
@@ -183,6 +164,7 @@ impl<'a> Producer<'a> {
             batches: BTreeMap::new(),
             sent_lines: 0,
             lines: 0,
+            added_bytes: 0,
         })
     }
 
@@ -192,18 +174,23 @@ impl<'a> Producer<'a> {
             Ok(line) => line,
             Err(error) => return self.refuse_line(error).await,
         };
-        let partition = self.args.partition.unwrap_or_else(|| self.partitioner.choose(line.key.as_deref()));
-        let headers = self.args.headers.iter().map(|(key, value)| key.len() + value.len() + 10);
+        let partition = match self.partition_of(&line) {
+            Ok(partition) => partition,
+            Err(error) => return self.refuse_line(error).await,
+        };
+        let own = line.headers.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
+        let headers: Vec<_> = own.chain(self.headers.iter().copied()).collect();
+        let header_bytes = headers.iter().map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len) + 10);
         let content = line.key.as_ref().map_or(0, Vec::len) + line.value.as_ref().map_or(0, Vec::len);
-        let bytes = content + headers.sum::<usize>() + RECORD_OVERHEAD_BYTES;
+        let bytes = content + header_bytes.sum::<usize>() + RECORD_OVERHEAD_BYTES;
         if self.batches.get(&partition).map_or(0, BatchBuilder::size_bytes) + bytes > self.batch_bytes {
             self.send().await?;
         }
         let record = NewRecord {
-            timestamp: Clock::system().now_ms(),
+            timestamp: line.timestamp.unwrap_or_else(|| Clock::system().now_ms()),
             key: line.key.as_deref(),
             value: line.value.as_deref(),
-            headers: &self.headers,
+            headers: &headers,
         };
         let batch = self.batches.entry(partition);
         let batch = batch.or_insert_with(|| BatchBuilder::new().codec(self.args.compression, None));
@@ -211,11 +198,26 @@ impl<'a> Producer<'a> {
             return self.refuse_line(CliError::failure(full.to_string())).await;
         }
         self.lines += 1;
+        self.added_bytes += content as u64;
         if bytes > self.batch_bytes {
             // The topic's limit may refuse it: no other line is sent with it.
             self.send().await?;
         }
         Ok(())
+    }
+
+    fn partition_of(&mut self, line: &Line) -> Outcome<i32> {
+        if !self.args.keep_partitions {
+            return Ok(self.args.partition.unwrap_or_else(|| self.partitioner.choose(line.key.as_deref())));
+        }
+        let partition =
+            line.partition.ok_or_else(|| CliError::failure("--keep-partitions needs the field partition"))?;
+        if (0..self.sender.partition_count()).contains(&partition) {
+            return Ok(partition);
+        }
+        let topic = &self.args.topic;
+        Err(CliError::failure(format!("topic {topic:?} has no partition {partition}"))
+            .help(format!("give it as many as the source has: ketcd topic alter {topic} -p N")))
     }
 
     async fn send(&mut self) -> Outcome {
@@ -263,6 +265,7 @@ fn read_ahead(args: &ProduceArgs) -> Outcome<mpsc::Receiver<Outcome<Line>>> {
         }
     };
     let cut = Cut {
+        is_json: args.input == Some(RecordFormat::Json),
         separator: args.key_separator.clone().map(String::into_bytes),
         key: args.key.clone().map(String::into_bytes),
         null: args.null,
@@ -275,76 +278,4 @@ fn read_ahead(args: &ProduceArgs) -> Outcome<mpsc::Receiver<Outcome<Line>>> {
         }
     });
     Ok(received)
-}
-
-/// Sends all lines to the sender, up to the first invalid one. If lines have keys, empty lines at the end of the input are no records.
-fn read_lines(input: impl Read, cut: &Cut, lines: &mpsc::Sender<Outcome<Line>>) -> Outcome {
-    let unreadable = |error: std::io::Error| CliError::failure(format!("cannot read: {error}"));
-    let mut is_after_empty = false;
-    for line in Lines::new(BufReader::with_capacity(256 << 10, input)).map_err(unreadable)? {
-        let line = line.map_err(unreadable)?;
-        if cut.separator.is_some() && line.is_empty() {
-            is_after_empty = true;
-            continue;
-        }
-        let line = if is_after_empty { Err("the line is empty".to_owned()) } else { cut.cut(&line) };
-        let line = line.map_err(|why| CliError::failure(why).help("-k names the separator"))?;
-        if lines.blocking_send(Ok(line)).is_err() {
-            break;
-        }
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn cut(
-        separator: Option<&str>,
-        null: bool,
-        line: &str,
-    ) -> Result<(Option<String>, Option<String>), String> {
-        let cut = Cut { separator: separator.map(Into::into), key: None, null };
-        let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-        cut.cut(line.as_bytes()).map(|line| (line.key.map(text), line.value.map(text)))
-    }
-
-    #[test]
-    fn line_is_split_at_first_separator() {
-        let some = |text: &str| Some(text.to_owned());
-        assert_eq!(cut(None, false, "a:b"), Ok((None, some("a:b"))));
-        assert_eq!(cut(Some(":"), false, "a:b:c"), Ok((some("a"), some("b:c"))));
-        assert_eq!(cut(Some("::"), false, "a::"), Ok((some("a"), some(""))));
-        assert_eq!(cut(Some("::"), true, "a::"), Ok((some("a"), None)));
-        assert_eq!(cut(Some(":"), true, ":v"), Ok((None, some("v"))));
-        assert_eq!(cut(Some(":"), false, "ab"), Err("no \":\" in \"ab\"".to_owned()));
-    }
-
-    #[test]
-    fn empty_line_is_no_record_with_a_key_and_an_error_unless_only_such_lines_follow() {
-        let read = |input: &str| {
-            let (lines, mut received) = mpsc::channel(10);
-            let cut = Cut { separator: Some(b":".to_vec()), key: None, null: false };
-            let read = read_lines(input.as_bytes(), &cut, &lines);
-            drop(lines);
-            (std::iter::from_fn(|| received.blocking_recv()).count(), read.map_err(|error| error.cause))
-        };
-        assert_eq!(read("a:1\nb:2\n\n"), (2, Ok(())));
-        assert_eq!(read("a:1\r\n\r\n\r\n"), (1, Ok(())));
-        assert_eq!(read("a:1\n\nb:2\n"), (1, Err("the line is empty".to_owned())));
-    }
-
-    #[test]
-    fn last_line_needs_no_newline() {
-        let (lines, mut received) = mpsc::channel(10);
-        let cut = Cut { separator: None, key: Some(b"k".to_vec()), null: true };
-        read_lines(&b"a\n\nlast"[..], &cut, &lines).unwrap();
-        drop(lines);
-        let mut values = Vec::new();
-        while let Some(line) = received.blocking_recv() {
-            values.push(line.unwrap().value);
-        }
-        assert_eq!(values, [Some(b"a".to_vec()), None, Some(b"last".to_vec())]);
-    }
 }

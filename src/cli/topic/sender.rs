@@ -118,7 +118,13 @@ impl Sender {
             for result in answer.responses.iter().flat_map(|topic| &topic.partition_responses) {
                 match self.check(result) {
                     Ok(()) => self.note(result.index, left.remove(&result.index), Some(result.base_offset)),
-                    Err(error) if error.exit == Exit::Temporary => last = Some(error),
+                    Err(error)
+                        if ErrorCode::from_code(result.error_code).is_some_and(ErrorCode::retriable) =>
+                    {
+                        // Also an unknown topic: the leader may not have seen a new one yet.
+                        last = Some(CliError { exit: Exit::Temporary, ..error });
+                    }
+
                     Err(error) => {
                         left.remove(&result.index);
                         *refused = std::mem::replace(refused, Ok(())).and(Err(error));

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::create::{create, new_topic};
+use super::create::create;
+use crate::admin::topics::new_topic;
 use crate::broker::strays::{CONFIG_ENTRY, StrayLog, TOPIC_ID_CONFIG};
 use crate::cli::prelude::*;
 use crate::types::TopicId;
@@ -88,12 +89,8 @@ pub async fn run(args: StraysArgs) -> Outcome {
 async fn find(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
     let mut strays = Vec::new();
     for broker in cluster.brokers().await? {
-        let entry = cluster.broker(broker).await?.broker_config_entry(broker, CONFIG_ENTRY).await?;
-        let entry =
-            entry.ok_or_else(|| CliError::failure(format!("broker {broker} does not list stray logs")))?;
-        let logs: Vec<StrayLog> = serde_json::from_str(&entry).map_err(|error| {
-            CliError::failure(format!("broker {broker} lists its stray logs in an unknown format: {error}"))
-        })?;
+        let mut logs: Vec<StrayLog> = cluster.listed_by(broker, CONFIG_ENTRY, "stray logs").await?;
+        logs.retain(|log| !log.is_of_deleted_topic);
         strays.extend(logs.into_iter().map(|log| StrayOfBroker { broker, log }));
     }
     Ok(strays)

@@ -9,6 +9,7 @@ use super::quotas::QuotaConfig;
 use super::replication::ReplicationConfig;
 use super::table::{keys, set_later};
 use super::transactions::TransactionConfig;
+use crate::config::initial_topics::InitialTopic;
 use crate::config::value::Value;
 use crate::security::Secret;
 use crate::security::access::AccessConfig;
@@ -91,6 +92,12 @@ keys! {
         /// Create a topic when a client requests the metadata of a missing one and allows its creation.
         auto_create_topics_enable: bool =
             "auto.create.topics.enable = true (boolean high see=num.partitions,default.replication.factor)";
+        /// Topics to create when the broker starts, if they do not exist: NAME[:PARTITIONS[:REPLICAS[:CLEANUP.POLICY]]], separated by
+        /// commas or line ends, as in orders:6:1,state:1:1:compact.
+        initial_topics: Vec<InitialTopic> = "create.topics (string ketcd see=resources.path)", set_later;
+        /// Folder with files as for `ketcd apply`: topics, users, access rules and quotas. The controller applies them when they differ from
+        /// those that were applied last. All brokers need the same files.
+        resources_path: Option<PathBuf> = "resources.path (string ketcd see=create.topics)";
         /// Allow clients to delete topics.
         delete_topic_enable: bool = "delete.topic.enable = true (boolean high see=delete.internal.topics.enable)";
         /// Maximum number of replicas on one broker. Topics and partitions that would exceed it are not created (KIP-578).

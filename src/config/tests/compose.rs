@@ -1,18 +1,16 @@
 //! Tests `deploy/compose.yaml`: it parses, and its brokers start without warnings and find each other.
 
-use serde_yaml_ng::Value;
+use serde_json::Value;
 
 use super::*;
 
 fn compose() -> Value {
     let text = std::fs::read_to_string("deploy/compose.yaml").unwrap();
-    let mut document: Value = serde_yaml_ng::from_str(&text).unwrap();
-    document.apply_merge().unwrap();
-    document
+    serde_saphyr::from_str(&text).unwrap()
 }
 
 fn texts(list: &Value) -> Vec<String> {
-    list.as_sequence().unwrap().iter().map(|text| text.as_str().unwrap().to_owned()).collect()
+    list.as_array().unwrap().iter().map(|text| text.as_str().unwrap().to_owned()).collect()
 }
 
 #[test]
@@ -23,9 +21,9 @@ fn compose_runs_three_brokers_of_one_cluster() {
         let service = &document["services"][name];
         assert_eq!(texts(&service["command"]), ["broker"]);
         let mut options = options(Mode::Broker);
-        for (variable, value) in service["environment"].as_mapping().unwrap() {
+        for (variable, value) in service["environment"].as_object().unwrap() {
             let value = value.as_str().unwrap_or_else(|| panic!("{variable:?} is not a text"));
-            options.env.insert(variable.as_str().unwrap().to_owned(), value.to_owned());
+            options.env.insert(variable.clone(), value.to_owned());
         }
         let config = load(&options).unwrap();
         assert!(

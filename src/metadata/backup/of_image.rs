@@ -53,7 +53,7 @@ fn entries(image: &ClusterImage, taken_ms: Millis) -> impl Iterator<Item = Entry
     let topics = image.topic_values.iter().map(|(id, value)| put(Key::TopicById(*id), value.clone()));
     let names = image.topic_names.iter();
     let names = names.map(|(name, id)| put(Key::TopicByName(name.clone()), TopicNameValue { id: *id }));
-    let records = partitions(image).filter_map(|(topic, index, state)| {
+    let records = image.partitions().filter_map(|(topic, index, state)| {
         let stored = || (state.partition_epoch.get() > 0).then(|| image.partition_record(topic.id, index))?;
         let record = with_lost_marked(image, topic, index).or_else(stored)?;
         Some(entry(&Key::Partition(topic.id, index), &record))
@@ -87,15 +87,9 @@ fn cluster(image: &ClusterImage, created_ms: Millis) -> ClusterValue {
 }
 
 fn revisions(image: &ClusterImage) -> impl Iterator<Item = (String, i64)> {
-    let stored = partitions(image).filter(|(.., state)| state.partition_epoch.get() > 0);
+    let stored = image.partitions().filter(|(.., state)| state.partition_epoch.get() > 0);
     stored
         .map(|(topic, index, state)| (name_of(&Key::Partition(topic.id, index)), state.partition_epoch.get()))
-}
-
-/// Also those of topics that are being deleted.
-pub(super) fn partitions(image: &ClusterImage) -> impl Iterator<Item = (&TopicImage, i32, &PartitionImage)> {
-    let topics = image.topics.values();
-    topics.flat_map(|topic| (0..).zip(&topic.partitions).map(|(index, state)| (&**topic, index, &**state)))
 }
 
 /// A record that says which replicas may have lost data; `None` if there is nothing to mark. In etcd the revision of `brokers/intact` has that

@@ -8,6 +8,7 @@ use tracing::{debug, warn};
 
 use crate::metadata::context::EtcdContext;
 use crate::metadata::error::{MetadataError, Remedy};
+use crate::metadata::handle::Metadata;
 use crate::metadata::keys::{AuditValue, Key, Record};
 use crate::metadata::txn::shapes;
 use crate::types::shortened;
@@ -29,6 +30,17 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Shortens who did what.
 pub(in crate::metadata) fn texts(who: &str, what: &str) -> (String, String) {
     (shortened(who, WHO_CHARS_MAX).into_owned(), shortened(what, WHAT_CHARS_MAX).into_owned())
+}
+
+impl Metadata {
+    /// Reads the audit trail from etcd, the oldest entry first.
+    pub async fn audit_trail(&self) -> Result<Vec<AuditValue>, MetadataError> {
+        let context = &self.0.context;
+        context.session.check_reachable()?;
+        let options = etcd_client::GetOptions::new().with_prefix();
+        let entries = context.connector.get(context.keys.family(&Key::Audit(0)), Some(options)).await?;
+        Ok(entries.kvs().iter().filter_map(|entry| Some(Record::decode(entry.value()).ok()?.value)).collect())
+    }
 }
 
 /// Writes entries until shutdown.

@@ -27,6 +27,7 @@ fn topic(deleting: bool) -> TopicValue {
         leader_epoch: LeaderEpoch(0),
         deleting,
         remaining: Vec::new(),
+        undo: None,
     }
 }
 
@@ -39,7 +40,7 @@ fn written<E: std::fmt::Debug>(decision: Result<Decision, E>) -> GuardedTxn {
 
 #[test]
 fn topic_deletion_removes_name_partitions_and_config_at_once() {
-    let txn = written(topics::delete(id(), &present(topic(false))));
+    let txn = written(topics::delete(id(), None, &present(topic(false))));
     assert_eq!(
         script(&txn),
         [

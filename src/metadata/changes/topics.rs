@@ -1,14 +1,15 @@
 //! Creates, extends and deletes topics.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Decision, Present};
 use crate::metadata::error::MetadataError;
 use crate::metadata::features::STRAY_LOGS;
 use crate::metadata::handle::Metadata;
-use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry};
-use crate::metadata::keys::{ConfigValue, EpochsFrom, Key, Record, TopicNameValue, TopicValue};
+use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry, TopicImage};
+use crate::metadata::keys::{ConfigValue, EpochsFrom, Key, Record, TopicNameValue, TopicValue, Undo};
 use crate::metadata::txn::{Guard, GuardedTxn, shapes};
 use crate::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
 
@@ -25,6 +26,8 @@ pub struct NewTopic {
     /// For a topic whose logs exist: its first leader epoch, above all epochs in the logs. Only the first replica of each partition is then
     /// in sync.
     pub adopts_logs_from: Option<LeaderEpoch>,
+    /// For a deleted topic that comes back: the `mod_revision` of its value, which must not have changed. Else 0.
+    pub replaces_revision: i64,
 }
 
 impl Metadata {
@@ -52,7 +55,55 @@ impl Metadata {
     /// Begins a topic's deletion: its name is free at once, its value stays with `deleting` until
     /// [`Metadata::finish_topic_deletion`].
     pub async fn delete_topic(&self, topic: TopicId) -> Result<i64, MetadataError> {
-        self.change(Key::TopicById(topic), move |now| delete(topic, now)).await
+        self.change(Key::TopicById(topic), move |now| delete(topic, None, now)).await
+    }
+
+    /// As [`Metadata::delete_topic`], but brokers keep the logs for `undo_ms`, or until [`Metadata::end_undo`].
+    pub async fn delete_topic_with_undo(
+        &self,
+        topic: TopicId,
+        undo_ms: Millis,
+    ) -> Result<i64, MetadataError> {
+        let now_ms = self.0.context.clock.now_ms();
+        let kept = now_ms..now_ms.saturating_add(undo_ms);
+        self.change(Key::TopicById(topic), move |now| delete(topic, Some(kept.clone()), now)).await
+    }
+
+    /// Records that this broker has kept its logs of a deleted topic. Idempotent.
+    pub async fn note_topic_kept(&self, topic: TopicId) -> Result<i64, MetadataError> {
+        let me = self.broker_id();
+        self.edit_deletion(topic, move |value| {
+            value
+                .undo
+                .iter_mut()
+                .filter(|undo| !undo.kept_by.contains(&me))
+                .for_each(|undo| undo.kept_by.push(me));
+        })
+        .await
+    }
+
+    /// Makes a deletion final: it goes on like any other. Idempotent; does nothing if the topic has come back.
+    pub async fn end_undo(&self, topic: TopicId) -> Result<i64, MetadataError> {
+        self.edit_deletion(topic, |value| value.undo = None).await
+    }
+
+    /// Edits the value of a topic, if there is one.
+    async fn edit_deletion(
+        &self,
+        topic: TopicId,
+        edit: impl Fn(&mut TopicValue) + Send + 'static,
+    ) -> Result<i64, MetadataError> {
+        let key = Key::TopicById(topic);
+        self.change(key.clone(), move |now: &Present<TopicValue>| {
+            let mut edited = now.record.clone();
+            edited.iter_mut().for_each(|record| edit(&mut record.value));
+            let Some(record) = edited.as_ref().filter(|_| edited != now.record) else {
+                return Ok(Decision::Stands);
+            };
+            let txn = GuardedTxn::new(format!("deletion of topic {topic}"));
+            Ok(Decision::Write(txn.put(now.bytes(&key), record.encode())))
+        })
+        .await
     }
 
     /// Begins the deletion of a topic that is not in etcd, but has logs on the brokers `holders`. It continues like any other deletion.
@@ -70,6 +121,7 @@ impl Metadata {
             leader_epoch: LeaderEpoch::default(),
             deleting: true,
             remaining: holders,
+            undo: None,
         });
         let key = Key::TopicById(topic);
         self.change(key.clone(), move |now: &Present<TopicValue>| match now.record {
@@ -85,17 +137,7 @@ impl Metadata {
     /// Records that this broker has no log of a topic that is being deleted. Idempotent.
     pub async fn note_topic_removed(&self, topic: TopicId) -> Result<i64, MetadataError> {
         let me = self.broker_id();
-        let key = Key::TopicById(topic);
-        self.change(key.clone(), move |now: &Present<TopicValue>| {
-            let remains = |record: &&Record<TopicValue>| record.value.remaining.contains(&me);
-            let Some(mut record) = now.record.as_ref().filter(remains).cloned() else {
-                return Ok(Decision::Stands);
-            };
-            record.value.remaining.retain(|broker| *broker != me);
-            let txn = GuardedTxn::new(format!("deletion of topic {topic}"));
-            Ok(Decision::Write(txn.put(now.bytes(&key), record.encode())))
-        })
-        .await
+        self.edit_deletion(topic, move |value| value.remaining.retain(|broker| *broker != me)).await
     }
 
     /// Ends a topic's deletion once all brokers removed its logs. Only the controller can do this. Idempotent.
@@ -136,6 +178,13 @@ impl NewTopic {
             Some(_) => return Err(MetadataError::AlreadyExists { what }),
             None => {}
         }
+        let revision = now.image.topics.get(&self.id).map(|deleted| deleted.mod_revision);
+        if self.replaces_revision > 0 && revision != Some(self.replaces_revision) {
+            return Err(MetadataError::Invalid {
+                what,
+                why: "it was deleted for good or brought back meanwhile".to_owned(),
+            });
+        }
         if self.adopts_logs_from.is_some() {
             now.image.check_level(STRAY_LOGS, &what)?;
         }
@@ -148,8 +197,9 @@ impl NewTopic {
                 leader_epoch: self.adopts_logs_from.unwrap_or_default(),
                 deleting: false,
                 remaining: Vec::new(),
+                undo: None,
             });
-            let mut txn = shapes::create_topic(&now.keys, self.id, &value, brokers);
+            let mut txn = shapes::create_topic(&now.keys, self.id, &value, brokers, self.replaces_revision);
             if !self.configs.is_empty() {
                 let configs = Record::new(ConfigValue { entries: self.configs.clone() });
                 let key = Key::Config(ConfigEntity::Topic(self.name.clone()));
@@ -194,7 +244,12 @@ fn extend(
     })
 }
 
-pub(super) fn delete(topic: TopicId, now: &Present<TopicValue>) -> Result<Decision, MetadataError> {
+/// `kept`: the time in which the deletion can be undone.
+pub(super) fn delete(
+    topic: TopicId,
+    kept: Option<Range<Millis>>,
+    now: &Present<TopicValue>,
+) -> Result<Decision, MetadataError> {
     let mut record = existing(topic, now)?;
     let name = record.value.name.clone();
     if now.image.topic_names.get(&name) != Some(&topic) {
@@ -203,6 +258,23 @@ pub(super) fn delete(topic: TopicId, now: &Present<TopicValue>) -> Result<Decisi
     }
     record.value.deleting = true;
     record.value.remaining = holders(&now.image, topic, &record.value);
+    if let Some(kept) = kept {
+        let Some(last) = now
+            .image
+            .topics
+            .get(&topic)
+            .filter(|last| last.partitions.len() == record.value.assignment.len())
+        else {
+            // This image lacks new partitions.
+            return Ok(Decision::Wait(MetadataError::Conflict {
+                what: format!("topic {name}"),
+                attempts: 1,
+            }));
+        };
+        record.value.assignment =
+            last.partitions.iter().map(|partition| partition.replicas.clone()).collect();
+        record.value.undo = Some(Box::new(undo(&now.image, last, kept)));
+    }
     let by_name = now.bytes(&Key::TopicByName(name.clone()));
     Ok(Decision::Write(
         GuardedTxn::new(format!("deletion of topic {name}"))
@@ -212,6 +284,24 @@ pub(super) fn delete(topic: TopicId, now: &Present<TopicValue>) -> Result<Decisi
             .delete_prefix(now.keys.family(&Key::Partition(topic, 0)))
             .delete(now.bytes(&Key::Config(ConfigEntity::Topic(name)))),
     ))
+}
+
+fn undo(image: &ClusterImage, topic: &TopicImage, kept: Range<Millis>) -> Undo {
+    Undo {
+        deleted_ms: kept.start,
+        until_ms: kept.end,
+        configs: image
+            .config(&ConfigEntity::Topic(topic.name.clone()))
+            .map(|own| own.as_ref().clone())
+            .unwrap_or_default(),
+        leader_epoch: topic
+            .partitions
+            .iter()
+            .map(|partition| partition.leader_epoch)
+            .max()
+            .unwrap_or_default(),
+        kept_by: Vec::new(),
+    }
 }
 
 pub(super) fn finish_deletion(

@@ -164,6 +164,9 @@ fn configuration(
                 entries.iter().filter_map(|(mechanism, text)| credential(name, mechanism, text));
             return records.extend(credentials.map(MetadataRecord::UserScramCredential));
         }
+        ConfigEntity::Applied(_) => {
+            return leave_out(entity.to_string(), "left out: only ketcd apply --prune needs it");
+        }
         ConfigEntity::Token(_) => {
             return leave_out("a delegation token".to_owned(), "left out: clients must get a new one");
         }

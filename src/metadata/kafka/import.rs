@@ -97,6 +97,7 @@ impl Import<'_> {
             leader_epoch: LeaderEpoch(0),
             deleting: false,
             remaining: Vec::new(),
+            undo: None,
         };
         self.backup.put(&Key::TopicById(id), value);
         self.backup.put(&Key::TopicByName(name), TopicNameValue { id });

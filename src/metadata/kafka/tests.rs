@@ -34,6 +34,7 @@ fn cluster() -> Backup {
         leader_epoch: LeaderEpoch(4),
         deleting: false,
         remaining: Vec::new(),
+        undo: None,
     };
     backup.put(&Key::TopicById(id), topic);
     backup.put(&Key::TopicByName(name.clone()), TopicNameValue { id });

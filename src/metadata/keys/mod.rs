@@ -17,7 +17,7 @@ pub use record::{Record, VALUE_VERSION, ValueError};
 pub use values::{
     AclsValue, AuditValue, AutoIdValue, BrokerImage, BrokerLastValue, BrokerMetaValue, CandidateValue,
     ClusterValue, ConfigEntity, ConfigValue, Endpoint, EpochsFrom, Levels, PartitionImage, ProducerIdsValue,
-    ReplicaEntry, TopicNameValue, TopicValue,
+    ReplicaEntry, TopicNameValue, TopicValue, Undo,
 };
 
 use crate::security::access::{PatternType, ResourcePattern, ResourceType};
@@ -89,6 +89,7 @@ impl fmt::Display for Key {
             Self::Config(ConfigEntity::Group(name)) => write!(f, "config/groups/{}", encode(name)),
             Self::Config(ConfigEntity::User(name)) => write!(f, "config/users/{}", encode(name)),
             Self::Config(ConfigEntity::Token(id)) => write!(f, "config/tokens/{}", encode(id)),
+            Self::Config(ConfigEntity::Applied(owner)) => write!(f, "config/applied/{}", encode(owner)),
             Self::Config(ConfigEntity::Quota(QuotaEntity { user, client_id, ip })) => {
                 f.write_str("config/quotas")?;
                 for (family, name) in [("users", user), ("clients", client_id), ("ips", ip)] {
@@ -132,6 +133,7 @@ fn parse(text: &str) -> Option<Key> {
             "client-metrics" => ConfigEntity::ClientMetrics(decode(name)?),
             "groups" => ConfigEntity::Group(decode(name)?),
             "users" => ConfigEntity::User(decode(name)?),
+            "applied" => ConfigEntity::Applied(decode(name)?),
             "tokens" => ConfigEntity::Token(decode(name)?),
             _ => return None,
         }),
@@ -289,6 +291,7 @@ mod tests {
             (0..i32::MAX).prop_map(|id| ConfigEntity::Broker(BrokerId(id))),
             Just(ConfigEntity::ClusterDefault),
             any::<String>().prop_map(ConfigEntity::ClientMetrics),
+            any::<String>().prop_map(ConfigEntity::Applied),
             any::<String>().prop_map(ConfigEntity::Group),
             any::<String>().prop_map(ConfigEntity::User),
         ]

@@ -47,6 +47,8 @@ pub enum ConfigEntity {
     User(String),
     /// A delegation token, by its id.
     Token(String),
+    /// What `ketcd apply` has made for this owner.
+    Applied(String),
     /// Clients with quotas. This must stay the last variant: see [`ClusterImage::quotas`](crate::metadata::image::ClusterImage::quotas).
     Quota(QuotaEntity),
 }
@@ -61,6 +63,7 @@ impl fmt::Display for ConfigEntity {
             Self::Group(name) => write!(f, "group {name}"),
             Self::User(name) => write!(f, "user {name}"),
             Self::Token(_) => f.write_str("a delegation token"),
+            Self::Applied(owner) => write!(f, "what was applied for {owner}"),
             Self::Quota(entity) => write!(f, "quotas of {entity}"),
         }
     }
@@ -276,6 +279,22 @@ pub struct TopicValue {
     /// While the topic is being deleted: brokers that may still have its logs. Each broker removes itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remaining: Vec<BrokerId>,
+    /// While the deletion can be undone. `assignment` then has the last replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo: Option<Box<Undo>>,
+}
+
+/// What a deleted topic needs to come back, beside its logs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Undo {
+    pub deleted_ms: i64,
+    /// When the logs are deleted for good.
+    pub until_ms: i64,
+    pub configs: BTreeMap<String, String>,
+    /// The newest one of its partitions. Clients ignore older ones.
+    pub leader_epoch: LeaderEpoch,
+    /// Brokers that have renamed their logs to strays. One of an earlier version deletes them instead, and never gets here.
+    pub kept_by: Vec<BrokerId>,
 }
 
 /// Broker epochs at the time when partitions `from..` (up to the next entry's) were assigned.

@@ -29,6 +29,7 @@ fn topic() -> TopicValue {
         leader_epoch: LeaderEpoch(3),
         deleting: false,
         remaining: vec![BrokerId(2)],
+        undo: None,
     }
 }
 

@@ -136,13 +136,14 @@ pub fn create_topic(
     id: TopicId,
     value: &Record<TopicValue>,
     brokers: &[ReplicaEntry],
+    replaces_revision: i64,
 ) -> GuardedTxn {
     let name = &value.value.name;
     let by_name = keys.bytes(&Key::TopicByName(name.clone()));
     let by_id = keys.bytes(&Key::TopicById(id));
     let txn = GuardedTxn::new(format!("creation of topic {name}"))
         .when(Guard::ChangedAt(by_name.clone(), 0))
-        .when(Guard::ChangedAt(by_id.clone(), 0))
+        .when(Guard::ChangedAt(by_id.clone(), replaces_revision))
         .put(by_name, Record::new(TopicNameValue { id }).encode())
         .put(by_id, value.encode());
     with_registrations(txn, keys, brokers)

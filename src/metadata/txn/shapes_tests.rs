@@ -13,6 +13,7 @@ fn topic() -> Record<TopicValue> {
         leader_epoch: LeaderEpoch(0),
         deleting: false,
         remaining: vec![],
+        undo: None,
     })
 }
 
@@ -94,7 +95,7 @@ fn end_session_requires_broker_epoch_of_dead_process() {
 fn topic_creation_puts_two_keys_for_any_size() {
     let keys = Keys::under("/k");
     let brokers = [ReplicaEntry { id: BrokerId(1), epoch: BrokerEpoch(9) }];
-    let txn = create_topic(&keys, id(), &topic(), &brokers);
+    let txn = create_topic(&keys, id(), &topic(), &brokers, 0);
     assert_eq!(
         script(&txn),
         [
@@ -106,7 +107,7 @@ fn topic_creation_puts_two_keys_for_any_size() {
         ]
     );
     let many: Vec<_> = (0..500).map(|id| ReplicaEntry { id: BrokerId(id), ..brokers[0] }).collect();
-    assert_eq!(create_topic(&keys, id(), &topic(), &many).check(), Ok(()));
+    assert_eq!(create_topic(&keys, id(), &topic(), &many, 0).check(), Ok(()));
 }
 
 #[test]

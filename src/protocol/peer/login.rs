@@ -20,14 +20,36 @@ impl Peer {
     ///
     /// Errors: [`PeerError::Login`] if the broker refuses the user, else see [`PeerError`].
     pub async fn log_in(&mut self, security: &ClientSecurity) -> Result<(), PeerError> {
-        let Some(Credentials { mechanism, user, password }) = security.credentials() else { return Ok(()) };
+        let Some(credentials) = security.credentials() else { return Ok(()) };
+        self.choose(credentials.mechanism).await?;
+        self.authenticate(credentials).await
+    }
+
+    /// Whether the broker accepts a login, on a connection without one. `None` if its listener does not offer the mechanism.
+    pub async fn accepts(&mut self, credentials: &Credentials) -> Result<Option<bool>, PeerError> {
+        match self.choose(credentials.mechanism).await {
+            Err(PeerError::Login { .. }) => return Ok(None),
+            chosen => chosen?,
+        }
+        match self.authenticate(credentials).await {
+            Err(PeerError::Login { .. }) => Ok(Some(false)),
+            accepted => accepted.map(|()| Some(true)),
+        }
+    }
+
+    async fn choose(&mut self, mechanism: Mechanism) -> Result<(), PeerError> {
         let request =
             SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism.name()));
         let answer = self.call_at(&request, HANDSHAKE_VERSION).await?;
         if answer.error_code != 0 {
             let offered: Vec<&str> = answer.mechanisms.iter().map(StrBytes::as_str).collect();
-            return Err(self.login_failed(*mechanism, format!("the broker offers {}", offered.join(", "))));
+            return Err(self.login_failed(mechanism, format!("the broker offers {}", offered.join(", "))));
         }
+        Ok(())
+    }
+
+    async fn authenticate(&mut self, credentials: &Credentials) -> Result<(), PeerError> {
+        let Credentials { mechanism, user, password } = credentials;
         match mechanism {
             Mechanism::Plain => {
                 let message = format!("\0{user}\0{}", password.reveal());

@@ -85,7 +85,12 @@ impl Peer {
         Ok(starts.into_iter().filter_map(range).collect())
     }
 
-    async fn offsets(&mut self, of: &Partitions, at: i64) -> Result<BTreeMap<(String, i32), i64>, PeerError> {
+    /// The offsets at a timestamp of partitions that this broker leads. Other partitions are left out.
+    pub async fn offsets(
+        &mut self,
+        of: &Partitions,
+        at: i64,
+    ) -> Result<BTreeMap<(String, i32), i64>, PeerError> {
         let one = |index: &i32| {
             ListOffsetsPartition::default()
                 .with_partition_index(*index)

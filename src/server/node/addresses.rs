@@ -82,41 +82,45 @@ async fn update(
     Ok(())
 }
 
-/// Connects to the addresses of `advertised.listeners.checked` until all have accepted, or until `stop`. Only a refusal is reported: a firewall
-/// may keep the broker from an address that clients reach.
+/// Connects to the addresses of `advertised.listeners.checked` until all have accepted, and again when they change, until `stop`. Only a
+/// refusal is reported: a firewall may keep the broker from an address that clients reach.
 pub async fn check(broker: Arc<Broker>, stop: CancellationToken) {
-    let is_checked = |endpoint: &&Endpoint| {
-        broker
-            .broker_config()
-            .checked_listeners
-            .iter()
-            .any(|name| name.eq_ignore_ascii_case(&endpoint.listener))
-    };
-    let Some(live) = broker.image().brokers.get(&broker.id()).cloned() else { return };
-    let check = async {
-        let mut refusals = 0;
-        loop {
-            let mut failed = None;
-            for endpoint in live.endpoints.iter().filter(is_checked) {
-                let connected =
-                    tokio::time::timeout(LOOK_AGAIN, TcpStream::connect((&*endpoint.host, endpoint.port)))
-                        .await;
-                let kind = connected
-                    .map_or(Some(ErrorKind::TimedOut), |connected| connected.err().map(|error| error.kind()));
-                failed = failed.or(kind.map(|kind| (endpoint, kind)));
-            }
+    let (mut accepted, mut refusals) = (Vec::new(), 0);
+    while !broker.broker_config().checked_listeners.is_empty() {
+        let endpoints = checked_endpoints(&broker);
+        if endpoints != accepted {
+            let Some(failed) = stop.run_until_cancelled(first_failure(&endpoints)).await else { return };
             let refused = failed.filter(|(_, kind)| *kind == ErrorKind::ConnectionRefused);
             refusals = if refused.is_some() { refusals + 1 } else { 0 };
-            let problem =
-                refused.filter(|_| refusals >= REFUSALS_REPORTED).map(|(endpoint, _)| (1, refusal(endpoint)));
-            broker.set_problem(Kind::AddressRefused, problem);
-            if failed.is_none() {
-                return;
-            }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            let reported = refused.filter(|_| refusals >= REFUSALS_REPORTED);
+            broker.set_problem(Kind::AddressRefused, reported.map(|(endpoint, _)| (1, refusal(endpoint))));
+            accepted = if failed.is_none() { endpoints.clone() } else { Vec::new() };
         }
-    };
-    stop.run_until_cancelled(check).await;
+        if stop.run_until_cancelled(tokio::time::sleep(LOOK_AGAIN)).await.is_none() {
+            return;
+        }
+    }
+}
+
+/// As they are registered now.
+fn checked_endpoints(broker: &Broker) -> Vec<Endpoint> {
+    let (image, checked) = (broker.image(), &broker.broker_config().checked_listeners);
+    let endpoints = image.brokers.get(&broker.id()).into_iter().flat_map(|live| &live.endpoints);
+    endpoints
+        .filter(|endpoint| checked.iter().any(|name| name.eq_ignore_ascii_case(&endpoint.listener)))
+        .cloned()
+        .collect()
+}
+
+async fn first_failure(endpoints: &[Endpoint]) -> Option<(&Endpoint, ErrorKind)> {
+    for endpoint in endpoints {
+        match tokio::time::timeout(LOOK_AGAIN, TcpStream::connect((&*endpoint.host, endpoint.port))).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => return Some((endpoint, error.kind())),
+            Err(_) => return Some((endpoint, ErrorKind::TimedOut)),
+        }
+    }
+    None
 }
 
 fn refusal(Endpoint { listener, host, port, .. }: &Endpoint) -> String {

@@ -5,6 +5,7 @@ mod health;
 mod last_error;
 mod metrics;
 mod options;
+mod resources;
 pub mod security;
 
 use std::net::SocketAddr;
@@ -19,8 +20,8 @@ use super::admin::AdminServer;
 use super::{Bound, BoundListener, Server};
 use crate::broker::elect::{self, drain, evidence};
 use crate::broker::{
-    Broker, balance, control, disks, internal, isr, keep_metadata, reconcile, repair, restored, seen,
-    sessions, strays,
+    Broker, balance, control, disks, initial_topics, internal, isr, keep_metadata, reconcile, repair,
+    restored, seen, sessions, strays, undelete,
 };
 use crate::config::{Config, EtcdEndpoints};
 use crate::handlers::BrokerService;
@@ -105,6 +106,9 @@ impl Node {
         // Only now: most begin with a look at all topics, which clients need not wait for.
         start_tasks(&broker, &tasks, &stop);
         broker.create_initial_users().await?;
+        if !initial_topics::create(&broker).await {
+            tasks.spawn(initial_topics::keep_trying(Arc::clone(&broker), stop.clone()));
+        }
         tasks.spawn(Arc::clone(&security).follow_files(stop.clone()));
         tasks.spawn(security.follow_keys(stop.clone()));
         warn_of_strays(&broker);
@@ -242,6 +246,10 @@ fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationTok
     tasks.spawn(restored::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(internal::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(balance::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(undelete::run(Arc::clone(broker), stop.clone()));
+    if let Some(folder) = broker.broker_config().resources_path.clone() {
+        tasks.spawn(resources::follow(Arc::clone(broker), folder, stop.clone()));
+    }
     let directory = state_dir(broker.broker_config());
     tasks.spawn(keep_metadata::run(Arc::clone(broker), directory, stop.clone()));
 }

@@ -42,3 +42,29 @@ async fn topic_lost_in_etcd_is_adopted_from_its_most_complete_copies() {
     let (_, listed) = ketcd(&["topic", "strays", "-b", &bootstrap, "-o", "json"]);
     assert_eq!(listed.trim(), "[]");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_topic_comes_back_from_its_most_complete_copy_when_all_its_brokers_run() {
+    let mut brokers = Brokers::start(&["delete.undo.ms=1h"]).await;
+    brokers.create_topic(1, "t", &[&[3, 1, 2]], &[]).await;
+    Producer::new(&brokers.bootstrap(3), "t", 0, 100).await.send(30).await;
+    brokers.kill(3);
+    let records = brokers.records_until("another broker leads", all_led_without(3)).await;
+    let leader = brokers.bootstrap(i32::try_from(records[&0].leader.unwrap()).unwrap());
+    Producer::new(&leader, "t", 0, 100).await.send(20).await;
+    let acknowledged = kafka::read_all(&leader, "t", 0, 0).await;
+    assert_eq!(ketcd(&["topic", "delete", "t", "--yes", "-b", &leader]).0, Some(0));
+    let (code, output) = ketcd(&["topic", "undelete", "t", "-b", &leader]);
+    assert!(code == Some(1) && output.contains("broker 3 had logs of the topic and is away"), "{output}");
+
+    brokers.at(3).start();
+    let (code, output) = ketcd(&["topic", "undelete", "t", "--as", "u", "-b", &brokers.bootstrap(3)]);
+    assert_eq!(code, Some(0), "{output}");
+    let in_sync =
+        |records: &BTreeMap<i32, Record>| records.get(&0).is_some_and(|record| record.isr.len() == 3);
+    let now = brokers.records_until("the other replicas follow the most complete copy", in_sync).await;
+    assert!(now[&0].leader != Some(3) && now[&0].leader_epoch > records[&0].leader_epoch, "{now:?}");
+    let leader = brokers.bootstrap(i32::try_from(now[&0].leader.unwrap()).unwrap());
+    assert_eq!(kafka::read_all(&leader, "u", 0, 0).await, acknowledged);
+    assert_eq!(ketcd(&["topic", "strays", "-b", &leader, "-o", "json"]).1.trim(), "[]");
+}

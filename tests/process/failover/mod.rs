@@ -8,3 +8,4 @@ mod damage;
 mod deaths;
 mod ends;
 mod guards;
+mod resources;

@@ -11,6 +11,8 @@ security:
   usersSecret: ketcd-users
 config:
   auto.create.topics.enable: false
+  # A topic that was deleted by mistake can come back for a day.
+  delete.undo.ms: 1d
   log.format: json
 resources:
   requests:

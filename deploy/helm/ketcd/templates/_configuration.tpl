@@ -32,6 +32,9 @@ pods that are not updated yet keep theirs. */ -}}
 {{- if eq .Values.etcd.type "bundled" }}
 {{- $_ := set $config "etcd.login.create" true }}
 {{- end }}
+{{- if .Values.resourceFiles }}
+{{- $_ := set $config "resources.path" "/etc/ketcd/resources" }}
+{{- end }}
 {{- if $nodePorts }}
 {{- $_ := set $config "advertised.listeners.checked" (join "," $nodePorts) }}
 {{- end }}

@@ -147,8 +147,23 @@ spec:
               mountPath: /etc/ketcd/users
               readOnly: true
             {{- end }}
-      {{- if or .Values.etcd.tlsSecret .Values.security.tlsSecret }}
+            {{- if .Values.resourceFiles }}
+            - name: resources
+              mountPath: /etc/ketcd/resources
+              readOnly: true
+            {{- end }}
+      {{- if or .Values.etcd.tlsSecret .Values.security.tlsSecret .Values.resourceFiles }}
       volumes:
+        {{- if .Values.resourceFiles }}
+        - name: resources
+          projected:
+            sources:
+              - configMap:
+                  name: {{ .Release.Name }}-resources
+              - secret:
+                  name: {{ .Release.Name }}-passwords
+                  optional: true
+        {{- end }}
         {{- with .Values.etcd.tlsSecret }}
         - name: etcd-tls
           secret:

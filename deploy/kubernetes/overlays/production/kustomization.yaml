@@ -31,4 +31,6 @@ configMapGenerator:
       - KETCD_DEFAULT_REPLICATION_FACTOR=3
       - KETCD_MIN_INSYNC_REPLICAS=2
       - KETCD_AUTO_CREATE_TOPICS_ENABLE=false
+      # A topic that was deleted by mistake can come back for a day.
+      - KETCD_DELETE_UNDO_MS=1d
       - KETCD_LOG_FORMAT=json

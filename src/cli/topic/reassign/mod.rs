@@ -1,13 +1,13 @@
 //! `ketcd topic reassign`: moves replicas to other brokers, changes the replication factor, shows and cancels moves in progress (KIP-455).
 
-mod plan;
 pub(in crate::cli) mod running;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::admin::replicas::{self, Candidate};
+use crate::admin::topics;
 use crate::cli::prelude::*;
-use plan::Candidate;
 use running::running;
 
 /// Options of `ketcd topic reassign`.
@@ -108,20 +108,14 @@ async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outco
     let current: BTreeMap<i32, Vec<i32>> =
         partitions.iter().map(|one| (one.partition_index, ids(&one.replica_nodes))).collect();
     let target: BTreeMap<i32, Vec<i32>> = if args.partitions.is_empty() {
-        let brokers = cluster.metadata.brokers.iter();
-        let candidates: Vec<Candidate> = brokers
-            .map(|broker| Candidate {
-                id: broker.node_id.0,
-                rack: broker.rack.as_ref().map(|rack| rack.to_string()),
-            })
-            .filter(|broker| args.brokers.is_empty() || args.brokers.contains(&broker.id))
-            .collect();
+        let mut candidates = Candidate::all_in(&cluster.metadata);
+        candidates.retain(|broker| args.brokers.is_empty() || args.brokers.contains(&broker.id));
         if let Some(unknown) = args.brokers.iter().find(|id| !candidates.iter().any(|one| one.id == **id)) {
             return Err(CliError::failure(format!("broker {unknown} is not in the cluster"))
                 .at(cluster.address())
                 .help("list the brokers: ketcd cluster brokers"));
         }
-        plan::place(&current, &candidates, args.replication_factor).map_err(CliError::usage)?
+        replicas::place(&current, &candidates, args.replication_factor).map_err(CliError::usage)?
     } else {
         args.partitions.iter().cloned().collect()
     };
@@ -139,28 +133,8 @@ async fn alter(
     targets: Vec<(i32, Option<Vec<i32>>)>,
     done: &str,
 ) -> Outcome {
-    if targets.is_empty() {
-        return Ok(());
-    }
-    let partitions = targets.into_iter().map(|(partition, replicas)| {
-        let replicas = replicas.map(|ids| ids.into_iter().map(BrokerId).collect());
-        alter_partition_reassignments_request::ReassignablePartition::default()
-            .with_partition_index(partition)
-            .with_replicas(replicas)
-    });
-    let named = alter_partition_reassignments_request::ReassignableTopic::default()
-        .with_name(topic_name(topic))
-        .with_partitions(partitions.collect());
-    let request = AlterPartitionReassignmentsRequest::default()
-        .with_timeout_ms(cluster.timeout_ms())
-        .with_topics(vec![named]);
-    let answer = cluster.ask(&request).await?;
-    let what = format_args!("the replicas of {topic} were not {done}");
-    cluster.check(what, answer.error_code, &answer.error_message)?;
-    first_error(answer.responses.iter().flat_map(|topic| &topic.partitions).map(|one| {
-        let what = format_args!("the replicas of {topic}-{} were not {done}", one.partition_index);
-        cluster.check(what, one.error_code, &one.error_message)
-    }))
+    let refused = topics::reassign(&mut cluster.first, topic, targets, done).await?;
+    first_error(refused.into_iter().map(|error| Err(error.into())))
 }
 
 /// Waits until nothing moves, and prints the progress on stderr.

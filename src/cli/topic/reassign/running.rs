@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::admin::topics;
 use crate::cli::prelude::*;
 
 /// A partition whose replicas move, as `-o json` prints it.
@@ -20,21 +21,16 @@ pub struct Running {
 
 /// The reassignments in progress: of one topic, or of all.
 pub async fn running(cluster: &mut Cluster, topic: Option<&str>) -> Outcome<Vec<Running>> {
-    let mut request = ListPartitionReassignmentsRequest::default().with_timeout_ms(cluster.timeout_ms());
+    let mut of = None;
     if let Some(name) = topic {
-        let partitions = cluster.topic(name).await?.partitions;
-        let named = list_partition_reassignments_request::ListPartitionReassignmentsTopics::default()
-            .with_name(topic_name(name))
-            .with_partition_indexes(partitions.iter().map(|one| one.partition_index).collect());
-        request = request.with_topics(Some(vec![named]));
-    } else {
-        request = request.with_topics(None);
+        of = Some((
+            name,
+            cluster.topic(name).await?.partitions.iter().map(|one| one.partition_index).collect(),
+        ));
     }
-    let answer = cluster.ask(&request).await?;
-    cluster.check("the reassignments cannot be listed", answer.error_code, &answer.error_message)?;
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
     let mut all = Vec::new();
-    for topic in &answer.topics {
+    for topic in topics::reassignments(&mut cluster.first, of).await? {
         all.extend(topic.partitions.iter().map(|one| Running {
             topic: topic.name.to_string(),
             partition: one.partition_index,

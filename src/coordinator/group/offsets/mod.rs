@@ -330,7 +330,7 @@ impl Offsets {
     }
 
     /// Deletes offsets of topics that are being deleted, and of topics that were recreated under the same name. Keeps
-    /// offsets of topics that are only missing in the image. Costs one lookup in the image per topic with offsets.
+    /// offsets of topics that are only missing in the image or can come back. Costs one lookup in the image per topic with offsets.
     /// Returns whether [`FORGOTTEN_PER_TURN_MAX`] left some for the next turn.
     pub fn forget_deleted_topics(&mut self, context: &mut Context<'_>) -> bool {
         if self.forget_pending_of_deleted_topics(context) {
@@ -348,16 +348,18 @@ impl Offsets {
             let gone = |id| is_gone(image, &topic, if id == TopicId::ZERO { last_id } else { id });
             let records_left = FORGOTTEN_PER_TURN_MAX.saturating_sub(context.turn.records.len());
             let stale = self.table.of_topic(&topic).filter(|(_, _, entry)| gone(entry.topic_id));
-            // A tombstone would also delete a pending offset, which belongs to the present topic.
+            // A tombstone would also delete a pending offset, which belongs to the present topic. And a deleted topic may come back.
             let mut are_kept = false;
-            let stale = stale.filter(|(key, group, _)| {
-                let is_kept = self.pending.contains(group, &topic, key.partition);
+            let stale = stale.filter(|(key, group, entry)| {
+                let is_kept = self.pending.contains(group, &topic, key.partition)
+                    || image.undo(entry.topic_id).is_some();
                 are_kept |= is_kept;
                 !is_kept
             });
             let stale: Vec<_> =
                 stale.map(|(key, group, _)| (group.clone(), key.partition)).take(records_left + 1).collect();
             for (group, partition) in stale.iter().take(records_left) {
+                self.follow_renamed_topic(context, group, &topic, *partition);
                 self.delete_one(context, group, &topic, *partition);
             }
             if stale.len() > records_left {
@@ -368,6 +370,27 @@ impl Offsets {
             }
         }
         false
+    }
+
+    /// Copies an offset whose topic has come back under another name, unless the group has committed there already.
+    fn follow_renamed_topic(
+        &mut self,
+        context: &mut Context<'_>,
+        group: &Name,
+        before: &Name,
+        partition: i32,
+    ) {
+        let stored = |topic: &str| self.table.get(self.table.key(group, topic, partition)?);
+        let Some(entry) = stored(before) else { return };
+        let Some(now) = context.image.topics.get(&entry.topic_id).filter(|topic| !topic.deleting) else {
+            return;
+        };
+        let is_newer = stored(now.name.as_str()).is_some_and(|there| there.topic_id == now.id);
+        if !is_newer && !self.pending.contains(group, &now.name.as_str().into(), partition) {
+            let (topic, value) = (Name::from(now.name.as_str()), Some(entry.value()));
+            self.replay(group, &topic, partition, value.clone(), None);
+            context.write(Record::OffsetCommit { group: group.clone(), topic, partition, value });
+        }
     }
 
     /// As [`Offsets::forget_deleted_topics`], for offsets of open transactions.
@@ -398,10 +421,10 @@ impl Offsets {
     }
 }
 
-/// Whether the topic with this name and id is being deleted or was recreated. `false` if unknown.
+/// Whether the topic with this name and id is being deleted, was recreated, or has another name now. `false` if unknown.
 fn is_gone(image: &ClusterImage, name: &str, id: TopicId) -> bool {
     match image.topics.get(&id) {
-        Some(topic) => topic.deleting,
+        Some(topic) => topic.deleting || topic.name.as_str() != name,
         None => image.topic_names.get(name).is_some_and(|now| !is_same(id, *now)),
     }
 }

@@ -56,6 +56,19 @@ impl StoredOffset {
         self.extra.as_ref().map(|extra| extra.metadata.clone()).unwrap_or_default()
     }
 
+    pub(super) fn value(&self) -> OffsetCommitValue {
+        let Self { offset, commit_timestamp, leader_epoch, topic_id, .. } = *self;
+        let expire_timestamp = self.expire_timestamp().unwrap_or(-1);
+        OffsetCommitValue {
+            offset,
+            leader_epoch,
+            metadata: self.metadata(),
+            commit_timestamp,
+            topic_id,
+            expire_timestamp,
+        }
+    }
+
     /// When the offset expires, if the client set a retention time.
     pub(super) fn expire_timestamp(&self) -> Option<Millis> {
         self.extra.as_ref().map(|extra| extra.expire_timestamp).filter(|at_ms| *at_ms != -1)

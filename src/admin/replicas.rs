@@ -2,11 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use crate::protocol::peer::messages::MetadataResponse;
+
 /// A broker that may get replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     pub id: i32,
     pub rack: Option<String>,
+}
+
+impl Candidate {
+    pub fn all_in(metadata: &MetadataResponse) -> Vec<Self> {
+        let brokers = metadata.brokers.iter();
+        brokers
+            .map(|broker| Self { id: broker.node_id.0, rack: broker.rack.as_ref().map(ToString::to_string) })
+            .collect()
+    }
 }
 
 /// Returns the new replicas of each partition. Replicas on one of `brokers` stay, as far as `factor` allows. The others are placed on the

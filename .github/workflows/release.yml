@@ -1,0 +1,44 @@
+# Builds the files of a release. Each step is a target that also runs on a developer's machine: `make release`.
+name: release
+on:
+  push:
+    tags: ["v*"]
+permissions:
+  contents: read
+env:
+  TAG: ${{ github.ref_name }}
+jobs:
+  build:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    # The Debian of the images, so that the program runs with their C library. buildah needs the privileges.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+    env:
+      BUILDAH_ISOLATION: chroot
+      STORAGE_DRIVER: vfs
+    steps:
+      - uses: actions/checkout@v4
+      - run: make release-program release-images
+      - uses: actions/upload-artifact@v4
+        with:
+          name: part-${{ runner.arch }}
+          path: target/artifacts
+  collect:
+    needs: build
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: part-*
+          merge-multiple: true
+          path: target/artifacts
+      - run: make release-chart release-checksums
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ketcd-${{ github.ref_name }}
+          path: target/artifacts

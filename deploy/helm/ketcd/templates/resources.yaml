@@ -1,0 +1,11 @@
+{{- with .Values.resourceFiles }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $.Release.Name }}-resources
+  {{- include "ketcd.annotations" (list $ dict) }}
+  labels:
+    {{- include "ketcd.labels" $ | nindent 4 }}
+data:
+  {{- toYaml . | nindent 2 }}
+{{- end }}

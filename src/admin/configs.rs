@@ -1,0 +1,170 @@
+//! Reads and changes the configuration of topics, brokers and groups: DescribeConfigs and IncrementalAlterConfigs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::{Admin, AdminError, text};
+use crate::config::key::Key;
+use crate::config::registry::{BROKER_KEYS, GROUP_KEYS, TOPIC_KEYS};
+use crate::config::{AlterOp, ConfigSource, value};
+use crate::protocol::peer::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use crate::protocol::peer::messages::{
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, describe_configs_request,
+};
+
+/// The type of [`Resource::Applied`] on the wire. Kafka's types are powers of two.
+pub const RESOURCE_APPLIED: i8 = 99;
+/// Resources in one DescribeConfigs request.
+const DESCRIBED_AT_ONCE: usize = 1_000;
+
+/// What has a configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Resource {
+    Topic(String),
+    Group(String),
+    Broker(i32),
+    /// All brokers: the values that apply where a broker has none of its own.
+    AllBrokers,
+    /// Only in ketcd: what `ketcd apply` has made for this owner, as keys and values.
+    Applied(String),
+}
+
+impl Resource {
+    /// `ConfigResource.Type` on the wire.
+    const fn code(&self) -> i8 {
+        match self {
+            Self::Topic(_) => 2,
+            Self::Broker(_) | Self::AllBrokers => 4,
+            Self::Group(_) => 32,
+            Self::Applied(_) => RESOURCE_APPLIED,
+        }
+    }
+
+    fn name(&self) -> String {
+        match self {
+            Self::Topic(name) | Self::Group(name) | Self::Applied(name) => name.clone(),
+            Self::Broker(id) => id.to_string(),
+            Self::AllBrokers => String::new(),
+        }
+    }
+
+    /// Asks for the values of `keys`, or of all.
+    pub fn query(&self, keys: Option<&[&str]>) -> describe_configs_request::DescribeConfigsResource {
+        describe_configs_request::DescribeConfigsResource::default()
+            .with_resource_type(self.code())
+            .with_resource_name(text(&self.name()))
+            .with_configuration_keys(keys.map(|keys| keys.iter().map(|key| text(key)).collect()))
+    }
+
+    /// The key of this name, if ketcd knows it.
+    pub fn key(&self, name: &str) -> Option<&'static Key> {
+        match self {
+            Self::Topic(_) => TOPIC_KEYS.get(name),
+            Self::Group(_) => GROUP_KEYS.get(name),
+            Self::Broker(_) | Self::AllBrokers => BROKER_KEYS.get(name),
+            Self::Applied(_) => None,
+        }
+    }
+
+    /// The value as brokers read it: `7d` becomes milliseconds. A text that is not understood stays, for the broker to refuse.
+    fn plain(&self, name: &str, value: &str) -> String {
+        let key = self.key(name).filter(|key| value::parse(key, value).is_err());
+        let parsed = key.and_then(|key| value::parse_human(key, value).ok());
+        parsed.map_or_else(|| value.to_owned(), |parsed| parsed.to_text())
+    }
+}
+
+impl fmt::Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Topic(name) => write!(f, "topic {name:?}"),
+            Self::Group(name) => write!(f, "group {name:?}"),
+            Self::Broker(id) => write!(f, "broker {id}"),
+            Self::AllBrokers => write!(f, "all brokers"),
+            Self::Applied(owner) => write!(f, "what was applied for {owner:?}"),
+        }
+    }
+}
+
+/// One key with its effective value.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+pub struct ConfigValue {
+    pub key: String,
+    /// `None` if it has none or the broker hides it.
+    pub value: Option<String>,
+    pub source: ConfigSource,
+    /// Whether the key cannot change at run time.
+    pub read_only: bool,
+    /// Whether the broker hides the value.
+    #[serde(skip)]
+    pub is_hidden: bool,
+}
+
+/// The values of `keys`, or of all keys, by the name of each resource and sorted.
+pub async fn describe(
+    admin: &mut impl Admin,
+    resources: &[Resource],
+    keys: Option<&[&str]>,
+) -> Result<BTreeMap<String, Vec<ConfigValue>>, AdminError> {
+    let mut described = BTreeMap::new();
+    for resources in resources.chunks(DESCRIBED_AT_ONCE) {
+        let queries = resources.iter().map(|resource| resource.query(keys)).collect();
+        for result in admin.call(&DescribeConfigsRequest::default().with_resources(queries)).await?.results {
+            let name = result.resource_name.to_string();
+            if let Some(resource) = resources.iter().find(|one| result.error_code != 0 && one.name() == name)
+            {
+                admin.check(
+                    format_args!("configuration of {resource}"),
+                    result.error_code,
+                    &result.error_message,
+                )?;
+            }
+            let values = result.configs.into_iter().map(|config| ConfigValue {
+                key: config.name.to_string(),
+                value: config.value.map(|value| value.to_string()),
+                source: ConfigSource::from_code(config.config_source).unwrap_or(ConfigSource::Other),
+                read_only: config.read_only,
+                is_hidden: config.is_sensitive,
+            });
+            let mut values: Vec<_> = values.collect();
+            values.sort_by(|a, b| a.key.cmp(&b.key));
+            described.insert(name, values);
+        }
+    }
+    Ok(described)
+}
+
+/// As [`describe`], for one resource.
+pub async fn describe_one(
+    admin: &mut impl Admin,
+    resource: &Resource,
+    keys: Option<&[&str]>,
+) -> Result<Vec<ConfigValue>, AdminError> {
+    Ok(describe(admin, std::slice::from_ref(resource), keys).await?.into_values().flatten().collect())
+}
+
+/// Gives keys other values in one request; `None` removes a value.
+pub async fn alter<'a>(
+    admin: &mut impl Admin,
+    resource: &Resource,
+    changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+) -> Result<(), AdminError> {
+    let changes = changes.into_iter().map(|(key, value)| {
+        let op = if value.is_some() { AlterOp::Set } else { AlterOp::Delete };
+        AlterableConfig::default()
+            .with_name(text(key))
+            .with_config_operation(op as i8)
+            .with_value(value.map(|value| text(&resource.plain(key, value))))
+    });
+    let named = AlterConfigsResource::default()
+        .with_resource_type(resource.code())
+        .with_resource_name(text(&resource.name()))
+        .with_configs(changes.collect());
+    let answer = admin.call(&IncrementalAlterConfigsRequest::default().with_resources(vec![named])).await?;
+    answer.responses.iter().try_for_each(|result| {
+        let what = format_args!("configuration of {resource} was not changed");
+        admin.check(what, result.error_code, &result.error_message)
+    })
+}

@@ -1,0 +1,191 @@
+//! `ketcd apply` and `ketcd export`: topics, users, access rules and quotas as files.
+
+use std::path::{Path, PathBuf};
+
+use crate::admin::AdminError;
+use crate::cli::input::stdin_text;
+use crate::cli::prelude::*;
+use crate::resources::files::{FileError, Files};
+use crate::resources::plan::{Change, Plan};
+use crate::resources::present::{self, Present};
+use crate::resources::{Wanted, changes, export};
+
+/// Options of `ketcd apply`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ketcd apply -f kafka/ --dry-run       exit code 3: the cluster differs
+  ketcd apply -f topics.yaml -f users.yaml
+  ketcd apply -f kafka/ --prune --owner billing
+
+Documents are Strimzi's KafkaTopic and KafkaUser, and ClusterSettings; ketcd export shows them. A password is in the file USER.password
+beside the manifest. A topic's config and a user's acls and quotas lose what the files lack; all else stays without --prune.")]
+pub struct ApplyArgs {
+    /// File, folder with *.yaml, *.yml and *.json, or - for stdin (repeatable)
+    #[arg(short = 'f', long = "file", visible_alias = "filename", value_name = "PATH", required = true)]
+    paths: Vec<PathBuf>,
+    /// Only print the changes
+    #[arg(long)]
+    dry_run: bool,
+    /// Delete what an earlier apply of this owner has made and the files no longer list (only ketcd)
+    #[arg(long)]
+    prune: bool,
+    /// Whose files these are, for --prune
+    #[arg(long, value_name = "NAME", default_value = "default", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    owner: String,
+    /// Set the passwords of existing users without comparing them
+    #[arg(long)]
+    set_passwords: bool,
+    /// Do not ask before --prune deletes
+    #[arg(short = 'y', long)]
+    yes: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Options of `ketcd export`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ketcd export > cluster.yaml
+  ketcd export -b old:9092 | ketcd apply -f - -b new:9092
+
+Without internal topics, and without passwords: a cluster does not return them.")]
+pub struct ExportArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Runs `ketcd apply`.
+pub async fn apply(args: ApplyArgs) -> Outcome {
+    let files = read(&args.paths)?;
+    let wanted = &files.wanted;
+    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut notes: Vec<String> = files.notes().collect();
+    let made = match present::made(&mut cluster.first, &args.owner).await {
+        Ok(made) => Some(made),
+        Err(error) => without_memory(error, args.prune, &mut notes).map(|()| None)?,
+    };
+    let mut present = Present::read(&mut cluster.first, (!args.prune).then_some(wanted)).await?;
+    compare_passwords(&cluster, wanted, &mut present, args.set_passwords).await?;
+    let mut plan = Plan::new(wanted, &present);
+    plan.notes.splice(..0, notes);
+    if let Some(made) = made.as_ref().filter(|_| args.prune) {
+        let pruned = plan.prune(wanted, &present, made);
+        if !pruned.is_empty() && !args.dry_run {
+            eprintln!("the files no longer list:");
+            pruned.iter().for_each(|change| eprintln!("  {}", output::printable(&change.to_string())));
+            confirm(args.yes, "delete these, and all records of the topics among them")?;
+        }
+    }
+    let show = |change: &Change| show(change, args.common.output.format);
+    if args.dry_run {
+        plan.changes.iter().for_each(show);
+    } else {
+        changes::carry_out(&mut cluster.first, &mut plan, (&args.owner, made.as_ref()), show).await;
+    }
+    args.common.output.print(&plan, |_| String::new())?;
+    summary(&plan, args.dry_run)
+}
+
+/// Reads all files, and prints all their errors.
+fn read(paths: &[PathBuf]) -> Outcome<Files> {
+    let mut files = Files::default();
+    for path in paths {
+        if path.as_os_str() == "-" {
+            let text = stdin_text().map_err(|error| CliError::cannot_read(Path::new("stdin"), &error))?;
+            files.add_text("stdin", Path::new("."), text);
+        } else {
+            files.add_path(path);
+        }
+    }
+    if !files.errors.is_empty() {
+        for FileError { place, cause } in &files.errors {
+            eprint!("{}", CliError::failure(output::printable(cause)).at(output::printable(place)));
+        }
+        return Err(CliError::failure(format!(
+            "{} in the files: nothing was changed",
+            count(files.errors.len(), "error")
+        )));
+    }
+    if files.documents == 0 {
+        // With --prune, a wrong path would delete everything.
+        let error = CliError::failure("there is no KafkaTopic, KafkaUser or ClusterSettings in the files");
+        return Err(files
+            .notes()
+            .fold(error, CliError::help)
+            .help("to want nothing, write only: kind: ClusterSettings"));
+    }
+    Ok(files)
+}
+
+/// Goes on without knowing what earlier runs have made, unless that is needed.
+fn without_memory(error: AdminError, prunes: bool, notes: &mut Vec<String>) -> Outcome {
+    match (error.is(ErrorCode::InvalidRequest), prunes) {
+        (true, true) => Err(CliError::failure(
+            "--prune is refused: this broker does not remember what an apply has made",
+        )
+        .help(
+            "Apache Kafka never does: delete with ketcd topic delete, ketcd user delete and ketcd acl delete",
+        )),
+        (true, false) => Ok(()),
+        (false, false) if error.is(ErrorCode::ClusterAuthorizationFailed) => {
+            notes.push("--prune will not know what is made: that needs DescribeConfigs and AlterConfigs on the cluster".to_owned());
+            Ok(())
+        }
+        (false, _) => Err(error.into()),
+    }
+}
+
+async fn compare_passwords(
+    cluster: &Cluster,
+    wanted: &Wanted,
+    present: &mut Present,
+    sets_all: bool,
+) -> Outcome {
+    for (user, password) in wanted.passwords() {
+        let Some(hashes) = present.users.get(user) else { continue };
+        let has_it = if sets_all { Some(false) } else { cluster.accepts(user, password, hashes).await? };
+        present.has_password.extend(has_it.map(|has_it| (user.clone(), has_it)));
+    }
+    Ok(())
+}
+
+fn show(change: &Change, format: Format) {
+    if change.error.is_none() && format != Format::Json {
+        // A reader that has left does not stop the changes half-way.
+        let _ = output::text(&(output::printable(&change.to_string()) + "\n"));
+    }
+}
+
+fn summary(plan: &Plan, dry_run: bool) -> Outcome {
+    plan.notes.iter().for_each(|note| eprintln!("note: {}", output::printable(note)));
+    let (all, left) = (count(plan.changes.len(), "change"), plan.left().count());
+    if left > 0 {
+        let lines = plan.left().map(|change| {
+            let why = change.error.as_deref().unwrap_or_default();
+            format!("\n  {}\n      {}", output::printable(&change.to_string()), output::printable(why))
+        });
+        let verb = if dry_run { "cannot be made" } else { "not made" };
+        return Err(CliError::failure(format!("{left} of {all} {verb}:{}", lines.collect::<String>())));
+    }
+    match (plan.changes.is_empty(), dry_run) {
+        (true, _) => eprintln!("no changes: the cluster is as the files say"),
+        (false, false) => eprintln!("made {all}"),
+        (false, true) => {
+            eprintln!("dry run: {all} would be made");
+            return Err(CliError::silent(Exit::Differs));
+        }
+    }
+    Ok(())
+}
+
+/// Runs `ketcd export`.
+pub async fn export(args: ExportArgs) -> Outcome {
+    let present = Present::read(&mut Cluster::connect(&args.connect).await?.first, None).await?;
+    let text = export::export(present).map_err(|why| CliError::new(Exit::Internal, why))?;
+    if text.is_empty() {
+        eprintln!("the cluster has no topics, users, rules or quotas");
+    }
+    output::text(&text)
+}

@@ -1,0 +1,126 @@
+//! The size on disk and the records per second of partitions, for `ketcd topic list` and `ketcd topic describe`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::cli::client::by_leader;
+use crate::cli::client::offsets::END;
+use crate::cli::prelude::*;
+use crate::protocol::peer::questions::Partitions;
+use crate::types::Clock;
+
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub struct UsageArgs {
+    /// Add the size on disk, of all replicas together
+    #[arg(long)]
+    size: bool,
+    /// Add the records per second, counted for TIME [default: 2s]
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "2s", value_parser = humantime::parse_duration)]
+    rate: Option<Duration>,
+}
+
+/// What was asked for and is known, as `-o json` prints it.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct Usage {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    size_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    records_per_second: Option<f64>,
+}
+
+/// By topic and partition.
+type ByPartition<T> = BTreeMap<(String, i32), T>;
+
+#[derive(Debug, Default)]
+pub struct Usages {
+    sizes: ByPartition<u64>,
+    rates: ByPartition<f64>,
+}
+
+impl UsageArgs {
+    /// Asks the brokers about these topics.
+    pub async fn measure(self, cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Outcome<Usages> {
+        let mut usages = Usages::default();
+        if self.size {
+            usages.sizes = sizes(cluster).await?;
+        }
+        if let Some(time) = self.rate {
+            let clock = Clock::system();
+            let (begun, before) = (clock.elapsed(), ends(cluster, topics).await?);
+            tokio::time::sleep(time).await;
+            let seconds = (clock.elapsed() - begun).as_secs_f64();
+            let rates = ends(cluster, topics).await?.into_iter().filter_map(|(partition, end)| {
+                let records = (end - before.get(&partition)?).max(0);
+                Some((partition, records as f64 / seconds))
+            });
+            usages.rates = rates.collect();
+        }
+        Ok(usages)
+    }
+
+    /// Adds the columns that were asked for.
+    pub fn columns(self, table: Table) -> Table {
+        let headings = [self.size.then_some("SIZE"), self.rate.map(|_| "RECORDS/S")];
+        table.last(&headings.into_iter().flatten().collect::<Vec<_>>())
+    }
+
+    /// Adds their cells to a row.
+    pub fn cells(self, mut row: Value, usage: Usage, format: Format) -> Value {
+        let size = if format == Format::Plain {
+            json!(usage.size_bytes)
+        } else {
+            json!(usage.size_bytes.map(output::bytes))
+        };
+        let rate = json!(usage.records_per_second.map(|rate| format!("{rate:.1}")));
+        if let Value::Array(cells) = &mut row {
+            cells.extend(self.size.then_some(size).into_iter().chain(self.rate.map(|_| rate)));
+        }
+        row
+    }
+}
+
+impl Usages {
+    /// Of one partition, or of all.
+    pub fn of(&self, topic: &str, partition: Option<i32>) -> Usage {
+        let keys =
+            || (topic.to_owned(), partition.unwrap_or(0))..=(topic.to_owned(), partition.unwrap_or(i32::MAX));
+        Usage {
+            size_bytes: self.sizes.range(keys()).map(|(_, size)| *size).reduce(|a, b| a + b),
+            records_per_second: self.rates.range(keys()).map(|(_, rate)| *rate).reduce(|a, b| a + b),
+        }
+    }
+}
+
+async fn sizes(cluster: &mut Cluster) -> Outcome<ByPartition<u64>> {
+    let request = DescribeLogDirsRequest::default().with_topics(None);
+    let requests = cluster.brokers().await?.into_iter().map(|broker| (broker, request.clone())).collect();
+    let mut sizes = ByPartition::new();
+    for (broker, answer) in cluster.ask_brokers(requests, i16::MAX).await {
+        let answer = answer?;
+        check(format_args!("the sizes of broker {broker}"), answer.error_code, None)?;
+        for topic in answer.results.iter().flat_map(|directory| &directory.topics) {
+            for one in &topic.partitions {
+                *sizes.entry((topic.name.to_string(), one.partition_index)).or_default() +=
+                    one.partition_size.max(0).unsigned_abs();
+            }
+        }
+    }
+    Ok(sizes)
+}
+
+/// One request for each leader, however many topics there are.
+async fn ends(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Outcome<ByPartition<i64>> {
+    let mut led: BTreeMap<i32, Partitions> = BTreeMap::new();
+    for topic in topics {
+        for (leader, partitions) in by_leader(topic) {
+            led.entry(leader).or_default().insert(name_of(topic), partitions.into_iter().collect());
+        }
+    }
+    let mut ends = ByPartition::new();
+    for (leader, partitions) in led {
+        ends.append(&mut cluster.broker(leader).await?.offsets(&partitions, END).await?);
+    }
+    Ok(ends)
+}

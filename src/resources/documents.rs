@@ -1,0 +1,288 @@
+//! The format of the files: Strimzi's `KafkaTopic` and `KafkaUser`, and `ClusterSettings` for what these cannot say.
+
+use std::collections::BTreeMap;
+
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Number, Value};
+
+use crate::config::registry::misspelt;
+use crate::security::access::{Operation, PatternType, Permission, ResourceType};
+use crate::types::quota::Quota;
+
+pub const TOPIC: &str = "KafkaTopic";
+pub const USER: &str = "KafkaUser";
+pub const SETTINGS: &str = "ClusterSettings";
+
+/// The names of all fields below. One that is misspelt or in the wrong place is an error: without it, a default would apply.
+const FIELDS: &str = "spec topicName partitions replicas config authentication authorization quotas acls type password valueFrom \
+    secretKeyRef principal resource name patternType operations host user clientId producerByteRate consumerByteRate requestPercentage \
+    controllerMutationRate connectionCreationRate";
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", bound(deserialize = "S: Deserialize<'de>"))]
+pub struct Document<S> {
+    #[serde(default)]
+    pub api_version: String,
+    pub kind: String,
+    #[serde(default)]
+    pub metadata: Metadata,
+    pub spec: Option<S>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Metadata {
+    pub name: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TopicSpec {
+    /// For a name that Kubernetes does not allow in `metadata.name`.
+    pub topic_name: Option<String>,
+    pub partitions: Option<i32>,
+    pub replicas: Option<i16>,
+    pub config: Option<BTreeMap<String, Value>>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct UserSpec {
+    pub authentication: Option<Authentication>,
+    pub authorization: Option<Authorization>,
+    pub quotas: Option<Rates>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct SettingsSpec {
+    /// For all brokers.
+    pub config: Option<BTreeMap<String, Value>>,
+    pub quotas: Option<Vec<ClientRates>>,
+    pub acls: Option<Vec<Rule>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Authentication {
+    #[serde(rename = "type")]
+    pub kind: AuthenticationKind,
+    pub password: Option<Password>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AuthenticationKind {
+    #[serde(rename = "scram-sha-512")]
+    Scram,
+    /// The principal is `CN=NAME`. Strimzi also makes the certificate.
+    #[serde(rename = "tls")]
+    Tls,
+    #[serde(rename = "tls-external")]
+    TlsExternal,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Password {
+    pub value_from: ValueFrom,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ValueFrom {
+    pub secret_key_ref: SecretKey,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SecretKey {
+    pub name: String,
+    pub key: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Authorization {
+    #[serde(rename = "type", default)]
+    pub kind: AuthorizationKind,
+    pub acls: Vec<Rule>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AuthorizationKind {
+    #[default]
+    Simple,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Rule {
+    /// Only in `ClusterSettings`.
+    pub principal: Option<String>,
+    #[serde(rename = "type")]
+    pub permission: Option<Word<Permission>>,
+    pub resource: RuleResource,
+    /// The form of early versions of Strimzi.
+    pub operation: Option<Word<Operation>>,
+    pub operations: Option<Vec<Word<Operation>>>,
+    pub host: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RuleResource {
+    #[serde(rename = "type")]
+    pub kind: Word<ResourceType>,
+    pub name: Option<String>,
+    pub pattern_type: Option<Word<PatternType>>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Rates {
+    pub producer_byte_rate: Option<Number>,
+    pub consumer_byte_rate: Option<Number>,
+    pub request_percentage: Option<Number>,
+    pub controller_mutation_rate: Option<Number>,
+    pub connection_creation_rate: Option<Number>,
+}
+
+impl Rates {
+    pub const fn get_mut(&mut self, quota: Quota) -> &mut Option<Number> {
+        match quota {
+            Quota::ProducerBytes => &mut self.producer_byte_rate,
+            Quota::ConsumerBytes => &mut self.consumer_byte_rate,
+            Quota::RequestPercentage => &mut self.request_percentage,
+            Quota::ControllerMutations => &mut self.controller_mutation_rate,
+            Quota::Connections => &mut self.connection_creation_rate,
+        }
+    }
+}
+
+/// `*` stands for all others.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ClientRates {
+    pub user: Option<String>,
+    pub client_id: Option<String>,
+    pub ip: Option<String>,
+    pub quotas: Rates,
+}
+
+/// One of Kafka's values, as Strimzi spells it.
+#[derive(Debug, Clone, Copy)]
+pub struct Word<T>(pub T);
+
+pub trait Spelt: Copy + 'static {
+    const VALUES: &[Self];
+
+    fn word(self) -> String;
+}
+
+impl Spelt for Operation {
+    const VALUES: &[Self] = &Self::ALL;
+
+    fn word(self) -> String {
+        self.name().to_owned()
+    }
+}
+
+impl Spelt for Permission {
+    const VALUES: &[Self] = &Self::ALL;
+
+    fn word(self) -> String {
+        self.name().to_ascii_lowercase()
+    }
+}
+
+impl Spelt for PatternType {
+    const VALUES: &[Self] = &Self::ALL;
+
+    fn word(self) -> String {
+        if self == Self::Prefixed { "prefix" } else { "literal" }.to_owned()
+    }
+}
+
+impl Spelt for ResourceType {
+    const VALUES: &[Self] = &Self::ALL;
+
+    fn word(self) -> String {
+        let (first, rest) = self.name().split_at(1);
+        first.to_ascii_lowercase() + rest
+    }
+}
+
+impl<T: Spelt> Serialize for Word<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.0.word())
+    }
+}
+
+impl<'de, T: Spelt> Deserialize<'de> for Word<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let found = T::VALUES.iter().find(|value| value.word().eq_ignore_ascii_case(&text));
+        found.copied().map(Self).ok_or_else(|| {
+            let words: Vec<String> = T::VALUES.iter().map(|value| value.word()).collect();
+            D::Error::custom(format!("{text:?} is none of {}", words.join(", ")))
+        })
+    }
+}
+
+/// The documents in a text of YAML or JSON. Those of a `List`, as `kubectl get` prints it, count one by one.
+pub fn split(text: &str) -> Result<Vec<Value>, String> {
+    let options = serde_saphyr::options! {
+        budget: serde_saphyr::budget! { max_documents: 1_000_000, max_events: 50_000_000, max_nodes: 20_000_000, enforce_alias_anchor_ratio: false },
+        // `no` and `007` are names.
+        strict_booleans: true,
+        leading_zero_numbers_as_strings: true,
+        // A line near the error may have a secret.
+        with_snippet: false,
+    };
+    let documents: Vec<Value> =
+        serde_saphyr::from_multiple_with_options(text, options).map_err(|error| error.to_string())?;
+    let items = |document: Value| match (document.get("kind").and_then(Value::as_str), document.get("items"))
+    {
+        (Some(kind), Some(Value::Array(items))) if kind.ends_with("List") => items.clone(),
+        _ => vec![document],
+    };
+    Ok(documents.into_iter().filter(|document| !document.is_null()).flat_map(items).collect())
+}
+
+/// Reads a document, and the paths of its fields that have no use here.
+pub fn read<S: DeserializeOwned>(document: &Value) -> Result<(Document<S>, Vec<String>), String> {
+    let mut unused = Vec::new();
+    // `?` is a step into an `Option`.
+    let mut note = |path: serde_ignored::Path<'_>| unused.push(path.to_string().replace(".?", ""));
+    let read = serde_path_to_error::deserialize(serde_ignored::Deserializer::new(document, &mut note));
+    for path in &unused {
+        let name = path.rsplit('.').next().unwrap_or_default();
+        if FIELDS.split(' ').any(|field| field == name) {
+            return Err(format!("{path} is in the wrong place: check its indentation"));
+        }
+        if let Some(meant) = misspelt(name, FIELDS.split(' ')) {
+            return Err(format!("{path} is not a field: did you mean {meant}?"));
+        }
+    }
+    Ok((read.map_err(|error| error.to_string())?, unused))
+}
+
+/// A document as YAML, without the fields that have no value.
+pub fn write<S: Serialize>(kind: &str, name: &str, spec: S) -> Result<String, String> {
+    let api_version = if kind == SETTINGS { "ketcd/v1" } else { "kafka.strimzi.io/v1" }.to_owned();
+    let document = Document {
+        api_version,
+        kind: kind.to_owned(),
+        metadata: Metadata { name: name.to_owned() },
+        spec: Some(spec),
+    };
+    let mut document = serde_json::to_value(document).map_err(|error| error.to_string())?;
+    remove_nulls(&mut document);
+    serde_saphyr::to_string(&document).map_err(|error| error.to_string())
+}
+
+fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(remove_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
+}

@@ -1,0 +1,116 @@
+//! Writes what a cluster has as documents. Pure. Passwords cannot be read from a cluster.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Number, Value};
+
+use super::Configs;
+use super::documents::{
+    self, Authentication, AuthenticationKind, Authorization, AuthorizationKind, ClientRates, Rates, Rule,
+    RuleResource, SETTINGS, SettingsSpec, TOPIC, TopicSpec, USER, UserSpec, Word,
+};
+use super::present::{Present, PresentTopic, is_of_reassignment};
+use crate::security::Principal;
+use crate::security::access::{ANY, Acl, PatternType, Permission, ResourceType};
+use crate::types::quota::{Quota, QuotaEntity, QuotaName};
+
+/// The text of one file. Applied to the same cluster, it changes nothing.
+pub fn export(mut present: Present) -> Result<String, String> {
+    let mut texts = Vec::new();
+    for (name, topic) in present.topics.iter().filter(|(_, topic)| !topic.is_internal) {
+        let object = object_name(name);
+        let spec = TopicSpec { topic_name: (object != *name).then(|| name.clone()), ..topic_spec(topic) };
+        texts.push(documents::write(TOPIC, &object, spec)?);
+    }
+    for name in present.users.keys() {
+        let principal = Principal::user(name).to_string();
+        let acls = rules(present.acls.extract_if(.., |(_, entry)| entry.principal == principal), false);
+        let entity = QuotaEntity { user: Some(QuotaName::Is(name.clone())), ..QuotaEntity::default() };
+        let spec = UserSpec {
+            authentication: Some(Authentication { kind: AuthenticationKind::Scram, password: None }),
+            authorization: acls.map(|acls| Authorization { kind: AuthorizationKind::Simple, acls }),
+            quotas: present.quotas.remove(&entity).map(rates),
+        };
+        texts.push(documents::write(USER, name, spec)?);
+    }
+    let quotas = present.quotas.into_iter().map(|(entity, quotas)| {
+        let [user, client_id, ip] = entity.texts();
+        ClientRates { user, client_id, ip, quotas: rates(quotas) }
+    });
+    let spec = SettingsSpec {
+        config: config(&present.broker_configs),
+        quotas: Some(quotas.collect::<Vec<_>>()).filter(|quotas| !quotas.is_empty()),
+        acls: rules(present.acls.into_iter(), true),
+    };
+    if spec.config.is_some() || spec.quotas.is_some() || spec.acls.is_some() {
+        texts.push(documents::write(SETTINGS, "cluster", spec)?);
+    }
+    Ok(texts.join("---\n"))
+}
+
+fn topic_spec(topic: &PresentTopic) -> TopicSpec {
+    let mut factors = topic.replicas.values().map(Vec::len);
+    // One number would change the partitions that have another.
+    let factor = factors.next().filter(|first| factors.all(|factor| factor == *first));
+    TopicSpec {
+        topic_name: None,
+        partitions: i32::try_from(topic.replicas.len()).ok(),
+        replicas: factor.and_then(|factor| i16::try_from(factor).ok()),
+        config: config(&topic.configs),
+    }
+}
+
+/// A name that Kubernetes allows. One that had to change ends in a checksum, so that no two are equal.
+fn object_name(topic: &str) -> String {
+    let is_label = |label: &str| {
+        let is_allowed =
+            |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '-';
+        !label.is_empty() && label.chars().all(is_allowed) && label.trim_matches('-') == label
+    };
+    if topic.split('.').all(is_label) {
+        return topic.to_owned();
+    }
+    let letters: String = topic.to_ascii_lowercase().replace(['.', '_'], "-").chars().take(200).collect();
+    format!("{letters}-{:08x}", crc32fast::hash(topic.as_bytes())).trim_start_matches('-').to_owned()
+}
+
+fn config(configs: &Configs) -> Option<BTreeMap<String, Value>> {
+    let values = configs.iter().filter(|(key, _)| !is_of_reassignment(key)).map(|(key, text)| {
+        let typed = text.parse::<i64>().map(Value::from).or_else(|_| text.parse::<bool>().map(Value::from));
+        (key.clone(), typed.unwrap_or_else(|_| text.as_str().into()))
+    });
+    Some(values.collect::<BTreeMap<_, _>>()).filter(|values| !values.is_empty())
+}
+
+fn rates(quotas: BTreeMap<String, f64>) -> Rates {
+    let mut rates = Rates::default();
+    for (quota, rate) in quotas.into_iter().filter_map(|(name, rate)| Some((Quota::named(&name)?, rate))) {
+        // Strimzi wants whole numbers without a point.
+        *rates.get_mut(quota) = rate.to_string().parse::<Number>().ok();
+    }
+    rates
+}
+
+/// One rule for all operations that differ in nothing else.
+fn rules(acls: impl Iterator<Item = Acl>, with_principal: bool) -> Option<Vec<Rule>> {
+    let mut operations: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (resource, entry) in acls {
+        operations
+            .entry((entry.principal, resource, entry.permission, entry.host))
+            .or_default()
+            .push(Word(entry.operation));
+    }
+    let rules = operations.into_iter().map(|((principal, resource, permission, host), operations)| Rule {
+        principal: with_principal.then_some(principal),
+        permission: (permission != Permission::Allow).then_some(Word(permission)),
+        resource: RuleResource {
+            kind: Word(resource.kind),
+            name: (resource.kind != ResourceType::Cluster).then_some(resource.name),
+            pattern_type: (resource.pattern != PatternType::Literal).then_some(Word(resource.pattern)),
+        },
+        operation: None,
+        operations: Some(operations),
+        host: (host != ANY).then_some(host),
+    });
+    Some(rules.collect::<Vec<_>>()).filter(|rules| !rules.is_empty())
+}

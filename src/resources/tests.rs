@@ -1,0 +1,253 @@
+use std::path::Path;
+
+use super::files::Files;
+use super::plan::Plan;
+use super::present::{Present, PresentTopic};
+use super::{Configs, export};
+use crate::security::scram::Hash;
+use crate::types::TopicId;
+
+const ALICE: &str = "
+kind: KafkaUser
+metadata: {name: alice}
+spec:
+  authentication: {type: scram-sha-512}
+  quotas: {producerByteRate: 1024, requestPercentage: 12.5}
+  authorization:
+    type: simple
+    acls:
+      - {resource: {type: topic, name: or, patternType: prefix}, operations: [Read, Write]}
+      - {resource: {type: cluster}, operation: Alter, type: deny, host: 10.0.0.7}
+";
+
+const SETTINGS: &str = "
+kind: ClusterSettings
+spec:
+  config: {log.retention.ms: 1d}
+  quotas: [{clientId: '*', quotas: {consumerByteRate: 5}}, {ip: 10.0.0.7, quotas: {connectionCreationRate: 2}}]
+  acls: [{principal: 'User:*', resource: {type: transactionalId, name: '*'}, operations: [Describe]}]
+";
+
+fn files(text: &str) -> Files {
+    let mut files = Files::default();
+    files.add_text("f.yaml", Path::new("/nonexistent"), text.to_owned());
+    files
+}
+
+fn topic(name: &str, spec: &str) -> String {
+    format!("kind: KafkaTopic\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n---\n")
+}
+
+/// A cluster that is as the text says. Topics have one replica, and ids from 1 on.
+fn cluster(text: &str) -> Present {
+    let Files { wanted, errors, .. } = files(text);
+    assert_eq!(errors, []);
+    let topics = (1..).zip(wanted.topics).map(|(id, (name, topic))| {
+        let replicas = (0..topic.partitions.unwrap_or(1)).map(|partition| (partition, vec![1])).collect();
+        let id = TopicId::new(uuid::Uuid::from_u128(id)).unwrap();
+        (name, PresentTopic { id, is_internal: false, replicas, configs: topic.configs.unwrap_or_default() })
+    });
+    Present {
+        topics: topics.collect(),
+        users: wanted.users.into_keys().map(|user| (user, Hash::ALL.into())).collect(),
+        acls: wanted.acls,
+        quotas: wanted.quotas,
+        broker_configs: wanted.broker_configs,
+        ..Present::default()
+    }
+}
+
+fn plan(text: &str, present: &Present) -> Plan {
+    let files = files(text);
+    assert_eq!(files.errors, []);
+    Plan::new(&files.wanted, present)
+}
+
+fn lines(plan: &Plan) -> Vec<String> {
+    plan.changes.iter().map(ToString::to_string).collect()
+}
+
+/// Clusters have stored these subjects.
+#[test]
+fn plan_for_an_empty_cluster_has_a_line_for_each_thing() {
+    let text = topic("orders", "partitions: 6, config: {retention.ms: 1h}") + ALICE + "---" + SETTINGS;
+    let plan = plan(&text, &Present::default());
+    let expected = [
+        "+ all brokers, log.retention.ms: 86400000",
+        "+ topic orders: partitions=6 retention.ms=3600000",
+        "+ quota of address 10.0.0.7, connection_creation_rate: 2",
+        "+ quota of every client id, consumer_byte_rate: 5",
+        "+ quota of user alice, producer_byte_rate: 1024",
+        "+ quota of user alice, request_percentage: 12.5",
+        "+ rule for User:alice, deny Alter on cluster kafka-cluster from 10.0.0.7",
+        "+ rule for User:alice, allow Read on topic with prefix or",
+        "+ rule for User:alice, allow Write on topic with prefix or",
+        "+ rule for User:*, allow Describe on transactionalId *",
+        "+ user alice",
+    ];
+    assert_eq!(lines(&plan), expected);
+    assert!(plan.left().next().unwrap().error.as_ref().unwrap().contains("alice.password"));
+}
+
+#[test]
+fn listed_config_is_complete_and_a_missing_one_changes_nothing() {
+    let throttled = "leader.replication.throttled.replicas: '0:1'";
+    let present = cluster(&topic("t", &format!("config: {{retention.ms: 1, segment.ms: 2, {throttled}}}")));
+    let changed =
+        plan(&topic("t", "partitions: 2, replicas: 3, config: {retention.ms: 5, flush.ms: 7}"), &present);
+    let expected = [
+        "~ topic t, partitions: 1 -> 2",
+        "~ topic t, replicas: 1 -> 3",
+        "+ topic t, flush.ms: 7",
+        "~ topic t, retention.ms: 1 -> 5",
+        "- topic t, segment.ms: 2",
+    ];
+    assert_eq!(lines(&changed), expected);
+    let silent = plan(&topic("t", ""), &present);
+    assert!(
+        silent.changes.is_empty() && silent.notes[0].contains("keeps retention.ms, segment.ms:"),
+        "{silent:?}"
+    );
+}
+
+#[test]
+fn other_spellings_of_a_value_are_no_change() {
+    let config = "retention.ms: 604800000, cleanup.policy: 'compact,delete', min.cleanable.dirty.ratio: 0.5, preallocate: true";
+    let present = cluster(&topic("t", &format!("config: {{{config}}}")));
+    for retention in ["7d", "'604800000'", "6.048e+08"] {
+        let others =
+            "cleanup.policy: [compact, delete], min.cleanable.dirty.ratio: '0.50', preallocate: 'TRUE'";
+        assert_eq!(
+            lines(&plan(&topic("t", &format!("config: {{retention.ms: {retention}, {others}}}")), &present)),
+            [""; 0]
+        );
+    }
+}
+
+#[test]
+fn fewer_partitions_are_refused_with_the_reason() {
+    let plan = plan(&topic("t", "partitions: 2"), &cluster(&topic("t", "partitions: 3")));
+    assert!(plan.left().next().unwrap().error.as_ref().unwrap().contains("records would be lost"));
+}
+
+#[test]
+fn user_loses_the_rules_and_quotas_that_its_lists_lack() {
+    let less = ALICE.replace("[Read, Write]", "[Read]").replace(", requestPercentage: 12.5", "");
+    let expected = [
+        "- quota of user alice, request_percentage: 12.5",
+        "- rule for User:alice, allow Write on topic with prefix or",
+    ];
+    assert_eq!(lines(&plan(&less, &cluster(&format!("{ALICE}---{SETTINGS}")))), expected);
+}
+
+#[test]
+fn prune_removes_only_what_was_made_and_is_no_longer_listed() {
+    let topics = ["again", "by-hand", "listed", "made"].map(|name| topic(name, "")).concat();
+    let present = cluster(&(topics + ALICE + "---" + SETTINGS));
+    let id = |name: &str| present.topics[name].id.to_string();
+    let made = [
+        ("topic again", id("by-hand")),
+        ("topic listed", id("listed")),
+        ("topic made", id("made")),
+        ("user alice", String::new()),
+        ("quota of every client id, consumer_byte_rate", String::new()),
+    ];
+    let made: Configs = made.map(|(subject, id)| (subject.to_owned(), id)).into();
+    let (wanted, mut plan) = (files(&topic("listed", "")).wanted, Plan::default());
+    plan.prune(&wanted, &present, &made);
+    assert_eq!(
+        lines(&plan),
+        ["- user alice", "- quota of every client id, consumer_byte_rate: 5", "- topic made"]
+    );
+}
+
+#[test]
+fn export_describes_the_same_cluster() {
+    let names = ["orders", "Orders_EU", "orders.EU", "'007'", "'no'", "'1.10'", "'null'", "'-'"];
+    let text = names.map(|name| topic(name, "partitions: 2, config: {cleanup.policy: compact}")).concat()
+        + ALICE
+        + "---"
+        + SETTINGS;
+    let exported = export::export(cluster(&text)).unwrap();
+    assert_eq!(format!("{:?}", cluster(&exported)), format!("{:?}", cluster(&text)), "{exported}");
+    assert!(
+        exported.contains("topicName: Orders_EU") && exported.contains("producerByteRate: 1024\n"),
+        "{exported}"
+    );
+}
+
+#[test]
+fn fields_and_kinds_without_a_use_are_named() {
+    let text = "
+kind: List
+items:
+  - {kind: KafkaConnector, metadata: {name: c}}
+  - {kind: KafkaTopic, metadata: {name: off, annotations: {strimzi.io/managed: 'false'}}}
+  - kind: KafkaUser
+    metadata: {name: bob, namespace: kafka, labels: {strimzi.io/cluster: a}, uid: x, generation: 1, resourceVersion: '2'}
+    spec: {authentication: {type: tls-external}, template: {}, quotas: {consumerByteRate: 1}}
+    status: {username: CN=bob}
+";
+    let files = files(text);
+    let notes = files.notes().collect::<Vec<_>>().join("\n");
+    for unused in [
+        "kind KafkaConnector",
+        "managed: false",
+        "metadata.namespace",
+        "metadata.labels",
+        "spec.template",
+        "status",
+    ] {
+        assert!(notes.contains(&format!("{unused} (f.yaml)")), "{unused}: {notes}");
+    }
+    assert_eq!(lines(&plan(text, &Present::default())), ["+ quota of user CN=bob, consumer_byte_rate: 1"]);
+}
+
+#[test]
+fn wrong_documents_are_errors_that_name_the_place() {
+    let with_password =
+        |password: &str| ALICE.replace("scram-sha-512", &format!("scram-sha-512, password: {password}"));
+    for (text, why) in [
+        (topic("t", "partitons: 3"), "KafkaTopic t: spec.partitons is not a field: did you mean partitions?"),
+        (topic("t", "partitions: many"), "spec.partitions: invalid type"),
+        (topic("t", "partitions: 0"), "1 or more"),
+        (topic("t", "config: {retention.sm: 1}"), "did you mean retention.ms?"),
+        (topic("t", "config: {retention.ms: soon}"), "retention.ms is \"soon\""),
+        (topic("t", "config: {retention.ms: }"), "needs a text"),
+        (
+            topic("t", "") + "kind: KafkaTopic\nmetadata: {name: u}\nconfig: {}",
+            "config is in the wrong place",
+        ),
+        (topic("t", "").repeat(2), "topic t is described twice"),
+        (topic("a/b", ""), "a/b"),
+        ("kind: KafkaTopics".to_owned(), "did you mean KafkaTopic?"),
+        ("name: t".to_owned(), "document 1: it has no kind"),
+        ("kind: [".to_owned(), "line 1"),
+        ("kind: a\nkind: b".to_owned(), "duplicate"),
+        ("[".repeat(100_000), "f.yaml"),
+        (ALICE.replace("Write", "Wirte"), "\"Wirte\" is none of All, Read, Write"),
+        (ALICE.replace("1024", "0"), "greater than 0"),
+        (with_password("hunter2"), "does not stand in a manifest"),
+        (with_password("{valueFrom: {secretKeyRef: {name: s, key: k}}}"), "/nonexistent/s/k"),
+        (with_password("{valueFrom: {secretKeyRef: {name: .., key: k}}}"), "a path"),
+        (SETTINGS.replace("principal: 'User:*', ", ""), "needs a principal"),
+        (SETTINGS.replace("log.retention.ms: 1d", "ssl.key.password: hunter2"), "belongs into the file"),
+    ] {
+        let errors: String = files(&text).errors.iter().map(ToString::to_string).collect();
+        assert!(errors.contains(why) && !errors.contains("hunter2"), "{why}: {errors}");
+    }
+}
+
+#[test]
+fn mounted_config_map_is_read_once_with_the_passwords_beside_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("..2026_01_31");
+    std::fs::create_dir(&data).unwrap();
+    for (name, text) in [("users.yaml", ALICE), ("alice.password", "\u{feff}secret\r\n")] {
+        std::fs::write(data.join(name), text).unwrap();
+        std::os::unix::fs::symlink(data.join(name), folder.path().join(name)).unwrap();
+    }
+    let mut files = Files::default();
+    files.add_path(folder.path());
+    assert_eq!((files.errors, &files.wanted.users["alice"]), (vec![], &Some("secret".into())));
+}

@@ -1,0 +1,125 @@
+//! Options of other tools, and what commands do on a terminal.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use crate::program::{Broker, ketcd, run};
+
+#[test]
+fn options_of_kafkas_tools_work() {
+    let Some(broker) = Broker::start_with(&[]) else { return };
+    let run = |words: &str| {
+        run(&words.split(' ').chain(["--bootstrap-server", &broker.address]).collect::<Vec<_>>()).ok()
+    };
+    run("topic create --topic a --topic=b -t c -td --partitions 2 --replication-factor 1");
+    assert_eq!(run("topic list -o plain").lines().count(), 4);
+    broker.run_with(&["topic", "produce", "-t", "a", "--partition", "0"], "one\ntwo\n").ok();
+    assert_eq!(run("topic consume --topic a --from-beginning --max-messages 1 --group g"), "one\n");
+    assert!(run("group lag --group g -t a").contains("total lag: g 1"));
+}
+
+#[test]
+fn wrong_option_names_the_right_one() {
+    for (words, right) in [
+        ("topic list --zookeeper z:2181", "'--bootstrap'"),
+        ("topic consume a --offset 5", "'--from'"),
+        ("topic consume a --property print.key=true", "'--format'"),
+        ("topic produce a --property parse.key=true", "'--key-separator'"),
+        ("topic create a --partitons 5", "'--partitions'"),
+        ("topic --list", "'list'"),
+    ] {
+        let ended = run(&words.split(' ').collect::<Vec<_>>());
+        assert!(ended.code == 2 && ended.stderr.contains(right), "{words}: {ended:?}");
+    }
+}
+
+#[test]
+fn missing_topic_is_a_failure_and_not_worth_another_try() {
+    let broker = Broker::start();
+    for words in [
+        "topic delete nosuch -y",
+        "topic delete --id ASNFZ4mrze_-3LqYdlQyEA -y",
+        "topic alter nosuch -p 2",
+        "config describe --topic nosuch",
+    ] {
+        assert_eq!(broker.run(&words.split(' ').collect::<Vec<_>>()).code, 1, "{words}");
+    }
+}
+
+#[test]
+fn why_gives_the_same_answer_from_a_broker_as_from_etcd() {
+    let Some(broker) = Broker::start_with(&["--topic", "orders:2"]) else { return };
+    let from_etcd = || run(&["why", "orders-1", "--etcd", broker.etcd.as_ref().unwrap()]).ok();
+    // The audit trail is written after the change.
+    assert!((0..1_000).any(|_| from_etcd().contains("created topic orders")));
+    assert_eq!(broker.run(&["why", "orders-1"]).ok(), from_etcd());
+    assert!(broker.run(&["why", "orders-2"]).stderr.contains("has 2 partitions"));
+}
+
+#[test]
+fn file_of_variables_is_checked_as_variables() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("kafka.env");
+    let check = |listeners: &str| {
+        std::fs::write(
+            &file,
+            format!("# one\r\nexport KETCD_ETCD_ENDPOINTS='embedded'\r\nKAFKA_LISTENERS=\"{listeners}\"\r\n"),
+        )
+        .unwrap();
+        run(&["config", "check", file.to_str().unwrap()])
+    };
+    assert!(!check("PLAINTEXT://localhost:9092").ok().contains("KAFKA_LISTENERS"));
+    let wrong = check("PLAINTEXT://localhost:port");
+    assert!(wrong.code == 78 && wrong.stderr.contains("KAFKA_LISTENERS"), "{wrong:?}");
+}
+
+/// The lines of a running process up to the first one with `last`. Then it is killed.
+fn lines_until(mut child: Child, last: &str) -> String {
+    let (mut output, mut text) = (BufReader::new(child.stdout.take().unwrap()), String::new());
+    while !text.contains(last) && output.read_line(&mut text).unwrap() > 0 {}
+    child.kill().unwrap();
+    child.wait().unwrap();
+    text
+}
+
+#[test]
+fn start_screen_says_that_the_broker_has_joined_another_etcd() {
+    let Some(first) = Broker::start_with(&[]) else { return };
+    let (etcd, data) = (first.etcd.as_ref().unwrap(), tempfile::tempdir().unwrap());
+    let mut second = ketcd();
+    second
+        .args(["dev", "--port", "0", "--set", "node.id=7", "--data"])
+        .arg(data.path())
+        .env("KETCD_ETCD_ENDPOINTS", etcd);
+    let screen = lines_until(second.stdout(Stdio::piped()).spawn().unwrap(), "ready in");
+    assert!(
+        screen.contains("node 7 of the cluster") && screen.contains(etcd) && !screen.contains("embedded"),
+        "{screen}"
+    );
+}
+
+/// Runs commands on a terminal of 50 columns, with `script` of util-linux.
+fn on_terminal(broker: &Broker, commands: &str) -> Child {
+    let mut script = Command::new("script");
+    script.args(["-qec", &format!("stty cols 50 rows 24; {commands}"), "/dev/null"]);
+    script
+        .env("KETCD", env!("CARGO_BIN_EXE_ketcd"))
+        .env("KETCD_BROKERS", &broker.address)
+        .env("SHELL", "/bin/sh");
+    script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
+}
+
+#[test]
+fn on_a_terminal_tables_fit_and_a_consumer_says_that_it_waits() {
+    let name = "a-topic-with-a-name-that-is-wider-than-the-terminal";
+    let Some(broker) = Broker::start_with(&["--topic", name]) else { return };
+    let table = lines_until(on_terminal(&broker, "$KETCD topic list"), "ok");
+    assert!(table.contains('…') && table.lines().all(|line| line.chars().count() <= 50), "{table}");
+    assert!(broker.run(&["topic", "list"]).ok().contains(name));
+    broker.run_with(&["topic", "produce", name], "one\n").ok();
+    let read = lines_until(
+        on_terminal(&broker, &format!("exec $KETCD topic consume {name} --from start")),
+        "waiting",
+    );
+    assert!(read.starts_with("one\r\nat the end of a-topic"), "{read}");
+}

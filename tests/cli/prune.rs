@@ -1,0 +1,48 @@
+//! `ketcd apply --prune`, and topics that a broker creates when it starts.
+
+use crate::program::{Broker, run};
+
+fn topics(names: &[&str]) -> String {
+    names.iter().map(|name| format!("---\nkind: KafkaTopic\nmetadata: {{name: {name}}}\n")).collect()
+}
+
+fn listed(broker: &Broker) -> Vec<String> {
+    let listed = broker.run(&["topic", "list", "-o", "plain"]).ok();
+    listed.lines().map(|line| line.split('\t').take(2).collect::<Vec<_>>().join(":")).collect()
+}
+
+#[test]
+fn prune_deletes_only_what_this_owner_has_made_and_asks_first() {
+    let Some(broker) = Broker::start_with(&["--topic", "before"]) else { return };
+    let apply = |more: &[&str], names: &[&str]| {
+        broker.run_with(&[&["apply", "-f", "-"], more].concat(), &topics(names))
+    };
+    apply(&[], &["again", "before", "listed", "made"]).ok();
+    apply(&["--owner", "others"], &["theirs"]).ok();
+    broker.run(&["topic", "delete", "again", "--yes"]).ok();
+    broker.run(&["topic", "create", "again"]).ok();
+    assert_eq!(apply(&[], &["listed"]).ok(), "");
+    let dry = apply(&["--prune", "--dry-run"], &["listed"]);
+    assert_eq!((dry.code, dry.stdout.as_str()), (3, "- topic made\n"));
+    let unasked = apply(&["--prune"], &["listed", "new"]);
+    assert!(unasked.code == 2 && unasked.stderr.contains("no longer list:\n  - topic made"), "{unasked:?}");
+    assert_eq!(apply(&["--prune", "--yes"], &[]).code, 1, "an empty input is a mistake");
+    assert_eq!(listed(&broker).len(), 5);
+    assert_eq!(apply(&["--prune", "--yes"], &["listed"]).ok(), "- topic made\n");
+    assert_eq!(listed(&broker), ["again:1", "before:1", "listed:1", "theirs:1"]);
+}
+
+#[test]
+fn topics_of_the_options_exist_when_the_broker_is_ready_and_a_refused_one_is_a_problem() {
+    let Some(broker) = Broker::start_with(&["--topic", "orders:6,state:1:1:compact", "--topic", "wide:1:3"])
+    else {
+        return;
+    };
+    assert_eq!(listed(&broker), ["orders:6", "state:1"]);
+    assert!(broker.run(&["topic", "describe", "state"]).ok().contains("cleanup.policy  compact"));
+    assert!(
+        broker.run(&["cluster", "health"]).stdout.contains("topic wide of create.topics is not created yet")
+    );
+    let wrong = run(&["dev", "--ephemeral", "--port", "0", "--topic", "orders:six"]);
+    assert!(wrong.code == 78 && wrong.stderr.contains("\"six\" is not a number"), "{wrong:?}");
+}

@@ -1,0 +1,101 @@
+//! Deleted topics that come back.
+
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use crate::program::Broker;
+
+fn ok(broker: &Broker, words: &str) -> String {
+    broker.run(&words.split(' ').collect::<Vec<_>>()).ok()
+}
+
+fn until(what: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !holds() {
+        assert!(Instant::now() < deadline, "never came: {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// A deleted topic `orders`: partition 0 has the records b, c and d from offset 1 on, partition 1 never had any. Two groups have read b.
+fn with_deleted_topic() -> Option<Broker> {
+    let broker = Broker::with_data()?;
+    ok(&broker, "config set delete.undo.ms=1h");
+    ok(&broker, "topic create orders -p 2 -c retention.ms=123456789");
+    broker.run_with(&["topic", "produce", "orders", "--partition", "0"], "a\nb\nc\nd\n").ok();
+    ok(&broker, "topic trim orders --partition 0 --before 1 --yes");
+    for group in ["calm", "busy"] {
+        assert_eq!(ok(&broker, &format!("topic consume orders --group {group} --from start -n 1")), "b\n");
+    }
+    ok(&broker, "topic delete orders --yes");
+    Some(broker)
+}
+
+fn kept_logs(broker: &Broker) -> usize {
+    let entries = std::fs::read_dir(broker.data().unwrap()).unwrap();
+    entries
+        .filter(|entry| entry.as_ref().unwrap().file_name().to_str().unwrap().starts_with("orders-"))
+        .count()
+}
+
+#[test]
+fn topic_comes_back_with_records_configuration_and_offsets_after_a_crash() {
+    let Some(broker) = with_deleted_topic() else { return };
+    let broker = broker.kill_and_restart();
+    assert_eq!(broker.run(&["topic", "list", "-o", "json"]).json(), json!([]));
+    assert_eq!(broker.run(&["topic", "strays", "-o", "json"]).json(), json!([]));
+    assert!(!ok(&broker, "group lag").contains("orders"));
+    ok(&broker, "cluster health");
+    let deleted = broker.run(&["topic", "list", "--deleted", "-o", "json"]).json();
+    assert_eq!((&deleted[0]["name"], &deleted[0]["partitions"]), (&json!("orders"), &json!(2)));
+
+    ok(&broker, "topic undelete orders");
+    let topic = &broker.run(&["topic", "describe", "orders", "-o", "json"]).json()[0];
+    assert_eq!((&topic["id"], &topic["configs"]), (&deleted[0]["id"], &json!({"retention.ms": "123456789"})));
+    broker.run_with(&["topic", "produce", "orders", "--partition", "0"], "e\n").ok();
+    assert_eq!(ok(&broker, "topic consume orders --from start -e"), "b\nc\nd\ne\n");
+    assert_eq!(ok(&broker, "topic consume orders --group calm -e"), "c\nd\ne\n");
+    assert_eq!(broker.run(&["topic", "undelete", "orders"]).code, 1);
+
+    ok(&broker, "topic delete orders --yes");
+    ok(&broker, "topic undelete orders");
+    assert_eq!(ok(&broker, "topic consume orders --group busy -e"), "c\nd\ne\n");
+}
+
+#[test]
+fn topic_comes_back_beside_a_newer_one_with_the_offsets_of_groups_that_did_not_read_that() {
+    let Some(broker) = with_deleted_topic() else { return };
+    broker.run_with(&["topic", "produce", "orders"], "new\n").ok();
+    assert_eq!(ok(&broker, "topic consume orders --group busy --from start -e"), "new\n");
+    let taken = broker.run(&["topic", "undelete", "orders"]);
+    assert!(taken.code == 1 && taken.stderr.contains("--as orders-before"), "{taken:?}");
+    ok(&broker, "topic undelete orders --as before");
+    until("the offset has the new name", || ok(&broker, "group lag calm").contains("before"));
+    let broker = broker.kill_and_restart();
+    assert_eq!(ok(&broker, "topic consume before --group calm -e"), "c\nd\n");
+    assert_eq!(ok(&broker, "topic consume before --group busy --from start -e"), "b\nc\nd\n");
+    assert_eq!(ok(&broker, "topic consume orders --group calm --from start -e"), "new\n");
+}
+
+#[test]
+fn deletion_with_now_leaves_nothing_of_that_name() {
+    let Some(broker) = with_deleted_topic() else { return };
+    for exists in [false, true] {
+        if exists {
+            broker.run_with(&["topic", "produce", "orders"], "new\n").ok();
+        }
+        ok(&broker, "topic delete orders --now --yes");
+        assert_eq!(broker.run(&["topic", "list", "--deleted", "-o", "json"]).json(), json!([]));
+        until("the logs are gone", || kept_logs(&broker) == 0);
+    }
+}
+
+#[test]
+fn logs_are_deleted_when_the_time_is_over() {
+    let Some(broker) = Broker::start_with(&["--set", "delete.undo.ms=1"]) else { return };
+    broker.run_with(&["topic", "produce", "orders"], "a\n").ok();
+    ok(&broker, "topic delete orders --yes");
+    until("the logs are gone", || kept_logs(&broker) == 0);
+    assert_eq!(broker.run(&["topic", "undelete", "orders"]).code, 1);
+}

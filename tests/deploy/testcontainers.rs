@@ -1,0 +1,183 @@
+//! What the modules of Testcontainers do with an image, in a root folder with the files of the image `kafka`: they set variables, write a
+//! start script, and wait for a line. No container engine is needed; the programs in `/usr` are those of this machine.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use crate::skip::skip;
+
+/// Enters the root folder `$1`, with the program `$2`. The shell is process 1, runs the start script, and takes commands like `docker exec`.
+const ENTER: &str = r#"
+set -e
+cd "$1"
+ip link set lo up
+hostname container
+mkdir -p dev proc tmp home/appuser var/lib/kafka/data
+echo "127.0.0.1 localhost container" >etc/hosts
+mv usr/local/bin .bin
+touch .bin/ketcd
+for folder in usr dev proc; do mount --rbind "/$folder" "$folder"; done
+mount --bind .bin usr/local/bin
+mount --bind "$2" usr/local/bin/ketcd
+ln -s usr/bin usr/lib usr/lib64 .
+exec chroot . sh -c 'cd /home/appuser; "$SHELL" /start </dev/null & exec sh' 2>&1
+"#;
+
+const COMMON: &str = "KAFKA_INTER_BROKER_LISTENER_NAME=BROKER KAFKA_BROKER_ID=1 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1 \
+    KAFKA_LOG_FLUSH_INTERVAL_MESSAGES=9223372036854775807 KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=0";
+const KRAFT: &str = "KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092,CONTROLLER://0.0.0.0:9094 KAFKA_NODE_ID=1 \
+    KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT KAFKA_PROCESS_ROLES=broker,controller \
+    KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER KAFKA_CONTROLLER_QUORUM_VOTERS=1@localhost:9094";
+const ZOOKEEPER: &str = "KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092 KAFKA_ZOOKEEPER_CONNECT=localhost:2181 \
+    KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT";
+
+// The parts of the start scripts.
+const ADVERTISE: &str =
+    "export KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9093,BROKER://$(hostname -i):9092";
+const START_ZOOKEEPER: &str =
+    "echo clientPort=2181 >zookeeper.properties\nzookeeper-server-start zookeeper.properties &";
+const FORMAT: &str = r#"sed -i /KAFKA_ZOOKEEPER_CONNECT/d /etc/confluent/docker/configure
+echo 'kafka-storage format --ignore-formatted -t "$(kafka-storage random-uuid)" -c /etc/kafka/kafka.properties' >>/etc/confluent/docker/configure"#;
+const NO_CHECKS: &str = "echo '' >/etc/confluent/docker/ensure";
+const READ_CONFIG: &str = ". /etc/confluent/docker/bash-config";
+const STEPS: &str = "/etc/confluent/docker/configure\n/etc/confluent/docker/launch";
+const RUN_CONFLUENT: &str = "/etc/confluent/docker/run";
+
+// What the modules wait for.
+const RUNNING: &str = "Transitioning from RECOVERY to RUNNING";
+const SERVER_STARTED: &str = "Kafka Server started";
+const ID_STARTED: &str = "[KafkaServer id=1] started";
+
+/// Copies what the stage `kafka` of the Dockerfile copies from the repository.
+fn copy_files_of_image(root: &Path) {
+    let dockerfile = std::fs::read_to_string("deploy/Dockerfile").unwrap();
+    let stage = dockerfile.split("\nFROM ").find(|stage| stage.contains(" AS kafka\n")).unwrap();
+    for (from, to) in stage.lines().filter_map(|line| line.strip_prefix("COPY deploy/")?.split_once(" /")) {
+        std::fs::create_dir_all(root.join(to).parent().unwrap()).unwrap();
+        assert!(
+            Command::new("cp")
+                .arg("-r")
+                .arg(format!("deploy/{from}"))
+                .arg(root.join(to))
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+}
+
+/// Runs a start script. Each step is a command and the line to wait for after it. In the end, a group must get a record.
+fn assert_serves(shell: &str, variables: &[&str], script: &[&str], steps: &[(&str, &str)]) {
+    let namespaces = || {
+        let mut command = Command::new("timeout");
+        command.args([
+            "--signal=KILL",
+            "100",
+            "unshare",
+            "--net",
+            "--uts",
+            "--pid",
+            "--fork",
+            "--kill-child",
+            "--mount-proc",
+        ]);
+        command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
+        command
+    };
+    if !namespaces().arg("true").status().is_ok_and(|status| status.success()) {
+        return skip("unshare cannot make namespaces here");
+    }
+    let root = tempfile::tempdir().unwrap();
+    copy_files_of_image(root.path());
+    std::fs::write(root.path().join("start"), script.join("\n")).unwrap();
+    let variables =
+        [COMMON].iter().chain(variables).flat_map(|all| all.split(' ')).filter_map(|one| one.split_once('='));
+    let mut container = namespaces()
+        .args(["sh", "-c", ENTER, "enter"])
+        .args([root.path(), Path::new(env!("CARGO_BIN_EXE_ketcd"))])
+        .env_clear()
+        .envs([("PATH", "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"), ("SHELL", shell)])
+        .envs(variables)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let (mut exec, mut log) = (container.stdin.take().unwrap(), String::new());
+    let mut lines = BufReader::new(container.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let client = "echo works | ketcd topic produce t -b localhost:9093 && \
+        ketcd topic consume t -g g --from start -e -f 'it %s\\n' -b localhost:9093 || exit";
+    for (command, awaited) in steps.iter().chain([&(client, "it works")]) {
+        writeln!(exec, "{command}").unwrap();
+        while !log.contains(awaited) {
+            log += &(lines.next().unwrap_or_else(|| panic!("no {awaited:?} in:\n{log}")) + "\n");
+        }
+    }
+    // Process 1 ends, and all others with it.
+    drop(exec);
+    container.wait().unwrap();
+}
+
+#[test]
+fn go_starts_confluent_local() {
+    let rest = "KAFKA_REST_BOOTSTRAP_SERVERS=PLAINTEXT://0.0.0.0:9093";
+    assert_serves(
+        "bash",
+        &[KRAFT, rest],
+        &[READ_CONFIG, ADVERTISE, FORMAT, NO_CHECKS, STEPS],
+        &[("", RUNNING)],
+    );
+}
+
+#[test]
+fn python_starts_cp_kafka_with_and_without_zookeeper() {
+    assert_serves("sh", &[ZOOKEEPER], &[START_ZOOKEEPER, ADVERTISE, READ_CONFIG, STEPS], &[("", ID_STARTED)]);
+    let id = "CLUSTER_ID=MkU3OEVBNTcwNTJENDM2Qk";
+    assert_serves("sh", &[KRAFT, id], &[FORMAT, ADVERTISE, READ_CONFIG, STEPS], &[("", SERVER_STARTED)]);
+}
+
+#[test]
+fn node_starts_cp_kafka_and_finds_the_port_of_zookeeper_open() {
+    let variables = [ZOOKEEPER, "KAFKA_CONFLUENT_SUPPORT_METRICS_ENABLE=false"];
+    let steps = [
+        ("", ID_STARTED),
+        ("bash -c '</dev/tcp/localhost/2181' && echo port is open || exit", "port is open"),
+    ];
+    assert_serves("bash", &variables, &[ADVERTISE, NO_CHECKS, START_ZOOKEEPER, RUN_CONFLUENT], &steps);
+}
+
+#[test]
+fn java_and_node_start_cp_kafka_without_zookeeper() {
+    let id = "CLUSTER_ID=4L6g3nShT-eMCtK--X86sw";
+    assert_serves("bash", &[KRAFT, id], &[ADVERTISE, NO_CHECKS, FORMAT, RUN_CONFLUENT], &[("", RUNNING)]);
+    assert_serves("bash", &[KRAFT, id], &[ADVERTISE, RUN_CONFLUENT], &[("", RUNNING)]);
+}
+
+#[test]
+fn java_and_rust_start_apache_kafka() {
+    let id = "CLUSTER_ID=5L6g3nShT-eMCtK--X86sw";
+    assert_serves(
+        "bash",
+        &[KRAFT, id],
+        &[ADVERTISE, "/etc/kafka/docker/run"],
+        &[("", RUNNING), ("", SERVER_STARTED)],
+    );
+}
+
+#[test]
+fn dotnet_starts_both_with_a_comma_after_the_last_listener() {
+    let advertise = format!("{ADVERTISE},");
+    assert_serves("bash", &[KRAFT], &[&advertise, "exec /etc/kafka/docker/run"], &[("", RUNNING)]);
+    let script = [NO_CHECKS, START_ZOOKEEPER, &advertise, "exec /etc/confluent/docker/run"];
+    assert_serves("bash", &[ZOOKEEPER], &script, &[("", ID_STARTED)]);
+}
+
+#[test]
+fn rust_starts_cp_kafka_and_then_changes_the_advertised_address() {
+    // Nothing listens at the first address.
+    let variables = [ZOOKEEPER, "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:1,BROKER://localhost:9092"];
+    let alter = "(kafka-configs --alter --bootstrap-server 0.0.0.0:9092 --entity-type brokers --entity-name 1 \
+        --add-config 'advertised.listeners=[PLAINTEXT://127.0.0.1:9093,BROKER://localhost:9092]' >/dev/null) || exit";
+    let steps = [("", "Creating new log file"), (alter, "Checking need to trigger auto leader balancing")];
+    assert_serves("bash", &variables, &[START_ZOOKEEPER, READ_CONFIG, STEPS], &steps);
+}
