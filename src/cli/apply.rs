@@ -18,8 +18,9 @@ Examples:
   ketcd apply -f topics.yaml -f users.yaml
   ketcd apply -f kafka/ --prune --owner billing
 
-Documents are Strimzi's KafkaTopic and KafkaUser, and ClusterSettings; ketcd export shows them. A password is in the file USER.password
-beside the manifest. A topic's config and a user's acls and quotas lose what the files lack; all else stays without --prune.")]
+Documents are Strimzi's KafkaTopic and KafkaUser, and ClusterSettings; ketcd export shows them.
+A password is in the file USER.password beside the manifest.
+A topic's config and a user's acls and quotas lose what the files lack.")]
 pub struct ApplyArgs {
     /// File, folder with *.yaml, *.yml and *.json, or - for stdin (repeatable)
     #[arg(short = 'f', long = "file", visible_alias = "filename", value_name = "PATH", required = true)]
@@ -170,7 +171,7 @@ fn summary(plan: &Plan, dry_run: bool) -> Outcome {
         return Err(CliError::failure(format!("{left} of {all} {verb}:{}", lines.collect::<String>())));
     }
     match (plan.changes.is_empty(), dry_run) {
-        (true, _) => eprintln!("no changes: the cluster is as the files say"),
+        (true, _) => eprintln!("no changes"),
         (false, false) => eprintln!("made {all}"),
         (false, true) => {
             eprintln!("dry run: {all} would be made");

@@ -131,9 +131,10 @@ pub fn in_file(text: &str) -> Option<BTreeMap<String, String>> {
         let is_name = name
             .bytes()
             .all(|letter| letter.is_ascii_uppercase() || letter.is_ascii_digit() || letter == b'_');
-        let unquoted =
-            ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
-        is_name.then(|| (name.to_owned(), unquoted.unwrap_or(value).to_owned()))
+        let quoted =
+            ['"', '\''].into_iter().find_map(|quote| Some(value.strip_prefix(quote)?.rsplit_once(quote)?.0));
+        let bare = value.split_once(" #").map_or(value, |(value, _comment)| value.trim_end());
+        is_name.then(|| (name.to_owned(), quoted.unwrap_or(bare).to_owned()))
     });
     variables.collect()
 }

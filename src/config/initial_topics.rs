@@ -1,6 +1,7 @@
 //! Reads `create.topics`, which has the format of `KAFKA_CREATE_TOPICS` in the image `wurstmeister/kafka`.
 
 use super::merge::Settings;
+use super::origin::Origin;
 use super::problem::Problem;
 use crate::types::TopicName;
 
@@ -17,8 +18,13 @@ pub struct InitialTopic {
 }
 
 pub(super) fn read(settings: &Settings, problems: &mut Vec<Problem>) -> Vec<InitialTopic> {
+    let origin = settings.origin(KEY);
+    // Kafka's images start whatever this variable has.
+    let is_of_kafka = matches!(&origin, Origin::Env { name } if name.starts_with("KAFKA_"));
     parse(&settings.text(KEY).unwrap_or_default()).unwrap_or_else(|why| {
-        let problem = Problem::error(format!("{KEY} {why}")).at(&settings.origin(KEY));
+        let problem = Problem::error_if(!is_of_kafka, format!("{KEY} {why}"))
+            .at(&origin)
+            .detail("none of its topics is created");
         problems.push(problem.help(format!("{KEY}=orders:6:1,state:1:1:compact")));
         Vec::new()
     })
@@ -28,7 +34,7 @@ fn parse(text: &str) -> Result<Vec<InitialTopic>, String> {
     let mut topics: Vec<InitialTopic> = Vec::new();
     // No name has one of these, so the image's variable for the separator is not needed.
     for entry in text
-        .split(|letter: char| ",;".contains(letter) || letter.is_whitespace())
+        .split(|letter: char| ",;|".contains(letter) || letter.is_whitespace())
         .filter(|entry| !entry.is_empty())
     {
         match topics.last_mut().and_then(|topic| topic.cleanup_policy.as_mut()) {

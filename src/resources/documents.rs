@@ -246,10 +246,11 @@ pub fn split(text: &str) -> Result<Vec<Value>, String> {
 
 /// Reads a document, and the paths of its fields that have no use here.
 pub fn read<S: DeserializeOwned>(document: &Value) -> Result<(Document<S>, Vec<String>), String> {
-    let mut unused = Vec::new();
+    let (mut document, mut unused) = (document.clone(), Vec::new());
+    unquote_numbers(&mut document);
     // `?` is a step into an `Option`.
     let mut note = |path: serde_ignored::Path<'_>| unused.push(path.to_string().replace(".?", ""));
-    let read = serde_path_to_error::deserialize(serde_ignored::Deserializer::new(document, &mut note));
+    let read = serde_path_to_error::deserialize(serde_ignored::Deserializer::new(&document, &mut note));
     for path in &unused {
         let name = path.rsplit('.').next().unwrap_or_default();
         if FIELDS.split(' ').any(|field| field == name) {
@@ -260,6 +261,24 @@ pub fn read<S: DeserializeOwned>(document: &Value) -> Result<(Document<S>, Vec<S
         }
     }
     Ok((read.map_err(|error| error.to_string())?, unused))
+}
+
+/// Templates write `partitions: "6"`.
+fn unquote_numbers(value: &mut Value) {
+    let is_number =
+        |name: &str| ["partitions", "replicas", "Rate", "Percentage"].iter().any(|end| name.ends_with(end));
+    match value {
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                match field.as_str().filter(|_| is_number(name)).and_then(|text| text.parse().ok()) {
+                    Some(number) => *field = Value::Number(number),
+                    None => unquote_numbers(field),
+                }
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(unquote_numbers),
+        _ => {}
+    }
 }
 
 /// A document as YAML, without the fields that have no value.

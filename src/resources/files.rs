@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use strsim::osa_distance;
 
 use super::Wanted;
 use super::documents::{self, AuthenticationKind, SETTINGS, TOPIC, USER, UserSpec};
-use crate::config::registry::misspelt;
 use crate::security::{Secret, password_in_first_line};
 use crate::sys::read;
 
@@ -98,11 +98,13 @@ impl Files {
 
     fn add_document(&mut self, file: &str, folder: &Path, document: &Value) -> Result<(), String> {
         let kinds = [TOPIC, USER, SETTINGS];
-        let kind =
-            field(document, "/kind").ok_or_else(|| format!("it has no kind: write {}", kinds.join(", ")))?;
+        let kind = field(document, "/kind")
+            .ok_or_else(|| format!("it has no kind: write one of {}", kinds.join(", ")))?;
         let managed = document.pointer("/metadata/annotations/strimzi.io~1managed");
-        if managed.is_some_and(|managed| managed == "false" || managed == false) {
+        if kind == TOPIC && managed.is_some_and(|managed| managed == "false" || managed == false) {
             self.note(file, format!("a {kind} with strimzi.io/managed: false"));
+            let name = field(document, "/spec/topicName").or(field(document, "/metadata/name"));
+            self.wanted.unmanaged.extend(name.map(str::to_owned));
             return Ok(());
         }
         match kind {
@@ -115,13 +117,18 @@ impl Files {
                 let (_, spec) = self.read(file, document)?;
                 self.wanted.add_settings(spec)
             }
-            _ => match misspelt(kind, kinds.into_iter()) {
-                Some(meant) => Err(format!("{kind} is not a kind: did you mean {meant}?")),
-                None => {
-                    self.note(file, format!("kind {kind}"));
-                    Ok(())
-                }
-            },
+            // With --prune, what a misspelt kind hides would be deleted.
+            _ if !kind.is_ascii()
+                || kinds
+                    .iter()
+                    .any(|known| osa_distance(&known.to_lowercase(), &kind.to_lowercase()) <= 2) =>
+            {
+                Err(format!("{kind} is not a kind: write one of {}", kinds.join(", ")))
+            }
+            _ => {
+                self.note(file, format!("kind {kind}"));
+                Ok(())
+            }
         }
     }
 

@@ -144,7 +144,9 @@ impl Plan {
         }
         for (name, topic) in present.topics.iter().filter(|(name, _)| !wanted.topics.contains_key(*name)) {
             // Somebody else may have made another topic of that name.
-            if made.get(&topic_subject(name)) == Some(&topic.id.to_string()) {
+            if made.get(&topic_subject(name)) == Some(&topic.id.to_string())
+                && !wanted.unmanaged.contains(name)
+            {
                 all.add(Action::Remove, topic_subject(name), Step::DeleteTopic(topic.id));
             }
         }

@@ -94,7 +94,7 @@ fn listed_config_is_complete_and_a_missing_one_changes_nothing() {
     let throttled = "leader.replication.throttled.replicas: '0:1'";
     let present = cluster(&topic("t", &format!("config: {{retention.ms: 1, segment.ms: 2, {throttled}}}")));
     let changed =
-        plan(&topic("t", "partitions: 2, replicas: 3, config: {retention.ms: 5, flush.ms: 7}"), &present);
+        plan(&topic("t", "partitions: '2', replicas: 3, config: {retention.ms: 5, flush.ms: 7}"), &present);
     let expected = [
         "~ topic t, partitions: 1 -> 2",
         "~ topic t, replicas: 1 -> 3",
@@ -142,18 +142,20 @@ fn user_loses_the_rules_and_quotas_that_its_lists_lack() {
 
 #[test]
 fn prune_removes_only_what_was_made_and_is_no_longer_listed() {
-    let topics = ["again", "by-hand", "listed", "made"].map(|name| topic(name, "")).concat();
+    let topics = ["again", "by-hand", "listed", "made", "off"].map(|name| topic(name, "")).concat();
     let present = cluster(&(topics + ALICE + "---" + SETTINGS));
     let id = |name: &str| present.topics[name].id.to_string();
     let made = [
         ("topic again", id("by-hand")),
         ("topic listed", id("listed")),
         ("topic made", id("made")),
+        ("topic off", id("off")),
         ("user alice", String::new()),
         ("quota of every client id, consumer_byte_rate", String::new()),
     ];
     let made: Configs = made.map(|(subject, id)| (subject.to_owned(), id)).into();
-    let (wanted, mut plan) = (files(&topic("listed", "")).wanted, Plan::default());
+    let off = "kind: KafkaTopic\nmetadata: {name: off, annotations: {strimzi.io/managed: 'false'}}";
+    let (wanted, mut plan) = (files(&(topic("listed", "") + off)).wanted, Plan::default());
     plan.prune(&wanted, &present, &made);
     assert_eq!(
         lines(&plan),
@@ -220,7 +222,8 @@ fn wrong_documents_are_errors_that_name_the_place() {
         ),
         (topic("t", "").repeat(2), "topic t is described twice"),
         (topic("a/b", ""), "a/b"),
-        ("kind: KafkaTopics".to_owned(), "did you mean KafkaTopic?"),
+        ("kind: KafkaTopics".to_owned(), "is not a kind"),
+        ("kind: KAFKATOPIC".to_owned(), "is not a kind"),
         ("name: t".to_owned(), "document 1: it has no kind"),
         ("kind: [".to_owned(), "line 1"),
         ("kind: a\nkind: b".to_owned(), "duplicate"),

@@ -21,6 +21,8 @@ use crate::types::quota::{Quota, QuotaEntity, QuotaName};
 #[derive(Debug, Default, PartialEq)]
 pub struct Wanted {
     pub topics: BTreeMap<String, WantedTopic>,
+    /// Topics that are listed, and must be left alone.
+    pub unmanaged: BTreeSet<String>,
     /// Users with SCRAM credentials. `None`: no file has the password.
     pub users: BTreeMap<String, Option<Secret>>,
     pub acls: BTreeSet<Acl>,

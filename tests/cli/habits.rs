@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use crate::program::{Broker, ketcd, run};
+use crate::program::{Broker, ketcd, run, until};
 
 #[test]
 fn options_of_kafkas_tools_work() {
@@ -51,7 +51,7 @@ fn why_gives_the_same_answer_from_a_broker_as_from_etcd() {
     let Some(broker) = Broker::start_with(&["--topic", "orders:2"]) else { return };
     let from_etcd = || run(&["why", "orders-1", "--etcd", broker.etcd.as_ref().unwrap()]).ok();
     // The audit trail is written after the change.
-    assert!((0..1_000).any(|_| from_etcd().contains("created topic orders")));
+    until("the creation is in the trail", || from_etcd().contains("created topic orders"));
     assert_eq!(broker.run(&["why", "orders-1"]).ok(), from_etcd());
     assert!(broker.run(&["why", "orders-2"]).stderr.contains("has 2 partitions"));
 }
@@ -63,7 +63,9 @@ fn file_of_variables_is_checked_as_variables() {
     let check = |listeners: &str| {
         std::fs::write(
             &file,
-            format!("# one\r\nexport KETCD_ETCD_ENDPOINTS='embedded'\r\nKAFKA_LISTENERS=\"{listeners}\"\r\n"),
+            format!(
+                "# one\r\nexport KETCD_ETCD_ENDPOINTS=embedded # two\r\nKAFKA_LISTENERS=\"{listeners}\"\r\n"
+            ),
         )
         .unwrap();
         run(&["config", "check", file.to_str().unwrap()])

@@ -1,6 +1,6 @@
-//! `ketcd apply --prune`, and topics that a broker creates when it starts.
+//! `ketcd apply --prune`, and what a broker creates by itself.
 
-use crate::program::{Broker, run};
+use crate::program::{Broker, run, until};
 
 fn topics(names: &[&str]) -> String {
     names.iter().map(|name| format!("---\nkind: KafkaTopic\nmetadata: {{name: {name}}}\n")).collect()
@@ -45,4 +45,21 @@ fn topics_of_the_options_exist_when_the_broker_is_ready_and_a_refused_one_is_a_p
     );
     let wrong = run(&["dev", "--ephemeral", "--port", "0", "--topic", "orders:six"]);
     assert!(wrong.code == 78 && wrong.stderr.contains("\"six\" is not a number"), "{wrong:?}");
+}
+
+#[test]
+fn controller_needs_no_rights_to_apply_its_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let rule = "{principal: 'User:*', resource: {type: topic, name: open}, operations: [Describe]}";
+    let text = topics(&["closed", "open"]) + &format!("---\nkind: ClusterSettings\nspec: {{acls: [{rule}]}}");
+    std::fs::write(folder.path().join("all.yaml"), text).unwrap();
+    let path = format!("resources.path={}", folder.path().display());
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let Some(broker) = Broker::start_with(&["--set", &path, "--set", authorizer]) else { return };
+    until("the rule is there", || listed(&broker) == ["open:1"]);
+    assert_eq!(
+        broker.run_with(&["apply", "-f", "-"], &topics(&["mine"])).code,
+        1,
+        "a client has only that right"
+    );
 }

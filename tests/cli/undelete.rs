@@ -1,21 +1,11 @@
 //! Deleted topics that come back.
 
-use std::time::{Duration, Instant};
-
 use serde_json::json;
 
-use crate::program::Broker;
+use crate::program::{Broker, until};
 
 fn ok(broker: &Broker, words: &str) -> String {
     broker.run(&words.split(' ').collect::<Vec<_>>()).ok()
-}
-
-fn until(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !holds() {
-        assert!(Instant::now() < deadline, "never came: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// A deleted topic `orders`: partition 0 has the records b, c and d from offset 1 on, partition 1 never had any. Two groups have read b.

@@ -115,7 +115,7 @@ impl Server {
             "",
         );
         self.until(&format!("topic describe {topic} -o plain"), |text| {
-            text.matches("\t0\t0\t0\t").count() == partitions
+            text.lines().filter(|line| line.split('\t').nth(5) == Some("0")).count() == partitions
         });
     }
 }

@@ -164,7 +164,8 @@ fn other_variables_are_ignored_listed_or_named_in_a_warning() {
         ("KAFKA_HEAP_OPTS", "-Xmx1G"),
         ("KAFKA_LISTENER_NAME_IN_MAX_CONNECTIONS", "5"),
         ("KAFKA_LISTENER_NAME_OUT__SSL_SSL_KEYSTORE_TYPE", "PEM"),
-        ("KAFKA_CREATE_TOPICS", "a:1:1"),
+        ("KAFKA_CREATE_TOPICS", "a:one"),
+        ("KAFKA_BANNER", "a"),
         ("KAFKA_CLIENT_USERS", "ann"),
     ])
     .unwrap();
@@ -178,9 +179,10 @@ fn other_variables_are_ignored_listed_or_named_in_a_warning() {
         assert!(ignored.iter().any(|one| one == name), "{name} is not in {ignored:?}");
     }
     let report = warnings(&config);
-    assert!(report.contains("KAFKA_CREATE_TOPICS is not a key of Kafka or ketcd"), "{report}");
+    assert!(report.contains("KAFKA_BANNER is not a key of Kafka or ketcd"), "{report}");
+    assert!(report.contains("create.topics has \"a:one\""), "{report}");
     assert!(report.contains("KAFKA_CLIENT_USERS has no effect without KAFKA_CLIENT_PASSWORDS"), "{report}");
-    assert_eq!(config.warnings().len(), 2, "{report}");
+    assert_eq!(config.warnings().len(), 3, "{report}");
 }
 
 #[test]
