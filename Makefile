@@ -5,7 +5,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process clients groups-long sim sim-transactions sim-bugs cluster chaos bank torture steps hostile kubernetes upgrades seeded peers bench bench-failover bench-peers bench-topics bench-instructions clean build-needs etcd
+.PHONY: help run build dist release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process browser clients groups-long sim sim-transactions sim-bugs cluster chaos bank torture steps hostile kubernetes upgrades seeded peers bench bench-failover bench-peers bench-topics bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
@@ -66,6 +66,10 @@ broker: build-needs ## Send raw frames to a broker in the test process
 process: build-needs etcd ## Test broker processes: outage of etcd, kill -9, full disk, system calls, exit codes
 	@$(SETUP)/strace.sh
 	$(RUN_CARGO_TEST) --test process
+
+browser: build-needs ## Test the page in Chromium with 10,000 topics, and measure its cost; KETCD_BLESS=1 writes the README's picture
+	@$(SETUP)/browser.sh
+	KETCD_TEST_LONG=1 $(RUN_CARGO_TEST) --release --test browser -- --nocapture
 
 steps: build-needs ## Kill a broker and the commands after every step that changes something: nothing acknowledged is lost, and a repetition completes
 	@$(SETUP)/strace.sh
@@ -130,7 +134,7 @@ seeded: build-needs etcd ## Test that the cluster tests detect brokers with one 
 	$(RUN_CARGO_TEST) --features seeded-bugs --test cluster -- seeded
 
 peers: ## Install the clients and servers that the tests use
-	@for peer in kcat strace valgrind python node java kafka go deploy; do $(SETUP)/$$peer.sh || exit 1; done
+	@for peer in kcat strace valgrind python node browser java kafka go deploy; do $(SETUP)/$$peer.sh || exit 1; done
 
 etcd:
 	@[ ! -x $(SETUP)/etcd.sh ] || $(SETUP)/etcd.sh || echo "setup: tests that need a missing etcd version will be skipped"

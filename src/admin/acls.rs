@@ -1,6 +1,7 @@
 //! Lists, creates and deletes access rules.
 
-use super::{Admin, AdminError, text};
+use super::{AdminError, text};
+use crate::protocol::peer::Peer;
 use crate::protocol::peer::messages::create_acls_request::AclCreation;
 use crate::protocol::peer::messages::delete_acls_request::DeleteAclsFilter;
 use crate::protocol::peer::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
@@ -31,7 +32,7 @@ impl Filter<'_> {
     }
 }
 
-pub async fn list(admin: &mut impl Admin, filter: &Filter<'_>) -> Result<Vec<Acl>, AdminError> {
+pub async fn list(peer: &mut Peer, filter: &Filter<'_>) -> Result<Vec<Acl>, AdminError> {
     let filter = filter.on_the_wire();
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(filter.resource_type_filter)
@@ -41,8 +42,8 @@ pub async fn list(admin: &mut impl Admin, filter: &Filter<'_>) -> Result<Vec<Acl
         .with_host_filter(None)
         .with_operation(ANY)
         .with_permission_type(ANY);
-    let answer = admin.call(&request).await?;
-    admin.check("the rules cannot be listed", answer.error_code, &answer.error_message)?;
+    let answer = peer.call(&request).await?;
+    peer.check("the rules cannot be listed", answer.error_code, &answer.error_message)?;
     let rules = answer.resources.iter().flat_map(|of| {
         // A broker sends only the codes that the version of the request has.
         of.acls.iter().filter_map(|acl| {
@@ -63,7 +64,7 @@ pub async fn list(admin: &mut impl Admin, filter: &Filter<'_>) -> Result<Vec<Acl
     Ok(rules.collect())
 }
 
-pub async fn create(admin: &mut impl Admin, (resource, entry): &Acl) -> Result<(), AdminError> {
+pub async fn create(peer: &mut Peer, (resource, entry): &Acl) -> Result<(), AdminError> {
     let creation = AclCreation::default()
         .with_resource_type(resource.kind.code())
         .with_resource_name(text(&resource.name))
@@ -72,15 +73,15 @@ pub async fn create(admin: &mut impl Admin, (resource, entry): &Acl) -> Result<(
         .with_host(text(&entry.host))
         .with_operation(entry.operation.code())
         .with_permission_type(entry.permission.code());
-    let answer = admin.call(&CreateAclsRequest::default().with_creations(vec![creation])).await?;
+    let answer = peer.call(&CreateAclsRequest::default().with_creations(vec![creation])).await?;
     answer
         .results
         .iter()
-        .try_for_each(|it| admin.check("the rule was not added", it.error_code, &it.error_message))
+        .try_for_each(|it| peer.check("the rule was not added", it.error_code, &it.error_message))
 }
 
 /// Deletes exactly this rule.
-pub async fn delete(admin: &mut impl Admin, (resource, entry): &Acl) -> Result<(), AdminError> {
+pub async fn delete(peer: &mut Peer, (resource, entry): &Acl) -> Result<(), AdminError> {
     let filter =
         Filter { resource: Some((resource.kind, &resource.name)), principal: Some(entry.principal.clone()) };
     let filter = filter
@@ -89,21 +90,21 @@ pub async fn delete(admin: &mut impl Admin, (resource, entry): &Acl) -> Result<(
         .with_host_filter(Some(text(&entry.host)))
         .with_operation(entry.operation.code())
         .with_permission_type(entry.permission.code());
-    send_deletion(admin, filter).await.map(drop)
+    send_deletion(peer, filter).await.map(drop)
 }
 
 /// Returns how many rules were deleted.
-pub async fn delete_all(admin: &mut impl Admin, filter: &Filter<'_>) -> Result<usize, AdminError> {
-    send_deletion(admin, filter.on_the_wire()).await
+pub async fn delete_all(peer: &mut Peer, filter: &Filter<'_>) -> Result<usize, AdminError> {
+    send_deletion(peer, filter.on_the_wire()).await
 }
 
-async fn send_deletion(admin: &mut impl Admin, filter: DeleteAclsFilter) -> Result<usize, AdminError> {
-    let answer = admin.call(&DeleteAclsRequest::default().with_filters(vec![filter])).await?;
+async fn send_deletion(peer: &mut Peer, filter: DeleteAclsFilter) -> Result<usize, AdminError> {
+    let answer = peer.call(&DeleteAclsRequest::default().with_filters(vec![filter])).await?;
     let mut deleted = 0;
     for result in &answer.filter_results {
-        admin.check("the rules were not deleted", result.error_code, &result.error_message)?;
+        peer.check("the rules were not deleted", result.error_code, &result.error_message)?;
         for rule in &result.matching_acls {
-            admin.check("a rule was not deleted", rule.error_code, &rule.error_message)?;
+            peer.check("a rule was not deleted", rule.error_code, &rule.error_message)?;
             deleted += 1;
         }
     }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{Admin, AdminError, text};
+use super::{AdminError, text};
 use crate::config::key::Key;
 use crate::config::registry::{BROKER_KEYS, GROUP_KEYS, TOPIC_KEYS};
 use crate::config::{AlterOp, ConfigSource, value};
+use crate::protocol::peer::Peer;
 use crate::protocol::peer::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -104,18 +105,18 @@ pub struct ConfigValue {
 
 /// The values of `keys`, or of all keys, by the name of each resource and sorted.
 pub async fn describe(
-    admin: &mut impl Admin,
+    peer: &mut Peer,
     resources: &[Resource],
     keys: Option<&[&str]>,
 ) -> Result<BTreeMap<String, Vec<ConfigValue>>, AdminError> {
     let mut described = BTreeMap::new();
     for resources in resources.chunks(DESCRIBED_AT_ONCE) {
         let queries = resources.iter().map(|resource| resource.query(keys)).collect();
-        for result in admin.call(&DescribeConfigsRequest::default().with_resources(queries)).await?.results {
+        for result in peer.call(&DescribeConfigsRequest::default().with_resources(queries)).await?.results {
             let name = result.resource_name.to_string();
             if let Some(resource) = resources.iter().find(|one| result.error_code != 0 && one.name() == name)
             {
-                admin.check(
+                peer.check(
                     format_args!("configuration of {resource}"),
                     result.error_code,
                     &result.error_message,
@@ -138,16 +139,16 @@ pub async fn describe(
 
 /// As [`describe`], for one resource.
 pub async fn describe_one(
-    admin: &mut impl Admin,
+    peer: &mut Peer,
     resource: &Resource,
     keys: Option<&[&str]>,
 ) -> Result<Vec<ConfigValue>, AdminError> {
-    Ok(describe(admin, std::slice::from_ref(resource), keys).await?.into_values().flatten().collect())
+    Ok(describe(peer, std::slice::from_ref(resource), keys).await?.into_values().flatten().collect())
 }
 
 /// Gives keys other values in one request; `None` removes a value.
 pub async fn alter<'a>(
-    admin: &mut impl Admin,
+    peer: &mut Peer,
     resource: &Resource,
     changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<(), AdminError> {
@@ -162,9 +163,9 @@ pub async fn alter<'a>(
         .with_resource_type(resource.code())
         .with_resource_name(text(&resource.name()))
         .with_configs(changes.collect());
-    let answer = admin.call(&IncrementalAlterConfigsRequest::default().with_resources(vec![named])).await?;
+    let answer = peer.call(&IncrementalAlterConfigsRequest::default().with_resources(vec![named])).await?;
     answer.responses.iter().try_for_each(|result| {
         let what = format_args!("configuration of {resource} was not changed");
-        admin.check(what, result.error_code, &result.error_message)
+        peer.check(what, result.error_code, &result.error_message)
     })
 }

@@ -1,7 +1,5 @@
 //! An admin client: Kafka's requests for topics, configurations, users, access rules and quotas, with plain types. They work with any Kafka
 //! broker. The commands send them over a connection, the controller to its own handlers.
-//!
-//! Read first: [`Admin`].
 
 pub mod acls;
 pub mod configs;
@@ -14,48 +12,16 @@ use std::fmt::Display;
 
 use crate::protocol::error::ErrorCode;
 use crate::protocol::peer::messages::TopicName;
-use crate::protocol::peer::{Peer, PeerError, Request, StrBytes};
+use crate::protocol::peer::{Peer, PeerError, StrBytes};
 
-/// A broker that answers admin requests.
-#[expect(async_fn_in_trait, reason = "no caller moves these futures to another thread")]
-pub trait Admin {
-    /// The broker, in messages.
-    fn address(&self) -> &str;
-
-    /// The time limit for the requests that have one.
-    fn timeout_ms(&self) -> i32;
-
-    /// The highest version of an API that both sides support.
-    fn version_of<R: Request>(&self) -> Result<i16, PeerError>;
-
-    /// Sends a request in that version, and waits for its answer.
-    async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, PeerError>;
-
+impl Peer {
     /// Fails with `what` if an answer has an error code.
-    fn check(&self, what: impl Display, code: i16, message: &Option<StrBytes>) -> Result<(), AdminError> {
+    pub fn check(&self, what: impl Display, code: i16, message: &Option<StrBytes>) -> Result<(), AdminError> {
         if code == ErrorCode::None.code() {
             return Ok(());
         }
         let message = message.as_ref().map(ToString::to_string).filter(|message| !message.is_empty());
         Err(AdminError::Refused { what: what.to_string(), code, message, by: self.address().to_owned() })
-    }
-}
-
-impl Admin for Peer {
-    fn address(&self) -> &str {
-        self.address()
-    }
-
-    fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.timeout().as_millis()).unwrap_or(i32::MAX)
-    }
-
-    fn version_of<R: Request>(&self) -> Result<i16, PeerError> {
-        self.version_of::<R>()
-    }
-
-    async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, PeerError> {
-        self.call(request).await
     }
 }
 

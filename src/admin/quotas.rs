@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Admin, AdminError, text};
+use super::{AdminError, text};
+use crate::protocol::peer::Peer;
 use crate::protocol::peer::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use crate::protocol::peer::messages::describe_client_quotas_request::ComponentData;
 use crate::protocol::peer::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
@@ -16,7 +17,7 @@ const DEFAULT: i8 = 1;
 pub type Quotas = BTreeMap<QuotaEntity, BTreeMap<String, f64>>;
 
 /// The quotas of exactly this entity; without any part, all quotas.
-pub async fn list(admin: &mut impl Admin, entity: &QuotaEntity) -> Result<Quotas, AdminError> {
+pub async fn list(peer: &mut Peer, entity: &QuotaEntity) -> Result<Quotas, AdminError> {
     let components = entity.parts().map(|(kind, name)| {
         ComponentData::default()
             .with_entity_type(text(kind))
@@ -25,8 +26,8 @@ pub async fn list(admin: &mut impl Admin, entity: &QuotaEntity) -> Result<Quotas
     });
     let components: Vec<_> = components.collect();
     let request = DescribeClientQuotasRequest::default().with_strict(!components.is_empty());
-    let answer = admin.call(&request.with_components(components)).await?;
-    admin.check("the quotas cannot be listed", answer.error_code, &answer.error_message)?;
+    let answer = peer.call(&request.with_components(components)).await?;
+    peer.check("the quotas cannot be listed", answer.error_code, &answer.error_message)?;
     let entries = answer.entries.unwrap_or_default().into_iter().map(|entry| {
         let [user, client_id, ip] =
             [QuotaEntity::USER, QuotaEntity::CLIENT_ID, QuotaEntity::IP].map(|kind| {
@@ -45,7 +46,7 @@ pub async fn list(admin: &mut impl Admin, entity: &QuotaEntity) -> Result<Quotas
 
 /// Gives quotas other values; `None` removes one.
 pub async fn alter(
-    admin: &mut impl Admin,
+    peer: &mut Peer,
     entity: &QuotaEntity,
     changes: &[(&str, Option<f64>)],
 ) -> Result<(), AdminError> {
@@ -59,9 +60,9 @@ pub async fn alter(
             .with_remove(value.is_none())
     });
     let entry = EntryData::default().with_entity(parts.collect()).with_ops(changes.collect());
-    let answer = admin.call(&AlterClientQuotasRequest::default().with_entries(vec![entry])).await?;
+    let answer = peer.call(&AlterClientQuotasRequest::default().with_entries(vec![entry])).await?;
     answer
         .entries
         .iter()
-        .try_for_each(|it| admin.check("the quota was not changed", it.error_code, &it.error_message))
+        .try_for_each(|it| peer.check("the quota was not changed", it.error_code, &it.error_message))
 }

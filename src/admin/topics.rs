@@ -1,6 +1,7 @@
 //! Creates, extends, moves and deletes topics.
 
-use super::{Admin, AdminError, text, topic_name};
+use super::{AdminError, text, topic_name};
+use crate::protocol::peer::Peer;
 use crate::protocol::peer::PeerError;
 use crate::protocol::peer::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -38,45 +39,45 @@ pub fn new_topic(
 
 /// Creates topics, or with `dry_run` only validates them.
 pub async fn create(
-    admin: &mut impl Admin,
+    peer: &mut Peer,
     topics: Vec<CreatableTopic>,
     dry_run: bool,
 ) -> Result<CreateTopicsResponse, PeerError> {
-    let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(admin.timeout_ms());
-    admin.call(&request.with_validate_only(dry_run)).await
+    let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(peer.timeout_ms());
+    peer.call(&request.with_validate_only(dry_run)).await
 }
 
 /// Adds partitions until a topic has `total`.
-pub async fn extend(admin: &mut impl Admin, name: &str, total: i32) -> Result<(), AdminError> {
+pub async fn extend(peer: &mut Peer, name: &str, total: i32) -> Result<(), AdminError> {
     let topic = CreatePartitionsTopic::default().with_name(topic_name(name)).with_count(total);
     let request = CreatePartitionsRequest::default()
         .with_topics(vec![topic.with_assignments(None)])
-        .with_timeout_ms(admin.timeout_ms());
-    admin.call(&request).await?.results.iter().try_for_each(|result| {
+        .with_timeout_ms(peer.timeout_ms());
+    peer.call(&request).await?.results.iter().try_for_each(|result| {
         let what = format_args!("topic {name:?} did not get {total} partitions");
-        admin.check(what, result.error_code, &result.error_message)
+        peer.check(what, result.error_code, &result.error_message)
     })
 }
 
 /// Deletes topics by name, and from version [`DELETES_BY_ID`] on by id.
 pub async fn delete(
-    admin: &mut impl Admin,
+    peer: &mut Peer,
     names: &[String],
     ids: &[TopicId],
 ) -> Result<DeleteTopicsResponse, PeerError> {
     let names = names.iter().map(|name| topic_name(name));
-    let request = DeleteTopicsRequest::default().with_timeout_ms(admin.timeout_ms());
-    if ids.is_empty() && admin.version_of::<DeleteTopicsRequest>()? < DELETES_BY_ID {
-        return admin.call(&request.with_topic_names(names.collect())).await;
+    let request = DeleteTopicsRequest::default().with_timeout_ms(peer.timeout_ms());
+    if ids.is_empty() && peer.version_of::<DeleteTopicsRequest>()? < DELETES_BY_ID {
+        return peer.call(&request.with_topic_names(names.collect())).await;
     }
     let names = names.map(|name| DeleteTopicState::default().with_name(Some(name)));
     let ids = ids.iter().map(|id| DeleteTopicState::default().with_topic_id(id.uuid()));
-    admin.call(&request.with_topics(names.chain(ids).collect())).await
+    peer.call(&request.with_topics(names.chain(ids).collect())).await
 }
 
 /// Sets the replicas of partitions; `None` cancels a move. Returns the errors of single partitions, which say that they were not `done`.
 pub async fn reassign(
-    admin: &mut impl Admin,
+    peer: &mut Peer,
     name: &str,
     targets: Vec<(i32, Option<Vec<i32>>)>,
     done: &str,
@@ -90,20 +91,20 @@ pub async fn reassign(
     });
     let topic =
         ReassignableTopic::default().with_name(topic_name(name)).with_partitions(partitions.collect());
-    let request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(admin.timeout_ms());
-    let answer = admin.call(&request.with_topics(vec![topic])).await?;
+    let request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(peer.timeout_ms());
+    let answer = peer.call(&request.with_topics(vec![topic])).await?;
     let what = format_args!("the replicas of {name} were not {done}");
-    admin.check(what, answer.error_code, &answer.error_message)?;
+    peer.check(what, answer.error_code, &answer.error_message)?;
     let errors = answer.responses.iter().flat_map(|topic| &topic.partitions).filter_map(|one| {
         let what = format_args!("the replicas of {name}-{} were not {done}", one.partition_index);
-        admin.check(what, one.error_code, &one.error_message).err()
+        peer.check(what, one.error_code, &one.error_message).err()
     });
     Ok(errors.collect())
 }
 
 /// The reassignments in progress: of these partitions of one topic, or of all topics.
 pub async fn reassignments(
-    admin: &mut impl Admin,
+    peer: &mut Peer,
     of: Option<(&str, Vec<i32>)>,
 ) -> Result<Vec<OngoingTopicReassignment>, AdminError> {
     let topics = of.map(|(name, partitions)| {
@@ -113,8 +114,8 @@ pub async fn reassignments(
                 .with_partition_indexes(partitions),
         ]
     });
-    let request = ListPartitionReassignmentsRequest::default().with_timeout_ms(admin.timeout_ms());
-    let answer = admin.call(&request.with_topics(topics)).await?;
-    admin.check("the reassignments cannot be listed", answer.error_code, &answer.error_message)?;
+    let request = ListPartitionReassignmentsRequest::default().with_timeout_ms(peer.timeout_ms());
+    let answer = peer.call(&request.with_topics(topics)).await?;
+    peer.check("the reassignments cannot be listed", answer.error_code, &answer.error_message)?;
     Ok(answer.topics)
 }

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{Admin, AdminError, text};
+use super::{AdminError, text};
+use crate::protocol::peer::Peer;
 use crate::protocol::peer::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -19,9 +20,9 @@ use crate::types::random;
 /// The users, with the hash functions of their credentials.
 pub type Users = BTreeMap<String, BTreeSet<Hash>>;
 
-pub async fn list(admin: &mut impl Admin) -> Result<Users, AdminError> {
-    let answer = admin.call(&DescribeUserScramCredentialsRequest::default()).await?;
-    admin.check("the users cannot be listed", answer.error_code, &answer.error_message)?;
+pub async fn list(peer: &mut Peer) -> Result<Users, AdminError> {
+    let answer = peer.call(&DescribeUserScramCredentialsRequest::default()).await?;
+    peer.check("the users cannot be listed", answer.error_code, &answer.error_message)?;
     let users = answer.results.iter().map(|result| {
         let hashes = result.credential_infos.iter().filter_map(|info| Hash::from_code(info.mechanism));
         (result.user.to_string(), hashes.collect())
@@ -30,7 +31,7 @@ pub async fn list(admin: &mut impl Admin) -> Result<Users, AdminError> {
 }
 
 /// Creates a user, or changes its password.
-pub async fn set_password(admin: &mut impl Admin, user: &str, password: &str) -> Result<(), AdminError> {
+pub async fn set_password(peer: &mut Peer, user: &str, password: &str) -> Result<(), AdminError> {
     for hash in Hash::ALL {
         let salt = random::uuid().into_bytes();
         let credential = ScramCredentialUpsertion::default()
@@ -39,33 +40,29 @@ pub async fn set_password(admin: &mut impl Admin, user: &str, password: &str) ->
             .with_iterations(i32::try_from(ITERATIONS).unwrap_or(i32::MAX))
             .with_salt(Bytes::copy_from_slice(&salt))
             .with_salted_password(Bytes::from(hash.salted(password, &salt, ITERATIONS)));
-        alter(
-            admin,
-            AlterUserScramCredentialsRequest::default().with_upsertions(vec![credential]),
-            "changed",
-        )
-        .await?;
+        alter(peer, AlterUserScramCredentialsRequest::default().with_upsertions(vec![credential]), "changed")
+            .await?;
     }
     Ok(())
 }
 
 /// Deletes the credentials that [`list`] has returned for a user.
-pub async fn delete(admin: &mut impl Admin, user: &str, hashes: &BTreeSet<Hash>) -> Result<(), AdminError> {
+pub async fn delete(peer: &mut Peer, user: &str, hashes: &BTreeSet<Hash>) -> Result<(), AdminError> {
     for hash in hashes {
         let credential = ScramCredentialDeletion::default().with_name(text(user)).with_mechanism(hash.code());
-        alter(admin, AlterUserScramCredentialsRequest::default().with_deletions(vec![credential]), "deleted")
+        alter(peer, AlterUserScramCredentialsRequest::default().with_deletions(vec![credential]), "deleted")
             .await?;
     }
     Ok(())
 }
 
 async fn alter(
-    admin: &mut impl Admin,
+    peer: &mut Peer,
     request: AlterUserScramCredentialsRequest,
     done: &str,
 ) -> Result<(), AdminError> {
-    admin.call(&request).await?.results.iter().try_for_each(|result| {
+    peer.call(&request).await?.results.iter().try_for_each(|result| {
         let what = format_args!("user {:?} was not {done}", result.user.as_str());
-        admin.check(what, result.error_code, &result.error_message)
+        peer.check(what, result.error_code, &result.error_message)
     })
 }

@@ -94,6 +94,13 @@ pub struct PartitionData {
 }
 
 impl Fetched {
+    /// How far the read has advanced the client. Without compaction and transactions, that is the number of records.
+    pub fn offsets_read(&self) -> u64 {
+        let Some(data) = self.outcome.as_ref().ok().filter(|data| data.size_bytes > 0) else { return 0 };
+        let next = data.cursor.map(|at| at.cursor.offset()).or(data.end.filter(|_| !data.is_cut));
+        next.map_or(0, |next| next.get().saturating_sub(self.asked.fetch_offset).max(0).unsigned_abs())
+    }
+
     /// High watermark and log start, if the partition was read.
     pub fn offsets(&self) -> Option<(Offset, Offset)> {
         self.outcome.as_ref().ok().map(|data| (data.high_watermark, data.log_start_offset))

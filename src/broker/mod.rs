@@ -51,6 +51,7 @@ pub mod restored;
 pub mod rounds;
 pub mod seen;
 pub mod sessions;
+pub mod status;
 pub mod strays;
 pub mod tokens;
 pub mod topics;
@@ -117,6 +118,7 @@ pub struct Broker {
     /// The limit of topics that Metadata requests create.
     pub auto_creations: auto_create::AutoCreations,
     pub listings: listings::Listings,
+    traffic: status::Traffic,
     elections: elect::Elections,
     remote_ranges: lag::RemoteRanges,
     quotas: quotas::Quotas,
@@ -191,6 +193,7 @@ impl Broker {
             restored_topics: Mutex::new(SelectedTopics::new(restored::is_restored)),
             auto_creations: auto_create::AutoCreations::default(),
             listings: listings::Listings::default(),
+            traffic: status::Traffic::default(),
             elections: elect::Elections::default(),
             remote_ranges: lag::RemoteRanges::default(),
             quotas: quotas::Quotas::default(),

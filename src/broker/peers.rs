@@ -1,5 +1,6 @@
 //! Short requests to other brokers over Kafka's protocol.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -8,12 +9,18 @@ use serde::de::DeserializeOwned;
 use super::Broker;
 use super::fetcher::address_of;
 use crate::protocol::peer::{Peer, PeerError};
+use crate::security::client::ClientSecurity;
 use crate::types::BrokerId;
 
 /// Time limit for opening a connection, and for each response.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
 impl Broker {
+    /// How this broker connects to others.
+    pub const fn security(&self) -> &Arc<ClientSecurity> {
+        &self.security
+    }
+
     /// Connects to another broker; `None` if it is not registered. That broker shows `client_id` in its logs and metrics.
     pub(super) async fn connect(&self, to: BrokerId, client_id: &str) -> Result<Option<Peer>, PeerError> {
         let listener = self.broker_config().replication.inter_broker_listener.as_deref();

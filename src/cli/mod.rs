@@ -22,6 +22,7 @@ pub mod log;
 pub mod meta;
 pub mod nodes;
 pub mod output;
+mod page;
 pub mod perf;
 mod prelude;
 pub mod quota;

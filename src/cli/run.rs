@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::config::refuse;
 use super::dev_security::DevSecurity;
 use super::nodes;
+use super::page::Page;
 use super::runtime::StopSignals;
 use crate::broker::elect::needed;
 use crate::cli::prelude::*;
@@ -241,14 +242,16 @@ async fn run(config: Config, ready: impl FnOnce(&Node)) -> Outcome {
     sys::sigbus::install()
         .map_err(|error| CliError::new(Exit::Internal, format!("no handler for SIGBUS: {error}")))?;
     let mut stop = StopSignals::new()?;
+    let page = Arc::new(Page::default());
     let node = tokio::select! {
-        node = Node::start(config) => node.map_err(|error| start_error(&error))?,
+        node = Node::start(config, page.router()) => node.map_err(|error| start_error(&error))?,
         // No request was served, so nothing needs an ordered shutdown.
         signal = stop.recv() => {
             tracing::info!("{signal} during the start: stopped");
             return Ok(());
         }
     };
+    page.shows(node.broker());
     ready(&node);
     tracing::info!("{}: stopping", stop.recv().await);
     tokio::select! {
@@ -302,8 +305,9 @@ pub fn start_error(error: &anyhow::Error) -> CliError {
 /// The start screen of `ketcd dev`: addresses, directories, and commands to try.
 fn screen(node: &Node, data: &str, security: Option<&DevSecurity>, seconds: f64) -> String {
     let kafka = node.listeners().first().map_or_else(|| "-".to_owned(), |bound| bound.address.to_string());
-    let admin = node.admin_address().map_or_else(|| "off".to_owned(), |at| format!("http://{at}"));
     let keys = node.broker().broker_config();
+    let scheme = if keys.admin_tls { "https" } else { "http" };
+    let admin = node.admin_address().map_or_else(|| "off".to_owned(), |at| format!("{scheme}://{at}"));
     let (what, etcd) = match &keys.etcd.endpoints {
         EtcdEndpoints::Embedded { .. } => (
             "one node, embedded metadata: not a cluster".to_owned(),
@@ -324,6 +328,7 @@ fn screen(node: &Node, data: &str, security: Option<&DevSecurity>, seconds: f64)
     }
     format!(
         "ketcd {version} dev broker   {what}\n\
+         \x20 page       {admin}\n\
          \x20 kafka      {kafka:<25} data   {data}\n\
          \x20 admin      {admin:<25} etcd   {etcd}\n\
          {for_clients}\

@@ -35,7 +35,11 @@ pub async fn run(args: WhyArgs) -> Outcome {
         CliError::usage(format!("{:?} is not a partition: name it as TOPIC-NUMBER", args.partition))
     })?;
     let report = match &args.bootstrap {
-        Some(bootstrap) => from_broker(&args, bootstrap, name, index).await?,
+        Some(bootstrap) => {
+            let (bootstrap, security) = (bootstrap.clone(), args.security.clone());
+            let connect = ConnectArgs { bootstrap, timeout: args.etcd.timeout, security };
+            from_broker(&mut Cluster::connect(&connect).await?, name, index).await?
+        }
         None => from_etcd(&args, name, index).await?,
     };
     args.output.print(&report, |format| match format {
@@ -44,13 +48,8 @@ pub async fn run(args: WhyArgs) -> Outcome {
     })
 }
 
-async fn from_broker(args: &WhyArgs, bootstrap: &str, name: &str, index: usize) -> Outcome<Report> {
-    let connect = ConnectArgs {
-        bootstrap: bootstrap.to_owned(),
-        timeout: args.etcd.timeout,
-        security: args.security.clone(),
-    };
-    let mut cluster = Cluster::connect(&connect).await?;
+/// Asks the bootstrap broker about a partition of the topic `name`.
+pub async fn from_broker(cluster: &mut Cluster, name: &str, index: usize) -> Outcome<Report> {
     let partitions = cluster.topic(name).await?.partitions.len();
     if index >= partitions {
         return Err(no_such_partition(name, partitions));

@@ -54,6 +54,7 @@ impl Mode {
                 ("share.coordinator.state.topic.replication.factor", "1"),
                 ("share.coordinator.state.topic.min.isr", "1"),
                 ("group.initial.rebalance.delay.ms", "0"),
+                ("admin.records.open", "true"),
             ],
         }
     }

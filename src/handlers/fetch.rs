@@ -170,7 +170,7 @@ fn respond(
     let mut topics: Vec<FetchedTopic> = Vec::new();
     let mut places: BTreeMap<TopicKey, usize> = BTreeMap::new();
     let mut leaders = Vec::new();
-    let (mut bytes, mut from_followers) = (0, 0);
+    let (mut records, mut bytes, mut from_followers) = (0, 0, 0);
     for one in fetched {
         let new = one.is_new();
         let (size, cursor) = one.outcome.as_ref().map_or((0, None), |data| (data.size_bytes, data.cursor));
@@ -180,6 +180,7 @@ fn respond(
         if matches!(session, SessionContext::Incremental(..)) && !new {
             continue;
         }
+        records += one.offsets_read();
         bytes += size;
         if let Some(partition) = &one.partition {
             match params.follower {
@@ -200,6 +201,7 @@ fn respond(
         }
     }
     let pause = if params.follower.is_none() {
+        metrics::count(Flow::FetchedRecords, records);
         metrics::count(Flow::FetchedBytes, bytes as u64);
         metrics::count(Flow::FollowerFetchedBytes, from_followers as u64);
         context.count_bytes(Quota::ConsumerBytes, bytes).max(pause)

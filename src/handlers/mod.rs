@@ -51,7 +51,7 @@ mod offset_for_leader_epoch;
 mod outcome;
 mod produce;
 mod reassignments;
-mod sasl_authenticate;
+pub mod sasl_authenticate;
 mod sasl_handshake;
 mod scram_credentials;
 mod transactions;

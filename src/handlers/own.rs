@@ -1,68 +1,62 @@
-//! Admin requests of a broker to its own handlers. They are checked and logged like those of a client, but need no listener and no rights.
+//! A broker's connection to its own handlers. Requests are checked and logged like those of a client, but need no listener and no rights.
 
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream;
+use tokio::io::{AsyncReadExt as _, DuplexStream};
+use tokio_util::io::StreamReader;
 
 use super::refused_batches::RefusedBatches;
-use super::{BrokerService, Connection, Service as _, find};
-use crate::admin::Admin;
+use super::{BrokerService, Connection, Service as _};
 use crate::broker::Broker;
-use crate::protocol::apis;
-use crate::protocol::peer::{PeerError, Request, decode_frame, encode_frame};
+use crate::protocol::peer::{Peer, PeerError};
 use crate::security::login::Login;
 
-const ADDRESS: &str = "this broker";
-const TIMEOUT_MS: i32 = 30_000;
-/// The length before each frame.
-const LENGTH_BYTES: usize = 4;
+/// Connects to `broker`. `client_id` stands in the audit trail. Handlers run on the caller's thread, while it waits for the response.
+pub async fn connect(broker: &Arc<Broker>, client_id: &str, timeout: Duration) -> Result<Peer, PeerError> {
+    // Without a limit, because nobody reads while a request is written.
+    let (requests, received) = tokio::io::duplex(usize::MAX);
+    let server = OwnServer {
+        received,
+        service: BrokerService::new(Arc::clone(broker)),
+        connection: Arc::new(connection(broker)),
+    };
+    let responses = stream::unfold(server, |mut server| async { Some((server.respond().await, server)) });
+    let transport = tokio::io::join(StreamReader::new(Box::pin(responses)), requests);
+    let mut peer =
+        Peer::over(Box::new(transport), format!("broker {}", broker.id()).into(), client_id, timeout);
+    peer.negotiate().await?;
+    Ok(peer)
+}
 
-pub struct OwnHandlers {
+fn connection(broker: &Broker) -> Connection {
+    // Metadata lists the brokers that have this listener.
+    let keys = broker.broker_config();
+    let first = keys.listeners.first().map(|listener| listener.name.as_str());
+    Connection {
+        listener: keys.replication.inter_broker_listener.as_deref().or(first).unwrap_or_default().into(),
+        peer: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+        refused_batches: RefusedBatches::default(),
+        login: Login::of_this_broker(),
+    }
+}
+
+struct OwnServer {
+    received: DuplexStream,
     service: BrokerService,
     connection: Arc<Connection>,
-    /// Stands in the audit trail.
-    client_id: &'static str,
 }
 
-impl OwnHandlers {
-    pub fn new(broker: &Arc<Broker>, client_id: &'static str) -> Self {
-        // Metadata lists the brokers that have this listener.
-        let keys = broker.broker_config();
-        let first = keys.listeners.first().map(|listener| listener.name.as_str());
-        let connection = Connection {
-            listener: keys.replication.inter_broker_listener.as_deref().or(first).unwrap_or_default().into(),
-            peer: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
-            refused_batches: RefusedBatches::default(),
-            login: Login::of_this_broker(),
-        };
-        Self { service: BrokerService::new(Arc::clone(broker)), connection: Arc::new(connection), client_id }
-    }
-}
-
-impl Admin for OwnHandlers {
-    fn address(&self) -> &str {
-        ADDRESS
-    }
-
-    fn timeout_ms(&self) -> i32 {
-        TIMEOUT_MS
-    }
-
-    fn version_of<R: Request>(&self) -> Result<i16, PeerError> {
-        let version = find(R::KEY).map(|endpoint| endpoint.max.min(R::VERSIONS.max));
-        version.ok_or_else(|| PeerError::NotServed { address: ADDRESS.into(), api: apis::name(R::KEY) })
-    }
-
-    async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, PeerError> {
-        let version = self.version_of::<R>()?;
-        let frame = encode_frame(request, version, 0, self.client_id)?.slice(LENGTH_BYTES..);
-        let response = self.service.call(&self.connection, frame).await.map_err(|reason| {
-            PeerError::Unencodable { api: apis::name(R::KEY), version, reason: reason.to_string() }
-        })?;
-        decode_frame::<R>(
-            &ADDRESS.into(),
-            &bytes::Bytes::from(response.chunks.concat()).slice(LENGTH_BYTES..),
-            version,
-            0,
-        )
+impl OwnServer {
+    /// The response to the next request.
+    async fn respond(&mut self) -> io::Result<Bytes> {
+        let mut frame = vec![0; self.received.read_u32().await? as usize];
+        self.received.read_exact(&mut frame).await?;
+        let response = self.service.call(&self.connection, frame.into()).await;
+        Ok(response.map_err(|reason| io::Error::other(reason.to_string()))?.chunks.concat().into())
     }
 }

@@ -15,8 +15,9 @@ use uuid::Uuid;
 use super::endpoint::{RawApi, RequestContext, Versions, decode, encode};
 use super::reply::{CloseReason, Reply, Response};
 use super::wire::text;
-use crate::broker::users;
+use crate::broker::{Broker, users};
 use crate::protocol::error::ErrorCode;
+use crate::security::listener::SaslConfig;
 use crate::security::login::Client;
 use crate::security::sasl::{Mechanism, ServerExchange, Step};
 use crate::security::scram::{ClientFirst, Hash, Verifier};
@@ -113,22 +114,28 @@ fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<Outcome> {
     }
 }
 
-/// Checks a password of PLAIN. For users in etcd, that costs too much for a data thread.
+/// Checks a password of PLAIN.
 fn check_password(context: &RequestContext, user: String, password: Secret) -> MaybeFuture<Outcome> {
-    let sasl = context.listener().and_then(|listener| listener.security.sasl.as_ref());
-    if let Some(expected) = sasl.and_then(|sasl| sasl.plain_users.get(&user)) {
-        let is_right = expected.equals(&password);
-        return logged_in(context, is_right, &user);
-    }
-    let image = context.broker.image();
-    // The check takes as long for a user that does not exist.
-    let unknown_user = || (Hash::Sha256, Verifier::of_nobody(Hash::Sha256, &user, PROCESS_KEY.as_bytes()));
-    let (hash, verifier) = users::plain_verifier(&image, &user).unwrap_or_else(unknown_user);
     let context = context.clone();
     MaybeFuture::Pending(Box::pin(async move {
-        let is_right = accepts(Arc::clone(&CHECKS), verifier, hash, password).await;
-        logged_in(&context, is_right, &user).await
+        let sasl = context.listener().and_then(|listener| listener.security.sasl.as_ref());
+        if has_password(&context.broker, sasl, &user, password).await {
+            succeed(&context, Mechanism::Plain, &user, String::new(), None).await
+        } else {
+            fail(&context, Mechanism::Plain, WRONG_PASSWORD).await
+        }
     }))
+}
+
+/// Whether this is the password of a user in `sasl`, or else in etcd.
+pub async fn has_password(broker: &Broker, sasl: Option<&SaslConfig>, user: &str, password: Secret) -> bool {
+    if let Some(expected) = sasl.and_then(|sasl| sasl.plain_users.get(user)) {
+        return expected.equals(&password);
+    }
+    // The check takes as long for a user that does not exist.
+    let unknown_user = || (Hash::Sha256, Verifier::of_nobody(Hash::Sha256, user, PROCESS_KEY.as_bytes()));
+    let (hash, verifier) = users::plain_verifier(&broker.image(), user).unwrap_or_else(unknown_user);
+    accepts(Arc::clone(&CHECKS), verifier, hash, password).await
 }
 
 /// Checks a password on another thread, once `checks` has a permit. Without one, the check waits here and not in the queue of that thread,
@@ -153,14 +160,6 @@ fn check_token(context: &RequestContext, token: &Secret) -> MaybeFuture<Outcome>
         }
         Some(Err(error)) => fail(context, Mechanism::OauthBearer, &error.to_string()),
         None => fail(context, Mechanism::OauthBearer, "this listener accepts no tokens"),
-    }
-}
-
-fn logged_in(context: &RequestContext, is_right: bool, user: &str) -> MaybeFuture<Outcome> {
-    if is_right {
-        succeed(context, Mechanism::Plain, user, String::new(), None)
-    } else {
-        fail(context, Mechanism::Plain, WRONG_PASSWORD)
     }
 }
 

@@ -30,7 +30,7 @@ use super::writer::Writer;
 use super::{apis, header};
 use crate::security::client::ClientSecurity;
 use crate::security::stream::{self, Stream};
-pub use halves::{PeerReader, PeerWriter, RESPONSE_BYTES_MAX};
+pub use halves::{PeerReader, PeerWriter, RESPONSE_BYTES_MAX, Transport};
 
 /// The default port.
 pub const KAFKA_PORT: u16 = 9092;
@@ -154,17 +154,27 @@ impl Peer {
             .await
             .map_err(|_| PeerError::ConnectTimeout { address: Arc::clone(&address), after: timeout })??;
         let remote = stream::socket(&socket).peer_addr().ok();
-        let (read, write) = tokio::io::split(socket);
-        Ok(Self {
+        Ok(Self { remote, ..Self::over(Box::new(socket), address, client_id, timeout) })
+    }
+
+    /// As [`Peer::connect_bare`], over an open connection to the broker that messages call `address`.
+    pub fn over(
+        transport: Box<dyn Transport>,
+        address: Arc<str>,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Self {
+        let (read, write) = tokio::io::split(transport);
+        Self {
             reader: PeerReader::new(read, Arc::clone(&address)),
             writer: PeerWriter::new(write, Arc::clone(&address)),
             address,
-            remote,
+            remote: None,
             client_id: client_id.into(),
             timeout,
             versions: BTreeMap::new(),
             last_correlation_id: 0,
-        })
+        }
     }
 
     /// The address of the broker, with its port.
@@ -175,6 +185,11 @@ impl Peer {
     /// The time limit of each call.
     pub const fn timeout(&self) -> Duration {
         self.timeout
+    }
+
+    /// The same in milliseconds, for requests that carry a time limit.
+    pub fn timeout_ms(&self) -> i32 {
+        i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
     /// The socket address of the broker.

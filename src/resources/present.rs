@@ -7,9 +7,10 @@ use crate::admin::configs::{self, ConfigValue, Resource};
 use crate::admin::quotas::Quotas;
 use crate::admin::replicas::Candidate;
 use crate::admin::users::Users;
-use crate::admin::{Admin, AdminError, acls, quotas, topics, users};
+use crate::admin::{AdminError, acls, quotas, topics, users};
 use crate::config::{ConfigSource, value};
 use crate::protocol::error::ErrorCode;
+use crate::protocol::peer::Peer;
 use crate::protocol::peer::messages::MetadataRequest;
 use crate::security::access::Acl;
 use crate::types::TopicId;
@@ -45,40 +46,40 @@ pub struct PresentTopic {
 
 impl Present {
     /// What can differ from `wanted`; `None`: everything.
-    pub async fn read(admin: &mut impl Admin, wanted: Option<&Wanted>) -> Result<Self, AdminError> {
+    pub async fn read(peer: &mut Peer, wanted: Option<&Wanted>) -> Result<Self, AdminError> {
         let needs = |has: fn(&Wanted) -> bool| wanted.is_none_or(has);
-        let mut present = Self::layout(admin).await?;
+        let mut present = Self::layout(peer).await?;
         let names = present
             .topics
             .keys()
             .filter(|name| wanted.is_none_or(|wanted| wanted.topics.contains_key(*name)));
         let resources: Vec<_> = names.cloned().map(Resource::Topic).collect();
-        for (name, values) in configs::describe(admin, &resources, None).await? {
+        for (name, values) in configs::describe(peer, &resources, None).await? {
             let own = own_values(&Resource::Topic(name.clone()), ConfigSource::Topic, values);
             present.topics.entry(name).and_modify(|topic| topic.configs = own);
         }
         if needs(|wanted| !wanted.users.is_empty()) {
-            present.users = users::list(admin).await?;
+            present.users = users::list(peer).await?;
         }
         if needs(|wanted| !wanted.acls.is_empty() || !wanted.principals.is_empty()) {
-            present.acls = match acls::list(admin, &acls::Filter::default()).await {
+            present.acls = match acls::list(peer, &acls::Filter::default()).await {
                 Err(error) if error.is(ErrorCode::SecurityDisabled) => BTreeSet::new(),
                 rules => rules?.into_iter().collect(),
             };
         }
         if needs(|wanted| !wanted.quotas.is_empty()) {
-            present.quotas = quotas::list(admin, &QuotaEntity::default()).await?;
+            present.quotas = quotas::list(peer, &QuotaEntity::default()).await?;
         }
         if needs(|wanted| !wanted.broker_configs.is_empty()) {
-            let values = configs::describe_one(admin, &Resource::AllBrokers, None).await?;
+            let values = configs::describe_one(peer, &Resource::AllBrokers, None).await?;
             present.broker_configs = own_values(&Resource::AllBrokers, ConfigSource::AllBrokers, values);
         }
         Ok(present)
     }
 
     /// Only the brokers, and the topics without their configuration.
-    pub(super) async fn layout(admin: &mut impl Admin) -> Result<Self, AdminError> {
-        let metadata = admin.call(&MetadataRequest::default().with_topics(None)).await?;
+    pub(super) async fn layout(peer: &mut Peer) -> Result<Self, AdminError> {
+        let metadata = peer.call(&MetadataRequest::default().with_topics(None)).await?;
         let topics = metadata.topics.iter().filter_map(|topic| {
             let partitions = topic.partitions.iter();
             let replicas = partitions
@@ -92,7 +93,7 @@ impl Present {
             Some((topic.name.as_ref()?.to_string(), present))
         });
         let mut topics: BTreeMap<_, _> = topics.collect();
-        let moving = match topics::reassignments(admin, None).await {
+        let moving = match topics::reassignments(peer, None).await {
             Err(error) if error.is(ErrorCode::ClusterAuthorizationFailed) => Vec::new(),
             moving => moving?,
         };
@@ -125,7 +126,7 @@ pub(super) fn is_of_reassignment(key: &str) -> bool {
 
 /// What earlier runs have made for an owner: by [`Change::subject`](super::plan::Change::subject), the id of a topic or an empty text.
 /// Only ketcd remembers that: other brokers answer INVALID_REQUEST.
-pub async fn made(admin: &mut impl Admin, owner: &str) -> Result<Configs, AdminError> {
-    let values = configs::describe_one(admin, &Resource::Applied(owner.to_owned()), None).await?;
+pub async fn made(peer: &mut Peer, owner: &str) -> Result<Configs, AdminError> {
+    let values = configs::describe_one(peer, &Resource::Applied(owner.to_owned()), None).await?;
     Ok(values.into_iter().map(|one| (one.key, one.value.unwrap_or_default())).collect())
 }

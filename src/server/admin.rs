@@ -1,4 +1,4 @@
-//! The admin port: health, metrics and version over HTTP. Read-only; bound to loopback by default (rule X16).
+//! The admin port: the page, health, metrics and version over HTTP. Read-only; bound to loopback by default (rule X16).
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -108,10 +108,11 @@ pub struct AdminServer {
 }
 
 impl AdminServer {
-    /// Listens on `address` and answers with data from `source`. Must be called on a runtime.
+    /// Listens on `address` and answers with data from `source`, and with the routes of `page`. Must be called on a runtime.
     pub fn start(
         address: SocketAddr,
         source: Arc<dyn AdminSource>,
+        page: Router,
         access: AdminAccess,
     ) -> Result<Self, ServerError> {
         let refused = |(address, error)| listener::refused(&"admin.listen".into(), address, error);
@@ -120,7 +121,8 @@ impl AdminServer {
         let listener = TcpListener::from_std(listener).map_err(|error| refused((address, error)))?;
         let stop = CancellationToken::new();
         let tls = access.tls.clone();
-        let task = tokio::spawn(admin_access::serve(listener, tls, router(source, access), stop.clone()));
+        let task =
+            tokio::spawn(admin_access::serve(listener, tls, router(source, page, access), stop.clone()));
         Ok(Self { address, stop, task })
     }
 
@@ -144,7 +146,7 @@ impl Drop for AdminServer {
     }
 }
 
-fn router(source: Arc<dyn AdminSource>, access: AdminAccess) -> Router {
+fn router(source: Arc<dyn AdminSource>, page: Router, access: AdminAccess) -> Router {
     let probe = |kind| {
         get(move |State(source): Source, RawQuery(query): RawQuery| async move {
             probe(source, kind, query.as_deref()).await
@@ -158,6 +160,7 @@ fn router(source: Arc<dyn AdminSource>, access: AdminAccess) -> Router {
         .route("/metrics", get(metrics_text))
         .route("/version", get(|State(source): Source| async move { Json(source.version()) }))
         .with_state(source)
+        .merge(page)
         .layer(middleware::from_fn_with_state(Arc::new(access), admin_access::check))
 }
 

@@ -1,17 +1,18 @@
-//! Who may read the admin port: probes are open and answer yes or no; everything else can need a token (rule X16).
+//! Who may read the admin port: probes are open and answer yes or no, the files of the page are open; everything else can need a token (rule X16).
 
 use std::collections::VecDeque;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use rustls::ServerConfig;
@@ -30,6 +31,8 @@ const CONNECTIONS_MAX: usize = 256;
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
 const AFTER_ERROR: Duration = Duration::from_millis(100);
 const PROBES: [&str; 4] = ["/livez", "/healthz", "/readyz", "/startupz"];
+/// The folder of the page's scripts and styles.
+const PAGE_FILES: &str = "/page/";
 
 /// Who may read what.
 #[derive(Debug, Clone, Default)]
@@ -40,6 +43,8 @@ pub struct AdminAccess {
     pub tls: Option<Arc<Tls<ServerConfig>>>,
     /// Host names of this broker, as clients know them.
     pub hosts: Vec<String>,
+    /// Other names of the admin port. Unlike `hosts`, they may be in public domains, so only the whole name counts.
+    pub aliases: Vec<String>,
 }
 
 impl AdminAccess {
@@ -63,6 +68,7 @@ impl AdminAccess {
         host.parse::<IpAddr>().is_ok()
             || host.eq_ignore_ascii_case("localhost")
             || self.hosts.iter().any(|own| is_name_of(host, own))
+            || self.aliases.iter().any(|alias| host.eq_ignore_ascii_case(alias))
     }
 }
 
@@ -79,10 +85,12 @@ pub(super) async fn check(State(access): State<Arc<AdminAccess>>, request: Reque
     let is_probe = PROBES.contains(&request.uri().path());
     let has_token = access.has_token(request.headers());
     if !is_probe && !has_token && !access.is_for_this_host(request.headers()) {
-        let text = "the Host header names another machine: use this broker's address or advertised name";
+        let text = "the Host header names another machine: use this broker's address or advertised name, or set admin.hosts";
         return (StatusCode::MISDIRECTED_REQUEST, text).into_response();
     }
-    if !access.is_restricted || has_token {
+    // The page asks for the token.
+    let is_of_page = request.uri().path() == "/" || request.uri().path().starts_with(PAGE_FILES);
+    if !access.is_restricted || has_token || is_of_page {
         return next.run(request).await;
     }
     if is_probe {
@@ -108,7 +116,7 @@ pub(super) async fn serve(
     let connections = TaskTracker::new();
     let mut newest: VecDeque<DropGuard> = VecDeque::new();
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
-        let Ok((socket, _)) = accepted else {
+        let Ok((socket, client)) = accepted else {
             // Most likely there are too many open files.
             tokio::time::sleep(AFTER_ERROR).await;
             continue;
@@ -118,7 +126,7 @@ pub(super) async fn serve(
         if newest.len() > CONNECTIONS_MAX {
             newest.pop_front();
         }
-        let connection = serve_one(socket, tls.clone(), router.clone(), stop.clone());
+        let connection = serve_one(socket, client, tls.clone(), router.clone(), stop.clone());
         connections.spawn(async move { end.run_until_cancelled(connection).await });
     }
     connections.close();
@@ -127,12 +135,17 @@ pub(super) async fn serve(
 
 async fn serve_one(
     socket: TcpStream,
+    client: SocketAddr,
     tls: Option<Arc<Tls<ServerConfig>>>,
     router: Router,
     stop: CancellationToken,
 ) {
     let Some(stream) = secure(socket, tls).await else { return };
-    let service = TowerToHyperService::new(router);
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(|mut request| {
+        request.extensions_mut().insert(ConnectInfo(client));
+        router.call(request)
+    });
     let mut connection = pin!(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
     // An error is that of the client's connection.
     if stop.run_until_cancelled(connection.as_mut()).await.is_none() {
@@ -154,7 +167,11 @@ mod tests {
 
     #[test]
     fn host_header_must_name_this_broker() {
-        let access = AdminAccess { hosts: vec!["kafka-0.kafka".to_owned()], ..AdminAccess::default() };
+        let access = AdminAccess {
+            hosts: vec!["kafka-0.kafka".to_owned()],
+            aliases: vec!["kafka.shop.example".to_owned()],
+            ..AdminAccess::default()
+        };
         let is_for_this = |host: &str| {
             let headers = HeaderMap::from_iter([(header::HOST, host.parse().unwrap())]);
             access.is_for_this_host(&headers)
@@ -166,9 +183,11 @@ mod tests {
             "Kafka-0.kafka:9192",
             "kafka-0",
             "kafka-0.kafka.cluster.local",
+            "Kafka.shop.example",
         ] {
             assert!(is_for_this(own), "{own}");
         }
         assert!(!is_for_this("evil.example") && !is_for_this("kafka-0.kafka.evil.example:9192"));
+        assert!(!is_for_this("kafka.shop"), "anybody can register it");
     }
 }

@@ -42,6 +42,8 @@ enumeration! {
         SentBytes,
         ProducedRecords,
         ProducedBytes,
+        /// For consumers, counted in offsets.
+        FetchedRecords,
         /// For consumers.
         FetchedBytes,
         /// The part of it from partitions that this broker follows.
@@ -121,7 +123,7 @@ pub(super) fn all_hot() -> &'static [Hot] {
 }
 
 /// The sum of one counter over every copy.
-pub(super) fn total(flow: Flow) -> u64 {
+pub fn total(flow: Flow) -> u64 {
     let copies = HOT.iter().filter_map(|hot| hot.flows.get(flow as usize));
     copies.map(|copy| copy.load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-pub use super::counters::Flow;
 use super::counters::{API_KEY_END, hot};
+pub use super::counters::{Flow, total};
 pub(crate) use super::exposition::report;
 pub use super::exposition::{Sample, Scrape, render};
 

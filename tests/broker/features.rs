@@ -152,8 +152,10 @@ async fn broker_without_support_for_finalized_level_does_not_start() {
     value["features"] = json!({"of.later.versions": 3});
     etcd.put(key, value.to_string(), None).await.unwrap();
     broker.stop().await;
-    let error =
-        ketcd::server::node::Node::start(config(data.path(), &[])).await.err().expect("the start fails");
+    let error = ketcd::server::node::Node::start(config(data.path(), &[]), axum::Router::new())
+        .await
+        .err()
+        .expect("the start fails");
     let error = error.to_string();
     assert!(error.contains("level 3 of of.later.versions"), "{error}");
 }

@@ -62,7 +62,7 @@ pub struct OwnBroker {
 impl OwnBroker {
     /// Starts a broker with the data directory `data`, which a later broker can reuse.
     pub async fn start(data: &Path, keys: &[&str]) -> Self {
-        let node = Node::start(config(data, keys)).await.expect("the broker starts");
+        let node = Node::start(config(data, keys), axum::Router::new()).await.expect("the broker starts");
         let address = node.listeners()[0].address.to_string();
         Self { node, address }
     }

@@ -22,7 +22,8 @@ pub fn shared() -> &'static str {
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async move {
-                let node = Node::start(configuration).await.expect("the shared broker starts");
+                let node =
+                    Node::start(configuration, axum::Router::new()).await.expect("the shared broker starts");
                 sender.send(node.listeners()[0].address.to_string()).unwrap();
                 std::future::pending::<()>().await;
             });

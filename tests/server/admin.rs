@@ -51,9 +51,13 @@ fn get_with(address: SocketAddr, path: &str, headers: &str) -> String {
 fn admin_port_serves_health_metrics_and_version() {
     let source = Arc::new(Source { has_lease: AtomicBool::new(true) });
     block_on(async {
-        let admin =
-            AdminServer::start("127.0.0.1:0".parse().unwrap(), source.clone(), AdminAccess::default())
-                .unwrap();
+        let admin = AdminServer::start(
+            "127.0.0.1:0".parse().unwrap(),
+            source.clone(),
+            axum::Router::new(),
+            AdminAccess::default(),
+        )
+        .unwrap();
         let address = admin.address();
         let ask = |path: &'static str, accept: &'static str| {
             tokio::task::spawn_blocking(move || get(address, path, accept))
@@ -93,7 +97,8 @@ fn restricted_admin_port_shows_only_yes_and_no_without_its_token() {
             hosts: vec!["kafka-0.example".to_owned()],
             ..AdminAccess::default()
         };
-        let admin = AdminServer::start("127.0.0.1:0".parse().unwrap(), source, access).unwrap();
+        let admin =
+            AdminServer::start("127.0.0.1:0".parse().unwrap(), source, axum::Router::new(), access).unwrap();
         let address = admin.address();
         let ask = |path: &'static str, headers: &'static str| {
             tokio::task::spawn_blocking(move || get_with(address, path, headers))
@@ -121,7 +126,8 @@ fn idle_connections_make_place_for_probes() {
     let source = Arc::new(Source { has_lease: AtomicBool::new(true) });
     block_on(async {
         let access = AdminAccess::default();
-        let admin = AdminServer::start("127.0.0.1:0".parse().unwrap(), source, access).unwrap();
+        let admin =
+            AdminServer::start("127.0.0.1:0".parse().unwrap(), source, axum::Router::new(), access).unwrap();
         let address = admin.address();
         let check = move || {
             let mut idle: Vec<_> = (0..300).map(|_| TcpStream::connect(address).unwrap()).collect();

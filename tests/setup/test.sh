@@ -49,8 +49,15 @@ long)
     step "set-up" make --no-print-directory build-needs etcd peers
     [ -z "$failed" ] || exit 1
     step clippy cargo clippy --locked "${separate[@]/#/--test=}" -- -D warnings
-    step simulation cargo test --locked --lib sim::
+    step build cargo test --locked --no-run "${long[@]/#/--test=}"
+    # The simulation needs only processor time: it gets what the other tests leave while they wait.
+    simulated=$(mktemp)
+    trap 'rm -f "$log" "$simulated"' EXIT
+    nice -n 19 cargo test --locked --lib sim:: >"$simulated" 2>&1 &
+    simulation=$!
     step tests cargo test --locked --no-fail-fast "${long[@]/#/--test=}"
+    wait $simulation || failed="$failed simulation"
+    step simulation cat "$simulated"
     ;;
 esac
 

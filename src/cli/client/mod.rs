@@ -10,12 +10,16 @@ pub mod start;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 
 use self::security::ClientSecurityArgs;
+use crate::broker::Broker;
 use crate::cli::prelude::*;
+use crate::handlers::own;
 use crate::protocol::peer::{Peer, Request, StrBytes, with_port};
 use crate::security::Secret;
 use crate::security::client::ClientSecurity;
@@ -46,13 +50,14 @@ pub struct ConnectArgs {
 }
 
 /// Connections to the brokers of one cluster.
-#[derive(Debug)]
 pub struct Cluster {
     bootstrap: Vec<String>,
     /// Timeout of one response.
     pub timeout: Duration,
     /// TLS and login of the connections.
-    pub security: ClientSecurity,
+    pub security: Arc<ClientSecurity>,
+    /// The broker of this process.
+    own: Option<Arc<Broker>>,
     /// The connection to the bootstrap broker, for requests that any broker serves.
     pub first: Peer,
     peers: BTreeMap<i32, Peer>,
@@ -72,15 +77,38 @@ impl Cluster {
     pub async fn connect_as(security: ClientSecurity, args: &ConnectArgs) -> Outcome<Self> {
         let bootstrap = addresses(args)?;
         let first = first_that_answers(&security, &bootstrap, args.timeout).await?;
-        Ok(Self {
-            bootstrap,
-            timeout: args.timeout,
+        Ok(Self { bootstrap, ..Self::new(first, Arc::new(security)) })
+    }
+
+    /// The cluster of a broker in this process, with that broker's rights at the others.
+    pub async fn of_broker(broker: &Arc<Broker>, timeout: Duration) -> Outcome<Self> {
+        let first = own::connect(broker, CLIENT_ID, timeout).await?;
+        Ok(Self { own: Some(Arc::clone(broker)), ..Self::new(first, Arc::clone(broker.security())) })
+    }
+
+    fn new(first: Peer, security: Arc<ClientSecurity>) -> Self {
+        Self {
+            bootstrap: Vec::new(),
+            timeout: first.timeout(),
             security,
+            own: None,
             first,
             peers: BTreeMap::new(),
             metadata: MetadataResponse::default(),
             coordinators: BTreeMap::new(),
-        })
+        }
+    }
+
+    /// Forgets what is out of date after a pause: metadata, coordinators, and connections that a broker has closed.
+    pub fn resume(&mut self) {
+        self.metadata = MetadataResponse::default();
+        self.coordinators.clear();
+        self.peers.retain(|_, peer| peer.closed().now_or_never().is_none());
+    }
+
+    /// Closes the connection to a broker after an error: a late response may still come on it.
+    pub fn disconnect(&mut self, broker: i32) {
+        self.peers.remove(&broker);
     }
 
     /// New connections to the same cluster.
@@ -92,7 +120,7 @@ impl Cluster {
 
     /// The timeout in milliseconds, for requests that carry a timeout.
     pub fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX)
+        self.first.timeout_ms()
     }
 
     /// The address of the bootstrap broker.
@@ -211,6 +239,10 @@ impl Cluster {
 
     /// A new connection to a broker of the last metadata, owned by the caller.
     pub async fn open(&self, id: i32) -> Outcome<Peer> {
+        // Its advertised address may be one that only clients can use, as in a container.
+        if let Some(broker) = self.own.as_ref().filter(|broker| broker.id().get() == id) {
+            return Ok(own::connect(broker, CLIENT_ID, self.timeout).await?);
+        }
         let broker = self.metadata.brokers.iter().find(|broker| broker.node_id.0 == id);
         let broker = broker.ok_or_else(|| unknown_broker(id))?;
         let address = format!("{}:{}", bracketed(&broker.host), broker.port);

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
+use super::traffic::status_of;
 use crate::admin::configs::Resource;
 use crate::broker::problems::CONFIG_ENTRY;
+use crate::broker::status::Status;
 use crate::cli::prelude::*;
 use crate::cli::topic::list::is_under_replicated;
 use crate::cli::topic::reassign::running::running;
@@ -34,13 +36,41 @@ pub struct BrokerProblem {
     pub text: String,
 }
 
+/// A log directory, as `-o json` prints it.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Disk {
+    pub path: String,
+    pub online: bool,
+    /// Of the partitions in it.
+    pub size_bytes: u64,
+    /// Of its file system.
+    pub total_bytes: Option<u64>,
+    pub usable_bytes: Option<u64>,
+}
+
+impl Disk {
+    fn of(directory: &describe_log_dirs_response::DescribeLogDirsResult) -> Self {
+        let online = directory.error_code == 0;
+        let known = |bytes: i64| u64::try_from(bytes).ok().filter(|_| online);
+        let partitions = directory.topics.iter().flat_map(|topic| &topic.partitions);
+        Self {
+            path: directory.log_dir.to_string(),
+            online,
+            size_bytes: partitions.filter_map(|partition| known(partition.partition_size)).sum(),
+            total_bytes: known(directory.total_bytes),
+            usable_bytes: known(directory.usable_bytes),
+        }
+    }
+}
+
 /// The collected state.
 #[derive(Debug, Default)]
 pub struct Seen {
     /// Brokers, topics, partitions.
     pub metadata: MetadataResponse,
-    /// Bytes in the log directories of each broker that reports them.
-    pub sizes: BTreeMap<i32, u64>,
+    /// The log directories of each broker that reports them.
+    pub disks: BTreeMap<i32, Vec<Disk>>,
+    pub statuses: BTreeMap<i32, Status>,
     /// Problems that the brokers report.
     pub problems: Vec<BrokerProblem>,
     /// Brokers that do not respond.
@@ -67,8 +97,7 @@ impl Seen {
 }
 
 /// Queries every broker.
-pub async fn look(connect: &ConnectArgs) -> Outcome<Seen> {
-    let mut cluster = Cluster::connect(connect).await?;
+pub async fn look(cluster: &mut Cluster) -> Outcome<Seen> {
     let mut seen = Seen { metadata: cluster.all_topics().await?.clone(), ..Seen::default() };
     // A cluster that has just started, or lost its controller, elects one within a moment.
     for _ in 0..CONTROLLER_LOOKS {
@@ -78,45 +107,38 @@ pub async fn look(connect: &ConnectArgs) -> Outcome<Seen> {
         tokio::time::sleep(CONTROLLER_PAUSE).await;
         seen.metadata = cluster.all_topics().await?.clone();
     }
-    seen.fenced = fenced(&mut cluster).await?;
-    seen.min_isr = min_isr(&mut cluster, &seen.metadata).await?;
+    seen.fenced = fenced(cluster).await?;
+    seen.min_isr = min_isr(cluster, &seen.metadata).await?;
     if !seen.min_isr.is_empty() {
         // Without the right to list reassignments, new replicas count like others.
-        let running = running(&mut cluster, None).await.unwrap_or_default();
+        let running = running(cluster, None).await.unwrap_or_default();
         seen.adding = running.into_iter().map(|one| ((one.topic, one.partition), one.adding)).collect();
     }
     let ids: Vec<i32> = seen.metadata.brokers.iter().map(|broker| broker.node_id.0).collect();
     for id in ids {
-        match one_broker(&mut cluster, id).await {
-            Ok((size_bytes, problems)) => {
-                seen.sizes.extend(size_bytes.map(|size| (id, size)));
-                let problems = problems.into_iter();
-                seen.problems.extend(problems.map(|problem| BrokerProblem { broker: id, ..problem }));
-            }
-            Err(_) => {
-                seen.silent.insert(id);
-            }
+        if one_broker(cluster, id, &mut seen).await.is_err() {
+            seen.silent.insert(id);
+            cluster.disconnect(id);
         }
     }
     Ok(seen)
 }
 
-/// What one broker reports about itself: the bytes in its log directories, and its problems.
-async fn one_broker(cluster: &mut Cluster, id: i32) -> Outcome<(Option<u64>, Vec<BrokerProblem>)> {
+/// Adds what one broker reports about itself.
+async fn one_broker(cluster: &mut Cluster, id: i32, seen: &mut Seen) -> Outcome {
     let peer = cluster.broker(id).await?;
-    let mut size_bytes = None;
     if peer.serves::<DescribeLogDirsRequest>() {
         let answer = peer.call(&DescribeLogDirsRequest::default().with_topics(None)).await?;
-        let directories = answer.results.iter().filter(|directory| directory.error_code == 0);
-        let partitions =
-            directories.flat_map(|directory| &directory.topics).flat_map(|topic| &topic.partitions);
-        let size: i64 = partitions.map(|partition| partition.partition_size).sum();
-        size_bytes = Some(u64::try_from(size).unwrap_or_default());
+        seen.disks.insert(id, answer.results.iter().map(Disk::of).collect());
     }
-    // Older brokers and Apache Kafka have no such entry.
-    let is_served = peer.serves::<DescribeConfigsRequest>();
-    let value = if is_served { peer.broker_config_entry(id, CONFIG_ENTRY).await? } else { None };
-    Ok((size_bytes, value.map(|value| read_problems(&value)).unwrap_or_default()))
+    if peer.serves::<DescribeConfigsRequest>() {
+        // Older brokers and Apache Kafka have no such entries.
+        let problems = peer.broker_config_entry(id, CONFIG_ENTRY).await?;
+        let problems = problems.map(|value| read_problems(&value)).unwrap_or_default();
+        seen.problems.extend(problems.into_iter().map(|problem| BrokerProblem { broker: id, ..problem }));
+        seen.statuses.extend(status_of(cluster, id).await?.map(|status| (id, status)));
+    }
+    Ok(())
 }
 
 /// Parses the value of [`CONFIG_ENTRY`]. An unknown format becomes a problem with the raw value as text, so that it is not hidden.

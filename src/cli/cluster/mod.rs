@@ -5,15 +5,17 @@ mod elect;
 mod features;
 mod look;
 mod rebalance;
+pub mod traffic;
 mod unregister;
 
 use std::collections::BTreeMap;
 
 use super::topic::list::is_under_replicated;
 use crate::broker::problems::Kind;
+use crate::broker::status::Sample;
 use crate::cli::prelude::*;
 use crate::protocol::peer::messages::metadata_response::MetadataResponsePartition;
-use look::{BrokerProblem, Seen};
+use look::{BrokerProblem, Disk, Seen};
 
 /// Options of `ketcd cluster`.
 #[derive(Debug, clap::Args)]
@@ -38,6 +40,8 @@ commands! {
         Brokers(ViewArgs) => list_brokers,
         /// Check the cluster's health and list its problems; exit code 1 if it is not healthy
         Health(ViewArgs) => check_health,
+        /// Show records and bytes per second, in and out, of the last ten minutes
+        Traffic(traffic::TrafficArgs) => traffic::run,
         /// Move all leaderships, and with --replicas all replicas, to other brokers
         Drain(drain::DrainArgs) => drain::run,
         /// Distribute replicas and leaders evenly over all brokers
@@ -63,7 +67,7 @@ pub struct ViewArgs {
 
 /// The cluster, as `-o json` prints it.
 #[derive(Debug, Serialize)]
-struct Report {
+pub struct Report {
     cluster_id: Option<String>,
     controller: Option<i32>,
     healthy: bool,
@@ -91,6 +95,13 @@ struct Broker {
     reachable: bool,
     /// The broker is known, but not registered.
     fenced: bool,
+    /// `ok`, `draining`, `drained`, `unreachable` or `away`.
+    state: &'static str,
+    /// Of ketcd.
+    version: Option<String>,
+    disks: Vec<Disk>,
+    /// Its newest sample.
+    traffic: Option<Sample>,
 }
 
 /// Most partitions that are listed for one problem.
@@ -101,7 +112,7 @@ pub async fn run(args: ClusterArgs) -> Outcome {
     if let Some(view) = args.view {
         return view.run().await;
     }
-    let report = report(look::look(&args.common.connect).await?);
+    let report = state(&mut Cluster::connect(&args.common.connect).await?).await?;
     args.common.output.print(&report, |format| match format {
         Format::Plain => brokers_table(&report).render(format),
         _ => health(&report) + &brokers_table(&report).render(format),
@@ -109,14 +120,19 @@ pub async fn run(args: ClusterArgs) -> Outcome {
 }
 
 async fn list_brokers(args: ViewArgs) -> Outcome {
-    let report = report(look::look(&args.common.connect).await?);
+    let report = state(&mut Cluster::connect(&args.common.connect).await?).await?;
     args.common.output.print(&report.brokers, |format| brokers_table(&report).render(format))
 }
 
 async fn check_health(args: ViewArgs) -> Outcome {
-    let report = report(look::look(&args.common.connect).await?);
+    let report = state(&mut Cluster::connect(&args.common.connect).await?).await?;
     args.common.output.print(&report, |_| health(&report))?;
     if report.healthy { Ok(()) } else { Err(CliError::silent(Exit::Failure)) }
+}
+
+/// Asks every broker.
+pub async fn state(cluster: &mut Cluster) -> Outcome<Report> {
+    look::look(cluster).await.map(report)
 }
 
 fn report(seen: Seen) -> Report {
@@ -186,10 +202,11 @@ fn absence(broker: &Broker) -> Option<String> {
 
 /// All brokers: registered ones, fenced ones, and those that only have replicas.
 fn brokers(seen: &Seen) -> Vec<Broker> {
-    let away = |id| Broker { id, fenced: true, ..Broker::default() };
+    let away = |id| Broker { id, fenced: true, state: "away", ..Broker::default() };
     let mut brokers: BTreeMap<i32, Broker> = BTreeMap::new();
     for broker in &seen.metadata.brokers {
         let id = broker.node_id.0;
+        let (disks, status) = (seen.disks.get(&id), seen.statuses.get(&id));
         brokers.insert(
             id,
             Broker {
@@ -197,8 +214,12 @@ fn brokers(seen: &Seen) -> Vec<Broker> {
                 host: broker.host.to_string(),
                 port: broker.port,
                 rack: broker.rack.as_ref().map(|rack| rack.to_string()),
-                size_bytes: seen.sizes.get(&id).copied(),
+                size_bytes: disks.map(|disks| disks.iter().map(|disk| disk.size_bytes).sum()),
                 reachable: !seen.silent.contains(&id),
+                state: state_of(seen, id),
+                version: status.map(|status| status.version.clone()),
+                disks: disks.cloned().unwrap_or_default(),
+                traffic: status.and_then(|status| status.traffic.last().copied()),
                 ..Broker::default()
             },
         );
@@ -216,6 +237,17 @@ fn brokers(seen: &Seen) -> Vec<Broker> {
         }
     }
     brokers.into_values().collect()
+}
+
+/// The state of a registered broker.
+fn state_of(seen: &Seen, id: i32) -> &'static str {
+    let reports = |kind: Kind| seen.problems.iter().any(|it| it.broker == id && it.kind == kind.name());
+    match id {
+        _ if seen.silent.contains(&id) => "unreachable",
+        _ if reports(Kind::Draining) => "draining",
+        _ if reports(Kind::Drained) => "drained",
+        _ => "ok",
+    }
 }
 
 /// Names of the partitions for which `matches` is true.
@@ -268,18 +300,17 @@ fn brokers_table(report: &Report) -> Table {
     table.wide(&["REPLICAS", "CONTROLLER"]).rows(&report.brokers, |broker| {
         let address = (!broker.host.is_empty()).then(|| format!("{}:{}", broker.host, broker.port));
         let disk = broker.size_bytes.map(output::bytes);
-        let reports = |kind: Kind| {
-            report.broker_problems.iter().any(|it| it.broker == broker.id && it.kind == kind.name())
-        };
-        let state = match (broker.fenced, broker.reachable) {
-            (true, _) => "away",
-            (false, true) if reports(Kind::Draining) => "draining",
-            (false, true) if reports(Kind::Drained) => "drained",
-            (false, true) => "ok",
-            (false, false) => "unreachable",
-        };
         let controller = (report.controller == Some(broker.id)).then_some("yes");
-        json!([broker.id, address, broker.rack, broker.leaders, disk, state, broker.replicas, controller])
+        json!([
+            broker.id,
+            address,
+            broker.rack,
+            broker.leaders,
+            disk,
+            broker.state,
+            broker.replicas,
+            controller
+        ])
     })
 }
 
@@ -319,8 +350,8 @@ mod tests {
 
     #[test]
     fn healthy_cluster_shows_summary_and_broker_table() {
-        let sizes = BTreeMap::from([(0, 1_258_291)]);
-        let report = report(Seen { sizes, ..seen(metadata(0, &[0])) });
+        let disks = BTreeMap::from([(0, vec![Disk { size_bytes: 1_258_291, ..Disk::default() }])]);
+        let report = report(Seen { disks, ..seen(metadata(0, &[0])) });
         assert_eq!(
             health(&report) + &brokers_table(&report).render(Format::Table),
             "\

@@ -31,7 +31,7 @@ pub struct LagArgs {
 
 /// A group's lag, as `-o json` prints it.
 #[derive(Debug, Serialize)]
-struct GroupLag {
+pub struct GroupLag {
     group: String,
     state: String,
     /// Sum over all partitions with a known lag.
@@ -59,30 +59,7 @@ struct PartitionLag {
 /// Runs the command.
 pub async fn run(args: LagArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.common.connect).await?;
-    let named = !args.groups.is_empty();
-    let names = if named { args.groups.clone() } else { all(&mut cluster).await? };
-    let mut seen = Vec::new();
-    for name in names {
-        let mut committed = committed(&mut cluster, &name).await?;
-        match describe(&mut cluster, &name).await? {
-            Some(mut group) => {
-                let wanted = |topic: &String| args.topic.is_empty() || args.topic.contains(topic);
-                committed.retain(|topic, _| wanted(topic));
-                for assignment in group.members.iter_mut().filter_map(|member| member.assignment.as_mut()) {
-                    assignment.retain(|topic, _| wanted(topic));
-                }
-                seen.push((group, committed));
-            }
-            None if named => return Err(no_such_group(&cluster, &name)),
-            // The group was deleted in the meantime.
-            None => {}
-        }
-    }
-    let ends = ends(&mut cluster, &seen).await?;
-    let mut lags: Vec<_> = seen.iter().map(|(group, committed)| lag_of(group, committed, &ends)).collect();
-    for partition in lags.iter_mut().flat_map(|group| &mut group.partitions) {
-        partition.behind_ms = behind_ms(&mut cluster, partition).await;
-    }
+    let lags = lags(&mut cluster, &args.groups, &args.topic).await?;
     args.common.output.print(&lags, |format| {
         if lags.iter().all(|group| group.partitions.is_empty()) && format != Format::Plain {
             eprintln!("no committed offsets");
@@ -90,6 +67,35 @@ pub async fn run(args: LagArgs) -> Outcome {
         }
         page(&lags, format)
     })
+}
+
+/// The lag of these groups in these topics. An empty list stands for all.
+pub async fn lags(cluster: &mut Cluster, groups: &[String], topics: &[String]) -> Outcome<Vec<GroupLag>> {
+    let named = !groups.is_empty();
+    let names = if named { groups.to_vec() } else { all(cluster).await? };
+    let mut seen = Vec::new();
+    for name in names {
+        let mut committed = committed(cluster, &name).await?;
+        match describe(cluster, &name).await? {
+            Some(mut group) => {
+                let wanted = |topic: &String| topics.is_empty() || topics.contains(topic);
+                committed.retain(|topic, _| wanted(topic));
+                for assignment in group.members.iter_mut().filter_map(|member| member.assignment.as_mut()) {
+                    assignment.retain(|topic, _| wanted(topic));
+                }
+                seen.push((group, committed));
+            }
+            None if named => return Err(no_such_group(cluster, &name)),
+            // The group was deleted in the meantime.
+            None => {}
+        }
+    }
+    let ends = ends(cluster, &seen).await?;
+    let mut lags: Vec<_> = seen.iter().map(|(group, committed)| lag_of(group, committed, &ends)).collect();
+    for partition in lags.iter_mut().flat_map(|group| &mut group.partitions) {
+        partition.behind_ms = behind_ms(cluster, partition).await;
+    }
+    Ok(lags)
 }
 
 /// The names of all groups of consumers, including those that only have offsets.

@@ -26,7 +26,7 @@ pub struct ListArgs {
 
 /// One group, as `-o json` prints it.
 #[derive(Debug, Serialize)]
-struct ListedGroup {
+pub struct ListedGroup {
     group: String,
     #[serde(rename = "type")]
     kind: String,
@@ -38,6 +38,20 @@ struct ListedGroup {
 /// Runs the command.
 pub async fn run(args: ListArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let mut groups = list(&mut cluster).await?;
+    // Old brokers cannot filter.
+    let wanted = |filter: &[String], value: &str| {
+        filter.is_empty() || filter.iter().any(|one| one.eq_ignore_ascii_case(value))
+    };
+    groups.retain(|group| wanted(&args.state, &group.state) && wanted(&args.kind, &group.kind));
+    let table = Table::new(&["GROUP", "TYPE", "STATE", "PROTOCOL"]).wide(&["COORDINATOR"]);
+    args.common.output.list(&groups, table.if_empty("no groups"), |it| {
+        json!([it.group, it.kind, it.state, it.protocol_type, it.coordinator])
+    })
+}
+
+/// All groups, sorted by name.
+pub async fn list(cluster: &mut Cluster) -> Outcome<Vec<ListedGroup>> {
     let request = |_| ListGroupsRequest::default();
     let mut groups: Vec<ListedGroup> = Vec::new();
     for (coordinator, answer) in
@@ -51,14 +65,6 @@ pub async fn run(args: ListArgs) -> Outcome {
             coordinator,
         }));
     }
-    // Old brokers cannot filter.
-    let wanted = |filter: &[String], value: &str| {
-        filter.is_empty() || filter.iter().any(|one| one.eq_ignore_ascii_case(value))
-    };
-    groups.retain(|group| wanted(&args.state, &group.state) && wanted(&args.kind, &group.kind));
     groups.sort_by(|a, b| a.group.cmp(&b.group));
-    let table = Table::new(&["GROUP", "TYPE", "STATE", "PROTOCOL"]).wide(&["COORDINATOR"]);
-    args.common.output.list(&groups, table.if_empty("no groups"), |it| {
-        json!([it.group, it.kind, it.state, it.protocol_type, it.coordinator])
-    })
+    Ok(groups)
 }

@@ -223,9 +223,11 @@ fn print_screen(plan: &Plan, nodes: &[Running<'_>], ephemeral: bool, reused: boo
     };
     let mut text = format!(
         "ketcd {} dev cluster   {} nodes on this machine, metadata in this process\n\
+         \x20 page       http://127.0.0.1:{}\n\
          \x20 etcd       http://127.0.0.1:{:<15} data   {} ({state})\n",
         env!("CARGO_PKG_VERSION"),
         nodes.len(),
+        plan.nodes.first().map_or(0, |node| node.admin_port),
         plan.etcd_port,
         plan.data.display(),
     );

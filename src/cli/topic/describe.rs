@@ -32,7 +32,7 @@ pub struct DescribeArgs {
 
 /// One topic, as `-o json` prints it.
 #[derive(Debug, Serialize)]
-struct Topic {
+pub struct Topic {
     name: String,
     id: Option<String>,
     internal: bool,
@@ -58,18 +58,29 @@ struct Partition {
 /// Runs the command.
 pub async fn run(args: DescribeArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.common.connect).await?;
-    let (mut named, mut topics) = (Vec::new(), Vec::new());
-    for name in &args.topics {
-        named.push(cluster.topic(name).await?);
-    }
-    let usages = args.usage.measure(&mut cluster, &named).await?;
-    for topic in &named {
-        topics.push(look(&mut cluster, topic, args.all_configs, &usages).await?);
-    }
+    let topics = describe(&mut cluster, &args.topics, args.all_configs, args.usage).await?;
     args.common.output.print(&topics, |format| match format {
         Format::Plain => partitions_table(&topics, args.usage, format).render(format),
         _ => topics.iter().map(|topic| page(topic, args.usage, format)).collect::<Vec<_>>().join("\n"),
     })
+}
+
+/// The topics with these names, which must exist.
+pub async fn describe(
+    cluster: &mut Cluster,
+    names: &[String],
+    all_configs: bool,
+    usage: UsageArgs,
+) -> Outcome<Vec<Topic>> {
+    let (mut named, mut topics) = (Vec::new(), Vec::new());
+    for name in names {
+        named.push(cluster.topic(name).await?);
+    }
+    let usages = usage.measure(cluster, &named).await?;
+    for topic in &named {
+        topics.push(look(cluster, topic, all_configs, &usages).await?);
+    }
+    Ok(topics)
 }
 
 async fn look(

@@ -13,12 +13,13 @@ mod member;
 mod meter;
 pub mod partitioner;
 pub mod produce;
+pub mod reading;
 pub mod reassign;
 pub mod sender;
 pub mod strays;
 pub mod trim;
 pub mod undelete;
-mod usage;
+pub mod usage;
 
 use crate::cli::prelude::*;
 

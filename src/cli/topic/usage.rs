@@ -15,10 +15,10 @@ use crate::types::Clock;
 pub struct UsageArgs {
     /// Add the size on disk, of all replicas together
     #[arg(long)]
-    size: bool,
+    pub size: bool,
     /// Add the records per second, counted for TIME [default: 2s]
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "2s", value_parser = humantime::parse_duration)]
-    rate: Option<Duration>,
+    pub rate: Option<Duration>,
 }
 
 /// What was asked for and is known, as `-o json` prints it.

@@ -149,13 +149,17 @@ keys! {
             |count| count.unless(|count| count == 0);
 
         ["Admin port and logging"]
-        /// Address of the HTTP port for health checks, metrics and the version. Empty: no such port. Port 0: any free port.
+        /// Address of the HTTP port for the page, health checks, metrics and the version. Empty: no such port. Port 0: any free port.
         admin_listen: Option<SocketAddr> = "admin.listen = 127.0.0.1:9192 (string ketcd)", set_later;
         /// Token that clients of the admin port send as Authorization: Bearer TOKEN. It is needed for all but yes and no, if admin.listen is
         /// not on loopback and clients of Kafka listeners authenticate, or if it is set.
         admin_token: Option<Secret> = "admin.token (password ketcd see=admin.listen,admin.tls)";
         /// Serve the admin port over TLS, with the certificate of ssl.keystore.location.
         admin_tls: bool = "admin.tls = false (boolean ketcd see=admin.token)";
+        /// Other host names under which browsers open the admin port, such as that of an ingress.
+        admin_hosts: Vec<String> = "admin.hosts (list ketcd see=admin.listen)";
+        /// The page shows records without a login, unless clients of Kafka listeners authenticate or need rights.
+        admin_records_open: bool = "admin.records.open = false (boolean ketcd see=admin.listen)";
         /// The certificate of the admin port, if it has one.
         admin_certificate: Option<TlsKeys>;
         /// Format of the log on stderr.
@@ -204,12 +208,17 @@ keys! {
 impl BrokerConfig {
     /// Whether clients authenticate or need rights.
     pub fn is_secured(&self) -> bool {
+        self.access.is_some() || self.authenticates()
+    }
+
+    /// Whether the clients of some listener show a certificate or log in.
+    pub fn authenticates(&self) -> bool {
         let identifies = |listener: &ListenerConfig| {
             let has_certificates =
                 listener.security.tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::None);
             has_certificates || listener.security.sasl.is_some()
         };
-        self.access.is_some() || self.listeners.iter().any(identifies)
+        self.listeners.iter().any(identifies)
     }
 }
 

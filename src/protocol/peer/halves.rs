@@ -1,12 +1,12 @@
 //! The two halves of a connection, which send and receive whole frames.
 
+use std::fmt;
 use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
 use super::PeerError;
-use crate::security::stream::Stream;
 
 /// Maximum size of a response in bytes. A larger size means that the server does not use the Kafka protocol.
 pub const RESPONSE_BYTES_MAX: usize = 128 << 20;
@@ -14,16 +14,27 @@ pub const RESPONSE_BYTES_MAX: usize = 128 << 20;
 /// Maximum number of bytes read beyond the current frame, so that one system call can read several small responses.
 const READ_AHEAD_BYTES: usize = 16 << 10;
 
+/// What carries the frames: a socket, or the handlers of a broker in this process.
+pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
+
+impl fmt::Debug for dyn Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Transport")
+    }
+}
+
 /// The receiving half of a connection.
 #[derive(Debug)]
 pub struct PeerReader {
-    socket: ReadHalf<Stream>,
+    socket: ReadHalf<Box<dyn Transport>>,
     buffer: BytesMut,
     address: Arc<str>,
 }
 
 impl PeerReader {
-    pub(super) fn new(socket: ReadHalf<Stream>, address: Arc<str>) -> Self {
+    pub(super) fn new(socket: ReadHalf<Box<dyn Transport>>, address: Arc<str>) -> Self {
         Self { socket, buffer: BytesMut::new(), address }
     }
 
@@ -87,12 +98,12 @@ impl PeerReader {
 /// The sending half of a connection.
 #[derive(Debug)]
 pub struct PeerWriter {
-    socket: WriteHalf<Stream>,
+    socket: WriteHalf<Box<dyn Transport>>,
     address: Arc<str>,
 }
 
 impl PeerWriter {
-    pub(super) const fn new(socket: WriteHalf<Stream>, address: Arc<str>) -> Self {
+    pub(super) const fn new(socket: WriteHalf<Box<dyn Transport>>, address: Arc<str>) -> Self {
         Self { socket, address }
     }
 

@@ -21,7 +21,7 @@ use super::{Bound, BoundListener, Server};
 use crate::broker::elect::{self, drain, evidence};
 use crate::broker::{
     Broker, balance, control, disks, initial_topics, internal, isr, keep_metadata, reconcile, repair,
-    restored, seen, sessions, strays, undelete,
+    restored, seen, sessions, status, strays, undelete,
 };
 use crate::config::{Config, EtcdEndpoints};
 use crate::handlers::BrokerService;
@@ -59,8 +59,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a broker with `config`. Must be called on the control runtime.
-    pub async fn start(config: Config) -> anyhow::Result<Self> {
+    /// Starts a broker with `config`, whose admin port also serves the routes of `page`. Must be called on the control runtime.
+    pub async fn start(config: Config, page: axum::Router) -> anyhow::Result<Self> {
         let config = Arc::new(config);
         let keys = config.broker();
         let clock = Clock::system();
@@ -69,7 +69,7 @@ impl Node {
         let waits_for = WaitReason::default();
         let health = Health::new(waits_for.clone());
         let admin = match keys.admin_listen {
-            Some(address) => Some(AdminServer::start(address, health.clone(), security.admin(keys)?)?),
+            Some(address) => Some(AdminServer::start(address, health.clone(), page, security.admin(keys)?)?),
             None => None,
         };
         let node_id = node_id(&config, &clock, &waits_for).await?;
@@ -240,6 +240,7 @@ fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationTok
     tasks.spawn(repair::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(disks::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(prove_registrations(Arc::clone(broker), stop.clone()));
+    tasks.spawn(status::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(seen::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(sessions::cache::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(control::run(Arc::clone(broker), stop.clone()));

@@ -14,7 +14,7 @@ use crate::admin::AdminError;
 use crate::broker::configs::entries;
 use crate::broker::problems::Kind;
 use crate::broker::{Broker, users};
-use crate::handlers::own::OwnHandlers;
+use crate::handlers::own;
 use crate::metadata::image::ConfigEntity;
 use crate::resources::changes::carry_out;
 use crate::resources::files::Files;
@@ -29,6 +29,8 @@ const DIGEST: &str = "digest";
 /// Interval between two readings of the folder, and the longest one while changes fail.
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
+/// Time limit of each change.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How many things are wrong, and the first of them.
 type Failure = (usize, String);
@@ -98,9 +100,9 @@ async fn round(
 }
 
 async fn apply(broker: &Arc<Broker>, files: &Files) -> Result<Plan, AdminError> {
-    let mut admin = OwnHandlers::new(broker, OWNER);
-    let made = present::made(&mut admin, OWNER).await?;
-    let mut present = Present::read(&mut admin, Some(&files.wanted)).await?;
+    let mut peer = own::connect(broker, OWNER, TIMEOUT).await?;
+    let made = present::made(&mut peer, OWNER).await?;
+    let mut present = Present::read(&mut peer, Some(&files.wanted)).await?;
     let image = broker.image();
     for (user, password) in files.wanted.passwords() {
         let accepts = |hash| {
@@ -110,7 +112,7 @@ async fn apply(broker: &Arc<Broker>, files: &Files) -> Result<Plan, AdminError> 
     }
     let mut plan = Plan::new(&files.wanted, &present);
     // The handlers log each change.
-    carry_out(&mut admin, &mut plan, (OWNER, Some(&made)), |_: &Change| {}).await;
+    carry_out(&mut peer, &mut plan, (OWNER, Some(&made)), |_: &Change| {}).await;
     Ok(plan)
 }
 

@@ -81,6 +81,7 @@ impl Security {
             token: keys.admin_token.clone(),
             tls: tls.transpose()?,
             hosts: hosts.chain([sys::host::host_name()]).collect(),
+            aliases: keys.admin_hosts.clone(),
         })
     }
 

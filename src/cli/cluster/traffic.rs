@@ -1,0 +1,80 @@
+//! `ketcd cluster traffic`: adds up the samples that the brokers keep.
+
+use std::collections::BTreeMap;
+
+use crate::broker::status::{CONFIG_ENTRY, Sample, Status};
+use crate::cli::prelude::*;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ketcd cluster traffic
+  ketcd cluster traffic -o json | jq '.[-1].records_in'
+
+A broker keeps its samples in memory: those of a broker that has stopped are missing in the sums.")]
+pub struct TrafficArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Runs the command.
+pub async fn run(args: TrafficArgs) -> Outcome {
+    let samples = traffic(&mut Cluster::connect(&args.common.connect).await?).await?;
+    let table = Table::new(&["TIME", "RECORDS/S IN", "BYTES/S IN", "RECORDS/S OUT", "BYTES/S OUT"]);
+    args.common.output.list(&samples, table.if_empty("no samples yet: a broker takes one every 5 s"), |it| {
+        let time = jiff::Timestamp::from_millisecond(it.at_ms).ok().map(|time| time.to_string());
+        let rates = [it.records_in, it.bytes_in, it.records_out, it.bytes_out];
+        let [records_in, bytes_in, records_out, bytes_out] = rates.map(|rate| format!("{rate:.1}"));
+        json!([time, records_in, bytes_in, records_out, bytes_out])
+    })
+}
+
+/// The traffic of all brokers that answer, the oldest sample first.
+pub async fn traffic(cluster: &mut Cluster) -> Outcome<Vec<Sample>> {
+    let mut histories = Vec::new();
+    for id in cluster.brokers().await? {
+        match status_of(cluster, id).await {
+            Ok(status) => histories.extend(status.map(|status| status.traffic)),
+            Err(_) => cluster.disconnect(id),
+        }
+    }
+    if histories.is_empty() {
+        return Err(CliError::failure("no broker reports its traffic")
+            .at(cluster.address())
+            .help("it needs the right DescribeConfigs on the cluster")
+            .help("for Apache Kafka and an earlier ketcd: ketcd topic list --rate"));
+    }
+    Ok(sum(&histories))
+}
+
+/// `None` if the broker does not report it.
+pub async fn status_of(cluster: &mut Cluster, id: i32) -> Outcome<Option<Status>> {
+    let entry = cluster.broker(id).await?.broker_config_entry(id, CONFIG_ENTRY).await?;
+    Ok(entry.and_then(|entry| serde_json::from_str(&entry).ok()))
+}
+
+fn sum(histories: &[Vec<Sample>]) -> Vec<Sample> {
+    // A later sample lacks a broker that has not taken it yet.
+    let complete_ms = histories.iter().filter_map(|history| Some(history.last()?.at_ms)).min();
+    let mut sums = BTreeMap::new();
+    for sample in histories.iter().flatten().filter(|sample| Some(sample.at_ms) <= complete_ms) {
+        let sum = sums.entry(sample.at_ms).or_insert(Sample { at_ms: sample.at_ms, ..Sample::default() });
+        sum.records_in += sample.records_in;
+        sum.bytes_in += sample.bytes_in;
+        sum.records_out += sample.records_out;
+        sum.bytes_out += sample.bytes_out;
+    }
+    sums.into_values().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn samples_are_added_up_to_the_last_one_that_all_brokers_have() {
+        let sample = |at_ms, records_in| Sample { at_ms, records_in, ..Sample::default() };
+        let old = vec![sample(5, 1.0), sample(10, 2.0), sample(15, 4.0)];
+        assert_eq!(sum(&[old, vec![sample(10, 8.0)], Vec::new()]), [sample(5, 1.0), sample(10, 10.0)]);
+    }
+}

@@ -1,0 +1,84 @@
+//! The threads and connections that answer the page's questions. None are left a minute after the last question.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::broker::Broker;
+use crate::cli::prelude::*;
+
+/// Questions that are answered at the same time. Others wait.
+const AT_ONCE: usize = 4;
+/// Time limit for each response of a broker.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long connections are used.
+const LIFETIME: Duration = Duration::from_secs(60);
+
+pub struct Clusters {
+    /// With the end of their lifetime.
+    idle: Mutex<Vec<(Cluster, Instant)>>,
+    turns: Arc<Semaphore>,
+}
+
+impl Default for Clusters {
+    fn default() -> Self {
+        Self { idle: Mutex::default(), turns: Arc::new(Semaphore::new(AT_ONCE)) }
+    }
+}
+
+impl Clusters {
+    /// Answers on another thread: a list of all topics must not hold up elections. The work ends when this future is dropped.
+    pub async fn ask(
+        self: &Arc<Self>,
+        broker: &Arc<Broker>,
+        question: impl AsyncFnOnce(&mut Cluster) -> Outcome<Vec<u8>> + Send + 'static,
+    ) -> Outcome<Vec<u8>> {
+        let turn = Arc::clone(&self.turns).acquire_owned().await;
+        let (clusters, broker, runtime) = (Arc::clone(self), Arc::clone(broker), Handle::current());
+        let abandoned = CancellationToken::new();
+        let _abandons = abandoned.clone().drop_guard();
+        let work = move || {
+            let _turn = turn;
+            // As a trait object, so that the runtime's generic code exists once for all questions.
+            let work: Pin<Box<dyn Future<Output = Outcome<Vec<u8>>>>> = Box::pin(async {
+                let (mut cluster, until) = clusters.take(&broker).await?;
+                // After an error the connections are closed: a late response may still come on one.
+                let answer = question(&mut cluster).await?;
+                clusters.put_back(cluster, until);
+                Ok(answer)
+            });
+            runtime.block_on(abandoned.run_until_cancelled(work))
+        };
+        let answer = tokio::task::spawn_blocking(work).await.ok().flatten();
+        answer.unwrap_or_else(|| {
+            Err(CliError::new(Exit::Internal, "this is a bug in ketcd: see the broker's log"))
+        })
+    }
+
+    async fn take(self: &Arc<Self>, broker: &Arc<Broker>) -> Outcome<(Cluster, Instant)> {
+        let idle = self.idle.lock().pop();
+        if let Some((mut cluster, until)) = idle {
+            cluster.resume();
+            return Ok((cluster, until));
+        }
+        let (clusters, until) = (Arc::clone(self), tokio::time::Instant::now() + LIFETIME);
+        tokio::spawn(async move {
+            tokio::time::sleep_until(until).await;
+            clusters.idle.lock().retain(|(_, end)| *end > until);
+        });
+        Ok((Cluster::of_broker(broker, TIMEOUT).await?, until))
+    }
+
+    fn put_back(&self, cluster: Cluster, until: Instant) {
+        let mut idle = self.idle.lock();
+        if tokio::time::Instant::now() < until {
+            idle.push((cluster, until));
+        }
+    }
+}

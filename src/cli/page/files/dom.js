@@ -1,0 +1,96 @@
+// Builds elements. A string always becomes text, never markup.
+
+/** @typedef {Node | string | number | null | undefined | false} Child */
+
+/**
+ * @template {keyof HTMLElementTagNameMap} Tag
+ * @param {Tag} tag
+ * @param {Record<string, string | number | boolean | null | undefined>} attributes
+ * @param {(Child | Child[])[]} children
+ */
+export function h(tag, attributes = {}, ...children) {
+  const element = document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes)) {
+    if (value != null && value !== false) element.setAttribute(name, value === true ? "" : String(value));
+  }
+  element.append(...nodes(children));
+  return element;
+}
+
+/** @param {(Child | Child[])[]} children */
+function nodes(children) {
+  const present = children.flat().filter((child) => child != null && child !== false);
+  return present.map((child) => (child instanceof Node ? child : document.createTextNode(visible(String(child)))));
+}
+
+/**
+ * Escapes the characters that would be invisible, or would reverse the text after them.
+ * @param {string} text
+ */
+function visible(text) {
+  const escaped = (/** @type {string} */ char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return text.replace(/(?![\t\n\r])[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu, escaped);
+}
+
+/**
+ * Gives `parent` these children, and changes only what differs: focus, selection and a screen reader's place stay.
+ * Old elements stand in for new ones, so the new ones must have no listeners.
+ * @param {Element} parent
+ * @param {(Child | Child[])[]} children
+ */
+export function show(parent, ...children) {
+  const wanted = nodes(children);
+  for (const old of [...parent.childNodes].slice(wanted.length)) old.remove();
+  wanted.forEach((node, index) => {
+    const old = parent.childNodes[index];
+    if (!old) parent.append(node);
+    else if (old.isEqualNode(node)) return;
+    else if (old instanceof Element && node instanceof Element && old.tagName === node.tagName) change(old, node);
+    else old.replaceWith(node);
+  });
+}
+
+/** @param {Element} old @param {Element} wanted */
+function change(old, wanted) {
+  for (const name of old.getAttributeNames()) if (!wanted.hasAttribute(name)) old.removeAttribute(name);
+  for (const { name, value } of wanted.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  show(old, ...wanted.childNodes);
+}
+
+/** Figures with their names. @param {Record<string, Child>} all */
+export function facts(all) {
+  const fact = (/** @type {[string, Child]} */ [name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value ?? "-"));
+  return h("dl", { class: "facts" }, Object.entries(all).map(fact));
+}
+
+/** A state, with a sign beside its colour. @param {boolean} isGood @param {string} text */
+export function state(isGood, text) {
+  return h("span", { class: isGood ? "good" : "bad" }, h("span", { "aria-hidden": "true" }, isGood ? "✓ " : "! "), text);
+}
+
+/** What is wrong. A command at the end of a line can be copied with one click. @param {string[]} lines */
+export function problems(lines) {
+  const line = (/** @type {string} */ text) => {
+    const [, words, command] = /^(.*(?:[:;]|see) )(ketcd [^;:]*)$/s.exec(text) ?? [];
+    return command ? h("li", {}, words, h("code", {}, command)) : h("li", {}, text);
+  };
+  return lines.length > 0 && h("div", { class: "card problems" }, h("ul", {}, lines.map(line)));
+}
+
+/** @param {string} label @param {HTMLElement} control */
+export function field(label, control) {
+  return h("label", {}, label, control);
+}
+
+/**
+ * @param {(values: Record<string, string>) => void} submit
+ * @param {Child[]} children
+ */
+export function form(submit, ...children) {
+  const element = h("form", {}, children);
+  element.addEventListener("submit", (event) => {
+    event.preventDefault();
+    submit(Object.fromEntries([...new FormData(element)].map(([name, value]) => [name, String(value)])));
+  });
+  return element;
+}

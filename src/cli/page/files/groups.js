@@ -1,0 +1,169 @@
+// All groups, and one group with its lag since the view was opened.
+
+import { to } from "./address.js";
+import { get } from "./api.js";
+import { facts, h, show, state } from "./dom.js";
+import { duration, number, short } from "./format.js";
+import { pauseFor } from "./overview.js";
+import { SPAN_MS, plot } from "./plot.js";
+import { mainTable, search, table } from "./table.js";
+
+/** @template Row @typedef {import("./table.js").Column<Row>} Column */
+
+/** Consumers commit every 5 seconds by default. */
+const STILL_AFTER_MS = 12_000;
+/** The lag of a partition can cost a fetch. */
+const COST_OF_LAG = 10;
+
+/** @type {Column<Group["members"][number]>[]} */
+const MEMBERS = [
+  { name: "Client", value: (it) => it.client, wraps: true },
+  { name: "Host", value: (it) => it.host },
+  {
+    name: "Partitions",
+    value: (it) =>
+      Object.entries(it.assignment ?? {})
+        .map(assigned)
+        .join("; "),
+    wraps: true,
+  },
+  { name: "Member", value: (it) => it.member, wraps: true },
+];
+
+/** @param {[string, number[]]} ofTopic */
+function assigned([topic, partitions]) {
+  return `${topic}: ${partitions.join(", ")}`;
+}
+
+/** `null` if no partition has a known lag. @param {GroupLag | undefined} lag */
+function recordsBehind(lag) {
+  return lag && lag.unknown_partitions < lag.partitions.length ? lag.lag : null;
+}
+
+/** @param {GroupLag | undefined} lag */
+function lagText(lag) {
+  if (!lag || recordsBehind(lag) === null) return "unknown";
+  return number(lag.lag) + (lag.unknown_partitions > 0 ? " or more" : "");
+}
+
+/** Of the partition that is farthest behind. @param {GroupLag | undefined} lag */
+function msBehind(lag) {
+  const known = (lag?.partitions ?? []).flatMap((partition) => partition.behind_ms ?? []);
+  return known.length > 0 ? known.reduce((a, b) => Math.max(a, b)) : null;
+}
+
+/** @returns {View} */
+export function groups() {
+  const list = h("div");
+  /** @type {ListedGroup[] | undefined} */
+  let all;
+  /** @type {Map<string, GroupLag>} */
+  let lags = new Map();
+  /** @type {[Column<ListedGroup>, ...Column<ListedGroup>[]]} */
+  const columns = [
+    { name: "Name", value: (it) => it.group, cell: (it) => h("a", { href: to("groups", it.group) }, it.group), wraps: true },
+    { name: "State", value: (it) => it.state },
+    { name: "Type", value: (it) => it.type },
+    { name: "Lag", value: (it) => recordsBehind(lags.get(it.group)), cell: (it) => lagText(lags.get(it.group)), unit: number },
+    { name: "Behind", value: (it) => msBehind(lags.get(it.group)), unit: duration },
+  ];
+  return {
+    title: "Groups",
+    elements: [search("Search groups"), list],
+    async load() {
+      // With many groups their lag takes long: the first list comes without it.
+      const isFirst = all === undefined;
+      all = await get("groups");
+      if (isFirst) return 0;
+      const found = await get("lag");
+      lags = new Map(found.map((lag) => [lag.group, lag]));
+      return pauseFor(COST_OF_LAG * found.reduce((total, lag) => total + 1 + lag.partitions.length, 0));
+    },
+    draw: () => all && show(list, mainTable("Groups", columns, all)),
+  };
+}
+
+/** @param {PartitionLag} partition */
+function nameOf({ topic, partition }) {
+  return `${topic}-${partition}`;
+}
+
+/** Notes since when each partition has unread records and the same committed offset. */
+class Standstills {
+  /** @type {Map<string, { committed: number | null, since: number }>} */
+  #waiting = new Map();
+  #now = 0;
+
+  /** @param {PartitionLag[]} partitions @param {number} now */
+  note(partitions, now) {
+    const entries = partitions
+      .filter(({ lag }) => lag)
+      .map((partition) => {
+        const before = this.#waiting.get(nameOf(partition));
+        const { committed } = partition;
+        return /** @type {const} */ ([nameOf(partition), before?.committed === committed ? before : { committed, since: now }]);
+      });
+    this.#waiting = new Map(entries);
+    this.#now = now;
+  }
+
+  /** For how many milliseconds; 0 if it moves. @param {PartitionLag} partition */
+  of(partition) {
+    const ms = this.#now - (this.#waiting.get(nameOf(partition))?.since ?? this.#now);
+    return ms >= STILL_AFTER_MS ? ms : 0;
+  }
+}
+
+/** @param {string} name @returns {View} */
+export function group(name) {
+  const [summary, tables] = [h("div"), h("div")];
+  const [inRecords, inTime] = [plot("Lag in records", ["all partitions"], short), plot("Lag in time", ["oldest unread record"], duration)];
+  const standstills = new Standstills();
+  /** @type {{ at: number, records: number | null, ms: number | null }[]} */
+  let history = [];
+  /** @type {Group | undefined} */
+  let described;
+  /** @type {GroupLag | undefined} */
+  let lag;
+  return {
+    title: `Group ${name}`,
+    elements: [summary, h("div", { class: "plots" }, inRecords.element, inTime.element), tables],
+    async load() {
+      [described] = await get("group", { group: name });
+      [lag] = await get("lag", { group: name });
+      const [now, partitions] = [Date.now(), lag?.partitions ?? []];
+      history = [...history.filter(({ at }) => at > now - SPAN_MS), { at: now, records: recordsBehind(lag), ms: msBehind(lag) }];
+      standstills.note(partitions, now);
+      return pauseFor(COST_OF_LAG * partitions.length);
+    },
+    draw() {
+      if (!described || !lag) return;
+      const still = lag.partitions.filter((partition) => standstills.of(partition)).length;
+      const { state: State, type: Type, members, coordinator: Coordinator } = described;
+      const stuck = still > 0 ? state(false, number(still)) : 0;
+      show(summary, facts({ State, Members: members.length, Lag: lagText(lag), "Partitions that do not move": stuck, Type, Coordinator }));
+      inRecords.set(history.map(({ at, records }) => [at, records]));
+      inTime.set(history.map(({ at, ms }) => [at, ms]));
+      const partitions = mainTable("Partitions", partitionColumns(standstills), lag.partitions);
+      show(tables, h("h2", {}, "Partitions"), partitions, h("h2", {}, "Members"), table("Members", MEMBERS, members));
+    },
+  };
+}
+
+/** @param {Standstills} standstills @returns {[Column<PartitionLag>, ...Column<PartitionLag>[]]} */
+function partitionColumns(standstills) {
+  const progress = (/** @type {PartitionLag} */ partition) => {
+    const ms = standstills.of(partition);
+    if (ms > 0) return state(false, `has not moved for ${duration(ms)}`);
+    return partition.lag === 0 ? state(true, "at the end") : "-";
+  };
+  return [
+    { name: "Partition", value: nameOf, cell: (it) => h("a", { href: to("topics", it.topic, it.partition) }, nameOf(it)), wraps: true },
+    { name: "Progress", value: (it) => -standstills.of(it), cell: progress },
+    { name: "Held by", value: (it) => (it.client === null ? "nobody" : `${it.client} on ${it.host}`), wraps: true },
+    { name: "Lag", value: (it) => it.lag, cell: (it) => (it.lag === null ? "unknown" : number(it.lag)), unit: number },
+    { name: "Behind", value: (it) => it.behind_ms, unit: duration },
+    { name: "Committed", value: (it) => it.committed, unit: String },
+    { name: "End offset", value: (it) => it.end, unit: String },
+  ];
+}

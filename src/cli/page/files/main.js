@@ -1,0 +1,94 @@
+// Opens the view that the address names, and keeps it up to date while it is visible.
+
+import { address } from "./address.js";
+import { Failure, setToken } from "./api.js";
+import { field, form, h, problems, show } from "./dom.js";
+import { timeOfDay } from "./format.js";
+import { group, groups } from "./groups.js";
+import { overview } from "./overview.js";
+import { records } from "./records.js";
+import { partition, topic, topics } from "./topics.js";
+
+const RETRY_MS = 2_000;
+const [title, notice, content] = /** @type {[HTMLElement, HTMLElement, HTMLElement]} */ (
+  ["title", "notice", "view"].map((id) => document.getElementById(id))
+);
+
+/** @type {{ path: string, view: View, loadedAt?: number }} */
+let current;
+/** Counts the loads, so that only the newest one goes on. */
+let loads = 0;
+let timer = 0;
+
+/** @param {string} path @returns {View} */
+function viewOf(path) {
+  const [kind, name, part] = path.split("/").slice(1).map(decoded);
+  if (!kind) return overview();
+  if (kind === "groups") return name ? group(name) : groups();
+  if (kind !== "topics") return { title: "No such view", elements: [], load: async () => Infinity, draw() {} };
+  if (!name) return topics();
+  if (!part) return topic(name);
+  return part === "records" ? records(name, load) : partition(name, part);
+}
+
+/** @param {string} part */
+function decoded(part) {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
+}
+
+function open() {
+  const { path } = address();
+  current = { path, view: viewOf(path) };
+  document.title = `${current.view.title} · ketcd`;
+  show(title, current.view.title);
+  show(notice);
+  content.replaceChildren(...current.view.elements);
+  for (const link of document.querySelectorAll("header a")) {
+    link.ariaCurrent = link.getAttribute("href") === `#/${path.split("/")[1] ?? ""}` ? "page" : null;
+  }
+  load();
+}
+
+async function load() {
+  clearTimeout(timer);
+  const mine = ++loads;
+  const outcome = await current.view.load().catch((/** @type {Error} */ error) => error);
+  if (mine !== loads) return;
+  if (outcome instanceof Failure && outcome.status === 401) return askForToken(outcome);
+  if (outcome instanceof Error) {
+    const age = current.loadedAt ? [`what you see is from ${timeOfDay(current.loadedAt)}; the page keeps trying`] : [];
+    show(notice, problems([outcome.message, ...(outcome instanceof Failure ? outcome.help : []), ...age]));
+  } else {
+    current.loadedAt = Date.now();
+    show(notice);
+    current.view.draw();
+  }
+  const pause = outcome instanceof Error ? RETRY_MS : outcome;
+  if (pause < Infinity) timer = window.setTimeout(() => document.hidden || load(), pause);
+}
+
+/** @param {Failure} failure */
+function askForToken(failure) {
+  const input = h("input", { type: "password", name: "token", required: true, autocomplete: "off" });
+  const submit = () => {
+    setToken(input.value);
+    open();
+  };
+  show(notice, problems([failure.message]));
+  content.replaceChildren(form(submit, field("Token", input), h("button", {}, "Open")));
+  input.focus();
+}
+
+addEventListener("hashchange", () => {
+  if (address().path === current.path) return current.view.draw();
+  open();
+  scrollTo(0, 0);
+  title.focus();
+});
+// Not while somebody fetches the token from another window.
+document.addEventListener("visibilitychange", () => document.hidden || content.querySelector("[name=token]") || load());
+open();

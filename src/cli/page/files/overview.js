@@ -1,0 +1,79 @@
+// The cluster: its health, its traffic and its brokers.
+
+import { get } from "./api.js";
+import { facts, h, problems, show, state } from "./dom.js";
+import { bytes, number, short } from "./format.js";
+import { plot } from "./plot.js";
+import { table } from "./table.js";
+
+/**
+ * The time until a view is loaded again. The brokers' work grows with the partitions, so the pause does too.
+ * @param {number} partitions
+ */
+export function pauseFor(partitions) {
+  return 3_000 + partitions;
+}
+
+/** @returns {View} */
+export function overview() {
+  const [health, brokers] = [h("div"), h("div")];
+  const records = plot("Records per second", ["in", "out"], short);
+  const volume = plot("Bytes per second", ["in", "out"], bytes);
+  /** @type {Cluster | undefined} */
+  let cluster;
+  /** @type {Sample[]} */
+  let traffic = [];
+  return {
+    title: "Overview",
+    elements: [health, h("div", { class: "plots" }, records.element, volume.element), h("h2", {}, "Brokers"), brokers],
+    async load() {
+      cluster = await get("cluster");
+      traffic = await get("traffic");
+      return pauseFor(cluster.partitions);
+    },
+    draw() {
+      if (!cluster) return;
+      show(health, summary(cluster), h("div", { role: "status" }, problems(cluster.problems)));
+      records.set(traffic.map((sample) => [sample.at_ms, sample.records_in, sample.records_out]));
+      volume.set(traffic.map((sample) => [sample.at_ms, sample.bytes_in, sample.bytes_out]));
+      show(brokers, brokerTable(cluster));
+    },
+  };
+}
+
+/** @param {Cluster} cluster */
+function summary(cluster) {
+  return facts({
+    Health: state(cluster.healthy, cluster.healthy ? "healthy" : "not healthy"),
+    Brokers: cluster.brokers.filter((broker) => broker.state !== "away").length,
+    Topics: number(cluster.topics),
+    Partitions: number(cluster.partitions),
+    Cluster: cluster.cluster_id,
+  });
+}
+
+/** @param {Cluster} cluster */
+function brokerTable({ brokers, controller }) {
+  /** @type {import("./table.js").Column<Broker>[]} */
+  const columns = [
+    { name: "Broker", value: (it) => (it.id === controller ? `${it.id} (controller)` : it.id) },
+    { name: "State", value: (it) => it.state, cell: (it) => state(it.state === "ok", it.state) },
+    { name: "Address", value: (it) => it.host && `${it.host}:${it.port}` },
+    { name: "Zone", value: (it) => it.rack },
+    { name: "Leaders", value: (it) => it.leaders, unit: number },
+    { name: "Replicas", value: (it) => it.replicas, unit: number },
+    { name: "In/s", value: (it) => it.traffic?.bytes_in, unit: bytes },
+    { name: "Out/s", value: (it) => it.traffic?.bytes_out, unit: bytes },
+    { name: "Disks", value: (it) => it.disks.length, cell: (it) => it.disks.map(disk) },
+    { name: "Version", value: (it) => it.version },
+  ];
+  return table("Brokers", columns, brokers);
+}
+
+/** @param {Disk} disk */
+function disk({ path, online, size_bytes, total_bytes, usable_bytes }) {
+  if (!online) return h("div", {}, state(false, `${path} is offline`));
+  const [total, free] = [total_bytes ?? 0, usable_bytes ?? 0];
+  const used = h("meter", { max: total, value: total - free, high: total * 0.9, optimum: 0, "aria-label": `used part of ${path}` });
+  return h("div", { title: path }, used, `${bytes(size_bytes)} of logs, ${bytes(free)} free`);
+}

@@ -1,0 +1,179 @@
+// All topics, one topic, and the last change of one partition.
+
+import { to } from "./address.js";
+import { get } from "./api.js";
+import { facts, h, problems, show, state } from "./dom.js";
+import { bytes, duration, number } from "./format.js";
+import { pauseFor } from "./overview.js";
+import { mainTable, search, table } from "./table.js";
+
+/** @template Row @typedef {import("./table.js").Column<Row>} Column */
+
+/** @type {Column<Usage>[]} */
+const USAGE = [
+  { name: "Size", value: (it) => it.size_bytes, unit: bytes },
+  { name: "Records/s", value: (it) => it.records_per_second, unit: number },
+];
+
+/** @type {[Column<ListedTopic>, ...Column<ListedTopic>[]]} */
+const TOPICS = [
+  { name: "Name", value: (it) => it.name, cell: (it) => h("a", { href: to("topics", it.name) }, it.name), wraps: true },
+  { name: "Health", value: (it) => -it.leaderless_partitions * 1e6 - it.under_replicated_partitions, cell: health },
+  { name: "Partitions", value: (it) => it.partitions, unit: number },
+  { name: "Replicas", value: (it) => it.replication_factor, unit: number },
+  ...USAGE,
+  { name: "Retention", value: (it) => (limits(it).ms < 0 ? Infinity : it.retention_ms), cell: retention },
+];
+
+/** @type {Column<Setting>[]} */
+const SETTINGS = [
+  { name: "Setting", value: (it) => it.key },
+  { name: "Value", value: (it) => it.value, wraps: true },
+  { name: "From", value: (it) => SOURCES[it.source] ?? it.source },
+];
+
+/** @type {Record<string, string>} */
+const SOURCES = {
+  topic: "this topic",
+  broker: "this broker, set at run time",
+  "all-brokers": "all brokers, set at run time",
+  start: "this broker's start",
+};
+
+/** @returns {View} */
+export function topics() {
+  const list = h("div");
+  /** @type {ListedTopic[] | undefined} */
+  let all;
+  return {
+    title: "Topics",
+    elements: [search("Search topics"), list],
+    async load() {
+      // Counting takes a second: the first list comes without it.
+      const rate = all !== undefined;
+      all = await get("topics", { rate });
+      return rate ? pauseFor(sum(all, (it) => it.partitions)) : 0;
+    },
+    draw: () => all && show(list, mainTable("Topics", TOPICS, all)),
+  };
+}
+
+/** @template Row @param {Row[]} rows @param {(row: Row) => number | undefined} amount */
+function sum(rows, amount) {
+  return rows.reduce((total, row) => total + (amount(row) ?? 0), 0);
+}
+
+/** @param {ListedTopic} topic */
+function health({ leaderless_partitions: leaderless, under_replicated_partitions: behind }) {
+  if (leaderless > 0) return state(false, `${leaderless} without leader`);
+  return behind > 0 ? state(false, `${behind} under-replicated`) : state(true, "ok");
+}
+
+/** The limits that have an effect; -1 is none. @param {ListedTopic} topic */
+function limits(topic) {
+  return topic.cleanup_policy.includes("delete") ? { ms: topic.retention_ms, size: topic.retention_bytes } : { ms: -1, size: -1 };
+}
+
+/** @param {ListedTopic} topic */
+function retention(topic) {
+  const { ms, size } = limits(topic);
+  const parts = [topic.cleanup_policy.includes("compact") && "compact", ms >= 0 && duration(ms), size >= 0 && bytes(size)];
+  return parts.filter(Boolean).join(", ") || "forever";
+}
+
+/** @param {string} name @returns {View} */
+export function topic(name) {
+  const content = h("div");
+  /** @type {Topic | undefined} */
+  let described;
+  /** @type {Setting[]} */
+  let settings = [];
+  return {
+    title: `Topic ${name}`,
+    elements: [h("p", { class: "links" }, h("a", { href: to("topics", name, "records") }, "Records")), content],
+    async load() {
+      const rate = described !== undefined;
+      [described] = await get("topic", { topic: name, rate });
+      settings = await get("settings", { topic: name });
+      settings.sort((a, b) => Number(a.source === "default") - Number(b.source === "default"));
+      return rate ? pauseFor(described.partitions.length) : 0;
+    },
+    draw() {
+      if (!described) return;
+      const { partitions } = described;
+      const summary = facts({
+        Partitions: number(partitions.length),
+        Replicas: described.replication_factor,
+        "Size of all replicas": bytes(sum(partitions, (it) => it.size_bytes)),
+        "Records/s": partitions.some((it) => it.records_per_second != null) ? number(sum(partitions, (it) => it.records_per_second)) : null,
+        Id: described.id,
+      });
+      const rows = mainTable("Partitions", partitionColumns(name), partitions);
+      show(content, summary, h("h2", {}, "Partitions"), rows, h("h2", {}, "Settings"), table("Settings", SETTINGS, settings));
+    },
+  };
+}
+
+/** @param {string} name @returns {[Column<Partition>, ...Column<Partition>[]]} */
+function partitionColumns(name) {
+  const inSync = (/** @type {Partition} */ { isr, replicas }) => {
+    const missing = replicas.filter((replica) => !isr.includes(replica));
+    return missing.length > 0 ? [`${isr.join(", ")} `, state(false, `not ${missing.join(", ")}`)] : isr.join(", ");
+  };
+  const why = (/** @type {Partition} */ { partition }) =>
+    h("a", { href: to("topics", name, partition), "aria-label": `why partition ${partition} changed last` }, "why");
+  return [
+    { name: "Partition", value: (it) => it.partition },
+    { name: "Leader", value: (it) => it.leader, cell: (it) => [it.leader ?? state(false, "none"), " · ", why(it)] },
+    { name: "Replicas", value: (it) => it.replicas.join(", ") },
+    { name: "In sync", value: (it) => it.isr.length, cell: inSync },
+    { name: "Start offset", value: (it) => it.start_offset, unit: String },
+    { name: "End offset", value: (it) => it.end_offset, unit: String },
+    ...USAGE,
+  ];
+}
+
+/** @type {Column<Why["replicas"][number]>[]} */
+const REPLICAS = [
+  { name: "Broker", value: (it) => (it.preferred ? `${it.broker} (preferred)` : it.broker) },
+  { name: "State", value: (it) => it.state },
+  { name: "Member of", value: (it) => it.member },
+  { name: "Standing", value: (it) => it.standing },
+];
+
+/** @type {Column<Why["audit"][number]>[]} */
+const AUDIT = [
+  { name: "At", value: (it) => it.at },
+  { name: "Who", value: (it) => it.who, wraps: true },
+  { name: "What", value: (it) => it.what, wraps: true },
+];
+
+/** @param {string} name @param {string} index @returns {View} */
+export function partition(name, index) {
+  const content = h("div");
+  /** @type {Why | undefined} */
+  let why;
+  const links = [
+    h("a", { href: to("topics", name) }, "Topic"),
+    h("a", { href: `${to("topics", name, "records")}?partition=${encodeURIComponent(index)}` }, "Records"),
+  ];
+  return {
+    title: `Partition ${name}-${index}`,
+    elements: [h("p", { class: "links" }, links), content],
+    async load() {
+      why = await get("why", { topic: name, partition: index });
+      return pauseFor(1);
+    },
+    draw() {
+      if (!why) return;
+      show(
+        content,
+        facts({ Leader: why.led ? why.leader : state(false, "none"), "Leader epoch": why.leader_epoch, "Last change": why.why }),
+        problems(why.recovering ? ["records may have been lost: the leader has not completed its recovery yet"] : []),
+        why.adding.length + why.removing.length > 0 && h("p", {}, `Reassigning: adding [${why.adding}], removing [${why.removing}].`),
+        [h("h2", {}, "Replicas"), table("Replicas", REPLICAS, why.replicas)],
+        [h("h2", {}, "Requested changes"), table("Requested changes", AUDIT, why.audit)],
+      );
+    },
+  };
+}

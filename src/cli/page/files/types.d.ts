@@ -1,0 +1,166 @@
+// The parts of the commands' JSON that the page uses. Only the type check of the tests reads this file.
+
+declare const uPlot: typeof import("uplot");
+
+/** What a view gives to `main.js`. */
+interface View {
+  title: string;
+  elements: Node[];
+  /** Asks the broker, and returns the milliseconds until it should be asked again. */
+  load(): Promise<number>;
+  /** Shows what was loaded, with the options of the address. */
+  draw(): void;
+}
+
+interface Routes {
+  cluster: Cluster;
+  traffic: Sample[];
+  topics: ListedTopic[];
+  topic: [Topic];
+  settings: Setting[];
+  why: Why;
+  groups: ListedGroup[];
+  group: [Group];
+  lag: GroupLag[];
+  session: Access;
+  records: Found;
+}
+
+interface Cluster {
+  cluster_id: string;
+  controller: number | null;
+  healthy: boolean;
+  problems: string[];
+  brokers: Broker[];
+  topics: number;
+  partitions: number;
+}
+
+interface Broker {
+  id: number;
+  host: string;
+  port: number;
+  rack: string | null;
+  leaders: number;
+  replicas: number;
+  state: string;
+  version: string | null;
+  disks: Disk[];
+  traffic: Sample | null;
+}
+
+interface Disk {
+  path: string;
+  online: boolean;
+  size_bytes: number;
+  total_bytes: number | null;
+  usable_bytes: number | null;
+}
+
+interface Sample {
+  at_ms: number;
+  records_in: number;
+  bytes_in: number;
+  records_out: number;
+  bytes_out: number;
+}
+
+interface Usage {
+  size_bytes?: number;
+  records_per_second?: number;
+}
+
+interface ListedTopic extends Usage {
+  name: string;
+  partitions: number;
+  replication_factor: number;
+  leaderless_partitions: number;
+  under_replicated_partitions: number;
+  cleanup_policy: string;
+  retention_ms: number;
+  retention_bytes: number;
+}
+
+interface Topic {
+  id: string;
+  replication_factor: number;
+  partitions: Partition[];
+}
+
+interface Partition extends Usage {
+  partition: number;
+  leader: number | null;
+  replicas: number[];
+  isr: number[];
+  start_offset: number | null;
+  end_offset: number | null;
+}
+
+interface Setting {
+  key: string;
+  value: string | null;
+  source: string;
+}
+
+interface Why {
+  leader: number | null;
+  led: boolean;
+  leader_epoch: number;
+  why: string;
+  adding: number[];
+  removing: number[];
+  recovering: boolean;
+  replicas: { broker: number; state: string; member: string | null; standing: string | null; preferred: boolean }[];
+  audit: { at: string; who: string; what: string }[];
+}
+
+interface ListedGroup {
+  group: string;
+  type: string;
+  state: string;
+}
+
+interface Group extends ListedGroup {
+  coordinator: number;
+  assignor: string;
+  members: { member: string; client: string; host: string; assignment: Record<string, number[]> | null }[];
+}
+
+interface GroupLag {
+  group: string;
+  lag: number;
+  unknown_partitions: number;
+  partitions: PartitionLag[];
+}
+
+interface PartitionLag {
+  topic: string;
+  partition: number;
+  committed: number | null;
+  end: number | null;
+  lag: number | null;
+  behind_ms: number | null;
+  client: string | null;
+  host: string | null;
+}
+
+type Access = { records: "open" } | { records: "login"; user: string | null } | { records: "unavailable"; reason: string };
+
+type Bytes = string | { base64: string } | null;
+
+interface KafkaRecord {
+  partition: number;
+  offset: number;
+  timestamp: number | null;
+  key: Bytes;
+  value: Bytes;
+  headers: { key: Bytes; value: Bytes }[];
+}
+
+interface Found {
+  records: KafkaRecord[];
+  searched: number;
+  next: string;
+  at_end: boolean;
+  leaderless: number[];
+}

@@ -1,0 +1,93 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { get } from "node:http";
+import { test } from "node:test";
+
+import { dev, eventually, isReadable, open, sees } from "./harness.js";
+
+/** @param {import("./harness.js").Page} page @param {string} user @param {string} password */
+async function logIn(page, user, password) {
+  await page.getByLabel("User").fill(user);
+  await page.getByLabel("Password").fill(password);
+  await page.keyboard.press("Enter");
+}
+
+test("records need a login, and the user's access rules apply", async () => {
+  const broker = await dev("--sasl", "--topic", "orders,salaries");
+  await broker.run("user add ann --password-file -", "pässword");
+  await broker.run("acl add --user ann --topic orders --operation read");
+  await broker.run("acl add --user ann --topic salaries --operation describe");
+  await broker.produce("orders", [{ value: "an order" }]);
+  await broker.produce("salaries", [{ value: "a salary" }]);
+  assert.equal((await broker.fetch("records?topic=orders")).status, 403);
+  const page = await open(`${broker.url}/#/topics/orders/records`);
+  await logIn(page, "ann", "wrong");
+  await sees(page, "wrong user or password");
+  await isReadable(page);
+  await logIn(page, "ann", "pässword");
+  await sees(page, /Logged in as ann.*an order/s);
+  await page.goto(`${broker.url}/#/topics/salaries/records`);
+  await sees(page, 'the access rules do not allow user "ann" to read topic "salaries"');
+
+  const sessionOfPage = async () => ({ headers: { "ketcd-session": await page.evaluate(() => sessionStorage.session) } });
+  const first = await sessionOfPage();
+  assert.equal((await broker.fetch("records?topic=orders", first)).status, 200);
+  await page.getByRole("button", { name: "Log out" }).click();
+  await sees(page, "Log in as a user");
+  assert.equal((await broker.fetch("records?topic=orders", first)).status, 403, "a logout ends the session");
+  await logIn(page, "ann", "pässword");
+  await sees(page, "Logged in as ann");
+  const second = await sessionOfPage();
+  await broker.run("user add ann --replace --password-file -", "another");
+  assert.equal((await broker.fetch("records?topic=orders", second)).status, 403, "a new password ends the session");
+
+  const attempt = async (/** @type {string} */ password) => {
+    const body = JSON.stringify({ user: "ann", password });
+    return (await broker.fetch("session", { method: "POST", headers: { "content-type": "application/json" }, body })).status;
+  };
+  const statuses = await Promise.all(Array.from({ length: 20 }, () => attempt("guess")));
+  assert.ok(statuses.filter((status) => status !== 429).length <= 5, `${statuses}`);
+  assert.equal(await attempt("another"), 429);
+});
+
+test("a cluster without logins shows records only to a user with a password", async () => {
+  const broker = await dev("--topic", "orders", "--set", "admin.records.open=false");
+  await broker.run("user add ann --password-file -", "password");
+  const page = await open(`${broker.url}/#/topics/orders/records`);
+  await logIn(page, "ann", "password");
+  await sees(page, "0 records");
+  assert.equal((await broker.fetch("records?topic=orders")).status, 403);
+});
+
+test("without passwords the view of records says that it is not to be had", async () => {
+  const broker = await dev("--tls", "--set", "ssl.client.auth=required", "--set", "admin.tls=true", "--topic", "orders");
+  assert.match(broker.url, /^https:/);
+  const page = await open(`${broker.url}/#/topics/orders/records`, { ignoreHTTPSErrors: true });
+  await sees(page, "log in with certificates or OAuth");
+  assert.equal(await page.evaluate(async () => (await fetch("api/records?topic=orders")).status), 403);
+  await page.getByRole("link", { name: "Overview" }).click();
+  await sees(page, "✓ healthy");
+});
+
+test("the token, the host name and the site are checked", async () => {
+  const broker = await dev("--set", "admin.token=sesame", "--set", "admin.hosts=kafka.shop.example");
+  for (const route of ["cluster", "session", "records?topic=a"]) assert.equal((await broker.fetch(route)).status, 401, route);
+  const page = await open(broker.url);
+  for (const token of ["wrong €", "sesame"]) {
+    await eventually(async () => assert.equal(await page.getByLabel("Token").inputValue(), ""));
+    await page.getByLabel("Token").fill(token);
+    await page.keyboard.press("Enter");
+  }
+  await sees(page, "✓ healthy");
+
+  const ask = async (/** @type {string} */ path, /** @type {Record<string, string>} */ headers) => {
+    const { hostname, port } = new URL(broker.url);
+    const [response] = await once(get({ hostname, port, path, headers }), "response");
+    return /** @type {import("node:http").IncomingMessage} */ (response).resume();
+  };
+  const index = await ask("/", { host: "kafka.shop.example" });
+  assert.match(String(index.headers["content-security-policy"]), /^default-src 'none'; script-src 'self';/);
+  assert.equal((await ask("/", { host: "other.example" })).statusCode, 421);
+  assert.equal((await ask("/page/../api/cluster", {})).statusCode, 404);
+  assert.equal((await ask("/api/cluster", { authorization: "Bearer sesame", "sec-fetch-site": "same-site" })).statusCode, 403);
+});

@@ -1,0 +1,166 @@
+// Brokers and a browser for the tests. Both are on loopback, and end with the test's process.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { text } from "node:stream/consumers";
+import { after } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import axe from "axe-core";
+import { chromium } from "playwright-core";
+
+/** @typedef {import("playwright-core").Page} Page */
+
+const KETCD = process.env.KETCD ?? "ketcd";
+const PATIENCE_MS = 60_000;
+export const IS_LONG = Boolean(process.env.KETCD_TEST_LONG);
+export const MARKUP = "<img src=x onerror=alert(1)>";
+
+export const scratch = mkdtempSync(join(tmpdir(), "ketcd-browser-"));
+const browser = await chromium.launch({
+  executablePath: process.env.CHROMIUM,
+  args: ["--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
+});
+/** @type {import("node:child_process").ChildProcess[]} */
+const processes = [];
+/** What no page may ever do. @type {string[]} */
+const faults = [];
+
+process.on("exit", () => processes.forEach((child) => child.kill()));
+after(async () => {
+  await browser.close();
+  const running = processes.filter((child) => child.exitCode === null && child.signalCode === null);
+  await Promise.all(running.map((child) => child.kill() && once(child, "exit")));
+  rmSync(scratch, { recursive: true });
+  assert.deepEqual(faults, []);
+});
+
+/** Starts a server, and returns what it prints until it is ready. @param {string[]} words */
+export async function serve(...words) {
+  const child = spawn(KETCD, words, { stdio: ["ignore", "pipe", "pipe"] });
+  processes.push(child);
+  const log = text(child.stderr);
+  let screen = "";
+  for await (const line of createInterface(child.stdout)) {
+    screen += `${line}\n`;
+    if (line.startsWith("ready")) return { screen, pid: child.pid ?? 0 };
+  }
+  throw new Error(await log);
+}
+
+/** Starts `ketcd dev`. @param {string[]} options @returns {Promise<Dev>} */
+export async function dev(...options) {
+  const data = mkdtempSync(join(scratch, "data-"));
+  // Several nodes need fixed ports, which may be taken.
+  const port = options.includes("--nodes") ? 12_000 + Math.floor(Math.random() * 6_000) : 0;
+  try {
+    const { screen, pid } = await serve("dev", "--port", String(port), "--data", data, ...options);
+    return new Dev(screen, pid, data);
+  } catch (error) {
+    if (port > 0 && /in use|taken/.test(String(error))) return dev(...options);
+    throw error;
+  }
+}
+
+class Dev {
+  /** @param {string} screen @param {number} pid @param {string} data */
+  constructor(screen, pid, data) {
+    this.screen = screen;
+    this.pid = pid;
+    this.data = data;
+    this.url = /^.*\n +page +(\S+)/.exec(screen)?.[1] ?? assert.fail(`the page's address is not first:\n${screen}`);
+    this.address = /(?:kafka|node 1) +(\S+)/.exec(screen)?.[1] ?? "";
+    const settings = /settings in (\S+)/.exec(screen)?.[1];
+    this.login = settings ? ["--command-config", settings] : [];
+  }
+
+  /** Runs a command against it. @param {string | string[]} command */
+  async run(command, input = "") {
+    const words = typeof command === "string" ? command.split(" ") : command;
+    const child = spawn(KETCD, [...words, "-b", this.address, ...this.login]);
+    child.stdin.on("error", () => {}).end(input);
+    const [out, errors, [code]] = await Promise.all([text(child.stdout), text(child.stderr), once(child, "exit")]);
+    assert.equal(code, 0, `${command}: ${errors}`);
+    return out;
+  }
+
+  /** @param {string} topic @param {object[]} records */
+  produce(topic, records) {
+    return this.run(
+      `topic produce ${topic} -i json --keep-partitions`,
+      records.map((it) => JSON.stringify({ partition: 0, ...it })).join("\n"),
+    );
+  }
+
+  /** @param {string} path @param {RequestInit} [request] */
+  fetch(path, request) {
+    return fetch(`${this.url}/api/${path}`, request);
+  }
+}
+
+/** Opens a new tab. Its timers can be advanced. @param {string} url @param {import("playwright-core").BrowserContextOptions} options */
+export async function open(url, options = {}) {
+  const page = await browser.newPage({ viewport: { width: 1600, height: 900 }, ...options });
+  page.setDefaultTimeout(PATIENCE_MS);
+  page.on("pageerror", (error) => faults.push(String(error.stack)));
+  page.on("dialog", () => faults.push("a user's script has run"));
+  page.on("console", (message) => /Content.Security.Policy|Trusted/.test(message.text()) && faults.push(message.text()));
+  page.on("request", (request) => request.url().startsWith(new URL(url).origin) || faults.push(request.url()));
+  await page.clock.install();
+  await page.goto(url);
+  return page;
+}
+
+/** Repeats a check until it passes. @param {() => Promise<unknown>} check */
+export async function eventually(check) {
+  for (const end = Date.now() + PATIENCE_MS; ; await sleep(100)) {
+    try {
+      return await check();
+    } catch (error) {
+      if (Date.now() > end) throw error;
+    }
+  }
+}
+
+/** Waits until the view has this text. @param {Page} page @param {string | RegExp} wanted */
+export function sees(page, wanted) {
+  return eventually(async () => {
+    const shown = await page.locator("main").innerText();
+    assert.ok(typeof wanted === "string" ? shown.includes(wanted) : wanted.test(shown), `${wanted} is not in:\n${shown.slice(0, 3_000)}`);
+  });
+}
+
+/** The texts of one column of a table. @param {Page} page @param {string} name */
+export function column(page, name, index = 1) {
+  return page.locator(`table[aria-label="${name}"] td:nth-child(${index})`).allInnerTexts();
+}
+
+/**
+ * Checks the view with the rules of axe for contrast, keyboards and screen readers, narrow and dark, then wide and light.
+ * With SCREENS, that folder gets a picture of each.
+ * @param {Page} page
+ */
+export async function isReadable(page) {
+  await page.evaluate(axe.source);
+  for (const [width, colorScheme] of /** @type {const} */ ([
+    [375, "dark"],
+    [1600, "light"],
+  ])) {
+    await page.setViewportSize({ width, height: 900 });
+    await page.emulateMedia({ colorScheme });
+    await eventually(async () => assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "too wide"));
+    const { violations } = /** @type {axe.AxeResults} */ (await page.evaluate("axe.run({ preload: false })"));
+    assert.deepEqual(
+      violations.map(({ help, nodes }) => `${help}: ${nodes[0]?.html}`),
+      [],
+    );
+    const name = `${(await page.title()).replace(/\W+/g, "-")}${width}.png`;
+    if (process.env.SCREENS) await page.screenshot({ path: join(process.env.SCREENS, name) });
+  }
+  assert.equal(await page.locator("img").count(), 0);
+}

@@ -1,0 +1,113 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { MARKUP, dev, eventually, isReadable, open, sees } from "./harness.js";
+
+const broker = await dev("--topic", "numbers:2,odd:1,large:1");
+const START_MS = Date.now() - 3_600_000;
+await broker.produce(
+  "numbers",
+  Array.from({ length: 250 }, (_, n) => ({ partition: n % 2, timestamp: START_MS + n, value: `number ${n}` })),
+);
+
+/** Waits for these values. @param {import("./harness.js").Page} page @param {number[]} numbers */
+function shows(page, numbers) {
+  return eventually(async () =>
+    assert.deepEqual(
+      await page.locator("dd").allInnerTexts(),
+      numbers.map((n) => `number ${n}`),
+    ),
+  );
+}
+
+/** @param {number} first @param {number} length @param {number} step */
+function series(first, length, step) {
+  return Array.from({ length }, (_, index) => first + index * step);
+}
+
+test("records are read from the end, an offset or a time, and by a word", async () => {
+  const page = await open(`${broker.url}/#/topics/numbers`);
+  await page.getByRole("link", { name: "Records", exact: true }).click();
+  await shows(page, series(249, 100, -1));
+  await page.getByLabel("Partition").fill("1");
+  await page.getByLabel("From").fill("10");
+  await page.keyboard.press("Enter");
+  await shows(page, series(21, 100, 2));
+  await page.getByRole("link", { name: "Next records" }).click();
+  await shows(page, series(221, 15, 2));
+  await shows(await open(page.url()), series(221, 15, 2));
+  await page.getByLabel("From").fill(new Date(START_MS + 245).toISOString());
+  await page.keyboard.press("Enter");
+  await shows(page, [245, 247, 249]);
+  await page.goto(`${broker.url}/#/topics/numbers/records?word=BER+24`);
+  await shows(page, [...series(249, 10, -1), 24]);
+  await sees(page, "11 records among 250 searched records");
+  assert.equal(await page.getByRole("searchbox").inputValue(), "BER 24");
+  await page.getByLabel("From").fill("yesterday");
+  await page.keyboard.press("Enter");
+  await sees(page, '"yesterday" is no position');
+});
+
+test("new records come by themselves when the view is live", async () => {
+  const page = await open(`${broker.url}/#/topics/numbers/records?word=number+100`);
+  await shows(page, [100]);
+  await page.getByLabel("Live").check();
+  await sees(page, "Live.");
+  await broker.produce("numbers", [{ value: "number 1000" }, { value: "other" }]);
+  await shows(page, [1000, 100]);
+  await broker.produce("numbers", [{ value: "number 1001" }]);
+  await shows(page, [1001, 1000, 100]);
+  await page.close();
+});
+
+test("keys, headers and values stay text, also as JSON and in hex", async () => {
+  await broker.produce("odd", [
+    { key: MARKUP, value: MARKUP, headers: [{ key: MARKUP, value: MARKUP }] },
+    { value: '{"id":12345678901234567890,"2":[],"1":["a, {b\\""]}' },
+    { key: "", value: null },
+    { value: { base64: "/wA=" } },
+    { value: "a\u202eb\u0000" },
+  ]);
+  const page = await open(`${broker.url}/#/topics/odd/records?from=start`);
+  const parts = () => page.locator("dd").allInnerTexts();
+  await sees(page, "5 records.");
+  assert.deepEqual((await parts()).toSpliced(3, 1), [MARKUP, `${MARKUP}: ${MARKUP}`, MARKUP, "empty", "null", "ff 00", "a\\u202eb\\u0000"]);
+  await page.getByRole("combobox").selectOption("json");
+  await sees(page, '{\n  "id": 12345678901234567890,\n  "2": [],\n  "1": [\n    "a, {b\\""\n  ]\n}');
+  await isReadable(page);
+  await page.getByRole("combobox").selectOption("hex");
+  await sees(page, "61 e2 80 ae 62 00");
+  const printed = (await broker.run("topic consume odd --from start -e -o json")).trim().split("\n");
+  assert.deepEqual(
+    (await (await broker.fetch("records?topic=odd&from=start")).json()).records,
+    printed.map((line) => JSON.parse(line)),
+  );
+});
+
+test("large records come a few at a time, and are cut", async () => {
+  await broker.produce(
+    "large",
+    series(0, 5, 1).map(() => ({ value: "x".repeat(900_000) })),
+  );
+  const page = await open(`${broker.url}/#/topics/large/records?from=start`);
+  await sees(page, /3 records.\s+Next records.*883,616 more characters/s);
+});
+
+test("wrong questions get an error that says why", async () => {
+  const reasons = {
+    "records?topic=odd&partition=7": "has no partition 7",
+    "records?topic=odd&partition=x": "partition",
+    "records?topic=odd&next=0": "PARTITION:OFFSET",
+    "records?topic=": "topic",
+    "why?topic=odd&partition=9": "has 1 partition",
+    "group?group=nosuch": "does not exist",
+    "lag?group=nosuch": "does not exist",
+    topic: "missing field",
+  };
+  for (const [route, reason] of Object.entries(reasons)) {
+    const response = await broker.fetch(route);
+    const body = await response.text();
+    assert.ok(response.status >= 400 && response.status < 500 && body.includes(reason), `${route}: ${response.status} ${body}`);
+  }
+  assert.doesNotMatch(await broker.run("topic list --internal"), /__consumer_offsets/, "a question creates no topic");
+});

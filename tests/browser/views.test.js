@@ -1,0 +1,119 @@
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Kafka, logLevel } from "kafkajs";
+
+import { MARKUP, column, dev, eventually, isReadable, open, sees, serve } from "./harness.js";
+
+const cluster = await dev("--nodes", "3", "--topic", "orders:3,state:1:3:compact", "--set", "broker.rack=west");
+const kafka = new Kafka({ brokers: [cluster.address], clientId: MARKUP, logLevel: logLevel.NOTHING });
+const orders = (/** @type {number} */ count) =>
+  Array.from({ length: count }, (_, index) => ({ partition: index % 3, value: JSON.stringify({ order: index, items: "x".repeat(200) }) }));
+await cluster.produce("orders", orders(30));
+
+test("a group shows its lag, the partition that does not move, and who holds it", async (t) => {
+  const group = `${MARKUP}/a?b#c%`;
+  const consumer = kafka.consumer({ groupId: group, maxWaitTimeInMs: 100 });
+  t.after(() => consumer.disconnect());
+  await consumer.subscribe({ topic: "orders", fromBeginning: true });
+  await consumer.run({ eachMessage: async () => {} });
+  const page = await open(`${cluster.url}/#/groups`);
+  await page.getByRole("link", { name: group }).waitFor();
+  await isReadable(page);
+  await page.getByRole("link", { name: group }).click();
+  await eventually(async () => assert.deepEqual(await column(page, "Partitions", 4), ["0", "0", "0"]));
+  consumer.pause([{ topic: "orders", partitions: [1] }]);
+  await cluster.produce("orders", orders(30));
+  await eventually(async () => assert.deepEqual(await column(page, "Partitions", 4), ["0", "10", "0"]));
+  await page.clock.fastForward(15_000);
+  await sees(page, /orders-1\s+! has not moved for \d+ s\s+<img src=x onerror=alert\(1\)> on 127.0.0.1/);
+  await sees(page, /Partitions that do not move\s+! 1\b.*all partitions 10.*orders: 0, 1, 2/s);
+  assert.equal(await page.title(), `Group ${group} · ketcd`);
+  await isReadable(page);
+  const [printed] = JSON.parse(await cluster.run(["group", "describe", group, "-o", "json"]));
+  assert.deepEqual(await (await cluster.fetch(`group?group=${encodeURIComponent(group)}`)).json(), [printed]);
+  await page.close();
+});
+
+test("routes answer what the commands print", async () => {
+  const routes = {
+    "topic?topic=orders": "topic describe orders --size",
+    "settings?topic=orders": "config describe --topic orders --all",
+    "why?topic=orders&partition=1": "why orders-1",
+    topics: "topic list --internal --size --retention",
+    groups: "group list",
+    cluster: "cluster",
+    traffic: "cluster traffic",
+    lag: "group lag",
+  };
+  const parse = (/** @type {string} */ json) => JSON.parse(json, (key, value) => (/^(usable_bytes|behind_ms)$/.test(key) ? 0 : value));
+  for (const [route, command] of Object.entries(routes)) {
+    await eventually(async () =>
+      assert.deepEqual(parse(await (await cluster.fetch(route)).text()), parse(await cluster.run(`${command} -o json`))),
+    );
+  }
+  assert.match(await cluster.run("topic list --retention"), /orders .* 7days\nstate .* compact\n/);
+});
+
+test("a topic and the last change of a partition are reached by keyboard", async () => {
+  await cluster.run("topic alter orders -c retention.ms=90m");
+  const page = await open(cluster.url);
+  for (const key of ["Tab", "Tab", "Enter"]) await page.keyboard.press(key);
+  await sees(page, /orders\s+✓ ok\s+3\s+3\s+[\d.]+ KiB\s+0\s+1 h 30 min.*state.*compact/s);
+  await isReadable(page);
+  await page.keyboard.press("Tab");
+  await page.keyboard.type("ORD");
+  await eventually(async () => assert.deepEqual(await column(page, "Topics"), ["orders"]));
+  await page.getByRole("link", { name: "orders" }).press("Enter");
+  await sees(page, /retention.ms\s+5400000\s+this topic.*segment.bytes\s+\d+\s+default/s);
+  assert.deepEqual(await column(page, "Partitions", 6), ["20", "20", "20"]);
+  await isReadable(page);
+  await page.getByRole("link", { name: "why partition 2" }).press("Enter");
+  await sees(page, /Partition orders-2.*Last change.*\(preferred\)/s);
+  await isReadable(page);
+  await page.goto(`${cluster.url}/#/topics/nosuch`);
+  await sees(page, 'topic "nosuch" does not exist');
+  await page.close();
+});
+
+test("the overview shows traffic and a broker that is killed, and comes back after its own", async () => {
+  const pidOf = (/** @type {number} */ id) => Number(new RegExp(`node ${id} .* pid (\\d+)`).exec(cluster.screen)?.[1]);
+  const start = (/** @type {number} */ id) =>
+    serve("broker", "--config", join(cluster.data, `node-${id}.properties`), "--ready-line", "ready");
+  const page = await open(cluster.url);
+  await sees(page, /✓ healthy.*west.*of logs.*free\s+0\.1\.0/s);
+  const picture = process.env.KETCD_BLESS && join(process.env.REPOSITORY ?? "", "docs/page.png");
+  for (let second = 0; picture && second < 90; second++, await sleep(500)) {
+    await cluster.produce("orders", orders(Math.round(900 + 500 * Math.sin(second / 9))));
+    await cluster.run("topic consume orders --from -200 -e");
+  }
+  await eventually(async () => {
+    await cluster.produce("orders", orders(30));
+    await cluster.run("topic consume orders --from -10 -e");
+    assert.match(await page.locator("figcaption").first().innerText(), /in [1-9].*out [1-9]/s);
+  });
+  process.kill(pidOf(3), "SIGKILL");
+  await sees(page, /not healthy.*broker 3 is away.*ketcd cluster drain 3 --replicas --wait.*under-replicated/s);
+  await isReadable(page);
+  if (picture) {
+    await page.setViewportSize({ width: 1200, height: 680 });
+    await eventually(async () =>
+      assert.ok(
+        await page
+          .locator("canvas")
+          .first()
+          .evaluate((canvas) => canvas.clientWidth < 600),
+      ),
+    );
+    await page.screenshot({ path: picture });
+  }
+  await start(3);
+  await sees(page, "✓ healthy");
+  process.kill(pidOf(1), "SIGKILL");
+  await sees(page, /the broker does not answer.*what you see is from/s);
+  await start(1);
+  await eventually(async () => assert.equal(await page.locator("#notice").innerText(), ""));
+  await sees(page, "✓ healthy");
+});
