@@ -91,6 +91,10 @@ test("large records come a few at a time, and are cut", async () => {
   );
   const page = await open(`${broker.url}/#/topics/large/records?from=start`);
   await sees(page, /3 records.\s+Next records.*883,616 more characters/s);
+  await broker.run("topic alter large -c max.message.bytes=5000000");
+  await broker.produce("large", [{ value: "x".repeat(3_000_000) }, { value: "after it" }]);
+  await page.goto(`${broker.url}/#/topics/large/records?from=5`);
+  await sees(page, /too large for the page: ketcd topic consume large -n 1 --partition 0 --from 5.*after it/s);
 });
 
 test("wrong questions get an error that says why", async () => {

@@ -98,13 +98,13 @@ test("the overview shows traffic and a broker that is killed, and comes back aft
   await sees(page, /not healthy.*broker 3 is away.*ketcd cluster drain 3 --replicas --wait.*under-replicated/s);
   await isReadable(page);
   if (picture) {
-    await page.setViewportSize({ width: 1200, height: 680 });
+    await page.setViewportSize({ width: 1260, height: 690 });
     await eventually(async () =>
       assert.ok(
         await page
           .locator("canvas")
           .first()
-          .evaluate((canvas) => canvas.clientWidth < 600),
+          .evaluate((canvas) => canvas.clientWidth < 620),
       ),
     );
     await page.screenshot({ path: picture });

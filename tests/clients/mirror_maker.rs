@@ -72,6 +72,7 @@ fn move_clients(protocol: &str, from: &Broker, to: &Broker) {
     let worker = Worker::start(class, directory.path(), &[file]);
     mirroring(protocol, "move", &[from, to], Some(&worker));
     worker.stop();
+    mirroring(protocol, "finish", &[to], None);
 }
 
 /// Moves the clients from Apache Kafka to ketcd and back. `version` selects the broker of Kafka.

@@ -47,6 +47,22 @@ apt_install() {
     fi
 }
 
+# npm_install PEER FOLDER: installs what the package-lock.json in that folder of the repository names.
+npm_install() {
+    local peer=$1 from=$repository/$2 hash
+    need_or_leave "$peer" node "Node.js"
+    need_or_leave "$peer" npm "npm"
+    take_turns "$peer"
+    hash=$(inputs_hash "$from/package.json" "$from/package-lock.json")
+    is_installed "$peer" "$hash" && { say "$peer: ready"; return; }
+    say "$peer: installing the packages of $2"
+    rm -rf "${peers:?}/$peer"
+    mkdir -p "$peers/$peer"
+    cp "$from/package.json" "$from/package-lock.json" "$from/.npmrc" "$peers/$peer/"
+    (cd "$peers/$peer" && npm ci --silent --ignore-scripts --no-audit --no-fund)
+    mark_installed "$peer" "$hash"
+}
+
 # apt_program PACKAGE PROGRAM FOLDER: extracts one program from a package, without installing the package.
 apt_program() {
     local work status=0

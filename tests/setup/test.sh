@@ -2,8 +2,9 @@
 # Runs tests and prints the totals. Missing dependencies are installed first.
 #   test.sh short   `make test`: format, lints, and the tests that need nothing but the build and strace
 #   test.sh long    the rest of `make test-all`: real clients, real etcd servers, clusters, damage, simulation
+# shellcheck source=tests/setup/lib.sh
 . "$(dirname "$0")/lib.sh"
-cd "$repository"
+cd "$repository" || exit
 
 log=$(mktemp)
 mkdir -p target

@@ -13,7 +13,7 @@ use crate::cli::topic::format::Shown;
 use crate::cli::topic::reading::{Reading, Sink};
 use crate::types::{Clock, Millis};
 
-/// The most records of a response, and their size as JSON. A single record may be larger.
+/// The most records of a response, and their size as JSON. A single record may have this size before it becomes JSON.
 const RECORDS_MAX: usize = 100;
 const BYTES_MAX: usize = 2 << 20;
 /// No more fetches are sent after this time.
@@ -46,6 +46,8 @@ pub struct Found {
     at_end: bool,
     /// Partitions that cannot be read now.
     leaderless: Vec<i32>,
+    /// Partition and offset of some records that were left out.
+    too_large: Vec<(i32, i64)>,
 }
 
 impl Search {
@@ -84,6 +86,7 @@ impl Search {
                 .join(","),
             at_end: reading.is_at_end(),
             leaderless,
+            too_large: reading.sink.too_large,
             searched: reading.sink.searched,
             records: reading.sink.kept.into_values().collect(),
         })
@@ -128,6 +131,7 @@ struct Finder {
     kept: BTreeMap<(Option<Millis>, i32, i64), Box<RawValue>>,
     bytes: usize,
     searched: u64,
+    too_large: Vec<(i32, i64)>,
 }
 
 impl Sink for Finder {
@@ -135,6 +139,14 @@ impl Sink for Finder {
 
     fn is_full(&self) -> bool {
         !self.keeps_newest && (self.kept.len() >= RECORDS_MAX || self.bytes >= BYTES_MAX)
+    }
+
+    /// A small compressed batch can hold a record whose JSON needs more memory than the broker has.
+    fn skips(&mut self, partition: i32, offset: i64, bytes: usize) -> bool {
+        if bytes > BYTES_MAX && self.too_large.len() < RECORDS_MAX {
+            self.too_large.push((partition, offset));
+        }
+        bytes > BYTES_MAX
     }
 
     fn take(&mut self, record: &Shown<'_>) -> Outcome {

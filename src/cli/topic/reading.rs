@@ -27,6 +27,11 @@ pub trait Sink {
     /// Whether it takes no more records.
     fn is_full(&self) -> bool;
 
+    /// Whether it leaves out the record at this offset, which has `bytes` without compression.
+    fn skips(&mut self, _partition: i32, _offset: i64, _bytes: usize) -> bool {
+        false
+    }
+
     fn take(&mut self, record: &Shown<'_>) -> Outcome;
 }
 
@@ -171,6 +176,9 @@ impl<S: Sink> Reading<S> {
             }
             if offset >= end || self.sink.is_full() {
                 return Ok(Some(offset));
+            }
+            if self.sink.skips(partition, offset, record.raw.len()) {
+                continue;
             }
             let shown = Shown {
                 topic: &self.name,

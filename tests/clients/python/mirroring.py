@@ -2,6 +2,7 @@
 
 mirroring.py PROTOCOL fill FROM          creates the topic and an access rule, writes records, and lets both groups read them
 mirroring.py PROTOCOL move FROM TO       moves the groups and the producer; prints how many records each group read twice
+mirroring.py PROTOCOL finish TO          sets both groups to the end, after MirrorMaker has stopped
 mirroring.py PROTOCOL forget BOOTSTRAP   deletes the topic, for the way back
 
 PROTOCOL is the group protocol of the second group: `consumer`, or `classic` for a Kafka that has no other.
@@ -166,6 +167,15 @@ def move(old, new):
     print(json.dumps({"records": end, "read twice": busy.twice}))
 
 
+def finish(bootstrap: str) -> None:
+    """MirrorMaker learns a group's offsets only while it is empty. So it can write an old copy over the last commit of a moved group."""
+    for group, _ in (BUSY, CALM):
+        consumer = Consumer(quiet({"bootstrap.servers": bootstrap, "group.id": group, "enable.auto.commit": False}))
+        ends = [consumer.get_watermark_offsets(TopicPartition(TOPIC, index), timeout=30)[1] for index in PARTITIONS]
+        consumer.commit(offsets=[TopicPartition(TOPIC, index, ends[index]) for index in PARTITIONS], asynchronous=False)
+        consumer.close()
+
+
 def check_settings(bootstrap):
     admin = AdminClient(quiet({"bootstrap.servers": bootstrap}))
     topic = ConfigResource(ConfigResource.Type.TOPIC, TOPIC)
@@ -185,4 +195,4 @@ def forget(bootstrap):
 
 
 if __name__ == "__main__":
-    {"fill": fill, "move": move, "forget": forget}[sys.argv[2]](*sys.argv[3:])
+    {"fill": fill, "move": move, "finish": finish, "forget": forget}[sys.argv[2]](*sys.argv[3:])

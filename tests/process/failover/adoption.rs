@@ -10,12 +10,7 @@ use crate::node::ketcd;
 async fn topic_lost_in_etcd_is_adopted_from_its_most_complete_copies() {
     let mut brokers = Brokers::start(&["etcd.session.ttl=4s"]).await;
     brokers.create_topic(1, "t", &[&[3, 1, 2]], &[("min.insync.replicas", "2")]).await;
-    Producer::new(&brokers.bootstrap(3), "t", 0, 100).await.send(30).await;
-    brokers.kill(3);
-    let records = brokers.records_until("another broker leads", all_led_without(3)).await;
-    let leader = brokers.bootstrap(i32::try_from(records[&0].leader.unwrap()).unwrap());
-    Producer::new(&leader, "t", 0, 100).await.send(20).await;
-    let acknowledged = kafka::read_all(&leader, "t", 0, 0).await;
+    let (_, acknowledged) = write_on_without_broker_3(&mut brokers).await;
     for id in [1, 2] {
         brokers.kill(id);
     }
@@ -47,12 +42,7 @@ async fn topic_lost_in_etcd_is_adopted_from_its_most_complete_copies() {
 async fn deleted_topic_comes_back_from_its_most_complete_copy_when_all_its_brokers_run() {
     let mut brokers = Brokers::start(&["delete.undo.ms=1h"]).await;
     brokers.create_topic(1, "t", &[&[3, 1, 2]], &[]).await;
-    Producer::new(&brokers.bootstrap(3), "t", 0, 100).await.send(30).await;
-    brokers.kill(3);
-    let records = brokers.records_until("another broker leads", all_led_without(3)).await;
-    let leader = brokers.bootstrap(i32::try_from(records[&0].leader.unwrap()).unwrap());
-    Producer::new(&leader, "t", 0, 100).await.send(20).await;
-    let acknowledged = kafka::read_all(&leader, "t", 0, 0).await;
+    let (leader, acknowledged) = write_on_without_broker_3(&mut brokers).await;
     assert_eq!(ketcd(&["topic", "delete", "t", "--yes", "-b", &leader]).0, Some(0));
     let (code, output) = ketcd(&["topic", "undelete", "t", "-b", &leader]);
     assert!(code == Some(1) && output.contains("broker 3 had logs of the topic and is away"), "{output}");
@@ -67,4 +57,15 @@ async fn deleted_topic_comes_back_from_its_most_complete_copy_when_all_its_broke
     let leader = brokers.bootstrap(i32::try_from(now[&0].leader.unwrap()).unwrap());
     assert_eq!(kafka::read_all(&leader, "u", 0, 0).await, acknowledged);
     assert_eq!(ketcd(&["topic", "strays", "-b", &leader, "-o", "json"]).1.trim(), "[]");
+}
+
+/// Broker 3 leads "t" and dies with an incomplete copy. Returns the address of the new leader, and all acknowledged records.
+async fn write_on_without_broker_3(brokers: &mut Brokers) -> (String, Vec<kafka::Found>) {
+    Producer::new(&brokers.bootstrap(3), "t", 0, 100).await.send(30).await;
+    brokers.kill(3);
+    let records = brokers.records_until("another broker leads", all_led_without(3)).await;
+    let leader = brokers.bootstrap(i32::try_from(records[&0].leader.unwrap()).unwrap());
+    Producer::new(&leader, "t", 0, 100).await.send(20).await;
+    let acknowledged = kafka::read_all(&leader, "t", 0, 0).await;
+    (leader, acknowledged)
 }

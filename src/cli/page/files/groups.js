@@ -117,7 +117,10 @@ class Standstills {
 /** @param {string} name @returns {View} */
 export function group(name) {
   const [summary, tables] = [h("div"), h("div")];
-  const [inRecords, inTime] = [plot("Lag in records", ["all partitions"], short), plot("Lag in time", ["oldest unread record"], duration)];
+  const [inRecords, inTime] = [
+    plot("Lag in records", ["all partitions"], short),
+    plot("Lag in time", ["oldest unread record"], duration, 15_000),
+  ];
   const standstills = new Standstills();
   /** @type {{ at: number, records: number | null, ms: number | null }[]} */
   let history = [];

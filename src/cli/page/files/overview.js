@@ -18,7 +18,7 @@ export function pauseFor(partitions) {
 export function overview() {
   const [health, brokers] = [h("div"), h("div")];
   const records = plot("Records per second", ["in", "out"], short);
-  const volume = plot("Bytes per second", ["in", "out"], bytes);
+  const volume = plot("Bytes per second", ["in", "out"], bytes, 1);
   /** @type {Cluster | undefined} */
   let cluster;
   /** @type {Sample[]} */

@@ -16,8 +16,9 @@ function colour(name) {
  * @param {string} title
  * @param {string[]} names One or two lines; the second is dashed.
  * @param {(value: number) => string} unit
+ * @param {number} step The distance of the grid lines is this times a power of two. Without it they are at decimal numbers.
  */
-export function plot(title, names, unit) {
+export function plot(title, names, unit, step = 0) {
   const caption = h("figcaption");
   const area = h("div", { role: "img", "aria-label": `${title} in the last minutes` });
   const describe = (/** @type {import("uplot")} */ { data, cursor }) => {
@@ -42,11 +43,16 @@ export function plot(title, names, unit) {
     series: [{}, ...names.map((_, index) => ({ ...line(index), points: { show: false } }))],
     scales: {
       x: { range: (_, min, max) => [Math.min(min, max - 60_000), max] },
-      y: { range: (_, __, max) => [0, Math.max(max, 1) * 1.1] },
+      y: { range: (_, __, max) => [0, Math.max(max, step, 1) * 1.1] },
     },
     axes: [
       { ...axis, size: 26, space: 90, values: (_, times) => times.map(timeOfDay) },
-      { ...axis, size: 76, values: (_, values) => values.map(unit) },
+      {
+        ...axis,
+        size: 76,
+        ...(step > 0 && { incrs: Array.from({ length: 50 }, (_, power) => step * 2 ** power) }),
+        values: (_, values) => values.map(unit),
+      },
     ],
     hooks: { setData: [describe], setCursor: [describe] },
   };

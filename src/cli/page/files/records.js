@@ -23,6 +23,8 @@ class Search {
   /** @type {KafkaRecord[]} */
   records = [];
   searched = 0;
+  /** @type {Found["too_large"]} */
+  tooLarge = [];
   /** @type {Found | undefined} */
   last;
 
@@ -56,6 +58,7 @@ class Search {
     if (this.last !== last) return;
     this.last = found;
     this.searched += found.searched;
+    this.tooLarge = [...this.tooLarge, ...found.too_large].slice(-SHOWN);
     const all = [...this.records, ...found.records];
     const newestFirst = (/** @type {KafkaRecord} */ a, /** @type {KafkaRecord} */ b) =>
       (b.timestamp ?? 0) - (a.timestamp ?? 0) || b.offset - a.offset;
@@ -171,10 +174,15 @@ function accountForms(reload) {
 function results(search) {
   const { last } = search;
   if (!last) return [];
+  const command = `ketcd topic consume ${search.query.topic} -n 1`;
+  const missing = [
+    ...last.leaderless.map((index) => `partition ${index} has no leader: its records are missing`),
+    ...search.tooLarge.map(([index, offset]) => `a record is too large for the page: ${command} --partition ${index} --from ${offset}`),
+  ];
   const more = search.pages && search.isDone && !last.at_end && h("a", { href: here({ next: last.next }) }, "Next records");
   return [
     h("p", { class: "links" }, h("span", { class: "faint", role: !search.live && "status" }, search.status()), more),
-    h("div", {}, problems(last.leaderless.map((index) => `partition ${index} has no leader: its records are missing`))),
+    h("div", {}, problems(missing)),
     ...search.records.map((record) => card(record, wanted().form)),
   ];
 }

@@ -163,4 +163,5 @@ interface Found {
   next: string;
   at_end: boolean;
   leaderless: number[];
+  too_large: [number, number][];
 }
