@@ -39,6 +39,7 @@ pub struct Page {
 pub fn pages() -> Vec<Page> {
     let folder = std::fs::read_dir("docs").unwrap();
     let mut paths: Vec<String> = folder.map(|entry| entry.unwrap().path().display().to_string()).collect();
+    paths.retain(|path| path.ends_with(".md"));
     paths.sort();
     paths.insert(0, "README.md".to_owned());
     paths.iter().map(|path| Page::read(path)).collect()
@@ -81,7 +82,7 @@ fn purpose(info: &str) -> Option<Use> {
         ("sh", marks) if marks.iter().all(|mark| ["stopped", "server"].contains(mark)) => {
             Some(Use::Run { stopped: marks.contains(&"stopped"), server: marks.contains(&"server") })
         }
-        ("properties", [file]) => Some(Use::File((*file).to_owned())),
+        ("properties" | "yaml", [file]) => Some(Use::File((*file).to_owned())),
         ("python", []) => Some(Use::Python),
         ("yaml" | "java", []) => Some(Use::Show),
         _ => None,

@@ -43,6 +43,7 @@ async fn deleted_topic_comes_back_from_its_most_complete_copy_when_all_its_broke
     let mut brokers = Brokers::start(&["delete.undo.ms=1h"]).await;
     brokers.create_topic(1, "t", &[&[3, 1, 2]], &[]).await;
     let (leader, acknowledged) = write_on_without_broker_3(&mut brokers).await;
+    let records = brokers.records_until("it is still led", all_led_without(3)).await;
     assert_eq!(ketcd(&["topic", "delete", "t", "--yes", "-b", &leader]).0, Some(0));
     let (code, output) = ketcd(&["topic", "undelete", "t", "-b", &leader]);
     assert!(code == Some(1) && output.contains("broker 3 had logs of the topic and is away"), "{output}");
