@@ -157,7 +157,7 @@ async fn unknown_resources_are_refused() {
         (BROKER, "zero", INVALID_REQUEST),
         (BROKER, "-1", INVALID_REQUEST),
         (0, "x", INVALID_REQUEST),
-        (99, "x", INVALID_REQUEST),
+        (98, "x", INVALID_REQUEST),
         (-1, "x", INVALID_REQUEST),
     ];
     for (kind, name, code) in cases {
