@@ -10,7 +10,7 @@ use crate::kafka::{self, Producer};
 use crate::node::{END_DEADLINE, Node, ketcd};
 use crate::skip;
 
-/// Creations that are counted. The cheapest one is taken: periodic work falls into some of them.
+/// Creations that are counted. The median is taken: periodic work falls into some of them, and a count may end before its work does.
 const COUNTED: usize = 15;
 /// Time limit for a step of a broker that valgrind runs.
 const UNDER_VALGRIND: Duration = Duration::from_secs(300);
@@ -70,7 +70,8 @@ async fn instructions_of_a_creation(beside_topics: usize) -> u64 {
         counts.push(text.lines().find_map(|line| line.strip_prefix("totals: ")?.parse().ok()).unwrap());
     }
     println!("beside {beside_topics} topics: {counts:?}");
-    counts.into_iter().min().unwrap()
+    counts.sort_unstable();
+    counts[COUNTED / 2]
 }
 
 #[tokio::test]
