@@ -18,7 +18,7 @@ use crate::security::login::Login;
 
 /// Connects to `broker`. `client_id` stands in the audit trail. Handlers run on the caller's thread, while it waits for the response.
 pub async fn connect(broker: &Arc<Broker>, client_id: &str, timeout: Duration) -> Result<Peer, PeerError> {
-    // Without a limit, because nobody reads while a request is written.
+    // Without a limit, because a request is read only when the caller waits for its response.
     let (requests, received) = tokio::io::duplex(usize::MAX);
     let server = OwnServer {
         received,

@@ -124,7 +124,7 @@ impl Plan {
             plan.quotas(entity, present.quotas.get(entity).unwrap_or(&BTreeMap::new()), quotas);
         }
         plan.acls(wanted, present);
-        // Last: whoever can log in has its limits.
+        // Users come last, so that their quotas and access rules apply from their first login.
         plan.users(wanted, present);
         plan
     }
@@ -143,7 +143,7 @@ impl Plan {
             all.quotas(entity, quotas, &BTreeMap::new());
         }
         for (name, topic) in present.topics.iter().filter(|(name, _)| !wanted.topics.contains_key(*name)) {
-            // Somebody else may have made another topic of that name.
+            // By id: another client may have created a new topic of that name.
             if made.get(&topic_subject(name)) == Some(&topic.id.to_string())
                 && !wanted.unmanaged.contains(name)
             {

@@ -188,6 +188,6 @@ mod tests {
             assert!(is_for_this(own), "{own}");
         }
         assert!(!is_for_this("evil.example") && !is_for_this("kafka-0.kafka.evil.example:9192"));
-        assert!(!is_for_this("kafka.shop"), "anybody can register it");
+        assert!(!is_for_this("kafka.shop"), "a part of an alias is another public domain");
     }
 }

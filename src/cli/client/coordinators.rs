@@ -43,7 +43,7 @@ impl Cluster {
                 Ok(answer)
             });
             if answer.is_err() {
-                self.peers.remove(&coordinator);
+                self.disconnect(coordinator);
                 self.coordinators.remove(&(kind, id.to_owned()));
             }
             answer

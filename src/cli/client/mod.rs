@@ -162,7 +162,7 @@ impl Cluster {
         });
         answers.extend(join_all(calls).await);
         for (id, _) in answers.iter().filter(|(_, answer)| answer.is_err()) {
-            self.peers.remove(id);
+            self.disconnect(*id);
         }
         answers
     }
@@ -171,7 +171,7 @@ impl Cluster {
     pub async fn tell<R: Request>(&mut self, broker: i32, request: &R) -> Outcome {
         let sent = self.broker(broker).await?.send_silent(request).await;
         if sent.is_err() {
-            self.peers.remove(&broker);
+            self.disconnect(broker);
         }
         Ok(sent?)
     }

@@ -10,6 +10,8 @@ use crate::protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::protocol::compression::{Decompressed, decompress};
 use crate::protocol::records::RecordView;
 
+/// The most bytes of a response to a fetch: the default of `fetch.max.bytes`.
+pub const FETCH_BYTES_MAX: i32 = 50 << 20;
 /// The largest batch after decompression, in bytes.
 const BATCH_BYTES_MAX: usize = 1 << 30;
 
@@ -56,7 +58,7 @@ pub fn fetch_request(
     FetchRequest::default()
         .with_max_wait_ms(i32::try_from(wait.as_millis()).unwrap_or(i32::MAX))
         .with_min_bytes(1)
-        .with_max_bytes(bytes_max.max(50 << 20))
+        .with_max_bytes(bytes_max.max(FETCH_BYTES_MAX))
         .with_topics(vec![topic])
 }
 

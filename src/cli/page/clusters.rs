@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const LIFETIME: Duration = Duration::from_secs(60);
 
 pub struct Clusters {
-    /// With the end of their lifetime.
+    /// With the time at which their connections are closed.
     idle: Mutex<Vec<(Cluster, Instant)>>,
     turns: Arc<Semaphore>,
 }

@@ -6,6 +6,7 @@ use super::format::{Pattern, RecordFormat, Shown};
 use super::member::Member;
 use super::meter::Meter;
 use super::reading::{Reading, Sink};
+use crate::cli::client::records::FETCH_BYTES_MAX;
 use crate::cli::client::start::Start;
 use crate::cli::output::{Stdout, json_line};
 use crate::cli::prelude::*;
@@ -131,7 +132,7 @@ struct Printer {
 }
 
 impl Sink for Printer {
-    const RESPONSE_BYTES: i32 = 50 << 20;
+    const RESPONSE_BYTES: i32 = FETCH_BYTES_MAX;
 
     fn is_full(&self) -> bool {
         self.left == 0

@@ -93,7 +93,7 @@ pub async fn run(args: ProduceArgs) -> Outcome {
     let mut waiting = Vec::new();
     let (size_bytes, mut read_bytes) =
         (read::size_of_file(Path::new(args.file.as_deref().unwrap_or("/dev/stdin"))), 0);
-    // Whoever types the lines needs no meter.
+    // No meter while the records are typed on a terminal.
     let is_watched = std::io::stderr().is_terminal() && !std::io::stdin().is_terminal();
     let mut meter = Meter::start("produced", args.file.is_some() || is_watched);
     while lines.recv_many(&mut waiting, LINES_AHEAD_MAX).await > 0 {
