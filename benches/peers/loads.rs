@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use crate::share::Queue;
 use crate::table::Figure;
 use crate::{ROOT, cpu, machine};
 
@@ -27,6 +28,8 @@ enum Client {
     JavaProducer,
     /// Kafka's `ConsumerPerformance`.
     JavaConsumer,
+    /// `ketcd perf produce` with these arguments fills a topic, which a share group then reads.
+    Share(&'static str, Queue),
 }
 
 /// What is taken from a run.
@@ -63,6 +66,18 @@ impl Load {
         Self { name, title, client, output, seconds }
     }
 
+    fn share(
+        seconds: u32,
+        name: &'static str,
+        title: &'static str,
+        fill: &'static str,
+        members: usize,
+        records: i32,
+    ) -> Self {
+        let client = Client::Share(fill, Queue { topic: name, members, records });
+        Self { name, title, client, output: Output::Bytes, seconds }
+    }
+
     /// The loads for three brokers: every partition has three replicas, and every acknowledgement waits for all in sync.
     pub fn replicated(seconds: u32) -> Vec<Self> {
         let perf = |name, title, output, arguments| Self::perf(seconds, name, title, output, arguments);
@@ -78,6 +93,14 @@ impl Load {
                 "acknowledgement by three replicas at 200 requests a second",
                 Output::Latency("latency_us"),
                 "produce --topic replicated-latency -r 3 --acks all --rate 200 --record-size 100 --batch-bytes 1",
+            ),
+            Self::share(
+                seconds,
+                "replicated-share",
+                "three replicas, 4 share members, 500 records a fetch",
+                "-r 3 --acks all --batch-bytes 16384",
+                4,
+                500,
             ),
         ]
     }
@@ -147,12 +170,40 @@ impl Load {
             real("librdkafka-read", "librdkafka reads them", Client::Librdkafka("consume")),
             real("java", "Kafka's ProducerPerformance, 1 KB records", Client::JavaProducer),
             real("java-read", "Kafka's ConsumerPerformance reads them", Client::JavaConsumer),
+            Self::share(
+                seconds,
+                "share",
+                "4 share members, 500 records of 100 B a fetch",
+                "--batch-bytes 16384",
+                4,
+                500,
+            ),
+            Self::share(
+                seconds,
+                "share-single",
+                "16 share members, one record a fetch",
+                "--batch-bytes 1024",
+                16,
+                1,
+            ),
+            Self::share(
+                seconds,
+                "share-alone",
+                "1 share member, one record a fetch",
+                "--batch-bytes 1024",
+                1,
+                1,
+            ),
         ]
     }
 
     /// Runs the load once without measuring, so that the broker's code is compiled and its files exist, and once more.
     pub fn run(&self, address: &str, data: &Path) -> Vec<Figure> {
         self.client.run(address, 1);
+        if let Client::Share(_, queue) = self.client {
+            cpu::write_back(data);
+            return queue.measure(self.title, address, data, self.seconds);
+        }
         if matches!(self.output, Output::Latency(_)) {
             machine::wait_for_disk(data);
         }
@@ -207,6 +258,15 @@ impl Client {
                 let done = Self::Perf(arguments.into()).run(address, seconds);
                 assert!(producer.wait().expect("it ends").success(), "the other producer failed");
                 done
+            }
+            Self::Share(fill, queue) => {
+                let records = queue.topic_records();
+                let arguments = format!(
+                    "perf produce --topic {} -p 1 --record-size 100 --warmup 0s --records {records} {fill} -b {address}",
+                    queue.topic
+                );
+                output(Command::new(env!("CARGO_BIN_EXE_ketcd")).args(arguments.split(' ')));
+                Done::of_records("0", "0")
             }
             Self::Librdkafka(action) => {
                 let script = format!("{ROOT}/benches/peers/librdkafka.py");

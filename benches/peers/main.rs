@@ -16,10 +16,13 @@
 
 #[path = "../common/process.rs"]
 mod process;
+#[path = "../../tests/common/share_member.rs"]
+mod share_member;
 
 mod cpu;
 mod loads;
 mod machine;
+mod share;
 mod table;
 
 use std::net::TcpListener;
@@ -50,7 +53,15 @@ impl Subject {
     fn start(self, data: &Path) -> Broker {
         match self {
             Self::Ketcd => Broker::start(data),
-            Self::Kafka => kafka_node(data, &[]),
+            Self::Kafka => kafka_node(
+                data,
+                &[
+                    "--set",
+                    "share.coordinator.state.topic.replication.factor=1",
+                    "--set",
+                    "share.coordinator.state.topic.min.isr=1",
+                ],
+            ),
         }
     }
 

@@ -15,8 +15,8 @@ use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
 impl Broker {
     /// Every coordinator of this broker.
-    pub fn coordinators(&self) -> [Arc<dyn AnyCoordinator>; 2] {
-        [self.groups.clone(), self.transactions.clone()]
+    pub fn coordinators(&self) -> [Arc<dyn AnyCoordinator>; 3] {
+        [self.groups.clone(), self.transactions.clone(), self.shares.clone()]
     }
 
     /// Gives the coordinators the partitions that this broker leads in `image`. Call it after the partitions took their roles.

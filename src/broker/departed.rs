@@ -282,7 +282,7 @@ impl Departed {
         is_current: bool,
         image: &ClusterImage,
     ) -> Vec<(TopicPartition, Option<Arc<Partition>>)> {
-        let Some(source) = image.topics.get(&topic).filter(|topic| !topic.deleting) else {
+        let Some(source) = image.topic_by_id(topic) else {
             return Vec::new();
         };
         let mut gone = Vec::new();

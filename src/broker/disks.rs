@@ -67,7 +67,7 @@ fn check_replicas(broker: &Broker) -> bool {
     let (image, me) = (broker.image(), broker.replica_entry());
     let mut any_fails = false;
     for held in broker.partitions().topics() {
-        let Some(topic) = image.topics.get(&held.id).filter(|topic| !topic.deleting) else { continue };
+        let Some(topic) = image.topic_by_id(held.id) else { continue };
         for partition in held.partitions() {
             let health = partition.log().health();
             let is_out = partition.withdrawn().is_some_and(|(reason, _)| reason.is_temporary());

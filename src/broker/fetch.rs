@@ -271,7 +271,7 @@ fn may_read(rights: &Rights, topic: &TopicKey) -> bool {
     }
 }
 
-fn find(broker: &Broker, (topic, index): &PartitionKey) -> Result<Arc<Partition>, FetchError> {
+pub(super) fn find(broker: &Broker, (topic, index): &PartitionKey) -> Result<Arc<Partition>, FetchError> {
     let found = match topic {
         TopicKey::Name(name) => broker.partitions().topic(name),
         TopicKey::Id(id) => broker.partitions().topic_by_id(*id),
@@ -281,7 +281,8 @@ fn find(broker: &Broker, (topic, index): &PartitionKey) -> Result<Arc<Partition>
     }
     let (elsewhere, unknown) = match topic {
         TopicKey::Name(name) => (broker.held_elsewhere(name, *index), ErrorCode::UnknownTopicOrPartition),
-        TopicKey::Id(id) => (broker.held_elsewhere_by_id(*id, *index), ErrorCode::UnknownTopicId),
+        TopicKey::Id(id) if broker.image().topic_by_id(*id).is_none() => (None, ErrorCode::UnknownTopicId),
+        TopicKey::Id(id) => (broker.held_elsewhere_by_id(*id, *index), ErrorCode::UnknownTopicOrPartition),
     };
     Err(elsewhere.map_or_else(|| unknown.into(), FetchError::from))
 }
@@ -378,7 +379,7 @@ async fn read_one(
 }
 
 /// Reads records and, for `read_committed`, the aborted transactions among them.
-async fn read_with_aborted(
+pub(super) async fn read_with_aborted(
     partition: &Partition,
     from: Offset,
     options: ReadOptions,

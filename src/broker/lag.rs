@@ -1,9 +1,9 @@
 //! Lag of consumer groups: their committed offsets compared with the ends of the partitions. Only the coordinator of a group reports its
-//! lag, so that the metrics of all brokers can be summed.
+//! lag, so that the metrics of all brokers can be summed. For a share group that is the share coordinator of each partition.
 //!
 //! [`Broker::ask_for_ranges`] requests the ranges of partitions from their leaders before each scrape.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -21,11 +21,11 @@ pub const OFFSETS_MAX: usize = 10_000;
 /// Client id of these connections.
 const CLIENT_ID: &str = "ketcd-lag";
 
-/// Ranges that other brokers returned at the last scrape, by topic and partition.
+/// Ranges that the leaders returned at the last scrape, by topic and partition.
 #[derive(Debug, Default)]
 pub(super) struct RemoteRanges(Mutex<BTreeMap<(String, i32), Range>>);
 
-/// A committed offset.
+/// A committed offset, or the start offset of a share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
     pub group: Name,
@@ -33,14 +33,16 @@ pub struct Committed {
     pub partition: i32,
     /// The next offset to consume.
     pub offset: i64,
+    /// Records from there on that a share group has finished.
+    pub finished: i64,
     /// Log start offset and high watermark of the partition; `None` until its leader has returned them.
     pub range: Option<Range>,
 }
 
 impl Committed {
-    /// Number of records between the committed offset and the high watermark.
+    /// Number of unfinished records between the committed offset and the high watermark.
     pub fn lag(&self) -> Option<i64> {
-        self.range.map(|range| range.end.saturating_sub(self.offset).max(0))
+        self.range.map(|range| range.end.saturating_sub(self.offset).saturating_sub(self.finished).max(0))
     }
 }
 
@@ -54,6 +56,13 @@ pub struct GroupNumbers {
     pub cut: bool,
 }
 
+impl GroupNumbers {
+    fn add(&mut self, mut committed: impl Iterator<Item = Committed>) {
+        self.committed.extend(committed.by_ref().take(OFFSETS_MAX - self.committed.len()));
+        self.cut |= committed.next().is_some();
+    }
+}
+
 impl Broker {
     /// Reads every group once. Costs nothing if there are none.
     pub fn group_numbers(&self) -> GroupNumbers {
@@ -63,46 +72,59 @@ impl Broker {
             for group in shard.listed() {
                 *numbers.states.entry((group.kind, group.state)).or_default() += 1;
             }
-            for (group, topic, partition, offset) in shard.offsets().iter(&image) {
-                if numbers.committed.len() == OFFSETS_MAX {
-                    numbers.cut = true;
-                    return;
-                }
-                let (group, topic) = (group.clone(), topic.clone());
-                numbers.committed.push(Committed { group, topic, partition, offset, range: None });
-            }
+            numbers.add(shard.offsets().iter(&image).map(|(group, topic, partition, offset)| Committed {
+                group: group.clone(),
+                topic: topic.clone(),
+                partition,
+                offset,
+                finished: 0,
+                range: None,
+            }));
+        });
+        self.shares().look(|shard| {
+            numbers.add(shard.progress().filter_map(|(key, progress)| {
+                let (group, topic) = (key.group.clone(), image.topic_by_id(key.topic)?.name.as_str().into());
+                let (offset, finished) = (progress.start(), progress.finished());
+                Some(Committed { group, topic, partition: key.index, offset, finished, range: None })
+            }));
         });
         // After the locks of the shards are released.
+        let remote = self.remote_ranges.0.lock();
         for committed in &mut numbers.committed {
-            committed.range = self.range(committed);
+            let partition = (committed.topic.to_string(), committed.partition);
+            committed.range = self.own_range(&partition).or_else(|| remote.get(&partition).copied());
         }
         numbers
     }
 
-    /// Requests the ranges of partitions that other brokers lead and that groups of this coordinator read. Costs nothing if there are none.
+    /// Requests the ranges of the partitions that groups of this coordinator read. Costs nothing if there are none.
     pub async fn ask_for_ranges(&self) {
+        let committed = self.group_numbers().committed;
+        let wanted = committed.iter().map(|one| (one.topic.to_string(), one.partition)).collect();
+        let answered = self.ranges(&wanted).await;
+        let mut ranges = self.remote_ranges.0.lock();
+        // Keep the earlier ranges of leaders that did not respond: those leaders have at least these records.
+        ranges.retain(|partition, _| wanted.contains(partition));
+        ranges.extend(answered);
+    }
+
+    /// The ranges of those of these partitions whose leaders respond.
+    pub async fn ranges(&self, partitions: &BTreeSet<(String, i32)>) -> BTreeMap<(String, i32), Range> {
         let image = self.image();
-        let mut wanted: BTreeMap<BrokerId, Partitions> = BTreeMap::new();
-        for committed in self.group_numbers().committed {
-            let state = image.topic(&committed.topic).and_then(|topic| topic.partition(committed.partition));
+        let mut remote: BTreeMap<BrokerId, Partitions> = BTreeMap::new();
+        for (topic, index) in partitions {
+            let state = image.topic(topic).and_then(|topic| topic.partition(*index));
             let leader = state.and_then(|state| election::leader_now(&image, state));
             if let Some(leader) = leader.filter(|leader| *leader != self.id()) {
-                let partitions = wanted.entry(leader).or_default().entry(committed.topic.to_string());
-                partitions.or_default().insert(committed.partition);
+                remote.entry(leader).or_default().entry(topic.clone()).or_default().insert(*index);
             }
         }
-        let answers = join_all(wanted.iter().map(|(leader, partitions)| async {
+        let answers = remote.iter().map(|(leader, partitions)| async {
             let answer = tokio::time::timeout(ANSWER_LIMIT, self.ranges_of(*leader, partitions)).await;
             answer.ok()?.ok()
-        }))
-        .await;
-        let mut ranges = self.remote_ranges.0.lock();
-        let is_wanted = |topic: &String, partition: &i32| {
-            wanted.values().any(|of| of.get(topic).is_some_and(|partitions| partitions.contains(partition)))
-        };
-        // Keep the earlier ranges of leaders that did not respond: those leaders have at least these records.
-        ranges.retain(|(topic, partition), _| is_wanted(topic, partition));
-        ranges.extend(answers.into_iter().flatten().flatten());
+        });
+        let answers = join_all(answers).await.into_iter().flatten().flatten();
+        answers.chain(partitions.iter().filter_map(|one| Some((one.clone(), self.own_range(one)?)))).collect()
     }
 
     async fn ranges_of(
@@ -116,14 +138,10 @@ impl Broker {
         }
     }
 
-    fn range(&self, committed: &Committed) -> Option<Range> {
-        let topic = self.partitions().topic(&committed.topic);
-        let here = topic.as_ref().and_then(|topic| topic.partition(committed.partition));
-        if let Some(partition) = here.filter(|partition| partition.check_leader(None).is_ok()) {
-            let log = partition.log();
-            return Some(Range { start: log.log_start_offset().get(), end: log.high_watermark().get() });
-        }
-        let remote = self.remote_ranges.0.lock();
-        remote.get(&(committed.topic.to_string(), committed.partition)).copied()
+    /// `None` unless this broker leads the partition.
+    fn own_range(&self, (topic, index): &(String, i32)) -> Option<Range> {
+        let topic = self.partitions().topic(topic)?;
+        let log = topic.partition(*index).filter(|partition| partition.check_leader(None).is_ok())?.log();
+        Some(Range { start: log.log_start_offset().get(), end: log.high_watermark().get() })
     }
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 
 use super::Broker;
-use crate::protocol::peer::{Peer, PeerError};
+use crate::protocol::peer::{Peer, PeerError, Request};
 use crate::types::{BrokerEpoch, BrokerId};
 
 /// Other brokers see this name in their logs and metrics.
-pub(super) const CLIENT_ID: &str = "ketcd-transactions";
+pub(super) const CLIENT_ID: &str = "ketcd-coordinators";
 /// Idle connections kept for each broker. More requests at the same time open more.
 const IDLE_MAX: usize = 16;
 
@@ -65,6 +65,17 @@ pub(super) trait LinkRequest: Sync {
 
     /// Sends the request and waits for the response.
     fn send(&self, peer: &mut Peer) -> impl Future<Output = Result<Self::Response, PeerError>> + Send;
+}
+
+/// A request in the newest version that both brokers know.
+pub(super) struct Newest<R>(pub R);
+
+impl<R: Request<Response: Send> + Sync> LinkRequest for Newest<R> {
+    type Response = R::Response;
+
+    async fn send(&self, peer: &mut Peer) -> Result<Self::Response, PeerError> {
+        peer.call(&self.0).await
+    }
 }
 
 impl Broker {

@@ -9,6 +9,7 @@
 //! - [`coordinators`] connects the coordinators to their logs; [`internal`] creates their topics.
 //! - [`elect`] takes leaderships and hands them over.
 //! - [`transactions`] appends in transactions and ends them.
+//! - [`share`] delivers records to share groups.
 //! - [`restored`] elects leaders after a restore of etcd.
 //! - [`balance`] moves replicas when brokers join or leave.
 //! - [`problems`] lists problems for the operator.
@@ -51,6 +52,7 @@ pub mod restored;
 pub mod rounds;
 pub mod seen;
 pub mod sessions;
+pub mod share;
 pub mod status;
 pub mod strays;
 pub mod tokens;
@@ -71,6 +73,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{BrokerConfig, Config, Dynamic};
 use crate::coordinator::group::GroupCoordinator;
+use crate::coordinator::share::ShareCoordinator;
 use crate::coordinator::transaction::TransactionCoordinator;
 use crate::log::LogDirs;
 use crate::metadata::image::{ClusterImage, ReplicaCounts, SelectedTopics};
@@ -86,7 +89,7 @@ use crate::types::{BrokerId, Clock, TopicId, TopicPartition};
 use errors::Refusal;
 pub use partitions::{Partitions, Topic};
 
-/// The memory limit divided by this is the limit for fetch sessions.
+/// The memory limit divided by this is the limit for fetch sessions, and that for share sessions.
 const SESSIONS_PART: usize = 32;
 
 /// A client in [`Broker::denials`]: its principal, if it is authenticated, and its address.
@@ -101,6 +104,8 @@ pub struct Broker {
     sessions: sessions::FetchSessions,
     groups: Arc<GroupCoordinator>,
     transactions: Arc<TransactionCoordinator>,
+    shares: Arc<ShareCoordinator>,
+    share_sessions: share::sessions::ShareSessions,
     shared_topic_config: Mutex<Option<configs::SharedTopicConfig>>,
     links: links::Links,
     /// How this broker connects to others.
@@ -146,9 +151,21 @@ impl Broker {
         clock: Clock,
     ) -> Arc<Self> {
         let group_config = &config.broker().groups;
-        let groups = GroupCoordinator::new(
-            group_config.into(),
-            group_config.clone(),
+        let start_groups = |broker: &Weak<Self>| {
+            let broker = broker.clone();
+            GroupCoordinator::new(
+                group_config.into(),
+                group_config.clone(),
+                metadata.image(),
+                clock.clone(),
+                Box::new(move |(group, change)| {
+                    Box::pin(share::state::change(broker.clone(), group, change))
+                }),
+            )
+        };
+        let shares = ShareCoordinator::new(
+            (&group_config.share).into(),
+            (),
             metadata.image(),
             clock.clone(),
             Box::new(|task| match task {}),
@@ -174,7 +191,13 @@ impl Broker {
             )
         };
         Arc::new_cyclic(|broker| Self {
+            groups: start_groups(broker),
             transactions: start_transactions(broker),
+            shares,
+            share_sessions: share::sessions::ShareSessions::new(
+                group_config.share.sessions_max,
+                config.broker().memory_limit_bytes / SESSIONS_PART,
+            ),
             shared_topic_config: Mutex::default(),
             links: links::Links::default(),
             security,
@@ -183,7 +206,6 @@ impl Broker {
             log_dirs,
             partitions: Partitions::default(),
             sessions,
-            groups,
             isr_checks: Arc::default(),
             fetchers,
             leader_throttle,
@@ -247,11 +269,15 @@ impl Broker {
         &self.transactions
     }
 
+    pub const fn shares(&self) -> &Arc<ShareCoordinator> {
+        &self.shares
+    }
+
     /// The `NotLeader` error for a partition without a replica on this broker, with its current leader. `None` if the partition does not
     /// exist.
     pub fn held_elsewhere_by_id(&self, topic: TopicId, index: i32) -> Option<PartitionError> {
         let image = self.image();
-        let topic = image.topics.get(&topic).filter(|topic| !topic.deleting)?;
+        let topic = image.topic_by_id(topic)?;
         let state = topic.partition(index)?;
         Some(PartitionError::NotLeader {
             partition: TopicPartition::new(topic.name.clone(), index),

@@ -320,10 +320,14 @@ fn check_group(
             return Err(AlterError::contradiction(name, wanted, most, max));
         }
     }
-    let (session, heartbeat) = ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms");
-    if (changes(session) || changes(heartbeat)) && number(session) <= number(heartbeat) {
-        let rule = format!("must be more than {heartbeat} = {}", number(heartbeat));
-        return Err(AlterError::invalid(session, &number(session).to_string(), &rule));
+    for (session, heartbeat) in [
+        ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"),
+        ("share.session.timeout.ms", "share.heartbeat.interval.ms"),
+    ] {
+        if (changes(session) || changes(heartbeat)) && number(session) <= number(heartbeat) {
+            let rule = format!("must be more than {heartbeat} = {}", number(heartbeat));
+            return Err(AlterError::invalid(session, &number(session).to_string(), &rule));
+        }
     }
     Ok(())
 }

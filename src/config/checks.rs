@@ -114,22 +114,33 @@ fn groups(keys: &GroupConfig, settings: &Settings, problems: &mut Vec<Problem>) 
         let problem = Problem::error(format!("{name} {what}")).at(&settings.origin(name));
         problems.push(problem.help(help));
     };
-    for (name, Range { default, min, max }) in [
-        ("group.consumer.session.timeout.ms", keys.consumer_session_timeout_ms),
-        ("group.consumer.heartbeat.interval.ms", keys.consumer_heartbeat_interval_ms),
-        ("group.consumer.assignment.interval.ms", keys.consumer_assignment_interval_ms),
-    ] {
+    let share = &keys.share;
+    let sessions = [
+        (keys.consumer_heartbeat_interval_ms, keys.consumer_session_timeout_ms),
+        (share.heartbeat_interval_ms, share.session_timeout_ms),
+    ];
+    let others = [
+        keys.consumer_assignment_interval_ms,
+        share.assignment_interval_ms,
+        share.deliveries_max,
+        share.lock_ms,
+        share.locks_max,
+    ];
+    for Range { key, default, min, max } in sessions.into_iter().flat_map(<[Range; 2]>::from).chain(others) {
         if !(min..=max).contains(&default) {
             let what = format!("= {default} is not between its bounds {min} and {max}");
-            error(name, what, "change the value, or its min and max keys");
+            error(&format!("group.{key}"), what, "change the value, or its min and max keys");
         }
     }
     // A member must be able to miss a heartbeat.
-    let heartbeat = keys.consumer_heartbeat_interval_ms.default;
-    let session = keys.consumer_session_timeout_ms.default;
-    if heartbeat >= session {
-        let what = format!("= {heartbeat} is not less than group.consumer.session.timeout.ms = {session}");
-        error("group.consumer.heartbeat.interval.ms", what, "a third of the session timeout or less");
+    for (heartbeat, session) in sessions {
+        if heartbeat.default >= session.default {
+            let what = format!(
+                "= {} is not less than group.{} = {}",
+                heartbeat.default, session.key, session.default
+            );
+            error(&format!("group.{}", heartbeat.key), what, "a third of the session timeout or less");
+        }
     }
     let (min, max) = (keys.min_session_timeout_ms, keys.max_session_timeout_ms);
     if min > max {
@@ -148,9 +159,10 @@ fn groups(keys: &GroupConfig, settings: &Settings, problems: &mut Vec<Problem>) 
             error(name, format!("names {given:?}, which is no assignor of this broker"), "uniform,range");
         }
     }
-    let name = "offsets.topic.compression.codec";
-    let codec = settings.integer(name);
-    if !(0..=4).contains(&codec) {
-        error(name, format!("= {codec} is no codec"), "0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd");
+    for name in ["offsets.topic.compression.codec", "share.coordinator.state.topic.compression.codec"] {
+        let codec = settings.integer(name);
+        if !(0..=4).contains(&codec) {
+            error(name, format!("= {codec} is no codec"), "0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd");
+        }
     }
 }

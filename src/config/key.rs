@@ -60,6 +60,8 @@ pub enum Check {
     NonEmpty,
     /// `partition:broker` pairs, or `*`.
     ThrottledReplicas,
+    /// A value of `share.auto.offset.reset`.
+    OffsetReset,
 }
 
 impl fmt::Display for Check {
@@ -77,6 +79,7 @@ impl fmt::Display for Check {
             }
             Self::ListOf(texts, _) => write!(f, "a list of {}, each at most once", texts.join(", ")),
             Self::NonEmpty => f.write_str("not empty"),
+            Self::OffsetReset => f.write_str("earliest, latest, or by_duration: and a duration such as PT1H"),
             Self::ThrottledReplicas => f.write_str("* or a list of partition:broker pairs"),
         }
     }

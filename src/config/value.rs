@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::key::{Check, Key, Kind, Unit, short_class};
+use super::registry::OffsetReset;
 use crate::security::Secret;
 
 /// A value of a key, typed and checked.
@@ -246,6 +247,7 @@ fn check(key: &Key, value: &Value) -> Result<(), String> {
         }
         (Check::NonEmpty, Value::Text(text)) => !text.is_empty(),
         (Check::NonEmpty, Value::List(entries)) => !entries.is_empty(),
+        (Check::OffsetReset, Value::Text(text)) => OffsetReset::parse(text).is_some(),
         (Check::ThrottledReplicas, Value::List(entries)) => throttled_replicas(entries),
         _ => true,
     };

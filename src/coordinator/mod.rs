@@ -10,4 +10,5 @@
 pub mod group;
 pub mod runtime;
 pub mod schema;
+pub mod share;
 pub mod transaction;

@@ -1,5 +1,5 @@
 //! DescribeGroups (key 15), v0-6, returns classic groups with their members; ConsumerGroupDescribe (key 69), v0-1, KIP-848 groups with their
-//! members, assignments and target assignments.
+//! members, assignments and target assignments; ShareGroupDescribe (key 77), v1, share groups.
 //!
 //! - DescribeGroups v3+: authorized operations. v4+: instance ids (KIP-345). A group that does not exist is GROUP_ID_NOT_FOUND with a message
 //!   from v6 on (KIP-1043); before, it is `Dead` without an error.
@@ -8,13 +8,14 @@
 use super::access::{Access, Operation};
 use super::endpoint::{Api, RequestContext, Versions};
 use super::wire::keep_first;
-use super::wire_groups::{each, in_turn, operations};
-use crate::coordinator::group::command::{DescribeClassic, DescribeConsumer, Name};
+use super::wire_groups::{check_share_groups, each, in_turn, operations};
+use crate::coordinator::group::command::{DescribeClassic, DescribeConsumer, DescribeShare, Name};
 use crate::protocol::classic_group::{DescribeGroups, DescribeGroupsResponse, DescribedGroup};
 use crate::protocol::consumer_group::{
     ConsumerGroupDescribe, ConsumerGroupDescribeResponse, DescribedAssignment, DescribedConsumerGroup,
 };
 use crate::protocol::error::ErrorCode;
+use crate::protocol::share_group::{DescribedShareGroup, ShareGroupDescribe, ShareGroupDescribeResponse};
 use crate::types::MaybeFuture;
 
 impl Api for DescribeGroups {
@@ -70,6 +71,42 @@ impl Api for ConsumerGroupDescribe {
     }
 }
 
+impl Api for ShareGroupDescribe {
+    const VERSIONS: Versions = 1..=1;
+
+    fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
+        keep_first(&mut self.groups, Clone::clone);
+        let groups = each(self.groups, move |group| {
+            let (context, access) = (context.clone(), access.clone());
+            async move {
+                let described = describe_share(&context, &access, &group).await;
+                let mut described = described.unwrap_or_else(|error| DescribedShareGroup {
+                    error,
+                    group,
+                    ..Default::default()
+                });
+                let is_asked = self.include_authorized_operations;
+                described.authorized_operations =
+                    operations(&access, &described.group, is_asked, described.error);
+                described
+            }
+        });
+        in_turn(async move { ShareGroupDescribeResponse { groups: groups.await, throttle_time_ms: 0 } })
+    }
+}
+
+async fn describe_share(
+    context: &RequestContext,
+    access: &Access,
+    group: &Name,
+) -> Result<DescribedShareGroup, ErrorCode> {
+    access.group(Operation::Describe, group)?;
+    check_share_groups(context).map_err(|refusal| refusal.code)?;
+    let described = context.broker.groups().ask(group, DescribeShare(group.clone())).await?;
+    check_topics(access, described.members.iter().map(|member| &member.assignment))?;
+    Ok(described)
+}
+
 async fn describe_consumer(
     context: &RequestContext,
     access: &Access,
@@ -83,13 +120,16 @@ async fn describe_consumer(
         return Err(ErrorCode::InvalidGroupId);
     }
     let described = context.broker.groups().ask(group, DescribeConsumer(group.clone())).await?;
-    // A member may have partitions of a topic that the client may not describe.
-    let names_hidden = |assignment: &DescribedAssignment| {
-        assignment.topics.iter().any(|topic| !access.sees_topic(&topic.name))
-    };
-    let mut members = described.members.iter();
-    if members.any(|member| names_hidden(&member.assignment) || names_hidden(&member.target)) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
+    check_topics(access, described.members.iter().flat_map(|member| [&member.assignment, &member.target]))?;
     Ok(described)
+}
+
+/// A member may have partitions of a topic that the client may not describe.
+fn check_topics<'a>(
+    access: &Access,
+    assignments: impl Iterator<Item = &'a DescribedAssignment>,
+) -> Result<(), ErrorCode> {
+    let sees_all =
+        assignments.flat_map(|assignment| &assignment.topics).all(|topic| access.sees_topic(&topic.name));
+    if sees_all { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
 }

@@ -199,16 +199,21 @@ fn throttled(response: &mut impl ResponseFields, pause: Duration) -> Duration {
     Duration::from_millis(u64::from(millis.unsigned_abs()))
 }
 
+/// Counts the error codes of a response in the metrics.
+pub fn count_errors(key: i16, response: &impl ResponseFields) {
+    response.each_error_code(&mut |code| {
+        if code != ErrorCode::None.code() {
+            metrics::request_error(key, code);
+        }
+    });
+}
+
 /// Counts the error codes of a response and encodes it. If that fails, which is a bug in ketcd, the client must not wait for the response.
 pub fn encode<R: Request<Response: ResponseFields>>(
     context: &RequestContext,
     response: &R::Response,
 ) -> Result<Bytes, CloseReason> {
-    response.each_error_code(&mut |code| {
-        if code != ErrorCode::None.code() {
-            metrics::request_error(R::KEY, code);
-        }
-    });
+    count_errors(R::KEY, response);
     let mut writer = Writer::new(FRAME_BYTES, context.version, false);
     writer.begin_response(R::KEY, context.correlation_id);
     response

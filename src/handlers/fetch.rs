@@ -137,15 +137,19 @@ fn partitions(request: &FetchRequest, uses_ids: bool) -> (Vec<FetchPartition>, V
     (partitions, forgotten.collect())
 }
 
+/// How long a fetch request of this size waits at most.
+pub(super) fn max_wait(max_wait_ms: i32, size_bytes: usize) -> Duration {
+    timeout(max_wait_ms).min(if size_bytes > SMALL_REQUEST_BYTES { WAIT_MAX_LARGE } else { WAIT_MAX })
+}
+
 fn params(context: &RequestContext, request: &FetchRequest, size_bytes: usize) -> FetchParams<'static> {
-    let wait_max = if size_bytes > SMALL_REQUEST_BYTES { WAIT_MAX_LARGE } else { WAIT_MAX };
     let mut limit = context.broker.broker_config().fetch_max_bytes;
     let replica = request.replica();
     if replica.replica_id < 0 {
         limit = limit.min(context.bytes_at_once(Quota::ConsumerBytes));
     }
     FetchParams {
-        max_wait: timeout(request.max_wait_ms).min(wait_max),
+        max_wait: max_wait(request.max_wait_ms, size_bytes),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(limit),
         read_committed: request.isolation_level == READ_COMMITTED,

@@ -1,9 +1,9 @@
-//! FindCoordinator (key 10), v0-6. Returns the broker that coordinates a group or a transactional id.
+//! FindCoordinator (key 10), v0-6. Returns the broker that coordinates a group, a transactional id or a share partition.
 //!
 //! - v1 key types; v4 many keys in one request, each with its own error; v6 share keys.
 //! - The first request creates the topic of the coordinator, and its response waits for that: a retry would take clients longer.
-//! - Share coordinators are not supported. The error is one that clients treat as fatal: after a retriable one, they would
-//!   wait for their whole timeout. As in Kafka, an empty group id is accepted.
+//! - Only brokers look for share coordinators: that needs the right ClusterAction.
+//! - As in Kafka, an empty group id is accepted.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use kafka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 use tracing::debug;
 
-use super::access::{Access, Operation, ResourceType};
+use super::access::{Access, Operation};
 use super::endpoint::{Api, RequestContext, Versions};
 use super::wire::{NONE, broker_id, endpoint_of, text};
 use crate::broker::errors::Refusal;
@@ -32,10 +32,13 @@ impl Api for FindCoordinatorRequest {
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         let batched = context.version >= FIRST_BATCHED_VERSION;
-        let is_transaction = self.key_type == KEY_TYPE_TRANSACTION;
-        let kind = if is_transaction { ResourceType::TransactionalId } else { ResourceType::Group };
+        let allowed = |key: &str| match self.key_type {
+            KEY_TYPE_TRANSACTION => access.transactional_id(Operation::Describe, key),
+            KEY_TYPE_SHARE => access.cluster(Operation::ClusterAction),
+            _ => access.group(Operation::Describe, key),
+        };
         let keys = if batched { self.coordinator_keys } else { vec![self.key] };
-        let keys = keys.into_iter().map(|key| (access.check(Operation::Describe, kind, &key), key));
+        let keys = keys.into_iter().map(|key| (allowed(&key), key));
         let keys: Vec<Asked> = keys.collect();
         let coordinator = match coordinator_for(&context, self.key_type) {
             Ok(coordinator) => coordinator,
@@ -77,10 +80,9 @@ fn coordinator_for(context: &RequestContext, key_type: i8) -> Result<Arc<dyn Any
     match key_type {
         KEY_TYPE_GROUP => Ok(context.broker.groups().clone()),
         KEY_TYPE_TRANSACTION => Ok(context.broker.transactions().clone()),
-        KEY_TYPE_SHARE if context.version >= FIRST_VERSION_WITH_SHARE_KEYS => Err(Refusal::new(
-            ErrorCode::TransactionalIdAuthorizationFailed,
-            "this broker does not serve share groups",
-        )),
+        KEY_TYPE_SHARE if context.version >= FIRST_VERSION_WITH_SHARE_KEYS => {
+            Ok(context.broker.shares().clone())
+        }
         other => Err(Refusal::invalid(format!("coordinators of type {other} are unknown"))),
     }
 }

@@ -264,7 +264,7 @@ impl Query<'_> {
                 }
             },
             // A request by id may have an empty name instead of null: Java's client sends that.
-            (_, Some(id)) => match image.topics.get(&id).filter(|topic| !topic.deleting) {
+            (_, Some(id)) => match image.topic_by_id(id) {
                 Some(topic) => match self.access.topic(Operation::Describe, topic.name.as_str()) {
                     Ok(()) => describe(image, topic),
                     Err(code) => refused(code).with_name(None),

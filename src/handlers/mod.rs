@@ -54,6 +54,10 @@ mod reassignments;
 pub mod sasl_authenticate;
 mod sasl_handshake;
 mod scram_credentials;
+mod share_fetch;
+mod share_group_heartbeat;
+mod share_group_offsets;
+mod share_state;
 mod transactions;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -75,6 +79,15 @@ use crate::protocol::list_offsets::ListOffsetsRequest;
 use crate::protocol::log_dirs::DescribeLogDirsRequest;
 use crate::protocol::offsets::{OffsetCommit, OffsetDelete, OffsetFetchRequest};
 use crate::protocol::produce_body::ProduceRequest;
+use crate::protocol::share_fetch::{ShareAcknowledge, ShareFetch};
+use crate::protocol::share_group::{
+    AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeShareGroupOffsets, ShareGroupDescribe,
+    ShareGroupHeartbeat,
+};
+use crate::protocol::share_state::{
+    DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary,
+    WriteShareGroupState,
+};
 use crate::protocol::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, TxnOffsetCommit,
     WriteTxnMarkers,
@@ -141,6 +154,18 @@ pub static REGISTRY: &[Endpoint] = &[
     endpoint::<ConsumerGroupDescribe>(),
     endpoint::<ListConfigResourcesRequest>(),
     endpoint::<DescribeTopicPartitionsRequest>(),
+    endpoint::<ShareGroupHeartbeat>(),
+    endpoint::<ShareGroupDescribe>(),
+    endpoint::<ShareFetch>(),
+    endpoint::<ShareAcknowledge>(),
+    endpoint::<InitializeShareGroupState>(),
+    endpoint::<ReadShareGroupState>(),
+    endpoint::<WriteShareGroupState>(),
+    endpoint::<DeleteShareGroupState>(),
+    endpoint::<ReadShareGroupStateSummary>(),
+    endpoint::<DescribeShareGroupOffsets>(),
+    endpoint::<AlterShareGroupOffsets>(),
+    endpoint::<DeleteShareGroupOffsets>(),
 ];
 
 /// The registry line of an API key.

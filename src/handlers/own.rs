@@ -13,6 +13,7 @@ use tokio_util::io::StreamReader;
 use super::refused_batches::RefusedBatches;
 use super::{BrokerService, Connection, Service as _};
 use crate::broker::Broker;
+use crate::broker::share::sessions::ShareConnection;
 use crate::protocol::peer::{Peer, PeerError};
 use crate::security::login::Login;
 
@@ -41,6 +42,7 @@ fn connection(broker: &Broker) -> Connection {
         listener: keys.replication.inter_broker_listener.as_deref().or(first).unwrap_or_default().into(),
         peer: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
         refused_batches: RefusedBatches::default(),
+        share_sessions: ShareConnection::default(),
         login: Login::of_this_broker(),
     }
 }

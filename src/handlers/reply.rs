@@ -8,6 +8,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::refused_batches::RefusedBatches;
+use crate::broker::share::sessions::ShareConnection;
 use crate::security::login::Login;
 use crate::types::MaybeFuture;
 
@@ -20,6 +21,8 @@ pub struct Connection {
     pub peer: SocketAddr,
     /// Rejected batches of its idempotent producers.
     pub refused_batches: RefusedBatches,
+    /// Its share sessions end with it.
+    pub share_sessions: ShareConnection,
     /// Who the client is.
     pub login: Login,
 }

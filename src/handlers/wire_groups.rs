@@ -12,6 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::access::{Access, ResourceType};
 use super::endpoint::RequestContext;
 use super::wire::{GROUP_OPERATIONS, OPERATIONS_NOT_ASKED, text};
+use crate::broker::errors::Refusal;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::runtime::Ask;
@@ -36,11 +37,7 @@ pub const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
 
 /// The topic that a request names or identifies. Sets its name and its id if it exists.
 pub fn identify<'i>(image: &'i ClusterImage, name: &mut Name, id: &mut TopicId) -> Option<&'i TopicImage> {
-    let topic = if *id == TopicId::ZERO {
-        image.topic(name)?
-    } else {
-        image.topics.get(id).filter(|topic| !topic.deleting)?
-    };
+    let topic = if *id == TopicId::ZERO { image.topic(name)? } else { image.topic_by_id(*id)? };
     if name.is_empty() {
         *name = topic.name.as_str().into();
     }
@@ -83,6 +80,15 @@ pub fn operations(access: &Access, group: &str, asked: bool, error: ErrorCode) -
     } else {
         OPERATIONS_NOT_ASKED
     }
+}
+
+/// Errors: UNSUPPORTED_VERSION in a cluster that an earlier version created, until the operator allows share groups.
+pub fn check_share_groups(context: &RequestContext) -> Result<(), Refusal> {
+    if context.broker.image().has_share_groups() {
+        return Ok(());
+    }
+    let why = "share groups are off: when all brokers run this version, finalize them with `ketcd cluster features share.version=1`";
+    Err(Refusal::new(ErrorCode::UnsupportedVersion, why))
 }
 
 /// Sends a request to the coordinator of `group`. `refused` makes the answer if the client is not `allowed`, if there is no coordinator, or

@@ -23,6 +23,9 @@ pub const KETCD_VERSION: &str = "ketcd.version";
 /// Kafka's feature for the protocol of transactions. Versions that do not know it have no transactions: as replicas, they do not note which
 /// records were aborted.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
+/// Kafka's feature for share groups. Versions that do not know it skip their records, and do not serve their requests.
+pub const SHARE_VERSION: &str = "share.version";
+
 /// From this level of [`KETCD_VERSION`] on, logs without a topic can be adopted and deleted: brokers list them to each other
 /// (`ketcd.strays`), and a topic's value contains the first leader epoch of its partitions.
 pub const STRAY_LOGS: i16 = 2;
@@ -62,6 +65,13 @@ pub static FEATURES: &[Feature] = &[
         objection: |_, level| {
             (level < 1).then(|| Objection::Final("Groups of KIP-848 are always served.".to_owned()))
         },
+    },
+    Feature {
+        name: SHARE_VERSION,
+        supported: Levels(0, 1),
+        supported_before: Levels(0, 0),
+        level_before: 0,
+        objection: |_, _| None,
     },
     // Clients read it: from level 2 on, each transaction has its own epoch (KIP-890).
     Feature {
@@ -251,6 +261,11 @@ impl ClusterImage {
     /// The finalized level of a feature.
     pub fn level(&self, feature: &Feature) -> i16 {
         self.features.get(feature.name).copied().unwrap_or(feature.level_before)
+    }
+
+    /// Whether [`SHARE_VERSION`] is finalized.
+    pub fn has_share_groups(&self) -> bool {
+        find(SHARE_VERSION).is_some_and(|feature| self.level(feature) > 0)
     }
 
     /// A broker of a version that does not know the feature.

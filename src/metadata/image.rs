@@ -136,6 +136,16 @@ impl ClusterImage {
             .flat_map(|topic| (0..).zip(&topic.partitions).map(|(index, state)| (&**topic, index, &**state)))
     }
 
+    /// The topic with that id, unless it does not exist or is being deleted.
+    pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
+        self.topics.get(&id).filter(|topic| !topic.deleting)
+    }
+
+    /// Whether the topic with that id is deleted, and cannot come back.
+    pub fn is_gone(&self, id: TopicId) -> bool {
+        self.topic_by_id(id).is_none() && self.undo(id).is_none()
+    }
+
     /// What a deleted topic needs to come back; `None` if it cannot, or is not deleted.
     pub fn undo(&self, topic: TopicId) -> Option<&Undo> {
         self.topic_values.get(&topic)?.undo.as_deref()
@@ -233,6 +243,14 @@ impl ClusterImage {
         defaults.iter().all(|entity| self.has_same_config(other, entity))
     }
 
+    /// The configuration of a single group, if it has any.
+    pub fn group_config(&self, group: &str) -> Option<&BTreeMap<String, String>> {
+        if self.configs.is_empty() {
+            return None;
+        }
+        self.config(&ConfigEntity::Group(group.to_owned())).map(AsRef::as_ref)
+    }
+
     /// The dynamic configuration of `entity`, if it has any.
     pub fn config(&self, entity: &ConfigEntity) -> Option<&Arc<BTreeMap<String, String>>> {
         self.configs.get(entity)
@@ -302,7 +320,7 @@ impl ReplicaCounts {
 
 /// The replicas of all partitions of a topic that is not being deleted.
 fn replicas(image: &ClusterImage, topic: TopicId) -> impl Iterator<Item = &BrokerId> {
-    let topic = image.topics.get(&topic).filter(|topic| !topic.deleting);
+    let topic = image.topic_by_id(topic);
     topic.into_iter().flat_map(|topic| &topic.partitions).flat_map(|partition| &partition.replicas)
 }
 

@@ -16,6 +16,15 @@ use super::list_offsets::ListOffsetsRequest;
 use super::log_dirs::DescribeLogDirsRequest;
 use super::offsets::{OffsetCommit, OffsetDelete, OffsetFetchRequest};
 use super::produce_body::ProduceRequest;
+use super::share_fetch::{ShareAcknowledge, ShareFetch};
+use super::share_group::{
+    AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeShareGroupOffsets, ShareGroupDescribe,
+    ShareGroupHeartbeat,
+};
+use super::share_state::{
+    DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary,
+    WriteShareGroupState,
+};
 use super::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, TxnOffsetCommit,
     WriteTxnMarkers,
@@ -268,6 +277,18 @@ pub static APIS: &[Api] = apis! {
         topics: [{ name: string }], response_partition_limit: int32,
         cursor: { topic_name: string, partition_index: int32 }?,
     }
+    76 ShareGroupHeartbeat (1-1, flexible 0+) (ShareGroupHeartbeat)
+    77 ShareGroupDescribe (1-1, flexible 0+) (ShareGroupDescribe)
+    78 ShareFetch (1-2, flexible 0+) (ShareFetch)
+    79 ShareAcknowledge (1-2, flexible 0+) (ShareAcknowledge)
+    83 InitializeShareGroupState (0-0, flexible 0+) (InitializeShareGroupState)
+    84 ReadShareGroupState (0-0, flexible 0+) (ReadShareGroupState)
+    85 WriteShareGroupState (0-1, flexible 0+) (WriteShareGroupState)
+    86 DeleteShareGroupState (0-0, flexible 0+) (DeleteShareGroupState)
+    87 ReadShareGroupStateSummary (0-1, flexible 0+) (ReadShareGroupStateSummary)
+    90 DescribeShareGroupOffsets (0-1, flexible 0+) (DescribeShareGroupOffsets)
+    91 AlterShareGroupOffsets (0-0, flexible 0+) (AlterShareGroupOffsets)
+    92 DeleteShareGroupOffsets (0-0, flexible 0+) (DeleteShareGroupOffsets)
 };
 
 #[cfg(test)]

@@ -40,6 +40,9 @@ pub(crate) mod reader;
 pub mod records;
 pub mod replica;
 pub mod segment_reader;
+pub mod share_fetch;
+pub mod share_group;
+pub mod share_state;
 mod snappy;
 #[cfg(test)]
 mod tests;

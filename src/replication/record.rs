@@ -23,7 +23,7 @@ impl ClusterImage {
 impl<'i> At<'i> {
     /// The topic and the record; `None` if there is none, or the topic is being deleted.
     pub(super) fn found(self) -> Option<(&'i TopicImage, &'i PartitionImage)> {
-        let topic = self.image.topics.get(&self.topic).filter(|topic| !topic.deleting)?;
+        let topic = self.image.topic_by_id(self.topic)?;
         Some((topic, topic.partition(self.partition)?))
     }
 

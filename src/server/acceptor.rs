@@ -16,6 +16,7 @@ use super::lifecycle::ServerState;
 use super::listener::ServerError;
 use super::options::{Identification, ServerOptions};
 use super::runtimes::DataRuntimes;
+use crate::broker::share::sessions::ShareConnection;
 use crate::handlers::Connection;
 use crate::handlers::refused_batches::RefusedBatches;
 use crate::sys;
@@ -135,6 +136,7 @@ impl Acceptor {
             listener: self.listener.clone(),
             peer,
             refused_batches: RefusedBatches::default(),
+            share_sessions: ShareConnection::default(),
             login: identify::before_handshake(&self.identification),
         });
         let Some(runtime) = self.runtimes.least_loaded() else { return };

@@ -86,6 +86,16 @@ metrics! {
     LOST_RECORDS = counter ketcd_replication_lost_records;
     /// Reassignments that this broker completed as controller
     COMPLETED_REASSIGNMENTS = counter ketcd_controller_completed_reassignments;
+    /// Records that members of share groups have accepted (kafka.server:type=ShareGroupMetrics,name=RecordAcknowledgementsPerSec)
+    SHARE_RECORDS_ACCEPTED = counter ketcd_share_records_accepted;
+    /// Records that members of share groups have released for another delivery
+    SHARE_RECORDS_RELEASED = counter ketcd_share_records_released;
+    /// Records that members of share groups have rejected, or found missing in a compacted batch
+    SHARE_RECORDS_REJECTED = counter ketcd_share_records_rejected;
+    /// Records whose lock has expired (kafka.server:type=SharePartitionMetrics,name=AcquisitionLockTimeoutPerSec)
+    SHARE_RECORDS_EXPIRED = counter ketcd_share_records_expired;
+    /// Share partitions that lost their locks because the share coordinator did not store their state
+    SHARE_PARTITIONS_DROPPED = counter ketcd_share_partitions_dropped;
 }
 
 static CLOSED: [Metric; ClosedBecause::ALL.len()] = [const { Metric::new() }; _];

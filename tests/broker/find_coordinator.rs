@@ -14,7 +14,6 @@ use crate::member::{commit, committed};
 
 const INVALID_TOPIC_EXCEPTION: i16 = 17;
 const INVALID_REQUEST: i16 = 42;
-const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
 const TOPIC: &str = "__consumer_offsets";
 
 fn batched(key_type: i8, keys: &[&str]) -> FindCoordinatorRequest {
@@ -65,9 +64,7 @@ async fn before_version_4_request_has_one_key() {
 #[tokio::test]
 async fn unsupported_coordinator_types_get_non_retriable_error_with_message() {
     let mut peer = peer().await;
-    for (version, key_type, code) in
-        [(6, 2, TRANSACTIONAL_ID_AUTHORIZATION_FAILED), (5, 2, INVALID_REQUEST), (6, 9, INVALID_REQUEST)]
-    {
+    for (version, key_type, code) in [(5, 2, INVALID_REQUEST), (6, 9, INVALID_REQUEST)] {
         let answer = peer.call_at(&batched(key_type, &["k"]), version).await.unwrap();
         assert_eq!(answer.coordinators[0].error_code, code, "type {key_type} in v{version}");
     }

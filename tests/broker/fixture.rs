@@ -33,6 +33,11 @@ pub const DEADLINE: Duration = Duration::from_secs(30);
 
 /// The configuration of a test broker with the data directory `data`; `keys` are further `key=value` settings.
 pub fn config(data: &Path, keys: &[&str]) -> config::Config {
+    config::load(&options(data, keys)).expect("a configuration without errors")
+}
+
+/// What [`config`] loads.
+pub fn options(data: &Path, keys: &[&str]) -> LoadOptions {
     let mut set = vec![
         "listeners=PLAINTEXT://127.0.0.1:0".to_owned(),
         "etcd.embedded.listen=127.0.0.1:0".to_owned(),
@@ -42,15 +47,14 @@ pub fn config(data: &Path, keys: &[&str]) -> config::Config {
         "data.threads=2".to_owned(),
     ];
     set.extend(keys.iter().map(ToString::to_string));
-    let options = LoadOptions {
+    LoadOptions {
         mode: Mode::Dev,
         file: None,
         env: BTreeMap::new(),
         flags: Vec::new(),
         set,
         read: Arc::new(|path: &Path| std::fs::read_to_string(path)),
-    };
-    config::load(&options).expect("a configuration without errors")
+    }
 }
 
 /// A broker for one test. Must be stopped with [`OwnBroker::stop`].
@@ -62,7 +66,11 @@ pub struct OwnBroker {
 impl OwnBroker {
     /// Starts a broker with the data directory `data`, which a later broker can reuse.
     pub async fn start(data: &Path, keys: &[&str]) -> Self {
-        let node = Node::start(config(data, keys), axum::Router::new()).await.expect("the broker starts");
+        Self::start_with(config(data, keys)).await
+    }
+
+    pub async fn start_with(config: config::Config) -> Self {
+        let node = Node::start(config, axum::Router::new()).await.expect("the broker starts");
         let address = node.listeners()[0].address.to_string();
         Self { node, address }
     }

@@ -12,6 +12,7 @@ use ketcd::protocol::peer::messages::{
 use crate::fixture::{
     DEADLINE, OwnBroker, batch, fetch_partition, fetch_request, named, produce_request, text, topic,
 };
+use crate::share;
 use crate::wire;
 
 const WINDOWS: [&str; 4] = [
@@ -60,6 +61,17 @@ async fn client_above_its_quota_of_bytes_is_told_and_waits() {
         let fetched = peer.call_at(&fetch, 12).await.unwrap();
         assert!(fetched.throttle_time_ms >= 400, "{}", fetched.throttle_time_ms);
     }
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn records_of_a_share_group_count_against_the_quota_of_consumers() {
+    let folder = tempfile::tempdir().unwrap();
+    let broker = OwnBroker::start(folder.path(), &WINDOWS).await;
+    let (mut admin, name) = share::queue(&broker.address, &[&"x".repeat(3_000)]).await;
+    assert_eq!(set(&mut admin, ("client-id", None), "consumer_byte_rate", 2_000.0).await, 0);
+    let fetched = share::member(&broker.address, &name, "m").await.fetch_with(|_| ()).await;
+    assert!(fetched.throttle_time_ms >= 400, "{fetched:?}");
     broker.stop().await;
 }
 

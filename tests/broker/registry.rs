@@ -24,6 +24,7 @@ use uuid::Uuid;
 
 use crate::fixture::{self, Topic, build, fresh_name, now_ms, peer, produce, topic};
 use crate::registry_security;
+use crate::registry_share;
 use crate::registry_transactions;
 use crate::sample::{self, Subject};
 use crate::transactions;
@@ -75,6 +76,7 @@ pub fn body<R: Request>(version: i16, correlation_id: i32, mut answer: Bytes) ->
 async fn every_api_answers_valid_request_at_every_version() {
     fixture::groups_are_served(fixture::shared()).await;
     transactions::are_served(&mut peer().await).await;
+    registry_share::are_served(&mut peer().await).await;
     let mut peer = peer().await;
     let mut socket = wire::open(fixture::shared()).await;
     for endpoint in REGISTRY {
@@ -95,6 +97,7 @@ async fn every_api_answers_valid_request_at_every_version() {
 async fn every_api_returns_its_error_code_for_missing_topic_at_every_version() {
     fixture::groups_are_served(fixture::shared()).await;
     transactions::are_served(&mut peer().await).await;
+    registry_share::are_served(&mut peer().await).await;
     let nothing = Topic { name: "nothing-there".to_owned(), id: Uuid::from_u128(77) };
     let mut socket = wire::open(fixture::shared()).await;
     for endpoint in REGISTRY {
@@ -131,6 +134,7 @@ async fn every_api_returns_its_error_code_for_missing_topic_at_every_version() {
                 3 | 19 => &[17],
                 17 | 30 | 31 | 36 | 38..=41 | 48..=51 => &[registry_security::expected(endpoint.key)],
                 24..=28 | 65 | 66 => &[registry_transactions::expected(endpoint.key, false)],
+                76..=92 => &[registry_share::expected(endpoint.key, false).code()],
                 29 => &[54],
                 34 => &[LOG_DIR_NOT_FOUND],
                 57 => &[INVALID_UPDATE_VERSION],
@@ -193,6 +197,7 @@ pub fn error_code(key: i16, version: i16, answer: Bytes) -> i16 {
         69 => body::<ConsumerGroupDescribeRequest>(v, 5, answer).groups[0].error_code,
         74 => body::<ListConfigResourcesRequest>(v, 5, answer).error_code,
         75 => body::<DescribeTopicPartitionsRequest>(v, 5, answer).topics[0].error_code,
+        76..=92 => registry_share::error(key, v, 5, answer).code(),
         other => panic!("no reader for api {other}"),
     }
 }
@@ -201,6 +206,11 @@ fn check(key: i16, v: i16, id: i32, answer: Bytes, subject: &Subject) {
     let name = subject.topic.name.as_str();
     match key {
         8..=16 | 42 | 47 | 68 | 69 => check_groups(key, v, id, answer, subject),
+        76..=92 => assert_eq!(
+            registry_share::error(key, v, id, answer),
+            registry_share::expected(key, true),
+            "api {key} v{v}"
+        ),
         17 | 30 | 31 | 36 | 38..=41 | 48..=51 => {
             let code = registry_security::error_code(key, v, id, answer);
             assert_eq!(code, registry_security::expected(key), "api {key} v{v}");

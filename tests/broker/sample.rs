@@ -54,6 +54,7 @@ use ketcd::protocol::peer::{Request, StrBytes, encode_frame};
 use ketcd::types::TopicId;
 
 use crate::fixture::{Topic, batch, fresh_name, named, text};
+use crate::sample_share;
 use crate::{sample_security, sample_transactions};
 
 /// The resources that the requests refer to.
@@ -95,6 +96,7 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
             sample_security::frame(key, version, correlation_id, subject)
         }
         24..=28 | 65 | 66 => sample_transactions::frame(key, version, correlation_id, subject),
+        76..=92 => sample_share::frame(key, version, correlation_id, subject),
         29 => maker.frame(&maker.describe_acls()),
         32 => maker.frame(&maker.describe_configs()),
         33 => maker.frame(&maker.alter_configs()),

@@ -98,6 +98,6 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
     }
 }
 
-fn encoded<R: Request>(request: &R, version: i16, correlation_id: i32) -> Bytes {
+pub fn encoded<R: Request>(request: &R, version: i16, correlation_id: i32) -> Bytes {
     encode_frame(request, version, correlation_id, "sample").unwrap()
 }

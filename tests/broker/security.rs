@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ketcd::handlers::REGISTRY;
+use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::log_dirs::DescribeLogDirsRequest;
 use ketcd::protocol::offsets::OffsetFetchRequest;
 use ketcd::protocol::peer::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
@@ -21,10 +22,12 @@ use ketcd::protocol::peer::messages::{
     SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use ketcd::protocol::peer::{Peer, PeerError, encode_frame};
+use ketcd::protocol::share_fetch::{AcknowledgedPartition, ShareAcknowledge, ShareFetch};
 use ketcd::security::client::{ClientKeys, ClientSecurity};
 use ketcd::security::sasl::{Credentials, Mechanism};
 use ketcd::security::scram::Hash;
 use ketcd::security::tls::{Pem, TlsKeys};
+use ketcd::types::TopicId;
 
 use crate::certificates::Authority;
 use crate::fixture::{
@@ -430,6 +433,26 @@ async fn subscribed_pattern_matches_only_topics_that_the_member_may_describe() {
 }
 
 /// Rule X9.
+#[tokio::test]
+async fn share_member_needs_the_right_to_read_each_topic() {
+    let secured = Secured::start(&[]).await;
+    let topic = TopicId::new(crate::fixture::topic(&mut secured.admin().await, "hidden").await.id).unwrap();
+    // READ on the group.
+    secured.allow("ANONYMOUS", 3, 3, "g").await;
+    let mut peer = secured.connect("PLAINTEXT", None).await.unwrap();
+    let (group, member, topics) =
+        (Some("g".into()), Some("m".into()), vec![(topic, vec![AcknowledgedPartition::default()])]);
+    let fetch = ShareFetch { group, member, max_records: 1, topics, ..ShareFetch::default() };
+    assert_eq!(peer.call(&fetch).await.unwrap().topics[0].1[0].error, ErrorCode::TopicAuthorizationFailed);
+    let ShareFetch { group, member, topics, .. } = fetch;
+    let acknowledge = ShareAcknowledge { group, member, session_epoch: 1, renews: false, topics };
+    assert_eq!(
+        peer.call(&acknowledge).await.unwrap().topics[0].1[0].error,
+        ErrorCode::TopicAuthorizationFailed
+    );
+    secured.broker.stop().await;
+}
+
 #[tokio::test]
 async fn every_api_refuses_client_without_rights_at_every_version() {
     let secured = Secured::start(&[]).await;

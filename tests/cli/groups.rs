@@ -1,4 +1,4 @@
-//! `ketcd group` on a running broker, with groups of both protocols.
+//! `ketcd group` on a running broker, with groups of all types.
 
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use ketcd::protocol::peer::{Peer, StrBytes};
 use serde_json::json;
 
 use crate::program::{Broker, assert_snapshot, run};
+use crate::share_member::{ACCEPT, ShareMember, from_earliest};
 
 /// Unique for this test run, because the broker may outlive it.
 fn name(what: &str) -> String {
@@ -268,4 +269,32 @@ fn command_retries_while_restarted_coordinator_loads() {
     let lag = broker.run(&["group", "lag", &group, "-o", "json"]).json();
     assert_eq!(lag[0]["lag"], 6, "{lag}");
     broker.run(&["group", "delete", &group, "--yes"]).ok();
+}
+
+#[test]
+fn share_group_is_listed_described_moved_and_deleted() {
+    let Some(broker) = Broker::start_with(&[]) else { return };
+    let (topic, group) = (topic_of_ten(&broker, "queue"), name("share"));
+    let json = |arguments: &[&str]| broker.run(&[&["group"], arguments, &["-o", "json"]].concat()).json();
+    let position =
+        || ["committed", "lag"].map(|field| json(&["lag", &group])[0]["partitions"][0][field].clone());
+    block_on(async {
+        from_earliest(&broker.address, &group).await;
+        let mut member = ShareMember::join(&broker.address, &group, "m", &topic).await;
+        member.fetch().await;
+        member.acknowledge(1..3, ACCEPT).await;
+        assert_eq!(json(&["list", "--type", "share"])[0]["group"], json!(group));
+        assert_eq!(json(&["describe", &group])[0]["members"][0]["assignment"][&topic][0], 0);
+        assert_eq!(position(), [0, 3]);
+        assert!(
+            broker.run(&["group", "delete", &group, "--topic", &topic, "--yes"]).stderr.contains("is active")
+        );
+        member.close().await;
+    });
+    json(&["seek", &group, "--all-topics", "--shift-by", "4", "--yes"]);
+    assert_eq!(position(), [4, 1]);
+    assert_eq!(json(&["delete", &group, "--topic", &topic, "--yes"])[0]["offsets"], 1);
+    assert_eq!(json(&["lag", &group])[0]["partitions"], json!([]));
+    json(&["delete", &group, "--yes"]);
+    assert_eq!(json(&["list"]), json!([]));
 }

@@ -24,5 +24,7 @@ mod meanwhile;
 mod program;
 mod prune;
 mod replicas;
+#[path = "../common/share_member.rs"]
+mod share_member;
 mod transactions;
 mod undelete;

@@ -11,10 +11,17 @@ use crate::broker::{Broker, new_directory};
 use crate::family::{missing_kafka_or_python, python};
 use crate::kafka_tools::Tools;
 use crate::node::free_ports;
+use crate::share::{SHARE_GROUPS, has_row};
 use crate::skip::skip;
 
 /// Both systems keep access rules, and clients do not log in.
-const SETTINGS: [&str; 10] = [
+const SETTINGS: [&str; 16] = [
+    "--set",
+    "share.coordinator.state.topic.num.partitions=3",
+    "--set",
+    "group.share.min.heartbeat.interval.ms=500",
+    "--set",
+    "group.share.heartbeat.interval.ms=500",
     "--set",
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "--set",
@@ -28,7 +35,8 @@ const SETTINGS: [&str; 10] = [
 ];
 
 /// What Kafka's tools configure while the brokers run: the options that name an entity, and its setting.
-const DYNAMIC: [(&[&str], &str); 3] = [
+const DYNAMIC: [(&[&str], &str); 4] = [
+    (&["--entity-type", "groups", "--entity-name", "workers"], "share.auto.offset.reset=earliest"),
     (&["--entity-type", "brokers", "--entity-default"], "message.max.bytes=2000000"),
     (&["--entity-type", "users", "--entity-name", "bob"], "producer_byte_rate=1000000"),
     (&["--entity-type", "groups", "--entity-name", "new-group"], "consumer.session.timeout.ms=50000"),
@@ -95,6 +103,7 @@ impl Kafka {
                 format!("log.dirs={}", names.join(",")),
                 format!("offsets.topic.replication.factor={replicas}"),
                 format!("transaction.state.log.replication.factor={replicas}"),
+                format!("share.coordinator.state.topic.replication.factor={replicas}"),
             ];
             let node = node.to_string();
             let mut arguments = vec!["--node", &node, "--controller", &controller];
@@ -197,6 +206,7 @@ fn moves_to_ketcd_and_back(brokers: usize, log_dirs: &[&str]) {
         assert!(offsets.windows(2).all(|pair| pair[0] != pair[1]), "{group} read a record twice");
         assert_eq!(offsets.len(), records, "{group}");
     }
+    assert_eq!(read["workers"], serde_json::json!([30, 31, 32, 33, 34]));
     assert!(adopted.stop().success());
 
     let mut back = Kafka::start(moved_back(adopted.data(), brokers), &["log"]);
@@ -214,6 +224,10 @@ fn moves_to_ketcd_and_back(brokers: usize, log_dirs: &[&str]) {
     }
     assert_same(&expected, &after, "in Kafka again");
     assert_eq!(after["committed offsets"]["new-group"], serde_json::json!([10_000, 10_000, 10_000]));
+    let mut tools = Tools::on(back.first().bootstrap()).expect("installed");
+    tools.run("FeatureCommand", &["--bootstrap-server", "@", "upgrade", "--release-version", "4.2"]);
+    let described = tools.run(SHARE_GROUPS, &["--bootstrap-server", "@", "--describe", "--group", "workers"]);
+    assert!(has_row(&described, &["workers", "jobs", "0", "35", "0"]), "{described}");
 }
 
 /// Prepares the data of a stopped ketcd for Kafka: a directory for each broker, with its logs in `log`.

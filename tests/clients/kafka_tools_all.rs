@@ -10,6 +10,7 @@ use crate::broker::{Broker, files_below};
 use crate::family::peers;
 use crate::kafka_tools::Tools;
 use crate::kafka_tools_table::{DOCUMENT, TABLE, Tool, table};
+use crate::share::SHARE_GROUPS;
 
 /// Time limit for a line of a tool in its own JVM. One waits 20 s for more records.
 const LINE_DEADLINE: Duration = Duration::from_secs(90);
@@ -76,6 +77,10 @@ fn every_tool_of_kafka_does_what_the_documented_table_says() {
     tools.run("TopicCommand", &["--bootstrap-server", "@", "--create", "--topic", "empty"]);
     let load = ["--num-records", "100", "--record-size", "10", "--throughput", "-1"];
     tools.run("ProducerPerformance", &[&["--bootstrap-server", "@", "--topic", "tools"][..], &load].concat());
+    for group in ["console-share", "measured"] {
+        let reset = ["--reset-offsets", "--group", group, "--topic", "tools", "--to-earliest", "--execute"];
+        tools.run(SHARE_GROUPS, &[&["--bootstrap-server", "@"][..], &reset].concat());
+    }
     let scratch = tempfile::tempdir().unwrap();
     let offsets = scratch.path().join("offsets.json");
     std::fs::write(&offsets, r#"{"partitions":[{"topic":"tools","partition":0,"offset":1}],"version":1}"#)

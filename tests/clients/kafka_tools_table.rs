@@ -41,8 +41,6 @@ impl Tool {
     }
 }
 
-const SHARE_GROUPS: &str = "No: ketcd has no share groups. `UnsupportedVersionException`";
-
 pub const TABLE: &[Tool] = &[
     tool(
         "org.apache.kafka.tools.TopicCommand",
@@ -284,38 +282,28 @@ pub const TABLE: &[Tool] = &[
     .remark("No: ketcd has no JVM. Its metrics are at `/metrics` of the admin port"),
     tool(
         "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
-        "kafka-share-groups",
-        "",
-        "--bootstrap-server @ --describe --group shared",
-        "does not support SHARE_GROUP_DESCRIBE",
-    )
-    .remark(SHARE_GROUPS),
+        "kafka-share-groups", "`ketcd group`", "--bootstrap-server @ --reset-offsets --group shared --topic tools --to-latest --execute", "NEW-OFFSET",
+    ),
     tool(
         "org.apache.kafka.tools.consumer.ConsoleShareConsumer",
         "kafka-console-share-consumer",
         "",
-        "--bootstrap-server @ --topic tools --max-messages 1 --timeout-ms 3000",
-        "does not support the share group protocol",
+        "--bootstrap-server @ --topic tools --group console-share --max-messages 1 --timeout-ms 60000", "Processed a total of 1 messages",
     )
-    .in_own_jvm()
-    .remark(SHARE_GROUPS),
+    .in_own_jvm(),
     tool(
         "org.apache.kafka.tools.ShareConsumerPerformance",
         "kafka-share-consumer-perf-test",
         "",
-        "--bootstrap-server @ --topic tools --num-records 1 --timeout 3000",
-        "does not support the share group protocol",
-    )
-    .remark(SHARE_GROUPS),
+        "--bootstrap-server @ --topic tools --group measured --num-records 50 --timeout 20000", "data.consumed.in.nMsg",
+    ),
     tool(
         "org.apache.kafka.tools.VerifiableShareConsumer",
         "kafka-verifiable-share-consumer",
         "",
-        "--bootstrap-server @ --topic tools --group-id shared --max-messages 1",
-        "does not support the share group protocol",
+        "--bootstrap-server @ --topic tools --group-id verifiable-share --max-messages 1 --offset-reset-strategy earliest", "offsets_acknowledged",
     )
-    .in_own_jvm()
-    .remark(SHARE_GROUPS),
+    .in_own_jvm(),
     tool(
         "org.apache.kafka.tools.streams.StreamsGroupCommand",
         "kafka-streams-groups",

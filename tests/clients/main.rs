@@ -31,6 +31,8 @@ mod records;
 mod scenarios;
 mod security;
 mod security_switch;
+#[path = "../common/share_workers.rs"]
+mod share_workers;
 #[path = "../common/skip.rs"]
 mod skip;
 mod stored;
@@ -55,3 +57,4 @@ mod kafkajs;
 mod kcat;
 mod mirror_maker;
 mod sarama;
+mod share;

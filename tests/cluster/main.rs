@@ -14,6 +14,10 @@
 mod etcd;
 #[path = "../process/node.rs"]
 mod node;
+#[path = "../common/share_member.rs"]
+mod share_member;
+#[path = "../common/share_workers.rs"]
+mod share_workers;
 #[path = "../common/skip.rs"]
 mod skip;
 

@@ -12,6 +12,15 @@ use ketcd::protocol::list_offsets::ListOffsetsRequest;
 use ketcd::protocol::log_dirs::DescribeLogDirsRequest;
 use ketcd::protocol::offsets::{OffsetCommit, OffsetDelete, OffsetFetchRequest};
 use ketcd::protocol::produce_body::ProduceRequest;
+use ketcd::protocol::share_fetch::{ShareAcknowledge, ShareFetch};
+use ketcd::protocol::share_group::{
+    AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeShareGroupOffsets, ShareGroupDescribe,
+    ShareGroupHeartbeat,
+};
+use ketcd::protocol::share_state::{
+    DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary,
+    WriteShareGroupState,
+};
 use ketcd::protocol::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, TxnOffsetCommit,
     WriteTxnMarkers,
@@ -215,4 +224,16 @@ static CODECS: &[Codec] = &[
     declared::<ConsumerGroupDescribe, m::ConsumerGroupDescribeRequest>(),
     codec::<m::ListConfigResourcesRequest>(),
     codec::<m::DescribeTopicPartitionsRequest>(),
+    declared::<ShareGroupHeartbeat, m::ShareGroupHeartbeatRequest>(),
+    declared::<ShareGroupDescribe, m::ShareGroupDescribeRequest>(),
+    declared::<ShareFetch, m::ShareFetchRequest>(),
+    declared::<ShareAcknowledge, m::ShareAcknowledgeRequest>(),
+    declared::<InitializeShareGroupState, m::InitializeShareGroupStateRequest>(),
+    declared::<ReadShareGroupState, m::ReadShareGroupStateRequest>(),
+    declared::<WriteShareGroupState, m::WriteShareGroupStateRequest>(),
+    declared::<DeleteShareGroupState, m::DeleteShareGroupStateRequest>(),
+    declared::<ReadShareGroupStateSummary, m::ReadShareGroupStateSummaryRequest>(),
+    declared::<DescribeShareGroupOffsets, m::DescribeShareGroupOffsetsRequest>(),
+    declared::<AlterShareGroupOffsets, m::AlterShareGroupOffsetsRequest>(),
+    declared::<DeleteShareGroupOffsets, m::DeleteShareGroupOffsetsRequest>(),
 ];

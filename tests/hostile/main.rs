@@ -32,6 +32,8 @@ mod node;
 mod sample;
 #[path = "../broker/sample_security.rs"]
 mod sample_security;
+#[path = "../broker/sample_share.rs"]
+mod sample_share;
 #[path = "../broker/sample_transactions.rs"]
 mod sample_transactions;
 #[allow(dead_code, reason = "each test target uses a part of this")]

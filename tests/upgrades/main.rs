@@ -13,6 +13,8 @@
 mod etcd;
 #[path = "../process/node.rs"]
 mod node;
+#[path = "../common/share_member.rs"]
+mod share_member;
 #[path = "../common/skip.rs"]
 mod skip;
 
@@ -48,4 +50,5 @@ mod replicas;
 mod turn;
 
 mod rolling;
+mod share;
 mod transactions;

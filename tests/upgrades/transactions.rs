@@ -85,7 +85,7 @@ async fn ends(node: &Node) -> (i64, i64) {
     (partition.high_watermark, partition.last_stable_offset)
 }
 
-fn restart(node: &mut Node, program: &str) {
+pub fn restart(node: &mut Node, program: &str) {
     assert!(node.stop().success());
     node.set_program(program);
     node.start();

@@ -59,7 +59,7 @@ impl Vacancies {
     pub fn observe(&mut self, image: &Arc<ClusterImage>, me: ReplicaEntry, now: Duration) {
         let seen = std::mem::replace(&mut self.seen, Arc::clone(image));
         for id in image.changed_topics(&seen) {
-            let Some(topic) = image.topics.get(&id).filter(|topic| !topic.deleting) else {
+            let Some(topic) = image.topic_by_id(id) else {
                 let gone: Vec<_> = self.vacant.range((id, 0)..=(id, i32::MAX)).map(|(id, _)| *id).collect();
                 gone.into_iter().for_each(|id| self.remove(id));
                 continue;

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use crate::broker::Broker;
-use crate::broker::links::LinkRequest;
+use crate::broker::links::Newest;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::runtime::AnyCoordinator;
 use crate::coordinator::transaction::command::AddToTransaction;
 use crate::coordinator::transaction::state::Partitions;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::peer::{Peer, PeerError};
 use crate::protocol::transactions::{AddPartitionsToTxn, AddPartitionsToTxnResponse};
 
 impl Broker {
@@ -31,18 +30,10 @@ impl Broker {
             self.transactions().ask(&add.id.clone(), add).await?
         } else {
             let request = AddPartitionsToTxn { transactions: vec![add], ..AddPartitionsToTxn::default() };
-            let answer = self.ask_broker(at, &request).await;
+            let answer = self.ask_broker(at, &Newest(request)).await;
             answer.map_or(ErrorCode::CoordinatorNotAvailable, |answer| first_error(&answer))
         };
         if code.is_none() { Ok(()) } else { Err(code) }
-    }
-}
-
-impl LinkRequest for AddPartitionsToTxn {
-    type Response = AddPartitionsToTxnResponse;
-
-    async fn send(&self, peer: &mut Peer) -> Result<Self::Response, PeerError> {
-        peer.call(self).await
     }
 }
 

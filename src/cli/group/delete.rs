@@ -1,8 +1,9 @@
 //! `ketcd group delete`: DeleteGroups, or OffsetDelete of some topics.
 
-use super::committed::committed;
+use super::committed::Offsets;
 use super::group_id;
 use super::members::describe_existing;
+use super::share;
 use crate::cli::client::coordinators::Kind;
 use crate::cli::prelude::*;
 
@@ -74,8 +75,9 @@ fn line(row: &Deleted) -> String {
 }
 
 async fn delete_group(cluster: &mut Cluster, name: &str, dry_run: bool) -> Outcome<Deleted> {
-    describe_existing(cluster, name).await?.refuse_if_active("deleted")?;
-    let offsets = committed(cluster, name).await?.values().map(|partitions| partitions.len()).sum();
+    let group = describe_existing(cluster, name).await?;
+    group.refuse_if_active("deleted")?;
+    let offsets = group.offsets(cluster).await?.values().map(|partitions| partitions.len()).sum();
     if !dry_run {
         let request = |_| DeleteGroupsRequest::default().with_groups_names(vec![group_id(name)]);
         let code = |answer: &DeleteGroupsResponse| answer.results.first().map_or(0, |it| it.error_code);
@@ -91,9 +93,27 @@ async fn delete_offsets(
     topics: &[String],
     dry_run: bool,
 ) -> Outcome<Vec<Deleted>> {
-    describe_existing(cluster, name).await?;
-    let mut committed = committed(cluster, name).await?;
+    let group = describe_existing(cluster, name).await?;
+    if group.is_share() {
+        group.refuse_if_active("deleted")?;
+    }
+    let mut committed = group.offsets(cluster).await?;
     committed.retain(|topic, _| topics.contains(topic));
+    match (dry_run || committed.is_empty(), group.is_share()) {
+        (true, _) => {}
+        (false, true) => share::delete(cluster, name, &committed).await?,
+        (false, false) => delete_committed(cluster, name, &committed).await?,
+    }
+    let rows = topics.iter().map(|topic| Deleted {
+        group: name.to_owned(),
+        topic: Some(topic.clone()),
+        offsets: committed.get(topic).map_or(0, |partitions| partitions.len()),
+        deleted: !dry_run,
+    });
+    Ok(rows.collect())
+}
+
+async fn delete_committed(cluster: &mut Cluster, name: &str, committed: &Offsets) -> Outcome {
     let partition = |index: &i32| {
         offset_delete_request::OffsetDeleteRequestPartition::default().with_partition_index(*index)
     };
@@ -106,26 +126,14 @@ async fn delete_offsets(
         });
         OffsetDeleteRequest::default().with_group_id(group_id(name)).with_topics(topics.collect())
     };
-    if !dry_run && !committed.is_empty() {
-        let answer = cluster.ask_coordinator(Kind::Group, name, request, |answer| answer.error_code).await?;
-        cluster.check(
-            format_args!("offsets of group {name:?} were not deleted"),
-            answer.error_code,
-            &None,
-        )?;
-        for topic in &answer.topics {
-            for one in &topic.partitions {
-                let partition = format_args!("{}-{}", topic.name.as_str(), one.partition_index);
-                let what = format!("the offset of {partition} was not deleted");
-                cluster.check(what, one.error_code, &None)?;
-            }
+    let answer = cluster.ask_coordinator(Kind::Group, name, request, |answer| answer.error_code).await?;
+    cluster.check(format_args!("offsets of group {name:?} were not deleted"), answer.error_code, &None)?;
+    for topic in &answer.topics {
+        for one in &topic.partitions {
+            let partition = format_args!("{}-{}", topic.name.as_str(), one.partition_index);
+            let what = format!("the offset of {partition} was not deleted");
+            cluster.check(what, one.error_code, &None)?;
         }
     }
-    let rows = topics.iter().map(|topic| Deleted {
-        group: name.to_owned(),
-        topic: Some(topic.clone()),
-        offsets: committed.get(topic).map_or(0, |partitions| partitions.len()),
-        deleted: !dry_run,
-    });
-    Ok(rows.collect())
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! `ketcd group describe`: ConsumerGroupDescribe or DescribeGroups in one view.
+//! `ketcd group describe`: groups of all types in one view.
 
 use super::assignment;
 use super::members::{Group, describe_existing};

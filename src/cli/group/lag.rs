@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::committed::{Offsets, committed};
 use super::members::{Group, Member, describe, no_such_group};
+use super::share::{Lags, start_offsets};
 use crate::cli::client::coordinators::Kind;
 use crate::cli::client::offsets::END;
 use crate::cli::prelude::*;
@@ -17,7 +18,8 @@ Examples:
   ketcd group lag billing --topic orders
   ketcd group lag billing -o json | jq '.[0].lag'
 
-END is the high watermark. Without a committed offset or a leader, the lag is unknown. BEHIND is the age of the first unread record.")]
+END is the high watermark. Without a committed offset or a leader, the lag is unknown. BEHIND is the age of the first unread record.
+In a share group, COMMITTED is the oldest unfinished record, and LAG counts the unfinished ones.")]
 pub struct LagArgs {
     /// Names of the groups [default: all]
     #[arg(value_name = "GROUP")]
@@ -75,15 +77,19 @@ pub async fn lags(cluster: &mut Cluster, groups: &[String], topics: &[String]) -
     let names = if named { groups.to_vec() } else { all(cluster).await? };
     let mut seen = Vec::new();
     for name in names {
-        let mut committed = committed(cluster, &name).await?;
         match describe(cluster, &name).await? {
             Some(mut group) => {
+                let (mut committed, unfinished) = if group.is_share() {
+                    start_offsets(cluster, &name).await?
+                } else {
+                    (committed(cluster, &name).await?, Lags::new())
+                };
                 let wanted = |topic: &String| topics.is_empty() || topics.contains(topic);
                 committed.retain(|topic, _| wanted(topic));
                 for assignment in group.members.iter_mut().filter_map(|member| member.assignment.as_mut()) {
                     assignment.retain(|topic, _| wanted(topic));
                 }
-                seen.push((group, committed));
+                seen.push((group, committed, unfinished));
             }
             None if named => return Err(no_such_group(cluster, &name)),
             // The group was deleted in the meantime.
@@ -91,7 +97,10 @@ pub async fn lags(cluster: &mut Cluster, groups: &[String], topics: &[String]) -
         }
     }
     let ends = ends(cluster, &seen).await?;
-    let mut lags: Vec<_> = seen.iter().map(|(group, committed)| lag_of(group, committed, &ends)).collect();
+    let mut lags: Vec<_> = seen
+        .iter()
+        .map(|(group, committed, unfinished)| lag_of(group, committed, unfinished, &ends))
+        .collect();
     for partition in lags.iter_mut().flat_map(|group| &mut group.partitions) {
         partition.behind_ms = behind_ms(cluster, partition).await;
     }
@@ -105,16 +114,16 @@ async fn all(cluster: &mut Cluster) -> Outcome<Vec<String>> {
     let names: BTreeSet<String> = answers
         .iter()
         .flat_map(|(_, answer)| &answer.groups)
-        .filter(|group| matches!(group.protocol_type.as_str(), "consumer" | ""))
+        .filter(|group| matches!(group.protocol_type.as_str(), "consumer" | "share" | ""))
         .map(|group| group.group_id.to_string())
         .collect();
     Ok(names.into_iter().collect())
 }
 
 /// The end offsets of all topics that the groups have committed to or are assigned.
-async fn ends(cluster: &mut Cluster, groups: &[(Group, Offsets)]) -> Outcome<Offsets> {
-    let assigned = groups.iter().flat_map(|(group, _)| &group.members).filter_map(|m| m.assignment.as_ref());
-    let committed = groups.iter().flat_map(|(_, committed)| committed.keys());
+async fn ends(cluster: &mut Cluster, groups: &[(Group, Offsets, Lags)]) -> Outcome<Offsets> {
+    let assigned = groups.iter().flat_map(|(group, ..)| &group.members).filter_map(|m| m.assignment.as_ref());
+    let committed = groups.iter().flat_map(|(_, committed, _)| committed.keys());
     let topics: BTreeSet<&str> =
         committed.chain(assigned.flat_map(BTreeMap::keys)).map(String::as_str).collect();
     let topics: Vec<&str> = topics.into_iter().collect();
@@ -139,7 +148,8 @@ async fn behind_ms(cluster: &mut Cluster, of: &PartitionLag) -> Option<i64> {
     Some(at_ms.map_or(0, |at_ms| Clock::system().now_ms().saturating_sub(at_ms).max(0)))
 }
 
-fn lag_of(group: &Group, committed: &Offsets, ends: &Offsets) -> GroupLag {
+/// `unfinished`: the lags that the broker has counted for a share group.
+fn lag_of(group: &Group, committed: &Offsets, unfinished: &Lags, ends: &Offsets) -> GroupLag {
     let mut owners: BTreeMap<(&str, i32), Option<&Member>> = BTreeMap::new();
     for (topic, partitions) in committed {
         owners.extend(partitions.keys().map(|partition| ((topic.as_str(), *partition), None)));
@@ -160,7 +170,10 @@ fn lag_of(group: &Group, committed: &Offsets, ends: &Offsets) -> GroupLag {
                 committed,
                 end,
                 // A recreated topic may end before the committed offset.
-                lag: committed.zip(end).map(|(committed, end)| end.saturating_sub(committed).max(0)),
+                lag: unfinished
+                    .get(&(topic.to_owned(), partition))
+                    .copied()
+                    .or(committed.zip(end).map(|(committed, end)| end.saturating_sub(committed).max(0))),
                 member: owner.map(|member| member.member.clone()),
                 client: owner.map(|member| member.client.clone()),
                 host: owner.map(|member| member.host.clone()),
@@ -264,7 +277,7 @@ mod tests {
             ("hello".to_owned(), [(0, 140), (1, 7)].into()),
             ("again".to_owned(), [(0, 2)].into()),
         ]);
-        let mut lag = lag_of(&group(), &committed, &ends);
+        let mut lag = lag_of(&group(), &committed, &Lags::new(), &ends);
         lag.partitions[2].behind_ms = Some(190_400);
         assert_eq!(
             page(&[lag], Format::Table),
@@ -277,7 +290,7 @@ bill   hello  1          -          7    unknown  py-1      127.0.0.1  -
 total lag: bill 20 or more (3m10s behind)
 "
         );
-        assert_eq!(total(&lag_of(&group(), &Offsets::new(), &ends)), "unknown");
+        assert_eq!(total(&lag_of(&group(), &Offsets::new(), &Lags::new(), &ends)), "unknown");
     }
 
     #[test]
@@ -287,7 +300,7 @@ total lag: bill 20 or more (3m10s behind)
         let mut group = group();
         group.members.clear();
         assert_eq!(
-            serde_json::to_string(&lag_of(&group, &committed, &ends)).unwrap(),
+            serde_json::to_string(&lag_of(&group, &committed, &Lags::new(), &ends)).unwrap(),
             r#"{"group":"bill","state":"Stable","lag":2,"unknown_partitions":0,"partitions":[{"topic":"hello","partition":0,"committed":1,"end":3,"lag":2,"member":null,"client":null,"host":null,"behind_ms":null}]}"#
         );
     }

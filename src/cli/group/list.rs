@@ -12,7 +12,7 @@ Examples:
   ketcd group list -o json | jq -r '.[].group'
 
 States: Empty, PreparingRebalance, CompletingRebalance, Stable, Assigning, Reconciling, Dead.
-Types: classic, consumer (KIP-848).")]
+Types: classic, consumer (KIP-848), share (KIP-932).")]
 pub struct ListArgs {
     /// Only groups in this state (repeatable)
     #[arg(long, value_name = "STATE")]

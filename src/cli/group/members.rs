@@ -1,11 +1,15 @@
-//! A group and its members, for both the classic and the consumer protocol.
+//! A group and its members, whatever its type.
 
 use std::collections::BTreeMap;
 
 use super::assignment;
+use super::committed::{Offsets, committed};
 use super::group_id;
+use super::share::start_offsets;
 use crate::cli::client::coordinators::Kind;
 use crate::cli::prelude::*;
+use crate::protocol::consumer_group::{ConsumerGroupDescribe, DescribedAssignment, DescribedConsumerGroup};
+use crate::protocol::share_group::{DescribedShareGroup, ShareGroupDescribe};
 
 /// Partitions by topic name.
 pub type Partitions = BTreeMap<String, Vec<i32>>;
@@ -15,7 +19,7 @@ pub type Partitions = BTreeMap<String, Vec<i32>>;
 pub struct Group {
     /// The group id.
     pub group: String,
-    /// `classic` or `consumer` (KIP-848).
+    /// `classic`, `consumer` (KIP-848) or `share` (KIP-932).
     #[serde(rename = "type")]
     pub kind: &'static str,
     /// The state, as the broker returns it.
@@ -56,6 +60,19 @@ pub struct Member {
 }
 
 impl Group {
+    pub fn is_share(&self) -> bool {
+        self.kind == "share"
+    }
+
+    /// Its committed offsets, or the start offsets of a share group.
+    pub async fn offsets(&self, cluster: &mut Cluster) -> Outcome<Offsets> {
+        if self.is_share() {
+            Ok(start_offsets(cluster, &self.group).await?.0)
+        } else {
+            committed(cluster, &self.group).await
+        }
+    }
+
     /// Fails if the group has members: they would not notice other offsets, and would overwrite them with their next commit.
     pub fn refuse_if_active(&self, done: &str) -> Outcome {
         if self.members.is_empty() && matches!(self.state.as_str(), "Empty" | "Dead") {
@@ -69,22 +86,19 @@ impl Group {
     }
 }
 
-/// Describes a group, first as a consumer group, then as a classic one. `None` if it does not exist.
+/// Describes a group, as a consumer group, a classic one or a share group. `None` if it does not exist.
 pub async fn describe(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group>> {
     let first_code = |code: Option<i16>| code.unwrap_or_default();
     let what = format!("group {name:?}");
-    if cluster.first.serves::<ConsumerGroupDescribeRequest>() {
-        let request = |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![group_id(name)]);
+    if cluster.first.serves::<ConsumerGroupDescribe>() {
+        let request =
+            |_| ConsumerGroupDescribe { groups: vec![name.into()], include_authorized_operations: false };
         let answer = cluster.ask_coordinator(Kind::Group, name, request, |answer| {
-            first_code(answer.groups.first().map(|group| group.error_code))
+            first_code(answer.groups.first().map(|group| group.error.code()))
         });
-        if let Some(found) = answer.await?.groups.into_iter().next() {
-            let code = ErrorCode::from_code(found.error_code);
-            if !matches!(code, Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)) {
-                cluster.check(what, found.error_code, &found.error_message)?;
-                let coordinator = cluster.coordinator(Kind::Group, name).await?;
-                return Ok(Some(of_consumer(found, coordinator)));
-            }
+        if let Some(found) = answer.await?.groups.into_iter().find(|found| is_found(found.error)) {
+            cluster.check(what, found.error.code(), &found.message.as_deref().map(text))?;
+            return Ok(Some(of_consumer(&found, cluster.coordinator(Kind::Group, name).await?)));
         }
     }
     let request = |_| DescribeGroupsRequest::default().with_groups(vec![group_id(name)]);
@@ -94,11 +108,31 @@ pub async fn describe(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group
     let Some(found) = answer.await?.groups.into_iter().next() else { return Ok(None) };
     // Up to version 5 a missing group is reported as Dead.
     if found.error_code == ErrorCode::GroupIdNotFound.code() || found.group_state.as_str() == "Dead" {
-        return Ok(None);
+        return describe_share(cluster, name).await;
     }
     cluster.check(what, found.error_code, &found.error_message)?;
     let coordinator = cluster.coordinator(Kind::Group, name).await?;
     Ok(Some(of_classic(found, coordinator)))
+}
+
+async fn describe_share(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group>> {
+    if !cluster.first.serves::<ShareGroupDescribe>() {
+        return Ok(None);
+    }
+    let request = |_| ShareGroupDescribe { groups: vec![name.into()], include_authorized_operations: false };
+    let answer = cluster.ask_coordinator(Kind::Group, name, request, |answer| {
+        answer.groups.first().map_or(0, |group| group.error.code())
+    });
+    let Some(found) = answer.await?.groups.into_iter().find(|found| is_found(found.error)) else {
+        return Ok(None);
+    };
+    cluster.check(format!("group {name:?}"), found.error.code(), &found.message.as_deref().map(text))?;
+    Ok(Some(of_share(&found, cluster.coordinator(Kind::Group, name).await?)))
+}
+
+/// Whether the group is of the type that was asked for.
+const fn is_found(error: ErrorCode) -> bool {
+    !matches!(error, ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)
 }
 
 /// Same as [`describe`], for a group that must exist.
@@ -113,52 +147,66 @@ pub fn no_such_group(cluster: &Cluster, group: &str) -> CliError {
         .help("see what there is: ketcd group list")
 }
 
-fn of_consumer(found: consumer_group_describe_response::DescribedGroup, coordinator: i32) -> Group {
-    let mut members: Vec<_> = found
-        .members
-        .into_iter()
-        .map(|member| Member {
-            member: member.member_id.to_string(),
-            instance: member.instance_id.map(|id| id.to_string()),
-            client: member.client_id.to_string(),
-            host: host(&member.client_host),
-            rack: member.rack_id.map(|rack| rack.to_string()),
-            epoch: Some(member.member_epoch),
-            assignment: Some(partitions(&member.assignment)),
-            target: Some(partitions(&member.target_assignment)),
-        })
-        .collect();
-    members.sort_by(|a, b| a.member.cmp(&b.member));
+fn of_consumer(found: &DescribedConsumerGroup, coordinator: i32) -> Group {
+    let members = found.members.iter().map(|member| Member {
+        member: member.member.to_string(),
+        instance: member.instance.as_deref().map(str::to_owned),
+        client: member.client_id.to_string(),
+        host: host(&member.client_host),
+        rack: member.rack.as_deref().map(str::to_owned),
+        epoch: Some(member.epoch),
+        assignment: Some(partitions(&member.assignment)),
+        target: Some(partitions(&member.target)),
+    });
     Group {
-        group: found.group_id.to_string(),
+        group: found.group.to_string(),
         kind: "consumer",
-        state: found.group_state.to_string(),
+        state: found.state.to_string(),
         coordinator: Some(coordinator),
         protocol_type: "consumer".to_owned(),
-        assignor: found.assignor_name.to_string(),
-        epoch: Some(found.group_epoch),
+        assignor: found.assignor.to_string(),
+        epoch: Some(found.epoch),
         assignment_epoch: Some(found.assignment_epoch),
-        members,
+        members: by_id(members),
+    }
+}
+
+fn of_share(found: &DescribedShareGroup, coordinator: i32) -> Group {
+    let members = found.members.iter().map(|member| Member {
+        member: member.member.to_string(),
+        instance: None,
+        client: member.client_id.to_string(),
+        host: host(&member.client_host),
+        rack: member.rack.as_deref().map(str::to_owned),
+        epoch: Some(member.epoch),
+        assignment: Some(partitions(&member.assignment)),
+        target: None,
+    });
+    Group {
+        group: found.group.to_string(),
+        kind: "share",
+        state: found.state.to_string(),
+        coordinator: Some(coordinator),
+        protocol_type: "share".to_owned(),
+        assignor: found.assignor.to_string(),
+        epoch: Some(found.epoch),
+        assignment_epoch: Some(found.assignment_epoch),
+        members: by_id(members),
     }
 }
 
 fn of_classic(found: describe_groups_response::DescribedGroup, coordinator: i32) -> Group {
     let of_consumers = matches!(found.protocol_type.as_str(), "consumer" | "");
-    let mut members: Vec<_> = found
-        .members
-        .into_iter()
-        .map(|member| Member {
-            member: member.member_id.to_string(),
-            instance: member.group_instance_id.map(|id| id.to_string()),
-            client: member.client_id.to_string(),
-            host: host(&member.client_host),
-            rack: None,
-            epoch: None,
-            assignment: of_consumers.then(|| assignment::read(&member.member_assignment)).flatten(),
-            target: None,
-        })
-        .collect();
-    members.sort_by(|a, b| a.member.cmp(&b.member));
+    let members = found.members.into_iter().map(|member| Member {
+        member: member.member_id.to_string(),
+        instance: member.group_instance_id.map(|id| id.to_string()),
+        client: member.client_id.to_string(),
+        host: host(&member.client_host),
+        rack: None,
+        epoch: None,
+        assignment: of_consumers.then(|| assignment::read(&member.member_assignment)).flatten(),
+        target: None,
+    });
     Group {
         group: found.group_id.to_string(),
         kind: "classic",
@@ -168,14 +216,20 @@ fn of_classic(found: describe_groups_response::DescribedGroup, coordinator: i32)
         assignor: found.protocol_data.to_string(),
         epoch: None,
         assignment_epoch: None,
-        members,
+        members: by_id(members),
     }
 }
 
-fn partitions(assignment: &consumer_group_describe_response::Assignment) -> Partitions {
+fn by_id(members: impl Iterator<Item = Member>) -> Vec<Member> {
+    let mut members: Vec<Member> = members.collect();
+    members.sort_by(|a, b| a.member.cmp(&b.member));
+    members
+}
+
+fn partitions(assignment: &DescribedAssignment) -> Partitions {
     let mut topics = Partitions::new();
-    for topic in &assignment.topic_partitions {
-        topics.entry(topic.topic_name.to_string()).or_default().extend(&topic.partitions);
+    for topic in &assignment.topics {
+        topics.entry(topic.name.to_string()).or_default().extend(&topic.partitions);
     }
     topics.values_mut().for_each(|partitions| partitions.sort_unstable());
     topics

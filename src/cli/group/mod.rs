@@ -1,4 +1,4 @@
-//! `ketcd group`: consumer groups and their offsets, over Kafka's protocol, for both group protocols. Read first:
+//! `ketcd group`: groups of all types and their offsets, over Kafka's protocol. Read first:
 //! [`members`] and [`committed`], which the commands combine.
 
 pub mod assignment;
@@ -10,6 +10,7 @@ pub mod list;
 pub mod members;
 pub mod plan;
 pub mod seek;
+pub mod share;
 
 use crate::cli::prelude::*;
 

@@ -1,8 +1,9 @@
 //! `ketcd group seek`: commits other offsets for a group without members.
 
-use super::committed::{Offsets, commit, committed};
-use super::members::describe;
+use super::committed::{Offsets, commit};
+use super::members::{Group, describe};
 use super::plan::{Destination, Move};
+use super::share;
 use crate::cli::prelude::*;
 
 /// Options of `ketcd group seek`.
@@ -46,17 +47,22 @@ pub async fn run(args: SeekArgs) -> Outcome {
         confirm(args.yes, &format!("move the committed offsets of group {}", args.group))?;
     }
     let mut cluster = Cluster::connect(&args.common.connect).await?;
-    if let Some(group) = describe(&mut cluster, &args.group).await? {
+    let group = describe(&mut cluster, &args.group).await?;
+    let mut before = Offsets::new();
+    if let Some(group) = &group {
         group.refuse_if_active("moved")?;
+        before = group.offsets(&mut cluster).await?;
     }
-    let before = committed(&mut cluster, &args.group).await?;
     let moves = plan(&mut cluster, &args, &before).await?;
     if !args.dry_run {
         let mut after = Offsets::new();
         for one in &moves {
             after.entry(one.topic.clone()).or_default().insert(one.partition, one.after);
         }
-        commit(&mut cluster, &args.group, &after).await?;
+        match group.filter(Group::is_share) {
+            Some(_) => share::alter(&mut cluster, &args.group, &after).await?,
+            None => commit(&mut cluster, &args.group, &after).await?,
+        }
     }
     let table = Table::new(&["TOPIC", "PARTITION", "BEFORE", "AFTER"]).wide(&["START", "END"]);
     args.common

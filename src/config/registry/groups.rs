@@ -1,8 +1,10 @@
 //! The configuration of the group coordinator.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::share::ShareConfig;
 use super::table::{Values, keys};
 use crate::config::value::Value;
 use crate::types::Millis;
@@ -30,11 +32,11 @@ keys! {
             (list consumer|classic|share|streams not-empty)",
             |protocols| protocols.includes("consumer");
         /// `group.consumer.session.timeout.ms`, and its bounds for single groups.
-        consumer_session_timeout_ms: Range, |values| Range::of("session.timeout.ms", values);
+        consumer_session_timeout_ms: Range, |values| Range::of("consumer.session.timeout.ms", values);
         /// `group.consumer.heartbeat.interval.ms`, and its bounds for single groups.
-        consumer_heartbeat_interval_ms: Range, |values| Range::of("heartbeat.interval.ms", values);
+        consumer_heartbeat_interval_ms: Range, |values| Range::of("consumer.heartbeat.interval.ms", values);
         /// `group.consumer.assignment.interval.ms`, and its bounds for single groups.
-        consumer_assignment_interval_ms: Range, |values| Range::of("assignment.interval.ms", values);
+        consumer_assignment_interval_ms: Range, |values| Range::of("consumer.assignment.interval.ms", values);
         /// Maximum number of members of a consumer group.
         consumer_max_size: usize = "group.consumer.max.size = 2147483647 (int >=1)";
         /// Assignors of consumer groups. The first one is the default.
@@ -68,6 +70,8 @@ keys! {
         offsets_topic_segment_bytes: u32 = "offsets.topic.segment.bytes = 104857600 (int >=1 high)";
         /// Compression of __consumer_offsets. 0: none, 1: gzip, 2: snappy, 3: lz4, 4: zstd.
         offsets_topic_compression_codec: u8 = "offsets.topic.compression.codec = 0 (int high)";
+        /// `group.share.*` and `share.*`.
+        share: ShareConfig, ShareConfig::new;
     }
 }
 
@@ -77,6 +81,8 @@ const GROUP_BYTES_MAX: usize = 32 << 20;
 /// A value with its bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range {
+    /// The key with which a single group sets the value.
+    pub key: &'static str,
     /// Value if nothing else is set.
     pub default: i32,
     /// Minimum.
@@ -86,10 +92,16 @@ pub struct Range {
 }
 
 impl Range {
-    /// Returns `group.consumer.<name>` with its bounds.
-    fn of(name: &str, values: Values<'_>) -> Self {
-        let number = |bound: &str| values(&format!("group.consumer.{bound}{name}")).into();
-        Self { default: number(""), min: number("min."), max: number("max.") }
+    /// The broker's values for the key `key` of groups.
+    pub(super) fn of(key: &'static str, values: Values<'_>) -> Self {
+        let number = |bound: &str| values(&format!("group.{}", key.replacen('.', bound, 1))).into();
+        Self { key, default: number("."), min: number(".min."), max: number(".max.") }
+    }
+
+    /// The value for a group with this configuration of its own.
+    pub fn in_group(&self, group: Option<&BTreeMap<String, String>>) -> i32 {
+        let value = group.and_then(|group| group.get(self.key)?.trim().parse::<i32>().ok());
+        value.map_or(self.default, |value| value.max(self.min).min(self.max))
     }
 }
 

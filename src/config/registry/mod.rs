@@ -8,6 +8,7 @@ mod cleaner;
 mod groups;
 mod quotas;
 mod replication;
+mod share;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ pub use groups::{GroupConfig, Range};
 pub use quotas::QuotaConfig;
 pub(super) use quotas::connection_overrides;
 pub use replication::{Balancing, ReplicationConfig};
+pub use share::{DeliveryRules, OffsetReset, ShareConfig};
 pub use topic::{CompressionType, TopicConfig};
 pub use transactions::TransactionConfig;
 
@@ -79,6 +81,7 @@ pub static BROKER_KEYS: LazyLock<Scope> = LazyLock::new(|| {
             Balancing::KEYS,
             CleanerConfig::KEYS,
             GroupConfig::KEYS,
+            ShareConfig::KEYS,
             TransactionConfig::KEYS,
             include_str!("broker.txt"),
         ],

@@ -4,16 +4,18 @@
 mod description;
 mod visible_topics;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::protocol::error::ErrorCode;
 use crate::protocol::marker::EndMarker;
-use crate::types::Producer;
+use crate::types::{Producer, TopicId};
 
 pub use crate::protocol::classic_group::*;
 pub use crate::protocol::consumer_group::*;
 pub use crate::protocol::offsets::*;
 pub use crate::protocol::partition_errors::{PartitionError, PartitionErrors};
+pub use crate::protocol::share_group::{DescribedShareGroup, DescribedShareMember, ShareGroupHeartbeat};
 pub use description::{GroupKind, GroupState, ListedGroup};
 pub use visible_topics::VisibleTopics;
 
@@ -45,6 +47,13 @@ pub enum Command {
     DescribeClassic(Name),
     DescribeConsumer(Name),
     DeleteGroup(Name),
+    ShareHeartbeat(ShareGroupHeartbeat),
+    DescribeShare(Name),
+    InitializedPartitions(Name),
+    AlterStartOffsets(AlterStartOffsets),
+    DeleteStartOffsets(DeleteStartOffsets),
+    /// The task of this share group has ended.
+    StatesChanged(Name, Result<(), ErrorCode>),
 }
 
 /// The answer to the [`Command`] of the same name.
@@ -65,6 +74,12 @@ pub enum Answer {
     DescribeClassic(DescribedGroup),
     DescribeConsumer(DescribedConsumerGroup),
     DeleteGroup(ErrorCode),
+    ShareHeartbeat(ConsumerGroupHeartbeatResponse),
+    DescribeShare(DescribedShareGroup),
+    InitializedPartitions(Partitions),
+    AlterStartOffsets(Result<(), ErrorCode>),
+    /// The topics that had start offsets.
+    DeleteStartOffsets(Result<BTreeSet<TopicId>, ErrorCode>),
 }
 
 /// ListGroups: every group of the shard. The caller applies the filters.
@@ -79,6 +94,36 @@ pub struct DescribeConsumer(pub Name);
 
 /// DeleteGroups of one group: NONE, GROUP_ID_NOT_FOUND or NON_EMPTY_GROUP.
 pub struct DeleteGroup(pub Name);
+
+/// ShareGroupDescribe of one group.
+pub struct DescribeShare(pub Name);
+
+/// The partitions in which a share group has a state.
+pub struct InitializedPartitions(pub Name);
+
+/// Start offsets by topic and partition.
+pub type StartOffsets = BTreeMap<(TopicId, i32), i64>;
+
+/// Lets a share group without members begin again at these offsets. Creates the group if there is none.
+#[derive(Debug, Clone)]
+pub struct AlterStartOffsets {
+    pub group: Name,
+    pub offsets: StartOffsets,
+}
+
+/// Deletes the state that a share group without members has in these topics.
+#[derive(Debug, Clone)]
+pub struct DeleteStartOffsets {
+    pub group: Name,
+    pub topics: BTreeSet<TopicId>,
+}
+
+/// The task of a share group: a request to the share coordinators.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StateChange {
+    Initialize { state_epoch: i32, offsets: StartOffsets },
+    Delete(Partitions),
+}
 
 /// ConsumerGroupHeartbeat, with the topics that the client's patterns may match.
 #[derive(Debug, Clone, Default)]

@@ -1,4 +1,4 @@
-//! Consumer groups: membership, assignment, committed offsets.
+//! Groups: membership, assignment, committed offsets.
 //!
 //! A [`shard::GroupShard`] holds every group of one partition of `__consumer_offsets`. Its input is a
 //! [`command::Command`] with a ticket and the time. Its output is a [`turn::Turn`] with the records to write and the
@@ -6,7 +6,8 @@
 //! once; if the records of a turn cannot be appended, the shard is dropped and replayed from its log, as after a
 //! change of leaders.
 //!
-//! Read first: [`command`], [`shard`]. Then [`classic`] (the protocol in which clients assign) or [`consumer`] (KIP-848).
+//! Read first: [`command`], [`shard`]. Then [`classic`] (the protocol in which clients assign), [`consumer`] (KIP-848)
+//! or [`share`] (KIP-932).
 
 pub mod assignor;
 pub mod classic;
@@ -14,10 +15,12 @@ pub mod command;
 pub mod consumer;
 mod coordinator;
 mod counts;
+mod heartbeats;
 pub mod offsets;
 pub mod records;
 pub mod regex;
 pub mod shard;
+pub mod share;
 #[cfg(test)]
 mod tests;
 pub mod timers;

@@ -2,21 +2,25 @@
 
 mod membership;
 mod offset_requests;
+mod share_requests;
 
-use std::collections::BTreeMap;
-use std::convert::Infallible;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::classic::{CONSUMER, ClassicGroup};
 use super::command::{
-    Answer, Command, ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, DeleteGroup, DescribeClassic,
-    DescribeConsumer, DescribedConsumerGroup, DescribedGroup, EndTransaction, FetchedGroup, GroupKind,
-    GroupState, Heartbeat, JoinGroup, JoinGroupResponse, LeaveGroup, LeaveGroupResponse, List, ListedGroup,
-    Name, OffsetCommit, OffsetDelete, OffsetDeleteResponse, OffsetFetch, PartitionErrors, SyncGroup,
-    SyncGroupResponse, TransactionOffsetCommit, TransactionOffsetCommitAnswer,
+    AlterStartOffsets, Answer, Command, ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, DeleteGroup,
+    DeleteStartOffsets, DescribeClassic, DescribeConsumer, DescribeShare, DescribedConsumerGroup,
+    DescribedGroup, DescribedShareGroup, EndTransaction, FetchedGroup, GroupKind, GroupState, Heartbeat,
+    InitializedPartitions, JoinGroup, JoinGroupResponse, LeaveGroup, LeaveGroupResponse, List, ListedGroup,
+    Name, OffsetCommit, OffsetDelete, OffsetDeleteResponse, OffsetFetch, PartitionErrors, Partitions,
+    ShareGroupHeartbeat, StateChange, SyncGroup, SyncGroupResponse, TransactionOffsetCommit,
+    TransactionOffsetCommitAnswer,
 };
 use super::consumer::ConsumerGroup;
+use super::heartbeats::Refused;
 use super::offsets::{FORGOTTEN_PER_TURN_MAX, Offsets};
 use super::records::{ConsumerRecord, Record};
+use super::share::ShareGroup;
 use super::timers::TimerKey;
 use super::turn::{Context, Ticket};
 use crate::config::GroupConfig;
@@ -24,9 +28,9 @@ use crate::coordinator::runtime::{Shard, ask};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::marker::EndMarker;
-use crate::types::{Millis, Producer, ProducerId};
+use crate::types::{Millis, Producer, ProducerId, TopicId};
 
-/// A group of either kind.
+/// A group of any kind. An id names one group, so it has one kind.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)] // the members hold most of the memory; a box would only add an indirection
 pub enum Group {
@@ -34,18 +38,20 @@ pub enum Group {
     Classic(ClassicGroup),
     /// The server assigns (KIP-848).
     Consumer(ConsumerGroup),
+    /// Members share partitions (KIP-932).
+    Share(ShareGroup),
 }
 
-/// The same call for both kinds of groups.
-macro_rules! either_kind {
+/// The same call for all kinds of groups.
+macro_rules! any_kind {
     ($any:expr, $group:ident => $call:expr) => {
         match $any {
-            $crate::coordinator::group::shard::Group::Classic($group) => $call,
-            $crate::coordinator::group::shard::Group::Consumer($group) => $call,
+            Group::Classic($group) => $call,
+            Group::Consumer($group) => $call,
+            Group::Share($group) => $call,
         }
     };
 }
-use either_kind;
 
 /// Delay until the next turn if one turn could not delete everything that is due, so that other requests can run in
 /// between.
@@ -76,6 +82,11 @@ ask! {
     DescribeClassic => DescribeClassic.0 -> DescribedGroup;
     DescribeConsumer => DescribeConsumer.0 -> DescribedConsumerGroup;
     DeleteGroup => DeleteGroup.0 -> ErrorCode;
+    ShareGroupHeartbeat => ShareHeartbeat -> ConsumerGroupHeartbeatResponse;
+    DescribeShare => DescribeShare.0 -> DescribedShareGroup;
+    InitializedPartitions => InitializedPartitions.0 -> Partitions;
+    AlterStartOffsets => AlterStartOffsets -> Result<(), ErrorCode>;
+    DeleteStartOffsets => DeleteStartOffsets -> Result<BTreeSet<TopicId>, ErrorCode>;
 }
 
 impl Shard for GroupShard {
@@ -83,7 +94,7 @@ impl Shard for GroupShard {
     type Command = Command;
     type Answer = Answer;
     type Timer = TimerKey;
-    type Task = Infallible;
+    type Task = (Name, StateChange);
     type Settings = GroupConfig;
 
     fn needs_records(command: &Command) -> bool {
@@ -92,18 +103,24 @@ impl Shard for GroupShard {
             Command::Sync(sync) => !sync.assignments.is_empty(),
             // A member that joins or leaves.
             Command::ConsumerHeartbeat(heartbeat) => heartbeat.request.epoch <= 0,
+            Command::ShareHeartbeat(heartbeat) => heartbeat.epoch <= 0,
             Command::Join(_)
             | Command::Leave(_)
             | Command::CommitOffsets(_)
             | Command::CommitInTransaction(_)
             | Command::EndTransaction(_)
             | Command::DeleteOffsets(_)
-            | Command::DeleteGroup(_) => true,
+            | Command::DeleteGroup(_)
+            | Command::AlterStartOffsets(_)
+            | Command::DeleteStartOffsets(_)
+            | Command::StatesChanged(..) => true,
             Command::Heartbeat(_)
             | Command::FetchOffsets(_)
             | Command::List(_)
             | Command::DescribeClassic(_)
-            | Command::DescribeConsumer(_) => false,
+            | Command::DescribeConsumer(_)
+            | Command::DescribeShare(_)
+            | Command::InitializedPartitions(_) => false,
         }
     }
 
@@ -120,6 +137,7 @@ impl Shard for GroupShard {
                     self.groups.remove(&group);
                 }
             }
+            Record::Share { group, record } => self.replay_share(group, record),
             Record::Consumer { group: name, record } => match self.groups.get_mut(&name) {
                 Some(Group::Consumer(_)) if record == ConsumerRecord::Group(None) => {
                     self.groups.remove(&name);
@@ -148,7 +166,7 @@ impl Shard for GroupShard {
         }
         set_next_expiry(context, false);
         for group in self.groups.values_mut() {
-            either_kind!(group, group => group.loaded(context));
+            any_kind!(group, group => group.loaded(context));
         }
     }
 
@@ -158,14 +176,16 @@ impl Shard for GroupShard {
             Command::Sync(request) => match self.groups.get_mut(&request.group) {
                 Some(Group::Classic(group)) => return group.sync(context, request, ticket),
                 Some(Group::Consumer(group)) => Answer::Sync(group.sync(context, request)),
-                None => Answer::Sync(SyncGroupResponse::with_error(ErrorCode::UnknownMemberId)),
+                Some(Group::Share(_)) | None => {
+                    Answer::Sync(SyncGroupResponse::with_error(ErrorCode::UnknownMemberId))
+                }
             },
             Command::Heartbeat(request) => Answer::Heartbeat(match self.groups.get_mut(&request.group) {
                 Some(Group::Classic(group)) => group.heartbeat(context, &request),
                 Some(Group::Consumer(group)) => {
                     group.heartbeat_classic(context, &request).err().unwrap_or_default()
                 }
-                None => ErrorCode::UnknownMemberId,
+                Some(Group::Share(_)) | None => ErrorCode::UnknownMemberId,
             }),
             Command::Leave(request) => Answer::Leave(self.leave(context, &request)),
             Command::ConsumerHeartbeat(heartbeat) => {
@@ -183,19 +203,45 @@ impl Shard for GroupShard {
             Command::List(_) => Answer::List(self.listed().collect()),
             Command::DescribeClassic(name) => Answer::DescribeClassic(match self.groups.get(&name) {
                 Some(Group::Classic(group)) => group.described(),
-                Some(Group::Consumer(_)) => {
-                    DescribedGroup::not_found(&name, format!("Group {name} is not a classic group."))
-                }
+                Some(_) => DescribedGroup::not_found(&name, format!("Group {name} is not a classic group.")),
                 None => DescribedGroup::not_found(&name, format!("Group {name} not found.")),
             }),
             Command::DescribeConsumer(name) => Answer::DescribeConsumer(match self.groups.get(&name) {
                 Some(Group::Consumer(group)) => group.described(context),
-                Some(Group::Classic(_)) => {
+                Some(_) => {
                     DescribedConsumerGroup::not_found(&name, format!("Group {name} is not a consumer group."))
                 }
                 None => DescribedConsumerGroup::not_found(&name, format!("Group {name} not found.")),
             }),
-            Command::DeleteGroup(name) => Answer::DeleteGroup(self.delete_group(context, &name)),
+            Command::DeleteGroup(name) => {
+                match self.share_group(&name).map(|group| group.delete(context, ticket)) {
+                    Ok(Ok(())) => return,
+                    Ok(Err(error)) => Answer::DeleteGroup(error),
+                    Err(_) => Answer::DeleteGroup(self.delete_group(context, &name)),
+                }
+            }
+            Command::ShareHeartbeat(request) => Answer::ShareHeartbeat(
+                self.share_heartbeat(context, &request).unwrap_or_else(Refused::into_response),
+            ),
+            Command::DescribeShare(name) => Answer::DescribeShare(match self.share_group(&name) {
+                Ok(group) => group.described(context.image),
+                Err(refused) => DescribedShareGroup::refused(&name, refused),
+            }),
+            Command::InitializedPartitions(name) => Answer::InitializedPartitions(
+                self.share_group(&name).map(|group| group.initialized().clone()).unwrap_or_default(),
+            ),
+            Command::AlterStartOffsets(request) => match self.alter_start_offsets(context, ticket, request) {
+                Ok(()) => return,
+                Err(error) => Answer::AlterStartOffsets(Err(error)),
+            },
+            Command::DeleteStartOffsets(request) => {
+                let group = self.share_group(&request.group).map_err(ErrorCode::from);
+                match group.and_then(|group| group.delete_offsets(context, ticket, &request.topics)) {
+                    Ok(()) => return,
+                    Err(error) => Answer::DeleteStartOffsets(Err(error)),
+                }
+            }
+            Command::StatesChanged(name, done) => return self.states_changed(context, &name, done),
         };
         context.answer(ticket, answer);
     }
@@ -213,9 +259,10 @@ impl Shard for GroupShard {
             | TimerKey::ConsumerSession(name, _)
             | TimerKey::ConsumerRebalance(name, _)
             | TimerKey::Assignment(name)
-            | TimerKey::ConsumerClassic(name, _) => {
+            | TimerKey::ConsumerClassic(name, _)
+            | TimerKey::ShareSession(name, _) => {
                 if let Some(group) = self.groups.get_mut(name) {
-                    either_kind!(group, group => group.on_timer(context, &timer));
+                    any_kind!(group, group => group.on_timer(context, &timer));
                 }
                 self.settle(context, name);
             }
@@ -230,8 +277,15 @@ impl Shard for GroupShard {
             set_next_expiry(context, true);
         }
         for group in self.groups.values_mut() {
-            if let Group::Consumer(group) = group {
-                group.image_changed();
+            match group {
+                Group::Classic(_) => {}
+                Group::Consumer(group) => group.image_changed(),
+                Group::Share(group) => {
+                    group.image_changed();
+                    if has_lost_topics {
+                        group.forget_deleted_topics(context);
+                    }
+                }
             }
         }
     }
@@ -255,7 +309,7 @@ impl GroupShard {
         }
         // The group's own tombstones come last: until they are in the log, the deletion can be repeated.
         self.offsets.delete_group(context, name);
-        either_kind!(group, group => group.write_tombstones(context));
+        any_kind!(group, group => group.write_tombstones(context));
         self.groups.remove(name);
         ErrorCode::None
     }
@@ -265,10 +319,14 @@ impl GroupShard {
         let mut gone = Vec::new();
         let mut is_full = false;
         for (name, group) in &mut self.groups {
-            let aging = either_kind!(group, group => group.aging());
+            let aging = match group {
+                Group::Classic(group) => group.aging(),
+                Group::Consumer(group) => group.aging(),
+                Group::Share(_) => continue,
+            };
             let none_left = self.offsets.expire(context, name, aging, |topic| group.reads(topic));
             if none_left && group.state() == GroupState::Empty {
-                either_kind!(group, group => group.write_tombstones(context));
+                any_kind!(group, group => group.write_tombstones(context));
                 gone.push(name.clone());
             }
             is_full = context.turn.records.len() >= FORGOTTEN_PER_TURN_MAX;
@@ -289,17 +347,18 @@ impl Group {
         let (protocol_type, kind) = match self {
             Self::Classic(group) => (group.protocol_type(), GroupKind::Classic),
             Self::Consumer(_) => (CONSUMER.into(), GroupKind::Consumer),
+            Self::Share(_) => (GroupKind::Share.name().into(), GroupKind::Share),
         };
         ListedGroup { group: name.clone(), protocol_type, state: self.state(), kind }
     }
 
     pub fn state(&self) -> GroupState {
-        either_kind!(self, group => group.state())
+        any_kind!(self, group => group.state())
     }
 
     /// Whether a member subscribes to `topic`, so that its offsets are in use.
     pub fn reads(&self, topic: &str) -> bool {
-        either_kind!(self, group => group.reads(topic))
+        any_kind!(self, group => group.reads(topic))
     }
 }
 

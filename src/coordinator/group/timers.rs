@@ -21,6 +21,8 @@ pub enum TimerKey {
     Assignment(Name),
     /// Consumer: a classic member in a consumer group has not synced or joined in time.
     ConsumerClassic(Name, Name),
+    /// Share: the session of a member ends.
+    ShareSession(Name, Name),
     /// Next search for expired offsets and groups.
     Expiry,
 }

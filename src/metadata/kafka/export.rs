@@ -73,7 +73,12 @@ pub fn export(backup: &Backup, directories: &Directories, release: Release) -> K
     let mut records = features(&image, release);
     topics(&image, directories, &mut records);
     for (entity, entries) in &image.configs {
-        configuration(entity, entries, &mut records, &mut differences);
+        let entries = super::with_share_state_policy(entity, BTreeMap::clone(entries), "delete");
+        configuration(entity, &entries, &mut records, &mut differences);
+    }
+    if image.topic(super::SHARE_STATE_TOPIC).is_some() {
+        let why = "off until `kafka-features upgrade --release-version 4.2`: earlier releases would not start with them";
+        differences.push(Difference { what: "share groups".to_owned(), why: why.to_owned() });
     }
     let mut ids = 1_u128..;
     for (resource, entries) in image.acls.iter() {

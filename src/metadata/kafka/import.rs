@@ -131,7 +131,8 @@ impl Import<'_> {
             }
         }
         if let Some(entity) = entity.filter(|_| !accepted.is_empty()) {
-            self.backup.put(&Key::Config(entity), ConfigValue { entries: accepted });
+            let entries = super::with_share_state_policy(&entity, accepted, "compact");
+            self.backup.put(&Key::Config(entity), ConfigValue { entries });
         }
     }
 

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
+use crate::metadata::image::ConfigEntity;
 use crate::protocol::kraft::{
     AccessControlEntry, ClientQuota, Config, MetadataRecord, Partition, PartitionChange, RegisterBroker,
     UserScramCredential,
@@ -175,4 +176,20 @@ fn change_partition(partition: &mut Partition, change: PartitionChange) {
         partition.leader_recovery_state = change.leader_recovery_state;
     }
     partition.partition_epoch += 1;
+}
+
+/// The topic with the state of share groups. ketcd compacts it; Apache Kafka deletes its start, and would lose records by compaction.
+const SHARE_STATE_TOPIC: &str = "__share_group_state";
+
+/// A configuration for the other system, which keeps [`SHARE_STATE_TOPIC`] with the cleanup policy `policy`.
+fn with_share_state_policy(
+    entity: &ConfigEntity,
+    mut entries: BTreeMap<String, String>,
+    policy: &str,
+) -> BTreeMap<String, String> {
+    if matches!(entity, ConfigEntity::Topic(name) if name.as_str() == SHARE_STATE_TOPIC) {
+        entries.insert("cleanup.policy".to_owned(), policy.to_owned());
+        entries.insert("retention.ms".to_owned(), "-1".to_owned());
+    }
+    entries
 }

@@ -11,7 +11,7 @@ import sys
 import time
 
 from confluent_kafka import (
-    Consumer, ElectionType, KafkaError, KafkaException, Producer, TopicCollection, TopicPartition,
+    Consumer, ElectionType, KafkaError, KafkaException, Producer, ShareConsumer, TopicCollection, TopicPartition,
 )
 from confluent_kafka.admin import (
     AclBinding, AclBindingFilter, AclOperation, AclPermissionType, AdminClient, ConfigResource, NewTopic,
@@ -39,6 +39,7 @@ def fill(bootstrap, replicas):
         ("payments", 2, {}),
         ("events", 2, {}),
         ("large", 1, {"max.message.bytes": "8000000"}),
+        ("jobs", 1, {}),
         ("empty", 1, {}),
         ("deleted", 1, {}),
     ]
@@ -159,6 +160,23 @@ def records(bootstrap, isolation, topics):
     return found
 
 
+def do_jobs(bootstrap: str, count: int) -> list[int]:
+    """Adds `count` jobs, and returns the offsets that their share group gets until it has as many."""
+    producer = Producer({"bootstrap.servers": bootstrap})
+    for _ in range(count):
+        producer.produce("jobs", b"job")
+    producer.flush()
+    consumer = ShareConsumer({"bootstrap.servers": bootstrap, "group.id": "workers", "max.poll.records": 10})
+    consumer.subscribe(["jobs"])
+    offsets: list[int] = []
+    deadline = time.monotonic() + 60
+    while len(offsets) < count and time.monotonic() < deadline:
+        offsets += [message.offset() for message in consumer.poll(0.2)]
+        consumer.commit_sync()
+    consumer.close()
+    return offsets
+
+
 def state(bootstrap):
     admin = AdminClient({"bootstrap.servers": bootstrap})
     metadata = admin.list_topics(timeout=30)
@@ -197,6 +215,7 @@ def go_on(bootstrap):
     result = {group: sorted(read(bootstrap, group, protocol, RECORDS - RECORDS // 3))
               for group, protocol in GROUPS.items()}
     result[EVENTS_GROUP] = sorted(read_events(bootstrap, EVENTS - EVENTS // 3))
+    result["workers"] = do_jobs(bootstrap, 5)
     # The producer of the open transaction starts again: its transaction is aborted, and the records after it become visible.
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": "open"})
     producer.init_transactions(60)
@@ -220,5 +239,6 @@ if __name__ == "__main__":
     task, bootstrap = sys.argv[1:3]
     if task == "fill":
         fill(bootstrap, int(sys.argv[3]))
+        assert do_jobs(bootstrap, 30) == list(range(30))
     else:
         print(json.dumps({"state": state, "continue": go_on}[task](bootstrap), sort_keys=True))

@@ -13,6 +13,7 @@ mod routes;
 mod scale;
 #[cfg(feature = "seeded-bugs")]
 mod seeded;
+mod share;
 mod stops;
 mod zones;
 

@@ -1,9 +1,11 @@
 //! Descriptions of groups, for the APIs that list and describe them.
 
 use super::Name;
+use crate::coordinator::group::heartbeats::Refused;
 use crate::protocol::classic_group::DescribedGroup;
 use crate::protocol::consumer_group::DescribedConsumerGroup;
 use crate::protocol::error::ErrorCode;
+use crate::protocol::share_group::DescribedShareGroup;
 use crate::types::enumeration;
 
 enumeration! {
@@ -12,11 +14,13 @@ enumeration! {
         Classic => "classic",
         /// The server assigns: KIP-848.
         Consumer => "consumer",
+        /// Members share partitions: KIP-932.
+        Share => "share",
     }
 }
 
 enumeration! {
-    /// State of a group of either kind.
+    /// State of a group of any kind.
     pub enum GroupState {
         /// No members.
         Empty,
@@ -58,5 +62,12 @@ impl DescribedConsumerGroup {
     pub fn not_found(group: &Name, message: String) -> Self {
         let (error, state) = (ErrorCode::GroupIdNotFound, GroupState::Dead.name().into());
         Self { error, message: Some(message), group: group.clone(), state, ..Self::default() }
+    }
+}
+
+impl DescribedShareGroup {
+    /// The answer for a group that does not exist, or is not a share group.
+    pub fn refused(group: &Name, Refused { error, message }: Refused) -> Self {
+        Self { error, message: Some(message), group: group.clone(), ..Self::default() }
     }
 }

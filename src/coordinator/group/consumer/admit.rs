@@ -3,40 +3,11 @@
 use super::ConsumerGroup;
 use super::member::{LEAVE, LEAVE_FOR_A_WHILE, Member, MemberState, Owned};
 use crate::config::GroupConfig;
-use crate::coordinator::group::command::{
-    ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, Name, Partitions,
-};
+use crate::coordinator::group::command::{ConsumerGroupHeartbeat, ConsumerHeartbeat, Name, Partitions};
+use crate::coordinator::group::heartbeats::{Refused, unknown_member};
 use crate::coordinator::group::regex::TopicPattern;
 use crate::coordinator::group::turn::Context;
 use crate::protocol::error::ErrorCode;
-
-/// The error and the message of a refused request.
-#[derive(Debug)]
-pub struct Refused {
-    pub(super) error: ErrorCode,
-    pub(super) message: String,
-}
-
-impl Refused {
-    pub fn new(error: ErrorCode, message: impl Into<String>) -> Self {
-        Self { error, message: message.into() }
-    }
-
-    pub fn into_response(self) -> ConsumerGroupHeartbeatResponse {
-        ConsumerGroupHeartbeatResponse {
-            error: self.error,
-            message: Some(self.message),
-            ..ConsumerGroupHeartbeatResponse::default()
-        }
-    }
-}
-
-/// The answers to classic members have no message.
-impl From<Refused> for ErrorCode {
-    fn from(refused: Refused) -> Self {
-        refused.error
-    }
-}
 
 /// An accepted heartbeat.
 #[derive(Debug)]
@@ -194,12 +165,6 @@ impl ConsumerGroup {
             .map(Some)
             .map_err(|error| invalid(error.to_string()))
     }
-}
-
-/// The error for a `member` that is not in `group`, which may not exist.
-pub fn unknown_member(member: &str, group: &str) -> Refused {
-    let message = format!("Member {member} is not a member of group {group}.");
-    Refused::new(ErrorCode::UnknownMemberId, message)
 }
 
 fn unreleased(member: &str, instance: &str, owner: &Member) -> Refused {

@@ -9,13 +9,13 @@
 use std::collections::BTreeSet;
 
 use super::ConsumerGroup;
-use super::admit::Refused;
-use super::member::{Member, MemberState, sorted_names};
+use super::member::{Member, MemberState};
 use super::migrate::{Becoming, by_name, by_topic_id};
 use crate::coordinator::group::classic::{CONSUMER, ClassicGroup};
 use crate::coordinator::group::command::{
     Answer, Heartbeat, JoinGroup, JoinGroupResponse, Leaver, Name, SyncGroup, SyncGroupResponse,
 };
+use crate::coordinator::group::heartbeats::{Refused, sorted_names};
 use crate::coordinator::group::records::{ClassicMemberValue, ConsumerMemberValue};
 use crate::coordinator::group::turn::{Context, Ticket};
 use crate::protocol::consumer_protocol::{self, Subscription};

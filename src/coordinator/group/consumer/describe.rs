@@ -3,9 +3,8 @@
 use super::ConsumerGroup;
 use super::member::{Member, without_epochs};
 use crate::coordinator::group::assignor::NOTHING;
-use crate::coordinator::group::command::{
-    DescribedAssignment, DescribedConsumer, DescribedConsumerGroup, DescribedPartitions, Partitions,
-};
+use crate::coordinator::group::command::{DescribedConsumer, DescribedConsumerGroup};
+use crate::coordinator::group::heartbeats::named;
 use crate::coordinator::group::turn::Context;
 use crate::metadata::image::ClusterImage;
 
@@ -48,14 +47,4 @@ impl ConsumerGroup {
             member_type: if member.is_classic() { MEMBER_CLASSIC } else { MEMBER_CONSUMER },
         }
     }
-}
-
-/// With topic names. Topics that do not exist any more are left out.
-fn named(image: &ClusterImage, partitions: &Partitions) -> DescribedAssignment {
-    let named = partitions.iter().filter_map(|(id, partitions)| {
-        let topic = image.topics.get(id).filter(|topic| !topic.deleting)?;
-        let (name, partitions) = (topic.name.as_str().into(), partitions.iter().copied().collect());
-        Some(DescribedPartitions { id: *id, name, partitions })
-    });
-    DescribedAssignment { topics: named.collect() }
 }

@@ -1,13 +1,14 @@
 //! ConsumerGroupHeartbeat: a member joins, renews its session, changes its subscription or reconciles its assignment.
 
 use super::ConsumerGroup;
-use super::admit::{Admitted, Refused};
-use super::member::{LEAVE_FOR_A_WHILE, Member, sorted_names, without_epochs};
+use super::admit::Admitted;
+use super::member::{LEAVE_FOR_A_WHILE, Member, without_epochs};
 use super::migrate::Upgrade;
 use crate::coordinator::group::classic::ClassicGroup;
 use crate::coordinator::group::command::{
     ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, MemberAssignment, Name,
 };
+use crate::coordinator::group::heartbeats::{Refused, sorted_names};
 use crate::coordinator::group::records::{ConsumerMemberValue, ConsumerRecord};
 use crate::coordinator::group::turn::Context;
 

@@ -137,13 +137,6 @@ impl Member {
     }
 }
 
-/// Topic names sorted and without duplicates.
-pub(super) fn sorted_names(mut names: Vec<Name>) -> Vec<Name> {
-    names.sort_unstable();
-    names.dedup();
-    names
-}
-
 /// Owned partitions without their epochs.
 pub(super) fn without_epochs(owned: &Owned) -> Partitions {
     owned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::ConsumerGroup;
-use super::admit::Refused;
-use super::member::{Current, Member, MemberState, Owned, sorted_names};
+use super::member::{Current, Member, MemberState, Owned};
 use crate::coordinator::group::classic::{self, CONSUMER, ClassicGroup, Waiting};
 use crate::coordinator::group::command::{GroupState, Name, Partitions, PartitionsByName};
+use crate::coordinator::group::heartbeats::{Refused, sorted_names};
 use crate::coordinator::group::records::{
     ClassicMemberValue, ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, Record,
     TargetAssignmentEpochValue,
@@ -317,7 +317,7 @@ where
     I: IntoIterator<Item = &'a i32>,
 {
     let named = partitions.into_iter().filter_map(|(id, partitions)| {
-        let topic = image.topics.get(id).filter(|topic| !topic.deleting)?;
+        let topic = image.topic_by_id(*id)?;
         Some((topic.name.as_str().into(), partitions.into_iter().copied().collect()))
     });
     let mut named: PartitionsByName = named.collect();

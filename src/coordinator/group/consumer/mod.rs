@@ -43,7 +43,7 @@ mod times;
 
 use std::collections::{BTreeMap, VecDeque};
 
-pub use self::admit::{Refused, unknown_member, validate};
+pub use self::admit::validate;
 use self::index::Index;
 use self::member::Member;
 use self::migrate::Becoming;

@@ -1,9 +1,10 @@
 //! Applies records to a group. Steps also write through [`ConsumerGroup::write`], so that log and memory stay equal.
 
 use super::ConsumerGroup;
-use super::member::{Current, Member, sorted_names};
+use super::member::{Current, Member};
 use crate::coordinator::group::command::Name;
 use crate::coordinator::group::counts;
+use crate::coordinator::group::heartbeats::sorted_names;
 use crate::coordinator::group::records::{
     ConsumerRecord, Record, RegularExpressionValue, TargetAssignmentEpochValue,
 };

@@ -5,27 +5,17 @@ use super::ConsumerGroup;
 use super::member::{Member, MemberState};
 use crate::config::Range;
 use crate::coordinator::group::command::Name;
+use crate::coordinator::group::heartbeats::{assignment_wait_ms, hurried};
 use crate::coordinator::group::timers::TimerKey;
 use crate::coordinator::group::turn::Context;
-use crate::metadata::image::ConfigEntity;
 use crate::types::Millis;
-
-/// Group configuration (`kafka-configs --entity-type groups`).
-const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
-const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
-const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
-
-/// The heartbeat interval of a reconciling member is the configured one divided by this.
-const HURRY: i32 = 10;
-/// Minimum of the shortened heartbeat interval, in milliseconds.
-const HURRIED_INTERVAL_MIN_MS: i32 = 100;
 
 impl ConsumerGroup {
     /// Restarts the session of `member`.
     pub(super) fn arm_session(&self, context: &mut Context<'_>, member: &Name) {
         let timeout_ms = match self.members.get(member).and_then(|known| known.metadata.classic.as_ref()) {
             Some(classic) => classic.session_timeout_ms,
-            None => self.configured(context, SESSION_TIMEOUT, context.settings.consumer_session_timeout_ms),
+            None => self.configured(context, context.settings.consumer_session_timeout_ms),
         };
         let key = TimerKey::ConsumerSession(self.group.clone(), member.clone());
         context.timers.set(key, context.now.elapsed_ms + Millis::from(timeout_ms.max(0)));
@@ -81,37 +71,21 @@ impl ConsumerGroup {
         }
     }
 
-    /// Time until the next target may be computed, in milliseconds (KIP-1263).
+    /// Time until the next target may be computed, in milliseconds.
     pub(super) fn assignment_wait_ms(&self, context: &Context<'_>) -> Millis {
-        let bounds = context.settings.consumer_assignment_interval_ms;
-        let interval_ms = Millis::from(self.configured(context, ASSIGNMENT_INTERVAL, bounds));
-        let passed_ms = context.now.wall_ms.saturating_sub(self.assigned_at);
-        // A wall clock that was set back must not delay the group.
-        if self.assigned_at == 0 || passed_ms < 0 { 0 } else { (interval_ms - passed_ms).max(0) }
+        let interval_ms = self.configured(context, context.settings.consumer_assignment_interval_ms);
+        assignment_wait_ms(context.now.wall_ms, self.assigned_at, interval_ms)
     }
 
-    /// The heartbeat interval for `member`, in milliseconds: a tenth of the configured one (but at least 100 ms) while
-    /// the member has not reached its target or the group has no target for its epoch, else the configured one. Kafka
-    /// always returns the configured one.
+    /// The heartbeat interval for `member`, in milliseconds.
     pub(super) fn heartbeat_interval_ms(&self, context: &Context<'_>, member: &Name) -> i32 {
-        let bounds = context.settings.consumer_heartbeat_interval_ms;
-        let interval_ms = self.configured(context, HEARTBEAT_INTERVAL, bounds);
+        let interval_ms = self.configured(context, context.settings.consumer_heartbeat_interval_ms);
         let member = self.members.get(member);
         let settled = member.is_none_or(|member| member.is_reconciled_to(self.assignment_epoch));
-        if settled && self.epoch == self.assignment_epoch {
-            interval_ms
-        } else {
-            (interval_ms / HURRY).max(HURRIED_INTERVAL_MIN_MS).min(interval_ms)
-        }
+        if settled && self.epoch == self.assignment_epoch { interval_ms } else { hurried(interval_ms) }
     }
 
-    /// A value of the group's configuration, limited to the broker's bounds.
-    fn configured(&self, context: &Context<'_>, key: &str, bounds: Range) -> i32 {
-        if context.image.configs.is_empty() {
-            return bounds.default;
-        }
-        let configs = context.image.config(&ConfigEntity::Group(self.group.to_string()));
-        let value = configs.and_then(|configs| configs.get(key)?.trim().parse::<i32>().ok());
-        value.map_or(bounds.default, |value| value.max(bounds.min).min(bounds.max))
+    fn configured(&self, context: &Context<'_>, range: Range) -> i32 {
+        range.in_group(context.image.group_config(&self.group))
     }
 }

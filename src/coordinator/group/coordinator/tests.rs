@@ -28,7 +28,7 @@ fn coordinator(log: &MemoryLog) -> Arc<GroupCoordinator> {
         settings,
         Arc::default(),
         Clock::system(),
-        Box::new(|task| match task {}),
+        Box::new(|task| panic!("no share group is here: {task:?}")),
     );
     lead(&coordinator, log, 1);
     coordinator

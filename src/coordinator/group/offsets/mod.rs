@@ -382,7 +382,7 @@ impl Offsets {
     ) {
         let stored = |topic: &str| self.table.get(self.table.key(group, topic, partition)?);
         let Some(entry) = stored(before) else { return };
-        let Some(now) = context.image.topics.get(&entry.topic_id).filter(|topic| !topic.deleting) else {
+        let Some(now) = context.image.topic_by_id(entry.topic_id) else {
             return;
         };
         let is_newer = stored(now.name.as_str()).is_some_and(|there| there.topic_id == now.id);

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::{ConsumerRecord, CurrentAssignmentValue, GroupValue, Record};
+use super::{ConsumerRecord, CurrentAssignmentValue, GroupValue, Record, ShareRecord};
 use crate::coordinator::group::command::{MemberAssignment, Name};
 use crate::coordinator::runtime::LogRecord;
 use crate::coordinator::schema::{decode_value, flexible, key, non_flexible};
@@ -37,12 +37,17 @@ impl LogRecord for Record {
                 record(kind::GROUP, &[group], value.as_ref().map(|value| non_flexible(3, value)))
             }
             Self::Consumer { group, record } => record.encode(group),
+            Self::Share { group, record } => record.encode(group),
         }
     }
 
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, DecodeError> {
         let key = &mut Reader::new(key, 0, false);
         let kind = i16::read(key, "type")?;
+        if ShareRecord::has_kind(kind) {
+            let group = Name::read(key, "group")?;
+            return Ok(ShareRecord::decode(kind, key, value)?.map(|record| Self::Share { group, record }));
+        }
         if !matches!(kind, kind::LEGACY_OFFSET_COMMIT..=kind::CURRENT_ASSIGNMENT | kind::REGULAR_EXPRESSION) {
             return Ok(None);
         }
@@ -114,12 +119,12 @@ impl ConsumerRecord {
     }
 }
 
-fn record(kind: i16, names: &[&Name], value: Option<Bytes>) -> (Bytes, Option<Bytes>) {
+pub(super) fn record(kind: i16, names: &[&Name], value: Option<Bytes>) -> (Bytes, Option<Bytes>) {
     (key(kind, names).buffer.freeze(), value)
 }
 
 /// The value of a record type that has only version 0.
-fn only_version(value: &Option<impl Wire>) -> Option<Bytes> {
+pub(super) fn only_version(value: &Option<impl Wire>) -> Option<Bytes> {
     value.as_ref().map(|value| flexible(0, value))
 }
 

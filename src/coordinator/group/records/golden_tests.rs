@@ -5,6 +5,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::coordinator::runtime::LogRecord as _;
+use crate::protocol::consumer_group::{DescribedPartitions, MemberAssignment};
 
 const RECORDS: &str = include_str!("../../../../tests/fixtures/golden/kafka-4.3.1/group_records.txt");
 
@@ -32,6 +33,9 @@ fn id(digit: u8) -> TopicId {
 
 /// The record that the fixture with this name contains.
 fn expected(name: &str) -> Record {
+    if let Some(name) = name.strip_prefix("share-") {
+        return Record::Share { group: "s".into(), record: share(name) };
+    }
     let gone = name.ends_with("-gone");
     match name {
         "offset-legacy" => offset("old", 0, "m", 9, 3),
@@ -237,7 +241,7 @@ fn encodes_records_as_kafka_does() {
         assert_eq!(expected(name).encode(), (key, value), "{name}");
         written += 1;
     }
-    assert_eq!(written, 26, "each kind with value and as tombstone");
+    assert_eq!(written, 33, "each kind with value and as tombstone");
 }
 
 #[test]
@@ -278,4 +282,32 @@ fn record_with_a_changed_byte_is_decoded_or_refused() {
 
 fn consumer(record: ConsumerRecord) -> Record {
     Record::Consumer { group: "new".into(), record }
+}
+
+fn share(name: &str) -> ShareRecord {
+    let (member, partitions) = ("m".into(), [(id(1), [0, 2].into())].into());
+    match name {
+        "group" => ShareRecord::Group(Some(ShareGroupValue { epoch: 4, metadata_hash: -7 })),
+        "group-gone" => ShareRecord::Group(None),
+        "member" => {
+            let (rack, topic_names) = (Some("r".into()), vec!["t".into()]);
+            ShareRecord::Member(
+                member,
+                Some(ShareMemberValue { rack, client_id: "c".into(), client_host: "/h".into(), topic_names }),
+            )
+        }
+        "target-epoch" => {
+            ShareRecord::TargetEpoch(Some(TargetAssignmentEpochValue { epoch: 4, timestamp: 9 }))
+        }
+        "target" => ShareRecord::Target(member, Some(MemberAssignment { partitions })),
+        "current" => ShareRecord::Current(
+            member,
+            Some(ShareAssignmentValue { epoch: 4, previous_epoch: 3, state: 0, assigned: partitions }),
+        ),
+        _ => ShareRecord::States(Some(ShareStatesValue {
+            unsettled: Vec::new(),
+            initialized: vec![DescribedPartitions { id: id(1), name: "t".into(), partitions: vec![0, 2] }],
+            deleting: vec![(id(2), "u".into())],
+        })),
+    }
 }

@@ -1,18 +1,20 @@
 //! The records of `__consumer_offsets`, with the fields of Kafka's schemas (`kafka-group-coordinator`, `common/message/*.json` of 4.3.1).
 //!
-//! A value of `None` is a tombstone. Records of kinds that this broker does not support (share and streams groups) are
-//! kept by compaction and skipped by replay. Only `codec` handles the bytes.
+//! A value of `None` is a tombstone. Records of kinds that this broker does not support (streams groups) are
+//! kept by compaction and skipped by replay.
 //!
-//! Read first: this file; then `codec`.
+//! Read first: this file; then `codec`, which handles the bytes. `share` has both for share groups.
 
 mod codec;
 #[cfg(test)]
 mod codec_tests;
 #[cfg(test)]
 mod golden_tests;
+mod share;
 
 use bytes::Bytes;
 
+pub use self::share::*;
 use super::command::{Name, Partitions, Protocol};
 use crate::protocol::message::message;
 use crate::types::{Millis, TopicId};
@@ -36,6 +38,8 @@ pub enum Record {
     },
     /// Key types 3 to 8 and 16: a part of a consumer group.
     Consumer { group: Name, record: ConsumerRecord },
+    /// Key types 10 to 15: a part of a share group.
+    Share { group: Name, record: ShareRecord },
 }
 
 /// A part of a consumer group. Without a value it is a tombstone.

@@ -6,7 +6,8 @@ use crate::coordinator::group::command::{
     Answer, ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, JoinGroup, JoinGroupResponse, LeaveGroup,
     LeaveGroupResponse, LeftMember, Name,
 };
-use crate::coordinator::group::consumer::{ConsumerGroup, Refused, unknown_member, validate};
+use crate::coordinator::group::consumer::{ConsumerGroup, validate};
+use crate::coordinator::group::heartbeats::{Refused, unknown_member};
 use crate::coordinator::group::turn::{Context, Ticket};
 use crate::coordinator::schema::NAME_BYTES_MAX;
 use crate::protocol::error::ErrorCode;
@@ -30,6 +31,7 @@ impl GroupShard {
                 group.join(context, request, ticket);
                 return self.settle(context, &name);
             }
+            Some(Group::Share(_)) => (ErrorCode::InconsistentGroupProtocol, request.member),
             None if request.member.is_empty() => {
                 let mut new = ClassicGroup::new(name.clone(), context.now);
                 new.join(context, request, ticket);
@@ -47,7 +49,7 @@ impl GroupShard {
         let errors = match self.groups.get_mut(&request.group) {
             Some(Group::Classic(group)) => group.leave(context, &request.members),
             Some(Group::Consumer(group)) => group.leave(context, &request.members),
-            None => vec![ErrorCode::UnknownMemberId; request.members.len()],
+            Some(Group::Share(_)) | None => vec![ErrorCode::UnknownMemberId; request.members.len()],
         };
         self.settle(context, &request.group);
         let members = request.members.iter().zip(errors).map(|(leaver, error)| LeftMember {
@@ -89,6 +91,7 @@ impl GroupShard {
         let (group, response) = match self.groups.get_mut(name) {
             Some(Group::Consumer(group)) if leaves => return group.heartbeat_of_leaver(context, request),
             Some(Group::Consumer(group)) => return group.heartbeat(context, heartbeat),
+            Some(Group::Share(_)) => return not_found(format!("Group {name} is not a consumer group.")),
             Some(Group::Classic(_)) if leaves => {
                 return not_found(format!("Group {name} is not a consumer group."));
             }

@@ -1,6 +1,6 @@
 //! Requests for committed offsets: check the group and the member, then change or read the offsets.
 
-use super::{Group, GroupShard, either_kind};
+use super::{Group, GroupShard};
 use crate::coordinator::group::classic::ClassicGroup;
 use crate::coordinator::group::command::{
     CommitPartition, CommitTopic, FetchedGroup, Name, OffsetCommit, OffsetDelete, OffsetDeleteResponse,
@@ -14,7 +14,9 @@ impl GroupShard {
     pub(super) fn commit(&mut self, context: &mut Context<'_>, request: &OffsetCommit) -> PartitionErrors {
         let checked = match self.groups.get_mut(&request.group) {
             _ if is_too_large(context, request) => Err(ErrorCode::InvalidCommitOffsetSize),
-            Some(group) => either_kind!(group, group => group.check_commit(context, request)),
+            Some(Group::Classic(group)) => group.check_commit(context, request),
+            Some(Group::Consumer(group)) => group.check_commit(context, request),
+            Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             None if request.generation < 0 => Ok(()),
             None if request.knows_stale_epoch => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
@@ -57,7 +59,9 @@ impl GroupShard {
     fn check_in_transaction(&self, context: &Context<'_>, request: &OffsetCommit) -> Result<(), ErrorCode> {
         match self.groups.get(&request.group) {
             _ if is_too_large(context, request) => Err(ErrorCode::InvalidCommitOffsetSize),
-            Some(group) => either_kind!(group, group => group.check_commit_in_transaction(request)),
+            Some(Group::Classic(group)) => group.check_commit_in_transaction(request),
+            Some(Group::Consumer(group)) => group.check_commit_in_transaction(request),
+            Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             None if request.generation < 0 => Ok(()),
             None => Err(ErrorCode::IllegalGeneration),
         }
@@ -75,7 +79,7 @@ impl GroupShard {
     pub(super) fn fetch_offsets(&self, context: &Context<'_>, request: &OffsetFetch) -> FetchedGroup {
         let error = match self.groups.get(&request.group) {
             Some(Group::Consumer(group)) => group.check_fetch(request),
-            Some(Group::Classic(_)) | None => ErrorCode::None,
+            Some(Group::Classic(_) | Group::Share(_)) | None => ErrorCode::None,
         };
         let fetched = || self.offsets.fetch(context.image, request);
         let topics = if error == ErrorCode::None { fetched() } else { Vec::new() };
@@ -87,7 +91,7 @@ impl GroupShard {
         context: &mut Context<'_>,
         request: &OffsetDelete,
     ) -> OffsetDeleteResponse {
-        let Some(group) = self.groups.get(&request.group) else {
+        let Some(group @ (Group::Classic(_) | Group::Consumer(_))) = self.groups.get(&request.group) else {
             return OffsetDeleteResponse::with_error(ErrorCode::GroupIdNotFound);
         };
         if let Group::Classic(classic) = group

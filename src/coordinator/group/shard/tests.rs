@@ -2,6 +2,7 @@
 //! invariants for random commands ([`laws`]).
 
 mod laws;
+mod share;
 mod transactions;
 mod world;
 

@@ -9,6 +9,7 @@ use crate::telemetry::metrics::{Scrape, report};
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     report_coordinator(scrape, "ketcd_coordinator", broker.groups().as_ref());
     report_coordinator(scrape, "ketcd_transaction_coordinator", broker.transactions().as_ref());
+    report_coordinator(scrape, "ketcd_share_coordinator", broker.shares().as_ref());
     let numbers = broker.group_numbers();
     let states = numbers.states.iter();
     let states = states
@@ -16,6 +17,8 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     report! { scrape =>
         /// Groups by protocol and state (group-coordinator-metrics,name=group-count)
         gauge ketcd_group_count each states;
+        /// Open share sessions (kafka.server:type=ShareSessionCache,name=ShareSessionsCount)
+        gauge ketcd_share_sessions = broker.share_session_count() as f64;
     }
     report_offsets(scrape, &numbers);
 }

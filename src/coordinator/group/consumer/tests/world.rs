@@ -38,7 +38,12 @@ pub(super) struct World {
 impl World {
     pub(super) fn new() -> Self {
         let settings = GroupConfig {
-            consumer_session_timeout_ms: Range { default: 45_000, min: 45_000, max: 60_000 },
+            consumer_session_timeout_ms: Range {
+                key: "consumer.session.timeout.ms",
+                default: 45_000,
+                min: 45_000,
+                max: 60_000,
+            },
             initial_rebalance_delay_ms: 0,
             ..GroupConfig::default()
         };

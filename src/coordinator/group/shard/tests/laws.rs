@@ -366,6 +366,7 @@ fn members_of(shard: &LoneShard, group: &str) -> usize {
 fn generation_of(world: &mut World, group: &str, member: &str) -> Option<i32> {
     match world.shard.groups().get(group)? {
         Group::Classic(group) => group.members.contains_key(member).then_some(group.generation),
+        Group::Share(_) => None,
         Group::Consumer(_) => {
             let Answer::DescribeConsumer(described) = world.command(Command::DescribeConsumer(group.into()))
             else {

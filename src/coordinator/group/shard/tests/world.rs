@@ -11,7 +11,7 @@ use crate::coordinator::group::LoneShard;
 use crate::coordinator::group::command::{
     Answer, Command, CommitPartition, CommitTopic, ConsumerGroupHeartbeat, ConsumerHeartbeat, EndTransaction,
     JoinGroup, JoinGroupResponse, List, ListedGroup, Name, OffsetCommit, OffsetFetch, OffsetFetchTopic,
-    Partitions, Protocol, SyncGroup, TransactionOffsetCommit, TransactionOffsetCommitAnswer,
+    Partitions, Protocol, StateChange, SyncGroup, TransactionOffsetCommit, TransactionOffsetCommitAnswer,
 };
 use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::group::tests::transcripts::world::subscription;
@@ -32,6 +32,8 @@ pub(super) struct World {
     pub(super) parked: BTreeSet<Ticket>,
     /// Answers of later turns that the test has not read yet.
     pub(super) answers: BTreeMap<Ticket, Answer>,
+    /// Tasks that the test has not ended yet.
+    pub(super) tasks: Vec<(Name, StateChange)>,
     tickets: u64,
 }
 
@@ -45,6 +47,7 @@ impl Default for World {
             log: Vec::new(),
             parked: BTreeSet::new(),
             answers: BTreeMap::new(),
+            tasks: Vec::new(),
             tickets: 0,
         };
         world.make_topic("t", 4);
@@ -80,6 +83,7 @@ impl World {
     fn take(&mut self, turn: Turn) {
         self.log.extend(LoneShard::encode(&turn, self.now));
         self.take_answers(turn.answers);
+        self.tasks.extend(turn.tasks);
     }
 
     fn take_answers(&mut self, answers: Vec<(Ticket, Answer)>) {
@@ -103,6 +107,7 @@ impl World {
         self.jump((at_ms - self.now.elapsed_ms).max(0));
         let turn = self.tick();
         self.take_answers(turn.answers);
+        self.tasks.extend(turn.tasks);
         let next = self.shard.next_deadline();
         assert!(next.is_none_or(|next| next > at_ms), "the deadline at {at_ms} is due again");
     }
@@ -152,6 +157,7 @@ impl World {
     pub(super) fn reload(&mut self) {
         self.parked.clear();
         self.answers.clear();
+        self.tasks.clear();
         self.shard = self.replayed();
         let turn = self.shard.loaded(self.now, &self.settings, &self.image);
         self.take(turn);

@@ -104,6 +104,7 @@ fn by_id(image: &ClusterImage, partitions: &Partitions) -> Vec<String> {
 pub(super) fn record(image: &ClusterImage, record: &Record) -> String {
     let line = |kind: &str, group: &Name| Line::new(format!("record {kind} {group}"));
     match record {
+        Record::Share { .. } => panic!("transcripts have no share groups: {record:?}"),
         Record::OffsetCommit { group, topic, partition, value } => {
             let line = line("offset", group).word(format!("{topic}/{partition}"));
             value.as_ref().map_or(line.0.clone() + " gone", |value| offset(line, value).0)
@@ -219,6 +220,11 @@ pub(super) fn answer(image: &ClusterImage, answer: &Answer) -> String {
         topics.iter().flat_map(|(topic, of)| of.iter().map(move |partition| one(topic, partition))).collect()
     };
     match answer {
+        Answer::ShareHeartbeat(_)
+        | Answer::DescribeShare(_)
+        | Answer::InitializedPartitions(_)
+        | Answer::AlterStartOffsets(_)
+        | Answer::DeleteStartOffsets(_) => panic!("transcripts have no share groups: {answer:?}"),
         Answer::Join(joined) => join(joined).0,
         Answer::Sync(synced) => {
             Line::new("sync")
@@ -342,6 +348,7 @@ fn described_consumer(described: &DescribedConsumerGroup) -> Line {
 /// A deadline; `None` for sessions, which move with every request.
 pub(super) fn timer(key: &TimerKey) -> Option<String> {
     Some(match key {
+        TimerKey::ShareSession(..) => panic!("transcripts have no share groups: {key:?}"),
         TimerKey::Join(group) => format!("join {group}"),
         TimerKey::Sync(group) => format!("sync {group}"),
         TimerKey::PendingMember(group, member) => format!("pending-member {group} {member}"),

@@ -174,7 +174,7 @@ impl World {
                     Some(Group::Consumer(_)) => {
                         known.extend(self.quietly(Command::DescribeConsumer(group.clone())));
                     }
-                    None => known.push(format!("no group {group}")),
+                    Some(Group::Share(_)) | None => known.push(format!("no group {group}")),
                 }
             }
             let fetch = OffsetFetch { group, epoch: -1, ..OffsetFetch::default() };

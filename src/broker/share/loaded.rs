@@ -1,0 +1,234 @@
+//! A share partition in the memory of its leader: how it is loaded, changed and stored.
+//!
+//! Memory is ahead of the share coordinator while a write is under way. If the write fails, the share partition is dropped with all its
+//! locks, and the next request loads it again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tracing::{debug, info};
+
+use super::sessions::Held;
+use super::state::StateQuestion;
+use crate::broker::Broker;
+use crate::broker::fetch::{FetchError, find};
+use crate::config::{DeliveryRules, OffsetReset};
+use crate::coordinator::share::ShareKey;
+use crate::coordinator::share::partition::{Acquisition, SharePartition, Step};
+use crate::coordinator::share::progress::Progress;
+use crate::protocol::error::ErrorCode;
+use crate::protocol::share_state::{NO_START, ReadState, SummarizeState, WriteState};
+use crate::replication::watch::{Readable, TopicKey, Watches};
+use crate::replication::{Partition, PartitionError};
+use crate::telemetry::events;
+use crate::types::{LeaderEpoch, TopicId};
+
+/// How long a request waits for a share partition. Its other partitions wait too.
+const LOADS_WITHIN: Duration = Duration::from_secs(2);
+
+/// The error for a share partition whose state cannot be loaded or stored. Clients try again after it; Kafka's Java client throws an
+/// exception at COORDINATOR_NOT_AVAILABLE.
+pub(super) const NO_STATE: ErrorCode = ErrorCode::NotLeaderOrFollower;
+
+/// The place of a share partition. It is locked while that is loaded.
+pub(super) type Slot = tokio::sync::Mutex<Option<Arc<Loaded>>>;
+
+pub(super) struct Loaded {
+    key: ShareKey,
+    leader_epoch: LeaderEpoch,
+    state_epoch: i32,
+    core: Mutex<SharePartition>,
+    /// The version that the coordinator has.
+    stored: AtomicU64,
+    /// Locked during a write, so that the steps taken meanwhile share the next one.
+    writing: tokio::sync::Mutex<()>,
+    is_dropped: AtomicBool,
+    /// Fetches that wait for records to become available again.
+    pub watches: Watches,
+}
+
+/// The versions of share partitions of one group that must be stored before a request is answered.
+#[derive(Default)]
+pub(super) struct Unstored(BTreeMap<(TopicId, i32), (Arc<Loaded>, u64)>);
+
+impl Loaded {
+    pub fn look<T>(&self, look: impl FnOnce(&SharePartition) -> T) -> T {
+        look(&self.core.lock())
+    }
+
+    /// Lets locks expire, and takes a step.
+    pub fn step<T>(
+        self: &Arc<Self>,
+        step: &Step,
+        unstored: &mut Unstored,
+        take: impl FnOnce(&mut SharePartition) -> T,
+    ) -> T {
+        let next = |core: &SharePartition| core.next_to_read(step, &Acquisition::new(1, false, 1));
+        let mut core = self.core.lock();
+        let (version, next_before) = (core.version(), next(&core));
+        let expired = core.expire(step);
+        let taken = take(&mut core);
+        if core.version() != version {
+            unstored.0.insert((self.key.topic, self.key.index), (Arc::clone(self), core.version()));
+            if next(&core) != next_before {
+                self.watches.grew(Readable::Committed, 1);
+            }
+        }
+        if expired > 0 {
+            events::SHARE_RECORDS_EXPIRED.add(expired as f64);
+        }
+        taken
+    }
+
+    fn has_stored(&self, version: u64) -> bool {
+        self.stored.load(Ordering::SeqCst) >= version
+    }
+
+    fn is_dropped(&self) -> bool {
+        self.is_dropped.load(Ordering::SeqCst)
+    }
+
+    fn set_dropped(&self) {
+        self.is_dropped.store(true, Ordering::SeqCst);
+        self.watches.role_changed();
+    }
+
+    /// The present version, and the request that stores it.
+    fn to_write(&self) -> (u64, WriteState) {
+        let core = self.core.lock();
+        let write = WriteState {
+            index: self.key.index,
+            state_epoch: self.state_epoch,
+            leader_epoch: self.leader_epoch.get(),
+            start_offset: core.progress().start(),
+            batches: core.progress().batches(),
+            ..WriteState::default()
+        };
+        (core.version(), write)
+    }
+}
+
+impl Broker {
+    /// The partition, if this broker leads it, and its share partition.
+    pub(super) async fn load_share_partition(
+        &self,
+        held: &Held,
+        rules: &DeliveryRules,
+    ) -> Result<(Arc<Partition>, Arc<Loaded>), FetchError> {
+        let deadline = tokio::time::Instant::now() + LOADS_WITHIN;
+        let load = async {
+            let mut slot = held.slot.lock().await;
+            let partition = find(self, &(TopicKey::Id(held.key.topic), held.key.index))?;
+            let epoch = partition.check_leader(None)?;
+            partition.ready_before(deadline).await?;
+            if let Some(loaded) = slot.clone() {
+                let is_usable = loaded.leader_epoch == epoch && !loaded.is_dropped();
+                if is_usable && (held.is_checked() || self.is_current(&loaded).await?) {
+                    return Ok((partition, loaded));
+                }
+                loaded.set_dropped();
+            }
+            let loaded = self.read_share_state(&held.key, &partition, epoch, rules).await?;
+            Ok((partition, Arc::clone(slot.insert(loaded))))
+        };
+        let loaded = tokio::time::timeout_at(deadline, load).await.unwrap_or_else(|_| Err(NO_STATE.into()));
+        loaded.inspect(|_| held.set_checked())
+    }
+
+    /// Stores share partitions, and returns those for which that has failed (rule G4).
+    pub(super) async fn store_share_partitions(&self, unstored: Unstored) -> Vec<(TopicId, i32)> {
+        let (mut due, mut writes) = (Vec::new(), Vec::new());
+        // ORDER: every request locks in the order of the keys.
+        for (loaded, version) in unstored.0.values() {
+            let writing = loaded.writing.lock().await;
+            if !loaded.has_stored(*version) && !loaded.is_dropped() {
+                let (version, write) = loaded.to_write();
+                due.push((loaded, writing, version));
+                writes.push((loaded.key.topic, write));
+            }
+        }
+        if let Some(group) = due.first().map(|(loaded, ..)| loaded.key.group.clone()) {
+            let outcomes = self.ask_share_coordinators(&group, &writes).await;
+            for ((loaded, _writing, version), outcome) in due.into_iter().zip(outcomes) {
+                if !outcome.error.is_none() {
+                    info!(key = %loaded.key, cause = outcome.error.name(), "share partition dropped: its state was not stored");
+                    events::SHARE_PARTITIONS_DROPPED.count();
+                    loaded.set_dropped();
+                } else if !loaded.is_dropped() {
+                    // Otherwise its successor may have been loaded before this write.
+                    loaded.stored.store(version, Ordering::SeqCst);
+                }
+            }
+        }
+        let failed = unstored.0.iter().filter(|(_, (loaded, version))| !loaded.has_stored(*version));
+        failed.map(|(partition, _)| *partition).collect()
+    }
+
+    /// Whether the group has not begun again since the share partition was loaded: its offsets may have been altered or deleted.
+    async fn is_current(&self, loaded: &Loaded) -> Result<bool, ErrorCode> {
+        let summary =
+            self.ask_about(&loaded.key, SummarizeState { index: loaded.key.index, leader_epoch: 0 }).await?;
+        Ok((summary.state_epoch, summary.leader_epoch) == (loaded.state_epoch, loaded.leader_epoch.get()))
+    }
+
+    async fn read_share_state(
+        &self,
+        key: &ShareKey,
+        partition: &Partition,
+        leader_epoch: LeaderEpoch,
+        rules: &DeliveryRules,
+    ) -> Result<Arc<Loaded>, FetchError> {
+        let state =
+            self.ask_about(key, ReadState { index: key.index, leader_epoch: leader_epoch.get() }).await?;
+        let mut progress = Progress::of(state.start_offset, &state.batches);
+        let begins = progress.start() == NO_START;
+        if begins {
+            progress.skip_to(self.first_offset(partition, rules.offset_reset).await?);
+        }
+        let loaded = Loaded {
+            key: key.clone(),
+            leader_epoch,
+            state_epoch: state.state_epoch,
+            core: Mutex::new(SharePartition::new(progress)),
+            stored: AtomicU64::new(0),
+            writing: tokio::sync::Mutex::default(),
+            is_dropped: AtomicBool::new(false),
+            watches: Watches::default(),
+        };
+        if begins {
+            // Otherwise the next leader would begin at a later end of the log.
+            self.ask_about(key, loaded.to_write().1).await?;
+        }
+        Ok(Arc::new(loaded))
+    }
+
+    /// Where a group begins in a partition that it has not read.
+    async fn first_offset(&self, partition: &Partition, reset: OffsetReset) -> Result<i64, FetchError> {
+        let latest = partition.latest().ok_or(ErrorCode::OffsetNotAvailable);
+        let offset = match reset {
+            OffsetReset::Earliest => partition.log().log_start_offset(),
+            OffsetReset::Latest => latest?,
+            OffsetReset::Age(age_ms) => {
+                let (since_ms, latest) = (self.clock.now_ms().saturating_sub(age_ms).max(0), latest?);
+                let found = partition.log().offset_for_timestamp(since_ms, latest).await;
+                found.map_err(PartitionError::from)?.map_or(latest, |found| found.offset)
+            }
+        };
+        Ok(offset.get())
+    }
+
+    async fn ask_about<Q: StateQuestion>(&self, key: &ShareKey, question: Q) -> Result<Q::Answer, ErrorCode> {
+        let answer =
+            self.ask_share_coordinators(&key.group, &[(key.topic, question)]).await.pop().ok_or(NO_STATE)?;
+        match Q::error(&answer) {
+            ErrorCode::None => Ok(answer),
+            error => {
+                debug!(%key, cause = error.name(), "share partition not loaded");
+                Err(NO_STATE)
+            }
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The start offsets of a share group, which stand where other groups have committed offsets.
+
+use std::collections::BTreeMap;
+
+use super::committed::Offsets;
+use crate::cli::client::coordinators::Kind;
+use crate::cli::prelude::*;
+use crate::protocol::share_group::{
+    AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeOffsetsOfGroup, DescribeShareGroupOffsets,
+    NamedTopic,
+};
+
+/// The numbers of unfinished records, by topic and partition.
+pub type Lags = BTreeMap<(String, i32), i64>;
+
+/// The start offsets and lags in the partitions that the group has begun to read.
+pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offsets, Lags)> {
+    let request = |_| DescribeShareGroupOffsets {
+        groups: vec![DescribeOffsetsOfGroup { group: group.into(), topics: None }],
+    };
+    let answer = cluster.ask_coordinator(Kind::Group, group, request, |answer| {
+        answer.groups.first().map_or(0, |it| it.error.code())
+    });
+    let (mut offsets, mut lags) = (Offsets::new(), Lags::new());
+    for described in answer.await?.groups {
+        check(cluster, format!("offsets of group {group:?}"), described.error, described.message)?;
+        for topic in described.topics {
+            for one in topic.partitions {
+                check(cluster, format!("offset of {}-{}", topic.name, one.index), one.error, one.message)?;
+                if one.offset >= 0 {
+                    offsets.entry(topic.name.to_string()).or_default().insert(one.index, one.offset);
+                }
+                if one.lag >= 0 {
+                    lags.insert((topic.name.to_string(), one.index), one.lag);
+                }
+            }
+        }
+    }
+    Ok((offsets, lags))
+}
+
+/// Lets a group without members begin again at `offsets`.
+pub async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
+    let topics = offsets.iter().map(|(topic, of)| (topic.as_str().into(), of.clone().into_iter().collect()));
+    let request = |_| AlterShareGroupOffsets { group: group.into(), topics: topics.clone().collect() };
+    let answer = cluster.ask_coordinator(Kind::Group, group, request, |answer| answer.error.code()).await?;
+    check(cluster, format!("the offsets of group {group:?} were not moved"), answer.error, answer.message)?;
+    for topic in answer.topics {
+        for one in topic.partitions {
+            check(
+                cluster,
+                format!("the offset of {}-{} was not moved", topic.name, one.index),
+                one.error,
+                one.message,
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes what a group without members has in the topics of `offsets`.
+pub async fn delete(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
+    let topics = offsets.keys().map(|topic| NamedTopic { name: topic.as_str().into() });
+    let request = |_| DeleteShareGroupOffsets { group: group.into(), topics: topics.clone().collect() };
+    let answer = cluster.ask_coordinator(Kind::Group, group, request, |answer| answer.error.code()).await?;
+    check(cluster, format!("offsets of group {group:?} were not deleted"), answer.error, answer.message)?;
+    for topic in answer.topics {
+        check(
+            cluster,
+            format!("the offsets of {} were not deleted", topic.name),
+            topic.error,
+            topic.message,
+        )?;
+    }
+    Ok(())
+}
+
+fn check(cluster: &Cluster, what: String, error: ErrorCode, message: Option<String>) -> Outcome {
+    cluster.check(what, error.code(), &message.as_deref().map(text))
+}

@@ -1,0 +1,131 @@
+//! How far a share group has come in a partition: the part of the state that outlives a leader.
+
+use std::ops::Range;
+
+use rangemap::RangeMap;
+
+use crate::protocol::share_state::{NO_START, StateBatch};
+
+/// What became of a record. A later variant never changes back to an earlier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Outcome {
+    /// It is delivered again.
+    #[default]
+    Unfinished = 0,
+    /// A member has accepted it.
+    Acknowledged = 2,
+    /// It was rejected, has reached the limit of deliveries, or is nothing to deliver.
+    Archived = 4,
+}
+
+/// The state of a record. Of two states of one record, the greater is the later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct Delivery {
+    pub outcome: Outcome,
+    /// The number of its deliveries that have ended.
+    pub count: i16,
+}
+
+impl Delivery {
+    pub fn is_finished(self) -> bool {
+        self.outcome != Outcome::Unfinished
+    }
+}
+
+/// The start offset, below which all records are finished, and the states of the records from there on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Progress {
+    start: i64,
+    /// Without those that have the default state.
+    records: RangeMap<i64, Delivery>,
+}
+
+impl Progress {
+    /// Nothing was delivered from `start` on, which may be [`NO_START`].
+    pub fn at(start: i64) -> Self {
+        Self { start: start.max(NO_START), records: RangeMap::new() }
+    }
+
+    pub fn of(start: i64, batches: &[StateBatch]) -> Self {
+        let mut progress = Self::at(start);
+        progress.merge(start, batches);
+        progress
+    }
+
+    pub const fn start(&self) -> i64 {
+        self.start
+    }
+
+    /// The offset after the last record with a state.
+    pub fn end(&self) -> i64 {
+        self.records.last_range_value().map_or(self.start, |(offsets, _)| offsets.end)
+    }
+
+    /// The number of finished records from the start offset on.
+    pub fn finished(&self) -> i64 {
+        let finished = self.records.iter().filter(|(_, delivery)| delivery.is_finished());
+        finished.map(|(offsets, _)| offsets.end - offsets.start).sum()
+    }
+
+    /// The states of these records from the start offset on, in order and without a gap.
+    pub fn states(&self, offsets: Range<i64>) -> impl Iterator<Item = (Range<i64>, Delivery)> + '_ {
+        let mut next = offsets.start.max(self.start).max(0);
+        let mut known = self.records.overlapping(next..offsets.end.max(next)).peekable();
+        std::iter::from_fn(move || {
+            let first = Some(next).filter(|next| *next < offsets.end)?;
+            let (end, delivery) = match known.next_if(|(known, _)| known.start <= first) {
+                Some((known, delivery)) => (known.end, *delivery),
+                None => (known.peek().map_or(offsets.end, |(known, _)| known.start), Delivery::default()),
+            };
+            next = end.min(offsets.end);
+            Some((first..next, delivery))
+        })
+    }
+
+    /// Gives these records the state that `later` returns, where that is a later one.
+    pub fn advance(&mut self, offsets: Range<i64>, later: impl Fn(Delivery) -> Delivery) {
+        for (offsets, delivery) in self.states(offsets).collect::<Vec<_>>() {
+            if later(delivery) > delivery {
+                self.records.insert(offsets, later(delivery));
+            }
+        }
+        self.skip_to(self.start);
+    }
+
+    /// Moves the start offset to the first unfinished record from `offset` on. It never goes back.
+    pub fn skip_to(&mut self, offset: i64) {
+        self.start = self.start.max(offset);
+        while let Some((offsets, _)) =
+            self.records.get_key_value(&self.start).filter(|(_, delivery)| delivery.is_finished())
+        {
+            self.start = offsets.end;
+        }
+        if self.start > 0 {
+            self.records.remove(0..self.start);
+        }
+    }
+
+    /// Adds what another state knows. The order in which states are merged does not matter.
+    pub fn merge(&mut self, start: i64, batches: &[StateBatch]) {
+        self.skip_to(start);
+        for batch in batches {
+            let outcome = match batch.state {
+                2 => Outcome::Acknowledged,
+                4 => Outcome::Archived,
+                _ => Outcome::Unfinished,
+            };
+            let delivery = Delivery { outcome, count: batch.deliveries };
+            self.advance(batch.first_offset..batch.last_offset.saturating_add(1), |_| delivery);
+        }
+    }
+
+    pub fn batches(&self) -> Vec<StateBatch> {
+        let batches = self.records.iter().map(|(offsets, delivery)| StateBatch {
+            first_offset: offsets.start,
+            last_offset: offsets.end - 1,
+            state: delivery.outcome as i8,
+            deliveries: delivery.count,
+        });
+        batches.collect()
+    }
+}

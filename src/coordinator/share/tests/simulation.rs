@@ -1,0 +1,325 @@
+//! Members, leaders and the coordinator of one share partition, in a random order of events: locks expire, sessions end, leaders and
+//! coordinators change, and writes and their answers are delayed, repeated or lost. Checks rule G4.
+//!
+//! `PROPTEST_CASES=100000 cargo test --lib share::tests::simulation` runs more of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+
+use super::*;
+
+const MEMBERS: u64 = 3;
+
+#[derive(Debug, Clone)]
+enum Event {
+    /// A batch after a gap.
+    Append {
+        gap: i64,
+        records: i64,
+        is_deliverable: bool,
+    },
+    Fetch {
+        member: u64,
+        wanted: i64,
+        completes_batches: bool,
+    },
+    /// One of the ranges that the member has received, with these types in turn; perhaps at the previous leader.
+    Acknowledge {
+        member: u64,
+        which: usize,
+        types: Vec<i8>,
+        at_previous: bool,
+    },
+    EndSession {
+        member: u64,
+    },
+    Wait {
+        ms: Millis,
+    },
+    /// One of the writes under way reaches the coordinator. It may do so again later.
+    Arrive {
+        which: usize,
+        is_answered: bool,
+        stays: bool,
+    },
+    LoseWrite {
+        which: usize,
+    },
+    /// The share partition is loaded again: by another leader, or by the same after a write that failed.
+    Load {
+        by_another: bool,
+    },
+    ChangeCoordinator,
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    use prop::bool::weighted;
+    let types = prop::collection::vec(
+        prop::sample::select(vec![ACCEPT, ACCEPT, RELEASE, RELEASE, REJECT, RENEW]),
+        1..4,
+    );
+    prop_oneof![
+        4 => (prop_oneof![4 => Just(0), 1 => 1..30_i64], 1..8_i64, weighted(0.85))
+            .prop_map(|(gap, records, is_deliverable)| Event::Append { gap, records, is_deliverable }),
+        8 => (0..MEMBERS, 1..12_i64, any::<bool>())
+            .prop_map(|(member, wanted, completes_batches)| Event::Fetch { member, wanted, completes_batches }),
+        10 => (0..MEMBERS, 0..9_usize, types, weighted(0.2))
+            .prop_map(|(member, which, types, at_previous)| Event::Acknowledge { member, which, types, at_previous }),
+        1 => (0..MEMBERS).prop_map(|member| Event::EndSession { member }),
+        2 => (1..20_000_i64).prop_map(|ms| Event::Wait { ms }),
+        8 => (0..9_usize, weighted(0.8), weighted(0.3))
+            .prop_map(|(which, is_answered, stays)| Event::Arrive { which, is_answered, stays }),
+        1 => (0..9_usize).prop_map(|which| Event::LoseWrite { which }),
+        2 => any::<bool>().prop_map(|by_another| Event::Load { by_another }),
+        1 => Just(Event::ChangeCoordinator),
+    ]
+}
+
+/// One load of the share partition.
+struct Leader {
+    epoch: i32,
+    core: SharePartition,
+    is_dropped: bool,
+    /// The version that is known to be stored.
+    stored: u64,
+    /// Records whose acceptance or rejection is answered when this version is stored.
+    waiting: Vec<(u64, Vec<i64>)>,
+    /// Who was given each record, and until when, as the members see it.
+    locks: BTreeMap<i64, (u64, Millis)>,
+}
+
+/// The progress of a leader at a version, on its way to the coordinator.
+#[derive(Clone)]
+struct Write {
+    leader: usize,
+    version: u64,
+    progress: Progress,
+}
+
+struct World {
+    rules: DeliveryRules,
+    now_ms: Millis,
+    log: Vec<LogBatch>,
+    store: Store,
+    /// The last one leads.
+    leaders: Vec<Leader>,
+    writes: Vec<Write>,
+    /// What each member has received and not acknowledged.
+    received: BTreeMap<u64, Vec<Range<i64>>>,
+    /// The highest delivery count of each record.
+    delivered: BTreeMap<i64, i16>,
+    /// Records that a member has asked to finish.
+    judged: BTreeSet<i64>,
+    /// Those for which it was told that it has.
+    confirmed: BTreeSet<i64>,
+}
+
+impl World {
+    fn new(deliveries_max: i16, locks_max: i64) -> Self {
+        let mut world = Self {
+            rules: DeliveryRules { deliveries_max, locks_max, ..rules() },
+            now_ms: 0,
+            log: Vec::new(),
+            store: Store::initialized(),
+            leaders: Vec::new(),
+            writes: Vec::new(),
+            received: BTreeMap::new(),
+            delivered: BTreeMap::new(),
+            judged: BTreeSet::new(),
+            confirmed: BTreeSet::new(),
+        };
+        world.load(true);
+        world
+    }
+
+    fn end(&self) -> i64 {
+        self.log.last().map_or(0, |batch| batch.offsets.end)
+    }
+
+    fn current(&self) -> usize {
+        self.leaders.len() - 1
+    }
+
+    fn happen(&mut self, event: Event) {
+        match event {
+            Event::Append { gap, records, is_deliverable } => {
+                let first = self.end() + gap;
+                self.log.push(LogBatch { offsets: first..first + records, is_deliverable });
+            }
+            Event::Fetch { member, wanted, completes_batches } => {
+                self.fetch(member, wanted, completes_batches)
+            }
+            Event::Acknowledge { member, which, types, at_previous } => {
+                let received = self.received.entry(member).or_default();
+                if let Some(which) = which.checked_rem(received.len()) {
+                    let offsets = received.remove(which);
+                    self.acknowledge(
+                        self.current().saturating_sub(at_previous.into()),
+                        member,
+                        offsets,
+                        &types,
+                    );
+                }
+            }
+            Event::EndSession { member } => {
+                let current = self.current();
+                self.step(current, member, SharePartition::release_all);
+                self.leaders[current].locks.retain(|_, (holder, _)| *holder != member);
+            }
+            Event::Wait { ms } => self.now_ms += ms,
+            Event::Arrive { which, is_answered, stays } => {
+                if let Some(which) = which.checked_rem(self.writes.len()) {
+                    let write = if stays { self.writes[which].clone() } else { self.writes.remove(which) };
+                    self.arrive(&write, is_answered);
+                }
+            }
+            Event::LoseWrite { which } => {
+                drop(which.checked_rem(self.writes.len()).map(|which| self.writes.remove(which)))
+            }
+            Event::Load { by_another } => self.load(by_another),
+            Event::ChangeCoordinator => self.store.reload(),
+        }
+    }
+
+    fn load(&mut self, by_another: bool) {
+        let epoch = self.leaders.last().map_or(0, |leader| leader.epoch) + i32::from(by_another);
+        // A leader that is replaced does not know it.
+        self.leaders
+            .iter_mut()
+            .filter(|leader| leader.epoch == epoch)
+            .for_each(|leader| leader.is_dropped = true);
+        let core = SharePartition::new(self.store.load(epoch));
+        self.leaders.push(Leader {
+            epoch,
+            core,
+            is_dropped: false,
+            stored: 0,
+            waiting: Vec::new(),
+            locks: BTreeMap::new(),
+        });
+    }
+
+    /// Takes a step, and sends a write if it needs one.
+    fn step<T>(
+        &mut self,
+        leader: usize,
+        member: u64,
+        take: impl FnOnce(&mut SharePartition, &Step) -> T,
+    ) -> T {
+        let core = &mut self.leaders[leader].core;
+        let before = core.version();
+        let taken = take(core, &Step { holder: Holder(member), now_ms: self.now_ms, rules: self.rules });
+        if core.version() != before {
+            self.writes.push(Write { leader, version: core.version(), progress: core.progress().clone() });
+        }
+        taken
+    }
+
+    fn fetch(&mut self, member: u64, wanted: i64, completes_batches: bool) {
+        let (current, log) = (self.current(), self.log.clone());
+        let acquisition = Acquisition::new(wanted, completes_batches, 4);
+        let acquired = self.step(current, member, |core, step| fetch(core, step, &log, acquisition));
+        let leader = &mut self.leaders[current];
+        let mut count = 0;
+        for AcquiredRecords { first_offset, last_offset, deliveries } in acquired {
+            assert!(deliveries <= self.rules.deliveries_max);
+            for offset in first_offset..=last_offset {
+                assert!(!self.confirmed.contains(&offset), "{offset} is delivered after its acknowledgement");
+                assert!(log.iter().any(|batch| batch.is_deliverable && batch.offsets.contains(&offset)));
+                let before =
+                    leader.locks.insert(offset, (member, self.now_ms + Millis::from(self.rules.lock_ms)));
+                assert!(
+                    before.is_none_or(|(_, until_ms)| until_ms <= self.now_ms),
+                    "{offset} has two holders"
+                );
+                let most = self.delivered.entry(offset).or_default();
+                assert!(deliveries <= *most + 1, "a delivery of {offset} is counted twice");
+                *most = deliveries.max(*most);
+                count += 1;
+            }
+            self.received.entry(member).or_default().push(first_offset..last_offset + 1);
+        }
+        assert!(completes_batches || count <= wanted, "{count} records exceed the limit of {wanted}");
+    }
+
+    fn acknowledge(&mut self, at: usize, member: u64, offsets: Range<i64>, types: &[i8]) {
+        let each: Vec<(i64, i8)> = offsets.clone().zip(types.iter().copied().cycle()).collect();
+        let types: Vec<i8> = each.iter().map(|(_, kind)| *kind).collect();
+        let version = self.leaders[at].core.version();
+        if self.step(at, member, |core, step| acknowledge(core, step, offsets, &types)) != ErrorCode::None {
+            return;
+        }
+        let leader = &mut self.leaders[at];
+        let mut finished = Vec::new();
+        for (offset, kind) in each {
+            leader.locks.remove(&offset);
+            match kind {
+                RENEW => {
+                    leader.locks.insert(offset, (member, self.now_ms + Millis::from(self.rules.lock_ms)));
+                    self.received.entry(member).or_default().push(offset..offset + 1);
+                }
+                ACCEPT | REJECT => finished.push(offset),
+                _ => {}
+            }
+        }
+        self.judged.extend(&finished);
+        if leader.core.version() == version {
+            self.confirmed.extend(finished);
+        } else {
+            leader.waiting.push((leader.core.version(), finished));
+        }
+    }
+
+    fn arrive(&mut self, write: &Write, is_answered: bool) {
+        let leader = &mut self.leaders[write.leader];
+        if self.store.write(leader.epoch, &write.progress) == ErrorCode::None
+            && is_answered
+            && !leader.is_dropped
+        {
+            leader.stored = leader.stored.max(write.version);
+            let answered = leader.waiting.extract_if(.., |(version, _)| *version <= leader.stored);
+            self.confirmed.extend(answered.flat_map(|(_, finished)| finished));
+        }
+    }
+
+    /// The faults end, and one member accepts everything. Then every record has had its deliveries.
+    fn finish(&mut self) {
+        self.log.push(records(self.end()..self.end() + 1));
+        self.received.clear();
+        self.load(true);
+        let current = self.current();
+        while self.leaders[current].core.progress().start() < self.end() {
+            let before = self.leaders[current].core.progress().clone();
+            self.fetch(0, 5, true);
+            for offsets in self.received.remove(&0).unwrap_or_default() {
+                self.acknowledge(current, 0, offsets, &[ACCEPT]);
+            }
+            assert_ne!(self.leaders[current].core.progress(), &before, "the group is stuck");
+        }
+        for offset in
+            self.log.iter().filter(|batch| batch.is_deliverable).flat_map(|batch| batch.offsets.clone())
+        {
+            let has_reached_limit = self.delivered.get(&offset) == Some(&self.rules.deliveries_max);
+            assert!(self.judged.contains(&offset) || has_reached_limit, "{offset} is lost");
+        }
+        for write in std::mem::take(&mut self.writes).iter().rev() {
+            self.arrive(write, true);
+        }
+        self.store.reload();
+        assert_eq!(self.store.load(i32::MAX), Progress::at(self.end()));
+    }
+}
+
+proptest! {
+    #[test]
+    fn accepted_records_are_never_delivered_again_and_all_others_are(
+        deliveries_max in 2..7_i16,
+        locks_max in 1..40_i64,
+        events in prop::collection::vec(event(), 0..300),
+    ) {
+        let mut world = World::new(deliveries_max, locks_max);
+        events.into_iter().for_each(|event| world.happen(event));
+        world.finish();
+    }
+}

@@ -1,0 +1,154 @@
+//! ShareFetch (key 78) and ShareAcknowledge (key 79), v1-2. A member of a share group acquires records, and acknowledges them.
+//!
+//! - v2: a strict limit of records (KIP-1206), and locks that are renewed (KIP-1222).
+//! - A fetch may carry acknowledgements. Its records are slices of mapped segments, and count for the quota of consumers.
+//! - The member needs the right to read the group and each topic.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::protocol::Request;
+
+use super::access::{Access, Operation};
+use super::endpoint::{AsyncApi, RawApi, RequestContext, Versions, count_errors, decode, handled};
+use super::fetch::max_wait;
+use super::produce::node_endpoints;
+use super::quotas;
+use super::reply::{CloseReason, Reply, Response};
+use super::wire_groups::check_share_groups;
+use crate::broker::errors::Refusal;
+use crate::broker::share::request::{Answered, Limits, ShareRequest};
+use crate::protocol::error::ErrorCode;
+use crate::protocol::fetch_body::NodeEndpoint;
+use crate::protocol::share_fetch::{
+    Acknowledged, OPENS, ShareAcknowledge, ShareAcknowledgeResponse, ShareFetch, ShareFetchResponse,
+};
+use crate::protocol::share_state::by_topic;
+use crate::types::quota::Quota;
+use crate::types::{BrokerId, MaybeFuture};
+
+/// The length of a UUID, as in Kafka.
+const MEMBER_BYTES_MAX: usize = 36;
+
+impl RawApi for ShareFetch {
+    const KEY: i16 = <Self as Request>::KEY;
+    const VERSIONS: Versions = 1..=2;
+
+    fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
+        let size_bytes = body.len();
+        let request: Self = decode(&context, body)?;
+        let bytes_max =
+            context.broker.broker_config().fetch_max_bytes.min(context.bytes_at_once(Quota::ConsumerBytes));
+        let limits = Limits {
+            max_wait: max_wait(request.max_wait_ms, size_bytes),
+            max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
+        };
+        let fetch = |context, access| {
+            MaybeFuture::Pending(Box::pin(
+                async move { share(&context, &access, &request, Some(limits)).await },
+            ))
+        };
+        Ok(handled(context, <Self as Request>::KEY, fetch, |context, answered, pause| {
+            Ok(respond(context, answered, pause))
+        }))
+    }
+}
+
+impl AsyncApi for ShareAcknowledge {
+    const VERSIONS: Versions = 1..=2;
+
+    async fn handle(self, context: RequestContext, access: Access) -> ShareAcknowledgeResponse {
+        let Self { group, member, session_epoch, renews, topics } = self;
+        let request = ShareFetch { group, member, session_epoch, renews, topics, ..ShareFetch::default() };
+        let answered = match share(&context, &access, &request, None).await {
+            Ok(answered) => answered,
+            Err(Refusal { code, message }) => {
+                return ShareAcknowledgeResponse {
+                    message: Some(message),
+                    ..ShareAcknowledgeResponse::with_error(code)
+                };
+            }
+        };
+        let node_endpoints = leaders(&context, &answered);
+        let partitions = answered.partitions.into_iter().map(|((topic, index), one)| {
+            let (error, message, current_leader) =
+                (one.acknowledge_error, one.acknowledge_message, one.current_leader);
+            (topic, Acknowledged { index, error, message, current_leader })
+        });
+        ShareAcknowledgeResponse {
+            lock_ms: answered.lock_ms,
+            topics: by_topic(partitions),
+            node_endpoints,
+            ..Default::default()
+        }
+    }
+}
+
+/// Checks and runs a fetch, or without `limits` its acknowledgements alone.
+async fn share(
+    context: &RequestContext,
+    access: &Access,
+    request: &ShareFetch,
+    limits: Option<Limits>,
+) -> Result<Answered, Refusal> {
+    check_share_groups(context)?;
+    let group = request.group.clone().filter(|group| !group.is_empty());
+    let group = group.ok_or_else(|| Refusal::invalid("the request has no group id"))?;
+    access.group(Operation::Read, &group)?;
+    let member = request.member.clone().filter(|member| (1..=MEMBER_BYTES_MAX).contains(&member.len()));
+    let member =
+        member.ok_or_else(|| Refusal::invalid(format!("a member id has 1 to {MEMBER_BYTES_MAX} bytes")))?;
+    check(request, limits.is_some())?;
+    let rights = context.rights();
+    let connection = &context.connection.share_sessions;
+    let answered = context
+        .broker
+        .share(ShareRequest { id: (group, member), request, limits, rights: rights.as_ref(), connection })
+        .await;
+    let api = if limits.is_some() { "ShareFetch" } else { "ShareAcknowledge" };
+    rights.iter().for_each(|rights| context.log_denied(api, rights));
+    Ok(answered?)
+}
+
+fn check(request: &ShareFetch, fetches: bool) -> Result<(), Refusal> {
+    let mut partitions = request.topics.iter().flat_map(|(_, partitions)| partitions);
+    let asked = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
+    if request.session_epoch == OPENS && !fetches {
+        Err(Refusal::new(ErrorCode::InvalidShareSessionEpoch, "only a fetch opens a session"))
+    } else if request.session_epoch == OPENS && partitions.any(|partition| !partition.batches.is_empty()) {
+        Err(Refusal::invalid("a new session has nothing to acknowledge"))
+    } else if request.renews && fetches && asked != [0; 4] {
+        Err(Refusal::invalid("a fetch that renews locks must ask for no records, and not wait"))
+    } else {
+        Ok(())
+    }
+}
+
+/// The addresses of the other leaders that the partitions name.
+fn leaders(context: &RequestContext, answered: &Answered) -> Vec<NodeEndpoint> {
+    let leaders = answered.partitions.values().map(|partition| partition.current_leader.leader_id);
+    node_endpoints(context, &leaders.filter(|id| *id >= 0).map(BrokerId).collect::<Vec<_>>())
+}
+
+/// The client pauses for at least `pause`.
+fn respond(context: &RequestContext, answered: Result<Answered, Refusal>, mut pause: Duration) -> Response {
+    let mut body = match answered {
+        Ok(answered) => {
+            pause = pause.max(context.count_bytes(Quota::ConsumerBytes, answered.size_bytes));
+            ShareFetchResponse {
+                lock_ms: answered.lock_ms,
+                node_endpoints: leaders(context, &answered),
+                topics: by_topic(
+                    answered.partitions.into_iter().map(|((topic, _), partition)| (topic, partition)),
+                ),
+                ..ShareFetchResponse::default()
+            }
+        }
+        Err(Refusal { code, message }) => {
+            ShareFetchResponse { message: Some(message), ..ShareFetchResponse::with_error(code) }
+        }
+    };
+    body.throttle_time_ms = quotas::millis(pause);
+    count_errors(<ShareFetch as Request>::KEY, &body);
+    Response { chunks: body.encode_frame(context.version, context.correlation_id), pause, then_close: None }
+}

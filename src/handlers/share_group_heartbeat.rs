@@ -1,0 +1,29 @@
+//! ShareGroupHeartbeat (key 76), v1. Members of a share group use this one request to join, stay in the group and leave.
+
+use super::access::{Access, Operation};
+use super::endpoint::{Api, RequestContext, Versions};
+use super::wire_groups::{ask_coordinator, check_share_groups, client_host, client_id};
+use crate::protocol::consumer_group::ConsumerGroupHeartbeatResponse;
+use crate::protocol::share_group::ShareGroupHeartbeat;
+use crate::types::MaybeFuture;
+
+impl Api for ShareGroupHeartbeat {
+    const VERSIONS: Versions = 1..=1;
+
+    fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
+        if let Err(refusal) = check_share_groups(&context) {
+            let refused = Self::Response::with_error(refusal.code);
+            return MaybeFuture::Ready(ConsumerGroupHeartbeatResponse {
+                message: Some(refusal.message),
+                ..refused
+            });
+        }
+        let mut topics = self.topic_names.iter().flatten();
+        let sees_topics = topics.try_for_each(|topic| access.topic(Operation::Describe, topic));
+        let allowed = access.group(Operation::Read, &self.group).and(sees_topics);
+        self.client_id = client_id(&context);
+        self.client_host = client_host(&context);
+        let group = self.group.clone();
+        ask_coordinator(&context, allowed, &group, self, Self::Response::with_error)
+    }
+}

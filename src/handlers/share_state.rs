@@ -1,0 +1,87 @@
+//! InitializeShareGroupState (key 83), v0; ReadShareGroupState (84), v0; WriteShareGroupState (85), v0-1; DeleteShareGroupState (86), v0;
+//! ReadShareGroupStateSummary (87), v0-1. Brokers send them to the share coordinator, so quotas do not hold for them.
+//!
+//! v1 contains the number of finished records (KIP-1226). The coordinator counts them itself.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use kafka_protocol::protocol::Request;
+
+use super::access::{Access, Operation};
+use super::endpoint::{RawApi, RequestContext, Versions, decode, encode};
+use super::reply::{CloseReason, Reply};
+use super::wire::keep_first;
+use crate::broker::share::state::StateQuestion;
+use crate::protocol::apis;
+use crate::protocol::share_state::{
+    ByTopic, DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState,
+    ReadShareGroupStateSummary, WriteShareGroupState,
+};
+
+impl RawApi for InitializeShareGroupState {
+    const KEY: i16 = <Self as Request>::KEY;
+    const VERSIONS: Versions = 0..=0;
+
+    fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
+        decode(&context, body).map(|Self { group, topics }| answer(context, group, topics))
+    }
+}
+
+impl RawApi for ReadShareGroupState {
+    const KEY: i16 = <Self as Request>::KEY;
+    const VERSIONS: Versions = 0..=0;
+
+    fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
+        decode(&context, body).map(|Self { group, topics }| answer(context, group, topics))
+    }
+}
+
+impl RawApi for WriteShareGroupState {
+    const KEY: i16 = <Self as Request>::KEY;
+    const VERSIONS: Versions = 0..=1;
+
+    fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
+        decode(&context, body).map(|Self { group, topics }| answer(context, group, topics))
+    }
+}
+
+impl RawApi for DeleteShareGroupState {
+    const KEY: i16 = <Self as Request>::KEY;
+    const VERSIONS: Versions = 0..=0;
+
+    fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
+        decode(&context, body).map(|Self { group, topics }| answer(context, group, topics))
+    }
+}
+
+impl RawApi for ReadShareGroupStateSummary {
+    const KEY: i16 = <Self as Request>::KEY;
+    const VERSIONS: Versions = 0..=1;
+
+    fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
+        decode(&context, body).map(|Self { group, topics }| answer(context, group, topics))
+    }
+}
+
+fn answer<Q: StateQuestion>(context: RequestContext, group: Arc<str>, mut topics: ByTopic<Q>) -> Reply {
+    let allowed = Access::new(&context, apis::name(Q::Request::KEY)).cluster(Operation::ClusterAction);
+    keep_first(&mut topics, |(topic, _)| *topic);
+    Reply::Pending(Box::pin(async move {
+        let mut answered = Vec::new();
+        for (topic, mut questions) in topics {
+            keep_first(&mut questions, Q::index);
+            let answers = match allowed {
+                Ok(()) => {
+                    let asked: Vec<_> =
+                        questions.iter().map(|one| one.ask(context.broker.shares(), &group, topic)).collect();
+                    join_all(asked).await
+                }
+                Err(error) => questions.iter().map(|one| one.refused(error)).collect(),
+            };
+            answered.push((topic, answers));
+        }
+        encode::<Q::Request>(&context, &Q::response(answered)).map(Into::into)
+    }))
+}

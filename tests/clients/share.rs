@@ -1,0 +1,97 @@
+//! Share groups with real clients and Apache Kafka's tools, and Kafka's answers beside those of ketcd.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::broker::Broker;
+use crate::family::{Family, peers};
+use crate::kafka_tools::{Tools, assert_contains};
+use crate::share_workers::Worker;
+use crate::skip::skip;
+
+pub const SHARE_GROUPS: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
+
+/// What `ShareAnswers.java` prints with Apache Kafka. `KETCD_TEST_BROKER=tests/setup/kafka-node.sh KETCD_BLESS=1` writes it.
+const KAFKAS_ANSWERS: &str = "tests/fixtures/golden/kafka-4.3.1/share_answers.txt";
+
+fn start() -> Broker {
+    let settings = [
+        "share.coordinator.state.topic.replication.factor=1",
+        "share.coordinator.state.topic.min.isr=1",
+        "share.coordinator.state.topic.num.partitions=1",
+        "group.share.min.record.lock.duration.ms=1000",
+        "group.share.assignment.interval.ms=0",
+    ];
+    Broker::start_with(&settings.map(|setting| ["--set", setting]).concat())
+}
+
+/// Whether a line of a tool's table has these words.
+pub fn has_row(table: &str, words: &[&str]) -> bool {
+    table.lines().any(|line| line.split_whitespace().eq(words.iter().copied()))
+}
+
+#[test]
+fn answers_are_those_of_kafka() {
+    if let Some(why) = Family::Java.missing() {
+        return skip(&why);
+    }
+    let broker = start();
+    let classes = format!("{0}/java/classes:{0}/java/lib/*", peers().display());
+    let arguments =
+        ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", &classes, "ShareAnswers", &broker.bootstrap()];
+    let output = Command::new("java").args(arguments).output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
+    let answers: Vec<&str> = printed.lines().filter_map(|line| line.split(" # ").next()).collect();
+    if std::env::var_os("KETCD_BLESS").is_some() && std::env::var_os("KETCD_TEST_BROKER").is_some() {
+        std::fs::write(KAFKAS_ANSWERS, answers.join("\n") + "\n").unwrap();
+    }
+    let kafkas = std::fs::read_to_string(KAFKAS_ANSWERS).unwrap();
+    let different: Vec<_> =
+        answers.iter().zip(kafkas.lines()).filter(|(ours, kafkas)| *ours != kafkas).collect();
+    assert!(different.is_empty() && answers.len() == kafkas.lines().count(), "(here, Kafka): {different:#?}");
+}
+
+#[test]
+fn two_client_libraries_share_one_partition_and_kafkas_tool_manages_their_group() {
+    let broker = start();
+    let Some(mut tools) = Tools::on(broker.bootstrap()) else { return };
+    let mut run = |tool: &str, arguments: &str| {
+        tools.run(tool, &format!("--bootstrap-server @ {arguments}").split(' ').collect::<Vec<_>>())
+    };
+    run("TopicCommand", "--create --topic jobs --partitions 1");
+    run(SHARE_GROUPS, "--group workers --topic jobs --reset-offsets --to-earliest --execute");
+    let workers = match Worker::both(&peers(), &broker.bootstrap(), ["workers"; 2], "jobs") {
+        Ok(workers) => workers,
+        Err(why) => return skip(&why),
+    };
+    let (deadline, mut records) = (Instant::now() + Duration::from_secs(90), 0);
+    let done = |worker: &Worker| worker.seen.lock().done.len();
+    while workers.iter().any(|worker| done(worker) == 0) {
+        assert!(Instant::now() < deadline, "a worker gets nothing");
+        run("ProducerPerformance", "--topic jobs --num-records 100 --record-size 10 --throughput 500");
+        records += 100;
+    }
+    while workers.iter().map(done).sum::<usize>() < records {
+        assert!(Instant::now() < deadline, "records are left");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert_eq!(
+        run(SHARE_GROUPS, "--describe --group workers --members --verbose").matches("jobs:0").count(),
+        2
+    );
+    let seen = workers.map(Worker::stop);
+    for offset in (0..).take(records) {
+        let mut counts: Vec<i16> =
+            seen.iter().filter_map(|seen| seen.got.get(&(0, offset))).flatten().copied().collect();
+        counts.sort_unstable();
+        assert_eq!(counts, if offset % 10 == 3 { &[1, 2][..] } else { &[1] }, "offset {offset}");
+    }
+
+    assert!(has_row(&run(SHARE_GROUPS, "--list --state"), &["workers", "Empty"]));
+    run(SHARE_GROUPS, "--group workers --topic jobs --reset-offsets --to-earliest --execute");
+    let described = run(SHARE_GROUPS, "--describe --group workers");
+    assert!(has_row(&described, &["workers", "jobs", "0", "0", &records.to_string()]), "{described}");
+    assert_contains(&run(SHARE_GROUPS, "--delete-offsets --group workers --topic jobs"), &["Successful"]);
+    assert_contains(&run(SHARE_GROUPS, "--delete --group workers"), &["successful"]);
+}
