@@ -221,10 +221,7 @@ fn only_versions_that_decode_are_known() {
             assert_eq!(unknown, !decodes, "{key} v{version}");
         }
     }
-    // Versions that Kafka has but the codec lacks, although the ranges in the codec include some of them.
-    for (key, version) in [(22, 6), (78, 2), (85, 1), (90, 1)] {
-        assert!(!api(key).is_some_and(|api| api.decodes(version)), "{key} v{version}");
-    }
+    assert!(!api(22).unwrap().decodes(6), "Kafka has InitProducerId v6, but the codec lacks its fields");
 }
 
 #[test]

@@ -13,6 +13,7 @@ use super::strays::{StraySearch, TOPIC_ID_CONFIG};
 use crate::config::validate_topic_configs;
 use crate::controller::placement::{self, Candidate};
 use crate::coordinator::group::OFFSETS_TOPIC;
+use crate::coordinator::{share, transaction};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::metadata::{Metadata, MetadataError, NewTopic};
 use crate::protocol::error::ErrorCode;
@@ -316,7 +317,7 @@ fn check_count(partitions: i32) -> Result<(), Refusal> {
 
 /// Whether the cluster stores its own state in this topic (`Topic.INTERNAL_TOPICS`).
 pub fn is_internal(name: &str) -> bool {
-    matches!(name, OFFSETS_TOPIC | "__transaction_state" | "__share_group_state")
+    matches!(name, OFFSETS_TOPIC | transaction::STATE_TOPIC | share::STATE_TOPIC)
 }
 
 /// The brokers that may get new replicas: the willing ones, or all if those are too few. Never one that stops or is cordoned.

@@ -10,12 +10,13 @@ use tracing::{debug, info, warn};
 
 use super::Broker;
 use crate::coordinator::group::OFFSETS_TOPIC;
+use crate::coordinator::group::command::{GroupKind, Name};
 use crate::coordinator::runtime::AnyCoordinator as _;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::protocol::peer::{Peer, PeerError};
 use crate::replication::{Partition, Stage, Withdrawal};
-use crate::types::{Offset, TopicPartition};
+use crate::types::Offset;
 
 /// Pause before a partition is checked again whose change was rejected or has an unknown outcome.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -53,7 +54,7 @@ pub(super) fn repair(broker: &Arc<Broker>, partitions: &[Arc<Partition>], tasks:
             let record = broker.image().partition(partition.topic_id(), partition.name().partition).cloned();
             let is_single = record.is_some_and(|record| record.replicas.len() == 1);
             let skip_to = if stage == Stage::LastCopy && is_single {
-                Some(largest_committed(&broker, partition.name()).await)
+                Some(largest_committed(&broker, &partition).await)
             } else {
                 None
             };
@@ -80,8 +81,9 @@ pub(super) fn repair(broker: &Arc<Broker>, partitions: &[Arc<Partition>], tasks:
     }
 }
 
-/// Returns the largest offset that a group committed for a partition: the log reached at least that far.
-async fn largest_committed(broker: &Broker, partition: &TopicPartition) -> Offset {
+/// Returns the largest offset that a group committed for a partition, or that a share group has reached: the log reached at least that far.
+async fn largest_committed(broker: &Broker, replica: &Partition) -> Offset {
+    let partition = replica.name();
     // Wait for the roles of the current image, so that the partitions of the offsets topic are known.
     let _ = broker.wait_until_applied(broker.image().revision, GROUPS_TIMEOUT).await;
     let (topic, index) = (partition.topic.as_str(), partition.partition);
@@ -94,12 +96,13 @@ async fn largest_committed(broker: &Broker, partition: &TopicPartition) -> Offse
         }
     };
     let mut is_complete = tokio::time::timeout(GROUPS_TIMEOUT, loaded).await.is_ok();
-    let mut largest = 0;
+    let (mut largest, mut share_groups) = (0, Vec::new());
     let image = broker.image();
     broker.groups().look(|shard| {
         let all = shard.offsets().iter(&image);
         let of_this = all.filter(|(_, name, at, _)| ***name == *topic && *at == index);
         largest = of_this.map(|(.., offset)| offset).fold(largest, i64::max);
+        share_groups.extend(shard.listed().filter(|it| it.kind == GroupKind::Share).map(|it| it.group));
     });
     let peers = broker.connect_to_others(CLIENT_ID).await;
     let answers = join_all(peers.into_iter().map(|(_, peer)| async move {
@@ -108,7 +111,17 @@ async fn largest_committed(broker: &Broker, partition: &TopicPartition) -> Offse
     }));
     for answer in answers.await {
         is_complete &= answer.is_some();
-        largest = largest.max(answer.unwrap_or_default());
+        let (offset, groups) = answer.unwrap_or_default();
+        largest = largest.max(offset);
+        share_groups.extend(groups);
+    }
+    let reached = share_groups
+        .iter()
+        .map(|group| tokio::time::timeout(GROUPS_TIMEOUT, broker.share_progress_end(group, replica)));
+    for end in join_all(reached.collect::<Vec<_>>()).await {
+        let end = end.ok().flatten();
+        is_complete &= end.is_some();
+        largest = largest.max(end.unwrap_or_default());
     }
     if !is_complete {
         warn!(%partition, "committed offsets of some groups are unknown: new records may get offsets that were already consumed");
@@ -116,11 +129,15 @@ async fn largest_committed(broker: &Broker, partition: &TopicPartition) -> Offse
     Offset::new(largest).unwrap_or_default()
 }
 
-/// Returns the largest committed offset once the coordinator has loaded its groups.
-async fn committed_there(mut coordinator: Peer, topic: &str, partition: i32) -> Result<i64, PeerError> {
+/// Returns the largest committed offset and the share groups, once the coordinator has loaded its groups.
+async fn committed_there(
+    mut coordinator: Peer,
+    topic: &str,
+    partition: i32,
+) -> Result<(i64, Vec<Name>), PeerError> {
     loop {
         if let Some(offset) = coordinator.largest_committed(topic, partition).await? {
-            return Ok(offset);
+            return Ok((offset, coordinator.share_groups().await?));
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }

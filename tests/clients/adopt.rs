@@ -158,7 +158,10 @@ fn fill_with_tools(bootstrap: String) {
 fn state_by_tools(bootstrap: String) -> Vec<String> {
     let mut tools = Tools::on(bootstrap).expect("installed");
     let server = ["--bootstrap-server", "@"];
-    let mut printed = vec![tools.run("GetOffsetShell", &server)];
+    let ends = tools.run("GetOffsetShell", &server);
+    // There, ketcd appends a snapshot for Kafka's updates.
+    let mut printed: Vec<String> =
+        ends.lines().filter(|line| !line.starts_with("__share_group_state")).map(str::to_owned).collect();
     for (entity, _) in DYNAMIC {
         printed
             .push(tools.run("kafka.admin.ConfigCommand", &[&server[..], entity, &["--describe"]].concat()));

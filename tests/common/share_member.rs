@@ -158,9 +158,15 @@ impl ShareMember {
         acquired(&self.fetch_with(|_| ()).await)
     }
 
-    /// Fetches, and waits for records longer than a test may take.
+    /// Fetches, and waits for records longer than a test may take: only they can wake it. A broker that has just started may answer
+    /// with errors first.
     pub async fn wait(&mut self) -> Vec<(Range<i64>, i16)> {
-        acquired(&self.fetch_with(|request| request.max_wait_ms = 300_000).await)
+        loop {
+            let answer = self.fetch_with(|request| request.max_wait_ms = 300_000).await;
+            if answer.topics.iter().flat_map(|(_, partitions)| partitions).all(|it| !it.error.retriable()) {
+                return acquired(&answer);
+            }
+        }
     }
 
     pub async fn acknowledge(&mut self, offsets: Range<i64>, kind: i8) -> ErrorCode {

@@ -12,6 +12,8 @@
 mod disk;
 #[path = "../common/etcd.rs"]
 mod etcd;
+#[path = "../common/share_member.rs"]
+mod share_member;
 #[path = "../common/skip.rs"]
 mod skip;
 

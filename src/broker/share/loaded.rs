@@ -11,10 +11,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tracing::{debug, info};
 
-use super::sessions::Held;
+use super::read::Source;
+use super::sessions::{Held, Session};
 use super::state::StateQuestion;
 use crate::broker::Broker;
 use crate::broker::fetch::{FetchError, find};
+use crate::broker::partitions::PartitionId;
 use crate::config::{DeliveryRules, OffsetReset};
 use crate::coordinator::share::ShareKey;
 use crate::coordinator::share::partition::{Acquisition, SharePartition, Step};
@@ -24,7 +26,7 @@ use crate::protocol::share_state::{NO_START, ReadState, SummarizeState, WriteSta
 use crate::replication::watch::{Readable, TopicKey, Watches};
 use crate::replication::{Partition, PartitionError};
 use crate::telemetry::events;
-use crate::types::{LeaderEpoch, TopicId};
+use crate::types::LeaderEpoch;
 
 /// How long a request waits for a share partition. Its other partitions wait too.
 const LOADS_WITHIN: Duration = Duration::from_secs(2);
@@ -50,37 +52,37 @@ pub(super) struct Loaded {
     pub watches: Watches,
 }
 
-/// The versions of share partitions of one group that must be stored before a request is answered.
-#[derive(Default)]
-pub(super) struct Unstored(BTreeMap<(TopicId, i32), (Arc<Loaded>, u64)>);
+/// Steps of one session at one time. They are stored together, before the request is answered.
+pub(super) struct Steps {
+    pub step: Step,
+    /// The share partitions that they have changed, with the version to store.
+    changed: BTreeMap<PartitionId, (Arc<Loaded>, u64)>,
+}
+
+impl Steps {
+    /// Lets the locks of a share partition expire, and takes a step in it.
+    pub fn take<T>(&mut self, loaded: &Arc<Loaded>, take: impl FnOnce(&mut SharePartition, &Step) -> T) -> T {
+        let step = &self.step;
+        let next = |core: &SharePartition| core.next_to_read(step, &Acquisition::new(1, false, 1));
+        let mut core = loaded.core.lock();
+        let (version, next_before) = (core.version(), next(&core));
+        if let expired @ 1.. = core.expire(step) {
+            events::SHARE_RECORDS_EXPIRED.add(expired as f64);
+        }
+        let taken = take(&mut core, step);
+        if core.version() != version {
+            self.changed.insert((loaded.key.topic, loaded.key.index), (Arc::clone(loaded), core.version()));
+            if next(&core) != next_before {
+                loaded.watches.grew(Readable::Committed, 1);
+            }
+        }
+        taken
+    }
+}
 
 impl Loaded {
     pub fn look<T>(&self, look: impl FnOnce(&SharePartition) -> T) -> T {
         look(&self.core.lock())
-    }
-
-    /// Lets locks expire, and takes a step.
-    pub fn step<T>(
-        self: &Arc<Self>,
-        step: &Step,
-        unstored: &mut Unstored,
-        take: impl FnOnce(&mut SharePartition) -> T,
-    ) -> T {
-        let next = |core: &SharePartition| core.next_to_read(step, &Acquisition::new(1, false, 1));
-        let mut core = self.core.lock();
-        let (version, next_before) = (core.version(), next(&core));
-        let expired = core.expire(step);
-        let taken = take(&mut core);
-        if core.version() != version {
-            unstored.0.insert((self.key.topic, self.key.index), (Arc::clone(self), core.version()));
-            if next(&core) != next_before {
-                self.watches.grew(Readable::Committed, 1);
-            }
-        }
-        if expired > 0 {
-            events::SHARE_RECORDS_EXPIRED.add(expired as f64);
-        }
-        taken
     }
 
     fn has_stored(&self, version: u64) -> bool {
@@ -112,12 +114,19 @@ impl Loaded {
 }
 
 impl Broker {
+    /// The rules of a group, now.
+    pub(super) fn delivery_rules(&self, group: &str) -> DeliveryRules {
+        self.broker_config().groups.share.delivery_rules(self.image().group_config(group))
+    }
+
+    /// Begins steps of a session, now.
+    pub(super) fn steps_of(&self, session: &Session) -> Steps {
+        let (now_ms, rules) = (self.clock.elapsed_ms(), self.delivery_rules(&session.group));
+        Steps { step: Step { holder: session.holder, now_ms, rules }, changed: BTreeMap::new() }
+    }
+
     /// The partition, if this broker leads it, and its share partition.
-    pub(super) async fn load_share_partition(
-        &self,
-        held: &Held,
-        rules: &DeliveryRules,
-    ) -> Result<(Arc<Partition>, Arc<Loaded>), FetchError> {
+    pub(super) async fn load_share_partition(&self, held: &Held) -> Result<Source, FetchError> {
         let deadline = tokio::time::Instant::now() + LOADS_WITHIN;
         let load = async {
             let mut slot = held.slot.lock().await;
@@ -127,22 +136,22 @@ impl Broker {
             if let Some(loaded) = slot.clone() {
                 let is_usable = loaded.leader_epoch == epoch && !loaded.is_dropped();
                 if is_usable && (held.is_checked() || self.is_current(&loaded).await?) {
-                    return Ok((partition, loaded));
+                    return Ok(Source { partition, loaded });
                 }
                 loaded.set_dropped();
             }
-            let loaded = self.read_share_state(&held.key, &partition, epoch, rules).await?;
-            Ok((partition, Arc::clone(slot.insert(loaded))))
+            let loaded = self.read_share_state(&held.key, &partition, epoch).await?;
+            Ok(Source { partition, loaded: Arc::clone(slot.insert(loaded)) })
         };
         let loaded = tokio::time::timeout_at(deadline, load).await.unwrap_or_else(|_| Err(NO_STATE.into()));
         loaded.inspect(|_| held.set_checked())
     }
 
-    /// Stores share partitions, and returns those for which that has failed (rule G4).
-    pub(super) async fn store_share_partitions(&self, unstored: Unstored) -> Vec<(TopicId, i32)> {
+    /// Stores what the steps have changed, and returns the partitions for which that has failed (rule G4).
+    pub(super) async fn store_steps(&self, steps: Steps) -> Vec<PartitionId> {
         let (mut due, mut writes) = (Vec::new(), Vec::new());
         // ORDER: every request locks in the order of the keys.
-        for (loaded, version) in unstored.0.values() {
+        for (loaded, version) in steps.changed.values() {
             let writing = loaded.writing.lock().await;
             if !loaded.has_stored(*version) && !loaded.is_dropped() {
                 let (version, write) = loaded.to_write();
@@ -163,7 +172,7 @@ impl Broker {
                 }
             }
         }
-        let failed = unstored.0.iter().filter(|(_, (loaded, version))| !loaded.has_stored(*version));
+        let failed = steps.changed.iter().filter(|(_, (loaded, version))| !loaded.has_stored(*version));
         failed.map(|(partition, _)| *partition).collect()
     }
 
@@ -179,14 +188,14 @@ impl Broker {
         key: &ShareKey,
         partition: &Partition,
         leader_epoch: LeaderEpoch,
-        rules: &DeliveryRules,
     ) -> Result<Arc<Loaded>, FetchError> {
         let state =
             self.ask_about(key, ReadState { index: key.index, leader_epoch: leader_epoch.get() }).await?;
         let mut progress = Progress::of(state.start_offset, &state.batches);
         let begins = progress.start() == NO_START;
         if begins {
-            progress.skip_to(self.first_offset(partition, rules.offset_reset).await?);
+            progress
+                .skip_to(self.first_offset(partition, self.delivery_rules(&key.group).offset_reset).await?);
         }
         let loaded = Loaded {
             key: key.clone(),

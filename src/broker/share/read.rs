@@ -1,13 +1,12 @@
 //! Reads the log for a share partition, and acquires what it finds. The records are not copied.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::loaded::{Loaded, Unstored};
+use super::loaded::{Loaded, Steps};
 use crate::broker::fetch::{FetchError, read_with_aborted};
-use crate::coordinator::share::partition::{Acquisition, LogBatch, Step};
+use crate::coordinator::share::partition::{Acquisition, LogBatch, SharePartition, Step};
 use crate::log::{AbortedTransaction, Read, ReadError, ReadOptions};
 use crate::protocol::batch::BatchHeader;
 use crate::protocol::error::ErrorCode;
@@ -17,6 +16,12 @@ use crate::types::Offset;
 
 /// How much is read at a time. Most fetches have their number of records long before their number of bytes.
 const READ_BYTES: usize = 128 << 10;
+
+/// A partition that this broker leads, with its share partition.
+pub(super) struct Source {
+    pub partition: Arc<Partition>,
+    pub loaded: Arc<Loaded>,
+}
 
 /// What one fetch takes from one partition.
 pub(super) struct Taking {
@@ -35,22 +40,58 @@ impl Taking {
         Self { acquisition, records: Chunks::new(), size_bytes: 0, bytes_max, needs_one_batch }
     }
 
-    /// Acquires records until it has enough, or no more are available.
-    pub async fn take(
+    fn has_room_for(&self, batch: &BatchHeader) -> bool {
+        let fits = self.size_bytes + batch.size_bytes() <= self.bytes_max;
+        !self.acquisition.is_complete() && (fits || (self.needs_one_batch && self.size_bytes == 0))
+    }
+
+    /// Acquires from whole batches that were read at `from`. Returns the offset after them; `None` if there is no room for all.
+    fn take_chunk(
         &mut self,
-        partition: &Partition,
-        loaded: &Arc<Loaded>,
+        core: &mut SharePartition,
         step: &Step,
-        unstored: &mut Unstored,
-    ) -> Result<(), FetchError> {
-        while let Some(mut from) = self.next_to_read(partition, loaded, step, unstored) {
-            let (read, aborted) = read(partition, step, from, READ_BYTES).await?;
+        mut from: i64,
+        chunk: &Bytes,
+        aborted: &[AbortedTransaction],
+    ) -> Result<Option<i64>, ErrorCode> {
+        // Neighbours are sent as one piece.
+        let (mut at, mut piece) = (0, 0..0);
+        while let Some(rest) = chunk.get(at..).filter(|rest| !rest.is_empty()) {
+            let header = BatchHeader::parse(rest).ok().filter(|header| header.size_bytes() <= rest.len());
+            let header = header.ok_or(ErrorCode::CorruptMessage)?;
+            if !self.has_room_for(&header) {
+                return Ok(None);
+            }
+            if core.acquire(step, &mut self.acquisition, from, &log_batch(&header, aborted)) {
+                if piece.end == at && !piece.is_empty() {
+                    self.records.pop();
+                } else {
+                    piece.start = at;
+                }
+                piece.end = at + header.size_bytes();
+                self.records.push(chunk.slice(piece.clone()));
+                self.size_bytes += header.size_bytes();
+            }
+            (at, from) = (at + header.size_bytes(), header.next_offset());
+        }
+        Ok(Some(from))
+    }
+}
+
+impl Source {
+    /// Acquires records until `taking` has enough, or no more are available.
+    pub async fn take(&self, steps: &mut Steps, taking: &mut Taking) -> Result<(), FetchError> {
+        while let Some(mut from) = self.next_to_read(steps, &taking.acquisition) {
+            let (read, aborted) = read(&self.partition, &steps.step, from, READ_BYTES).await?;
             if read.size_bytes == 0 {
                 break;
             }
             for chunk in &read.chunks {
-                if !self.take_chunk(chunk, &aborted, &mut from, (loaded, step, unstored))? {
-                    return Ok(());
+                match steps
+                    .take(&self.loaded, |core, step| taking.take_chunk(core, step, from, chunk, &aborted))?
+                {
+                    Some(next) => from = next,
+                    None => return Ok(()),
                 }
             }
             // There may be gigabytes of aborted records.
@@ -59,70 +100,21 @@ impl Taking {
         Ok(())
     }
 
-    /// The size of the log from the first available record on, if it is less than `enough`.
-    pub async fn available_bytes(
-        &self,
-        partition: &Partition,
-        loaded: &Arc<Loaded>,
-        step: &Step,
-        unstored: &mut Unstored,
-        enough: usize,
-    ) -> Result<usize, FetchError> {
-        let Some(from) = self.next_to_read(partition, loaded, step, unstored) else { return Ok(0) };
-        let (read, _) = read(partition, step, from, enough).await?;
-        let is_cut =
-            read.size_bytes > 0 && read.cursor.is_none_or(|cursor| cursor.offset() < end(partition, step));
+    /// The size of the log from the first available record on, or `enough` if it has more.
+    pub async fn available_bytes(&self, steps: &mut Steps, enough: usize) -> Result<usize, FetchError> {
+        let Some(from) = self.next_to_read(steps, &Acquisition::new(1, false, 1)) else { return Ok(0) };
+        let end = end(&self.partition, &steps.step);
+        let (read, _) = read(&self.partition, &steps.step, from, enough).await?;
+        let is_cut = read.size_bytes > 0 && read.cursor.is_none_or(|cursor| cursor.offset() < end);
         Ok(if is_cut { enough } else { read.size_bytes })
     }
 
-    fn next_to_read(
-        &self,
-        partition: &Partition,
-        loaded: &Arc<Loaded>,
-        step: &Step,
-        unstored: &mut Unstored,
-    ) -> Option<i64> {
-        let log_start = partition.log().log_start_offset().get();
-        loaded.step(step, unstored, |core| {
+    fn next_to_read(&self, steps: &mut Steps, acquisition: &Acquisition) -> Option<i64> {
+        let log_start = self.partition.log().log_start_offset().get();
+        steps.take(&self.loaded, |core, step| {
             core.skip_to(log_start);
-            core.next_to_read(step, &self.acquisition)
+            core.next_to_read(step, acquisition)
         })
-    }
-
-    /// Acquires from whole batches that were read at `from`, and moves that past them. Returns whether there is room for more.
-    fn take_chunk(
-        &mut self,
-        chunk: &Bytes,
-        aborted: &[AbortedTransaction],
-        from: &mut i64,
-        (loaded, step, unstored): (&Arc<Loaded>, &Step, &mut Unstored),
-    ) -> Result<bool, ErrorCode> {
-        // Neighbours are sent as one piece.
-        let mut pieces: Vec<Range<usize>> = Vec::new();
-        let has_room = loaded.step(step, unstored, |core| {
-            let mut at = 0;
-            while let Some(rest) = chunk.get(at..).filter(|rest| !rest.is_empty()) {
-                let header = BatchHeader::parse(rest).ok().filter(|header| header.size_bytes() <= rest.len());
-                let header = header.ok_or(ErrorCode::CorruptMessage)?;
-                let size = header.size_bytes();
-                let fits = self.size_bytes + size <= self.bytes_max
-                    || (self.needs_one_batch && self.size_bytes == 0);
-                if !fits || self.acquisition.is_complete() {
-                    return Ok(false);
-                }
-                if core.acquire(step, &mut self.acquisition, *from, &log_batch(&header, aborted)) {
-                    self.size_bytes += size;
-                    match pieces.last_mut() {
-                        Some(piece) if piece.end == at => piece.end += size,
-                        _ => pieces.push(at..at + size),
-                    }
-                }
-                (at, *from) = (at + size, header.next_offset());
-            }
-            Ok(true)
-        });
-        self.records.extend(pieces.into_iter().map(|piece| chunk.slice(piece)));
-        has_room
     }
 }
 

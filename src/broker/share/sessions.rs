@@ -10,12 +10,13 @@ use std::sync::{Arc, OnceLock, Weak};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::loaded::{Slot, Unstored};
+use super::loaded::Slot;
+use super::request::ShareRequest;
 use crate::broker::Broker;
 use crate::broker::partitions::PartitionId;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
-use crate::coordinator::share::partition::Holder;
+use crate::coordinator::share::partition::{Holder, SharePartition};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::share_fetch::{CLOSES, OPENS, ShareFetch};
 
@@ -64,6 +65,10 @@ pub(super) struct Held {
 }
 
 impl Held {
+    pub const fn id(&self) -> PartitionId {
+        (self.key.topic, self.key.index)
+    }
+
     pub fn is_checked(&self) -> bool {
         self.is_checked.load(Ordering::Relaxed)
     }
@@ -136,7 +141,8 @@ impl Table {
         }
     }
 
-    /// Adds the partitions that a request names to a session, and lets it forget others.
+    /// Adds the partitions that a request names to a session, and lets it forget others. With `fetches`, the added ones are
+    /// fetched from now on.
     fn change(&mut self, session: &mut Session, request: &ShareFetch, fetches: bool) {
         session.partitions.retain(|_, held| held.is_fetched || held.may_have_locks(session.holder));
         for (topic, partitions) in &request.topics {
@@ -177,22 +183,21 @@ impl Broker {
         self.share_sessions.table.lock().sessions.len()
     }
 
-    /// Enters a request into the session `id`, and returns a copy of that. With `fetches`, the partitions that it names are fetched from
-    /// now on. Sessions that end are added to `ended`: the caller releases their records.
+    /// Enters a request into its session, and returns a copy of that. Sessions that end are added to `ended`: the caller releases their
+    /// records.
     pub(super) fn enter_share_session(
         self: &Arc<Self>,
-        id: (Name, Name),
-        (request, fetches): (&ShareFetch, bool),
-        connection: &ShareConnection,
+        asked: &ShareRequest<'_>,
         ended: &mut Vec<Session>,
     ) -> Result<Session, ErrorCode> {
+        let ShareRequest { id, request, connection, .. } = asked;
         let sessions = &self.share_sessions;
         let mut table = sessions.table.lock();
         let is_next = |session: &Session| [session.epoch, OPENS, CLOSES].contains(&request.session_epoch);
-        if table.sessions.get(&id).is_some_and(|session| !is_next(session)) {
+        if table.sessions.get(id).is_some_and(|session| !is_next(session)) {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
-        let known = table.remove(&id);
+        let known = table.remove(id);
         let mut session = if request.session_epoch == OPENS {
             ended.extend(known);
             Session {
@@ -214,12 +219,12 @@ impl Broker {
             ended.push(session);
             return Err(ErrorCode::ShareSessionLimitReached);
         }
-        table.change(&mut session, request, fetches);
+        table.change(&mut session, request, asked.limits.is_some());
         session.epoch = session.epoch.checked_add(1).unwrap_or(1);
         if request.session_epoch == CLOSES {
             ended.push(session.clone());
         } else {
-            table.insert(id, session.clone());
+            table.insert(id.clone(), session.clone());
         }
         Ok(session)
     }
@@ -227,14 +232,13 @@ impl Broker {
     /// Releases the records of a session that has ended.
     pub(super) async fn release_records(&self, session: &Session) {
         session.ended.cancel();
-        let step = self.share_step(session);
-        let mut unstored = Unstored::default();
+        let mut steps = self.steps_of(session);
         for held in session.partitions.values() {
             if let Some(loaded) = &*held.slot.lock().await {
-                loaded.step(&step, &mut unstored, |core| core.release_all(&step));
+                steps.take(loaded, SharePartition::release_all);
             }
         }
         // If that fails, their deliveries are not counted.
-        self.store_share_partitions(unstored).await;
+        self.store_steps(steps).await;
     }
 }

@@ -11,10 +11,12 @@ use crate::broker::Broker;
 use crate::broker::links::Newest;
 use crate::coordinator::group::command::{Command, Name, StateChange};
 use crate::coordinator::runtime::{AnyCoordinator, Ask};
+use crate::coordinator::share::progress::Progress;
 use crate::coordinator::share::shard::ShareShard;
 use crate::coordinator::share::{ShareCoordinator, ShareKey};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_state::{DeleteState, InitializeState, Question, by_topic};
+use crate::protocol::share_state::{DeleteState, InitializeState, Question, ReadState, by_topic};
+use crate::replication::Partition;
 use crate::types::{BrokerId, TopicId};
 
 /// How long a question is repeated: long enough for a failover of the coordinator, and shorter than clients wait.
@@ -88,6 +90,23 @@ impl Broker {
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// The offset after the last record that `group` has a state for, in a partition that this broker leads. `None` if that is not known.
+    pub(in crate::broker) async fn share_progress_end(
+        &self,
+        group: &Name,
+        partition: &Partition,
+    ) -> Option<i64> {
+        let read =
+            ReadState { index: partition.name().partition, leader_epoch: partition.role().epoch().get() };
+        let state = self.ask_share_coordinators(group, &[(partition.topic_id(), read)]).await.pop()?;
+        match state.error {
+            ErrorCode::None => Some(Progress::of(state.start_offset, &state.batches).end()),
+            // The group does not read the partition.
+            ErrorCode::InvalidRequest => Some(0),
+            _ => None,
         }
     }
 

@@ -55,6 +55,7 @@ Examples:
   ketcd config set log.retention.ms=3d
   ketcd config set --broker 1 log.cleaner.threads=2
   ketcd config set --topic orders retention.ms=1h min.insync.replicas=2
+  ketcd config set --group workers share.auto.offset.reset=earliest
 
 `ketcd config explain KEY` shows whether a key can change at run time. The others are in the broker's file.")]
 pub struct SetArgs {

@@ -1,6 +1,7 @@
 //! Requests between brokers, with plain types instead of protocol messages.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::messages::describe_configs_request::DescribeConfigsResource;
@@ -72,6 +73,16 @@ impl Peer {
         let topics = answer.groups.iter().flat_map(|group| &group.topics);
         let offsets = topics.flat_map(|topic| &topic.partitions).map(|partition| partition.committed_offset);
         Ok(Some(offsets.fold(0, i64::max)))
+    }
+
+    /// The share groups of this coordinator; none while it loads its groups.
+    pub async fn share_groups(&mut self) -> Result<Vec<Arc<str>>, PeerError> {
+        let listed = self.call(&ListGroupsRequest::default()).await?.groups;
+        Ok(listed
+            .iter()
+            .filter(|it| it.group_type.as_str() == "share")
+            .map(|it| it.group_id.as_str().into())
+            .collect())
     }
 
     /// The offset ranges of partitions that this broker leads. Other partitions are left out.

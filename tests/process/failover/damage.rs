@@ -11,6 +11,7 @@ use ketcd::protocol::peer::messages::FindCoordinatorRequest;
 use super::brokers::{Brokers, Record, SOON};
 use crate::kafka::{self, Producer};
 use crate::node::ketcd;
+use crate::share_member::{ACCEPT, ShareMember, from_earliest};
 
 const RECORDS: usize = 60;
 
@@ -106,6 +107,28 @@ async fn only_replica_with_new_disk_does_not_reuse_committed_offsets() {
         "{text}"
     );
     assert!(text.contains("the first is never-written-0"), "{text}");
+}
+
+/// Otherwise the group would take new records for those that it has finished.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_replica_with_new_disk_does_not_reuse_the_offsets_that_a_share_group_has_finished() {
+    let mut brokers =
+        Brokers::start(&["offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"])
+            .await;
+    let coordinator = coordinator_of(&brokers.bootstrap(1), "g").await;
+    let holder = coordinator % 3 + 1;
+    brokers.create_topic(1, "t", &[&[holder]], &[]).await;
+    Producer::new(&brokers.bootstrap(holder), "t", 0, 10).await.send(20).await;
+    from_earliest(&brokers.bootstrap(coordinator), "g").await;
+    let mut member = ShareMember::join(&brokers.bootstrap(coordinator), "g", "m", "t").await;
+    assert_eq!(member.wait().await, [(0..20, 1)]);
+    assert!(member.acknowledge(5..15, ACCEPT).await.is_none());
+    brokers.kill(holder);
+    std::fs::remove_dir_all(brokers.data_of(holder)).unwrap();
+    brokers.at(holder).start();
+    let mut producer = Producer::new(&brokers.bootstrap(holder), "t", 0, 10).await;
+    producer.send(1).await;
+    assert_eq!(producer.acked[0].0, 15);
 }
 
 async fn coordinator_of(bootstrap: &str, group: &str) -> i32 {

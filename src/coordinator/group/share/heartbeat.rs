@@ -64,7 +64,10 @@ impl ShareGroup {
         self.arm_session(context, id);
 
         let current = self.members.get(id).map(|member| &member.current);
-        let assignment = current.filter(|_| has_new_assignment || request.topic_names.is_some());
+        // A member with another epoch may have lost the answer with its assignment.
+        let may_lack_it =
+            has_new_assignment || request.topic_names.is_some() || request.epoch != self.assignment.epoch;
+        let assignment = current.filter(|_| may_lack_it);
         let interval_ms =
             context.settings.share.heartbeat_interval_ms.in_group(context.image.group_config(&self.group));
         let is_settled = self.version.epoch == self.assignment.epoch && self.running.is_none();
