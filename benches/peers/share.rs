@@ -12,11 +12,14 @@ use crate::cpu;
 use crate::share_member::{ACCEPT, ShareMember, acquired, from_earliest};
 use crate::table::Figure;
 
+/// Enough for 500 records. With the default of its client, 50 MiB, each fetch from a long log takes Apache Kafka tens of milliseconds.
+const FETCH_BYTES: i32 = 80 << 10;
+
 #[derive(Debug, Clone, Copy)]
 pub struct Queue {
     pub topic: &'static str,
     pub members: usize,
-    /// The exact number of records in a fetch.
+    /// Records in a fetch: exactly one, or this many and the rest of their batch.
     pub records: i32,
 }
 
@@ -86,8 +89,11 @@ impl Queue {
         while Instant::now() < until && records < records_max {
             let mut request =
                 member.request(got.iter().map(|(offsets, _)| std::ops::Range::clone(offsets)), ACCEPT);
-            (request.max_wait_ms, request.max_records, request.acquire_mode) =
-                (500, self.records, RECORD_LIMIT);
+            (request.max_wait_ms, request.max_records) = (500, self.records);
+            if self.records == 1 {
+                request.acquire_mode = RECORD_LIMIT;
+            }
+            request.max_bytes = FETCH_BYTES;
             let begun = Instant::now();
             let answer = member.peer.call(&request).await.expect("an answer");
             times.push(begun.elapsed());
@@ -98,7 +104,10 @@ impl Queue {
             );
             records += got.iter().map(|(offsets, _)| offsets.end - offsets.start).sum::<i64>();
             got = acquired(&answer);
-            assert!(!got.is_empty(), "the topic has too few records");
+        }
+        // They would hold back the others.
+        for (offsets, _) in got {
+            member.acknowledge(offsets, ACCEPT).await;
         }
         (records, times)
     }

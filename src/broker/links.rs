@@ -11,7 +11,7 @@ use crate::types::{BrokerEpoch, BrokerId};
 /// Other brokers see this name in their logs and metrics.
 pub(super) const CLIENT_ID: &str = "ketcd-coordinators";
 /// Idle connections kept for each broker. More requests at the same time open more.
-const IDLE_MAX: usize = 16;
+const IDLE_MAX: usize = 64;
 
 /// One registration of a broker. The next one may have another address.
 type Registered = (BrokerId, BrokerEpoch);

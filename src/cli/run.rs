@@ -253,7 +253,8 @@ async fn run(config: Config, ready: impl FnOnce(&Node)) -> Outcome {
     };
     page.shows(node.broker());
     ready(&node);
-    tracing::info!("{}: stopping", stop.recv().await);
+    let signal = stop.recv().await;
+    tracing::info!("{signal}: stopping");
     tokio::select! {
         () = needed::wait_until_dispensable(node.broker()) => {}
         signal = stop.recv() => tracing::warn!("{signal} again: stopping without waiting for other brokers"),

@@ -92,7 +92,18 @@ impl Config {
         overrides: &BTreeMap<String, String>,
         dynamic: &Dynamic<'_>,
     ) -> Vec<ConfigRow> {
-        let row = |key| self.own_row(key, overrides, ConfigSource::Group, dynamic);
+        let row = |key: &'static Key| {
+            let mut row = self.own_row(key, overrides, ConfigSource::Group, dynamic);
+            // As in Kafka, a key without a broker key lists its own default.
+            if key.synonyms.is_empty() {
+                row.synonyms.push(Synonym {
+                    name: key.name,
+                    value: key.default.map(str::to_owned),
+                    source: ConfigSource::Default,
+                });
+            }
+            row
+        };
         GROUP_KEYS.iter().map(row).collect()
     }
 

@@ -62,3 +62,13 @@ async fn client_with_many_long_names_gets_few_short_lines() {
     assert_few(&node, "a SASL mechanism that is not enabled", begun);
     assert_few(&node, "a request was denied", begun);
 }
+
+/// The arguments of a line are evaluated only if its level is on.
+#[test]
+fn broker_serves_although_it_logs_only_errors() {
+    let data = TempDir::new().unwrap();
+    let mut node = Node::dev(data.path(), &["--log-level", "error"]).started();
+    let (code, output) = ketcd(&["topic", "create", "t", "-b", &node.bootstrap()]);
+    assert_eq!(code, Some(0), "{output}");
+    assert!(node.ended().is_none() && node.stop().success());
+}

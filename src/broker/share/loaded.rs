@@ -1,13 +1,14 @@
 //! A share partition in the memory of its leader: how it is loaded, changed and stored.
 //!
-//! Memory is ahead of the share coordinator while a write is under way. If the write fails, the share partition is dropped with all its
+//! Memory is ahead of the share coordinator while writes are under way; their order does not matter. If the write fails, the share partition is dropped with all its
 //! locks, and the next request loads it again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use tracing::{debug, info};
 
@@ -35,18 +36,19 @@ const LOADS_WITHIN: Duration = Duration::from_secs(2);
 /// exception at COORDINATOR_NOT_AVAILABLE.
 pub(super) const NO_STATE: ErrorCode = ErrorCode::NotLeaderOrFollower;
 
-/// The place of a share partition. It is locked while that is loaded.
-pub(super) type Slot = tokio::sync::Mutex<Option<Arc<Loaded>>>;
+/// The place of a share partition.
+#[derive(Default)]
+pub(super) struct Slot {
+    pub loaded: ArcSwapOption<Loaded>,
+    /// Held by the request that loads it.
+    loading: tokio::sync::Mutex<()>,
+}
 
 pub(super) struct Loaded {
     key: ShareKey,
     leader_epoch: LeaderEpoch,
     state_epoch: i32,
     core: Mutex<SharePartition>,
-    /// The version that the coordinator has.
-    stored: AtomicU64,
-    /// Locked during a write, so that the steps taken meanwhile share the next one.
-    writing: tokio::sync::Mutex<()>,
     is_dropped: AtomicBool,
     /// Fetches that wait for records to become available again.
     pub watches: Watches,
@@ -55,8 +57,8 @@ pub(super) struct Loaded {
 /// Steps of one session at one time. They are stored together, before the request is answered.
 pub(super) struct Steps {
     pub step: Step,
-    /// The share partitions that they have changed, with the version to store.
-    changed: BTreeMap<PartitionId, (Arc<Loaded>, u64)>,
+    /// The share partitions that they have changed.
+    changed: BTreeMap<PartitionId, Arc<Loaded>>,
 }
 
 impl Steps {
@@ -71,7 +73,7 @@ impl Steps {
         }
         let taken = take(&mut core, step);
         if core.version() != version {
-            self.changed.insert((loaded.key.topic, loaded.key.index), (Arc::clone(loaded), core.version()));
+            self.changed.insert((loaded.key.topic, loaded.key.index), Arc::clone(loaded));
             if next(&core) != next_before {
                 loaded.watches.grew(Readable::Committed, 1);
             }
@@ -80,13 +82,16 @@ impl Steps {
     }
 }
 
+impl Slot {
+    /// The share partition, if it was loaded in this leader epoch and is not dropped.
+    fn usable(&self, epoch: LeaderEpoch) -> Option<Arc<Loaded>> {
+        self.loaded.load_full().filter(|loaded| loaded.leader_epoch == epoch && !loaded.is_dropped())
+    }
+}
+
 impl Loaded {
     pub fn look<T>(&self, look: impl FnOnce(&SharePartition) -> T) -> T {
         look(&self.core.lock())
-    }
-
-    fn has_stored(&self, version: u64) -> bool {
-        self.stored.load(Ordering::SeqCst) >= version
     }
 
     fn is_dropped(&self) -> bool {
@@ -98,18 +103,17 @@ impl Loaded {
         self.watches.role_changed();
     }
 
-    /// The present version, and the request that stores it.
-    fn to_write(&self) -> (u64, WriteState) {
+    /// The request that stores the present state.
+    fn to_write(&self) -> WriteState {
         let core = self.core.lock();
-        let write = WriteState {
+        WriteState {
             index: self.key.index,
             state_epoch: self.state_epoch,
             leader_epoch: self.leader_epoch.get(),
             start_offset: core.progress().start(),
             batches: core.progress().batches(),
             ..WriteState::default()
-        };
-        (core.version(), write)
+        }
     }
 }
 
@@ -126,54 +130,57 @@ impl Broker {
     }
 
     /// The partition, if this broker leads it, and its share partition.
-    pub(super) async fn load_share_partition(&self, held: &Held) -> Result<Source, FetchError> {
-        let deadline = tokio::time::Instant::now() + LOADS_WITHIN;
-        let load = async {
-            let mut slot = held.slot.lock().await;
-            let partition = find(self, &(TopicKey::Id(held.key.topic), held.key.index))?;
-            let epoch = partition.check_leader(None)?;
-            partition.ready_before(deadline).await?;
-            if let Some(loaded) = slot.clone() {
-                let is_usable = loaded.leader_epoch == epoch && !loaded.is_dropped();
-                if is_usable && (held.is_checked() || self.is_current(&loaded).await?) {
-                    return Ok(Source { partition, loaded });
-                }
-                loaded.set_dropped();
+    pub(super) async fn share_source(&self, held: &Held) -> Result<Source, FetchError> {
+        let partition = find(self, &(TopicKey::Id(held.key.topic), held.key.index))?;
+        let loaded = match held.slot.usable(partition.check_leader(None)?) {
+            Some(loaded) if held.is_checked() => loaded,
+            _ => {
+                let load = tokio::time::timeout(LOADS_WITHIN, Box::pin(self.load(held, &partition)));
+                load.await.unwrap_or_else(|_| Err(NO_STATE.into())).inspect(|_| held.set_checked())?
             }
-            let loaded = self.read_share_state(&held.key, &partition, epoch).await?;
-            Ok(Source { partition, loaded: Arc::clone(slot.insert(loaded)) })
         };
-        let loaded = tokio::time::timeout_at(deadline, load).await.unwrap_or_else(|_| Err(NO_STATE.into()));
-        loaded.inspect(|_| held.set_checked())
+        Ok(Source { partition, loaded })
+    }
+
+    /// Loads the share partition, unless the one in memory is current.
+    async fn load(&self, held: &Held, partition: &Arc<Partition>) -> Result<Arc<Loaded>, FetchError> {
+        partition.ready_before(tokio::time::Instant::now() + LOADS_WITHIN).await?;
+        let _loading = held.slot.loading.lock().await;
+        let epoch = partition.check_leader(None)?;
+        if let Some(loaded) = held.slot.usable(epoch)
+            && (held.is_checked() || self.is_current(&loaded).await?)
+        {
+            return Ok(loaded);
+        }
+        // ORDER: the old one confirms no write that the new one has not read.
+        if let Some(old) = held.slot.loaded.swap(None) {
+            old.set_dropped();
+        }
+        let loaded = self.read_share_state(&held.key, partition, epoch).await?;
+        held.slot.loaded.store(Some(Arc::clone(&loaded)));
+        Ok(loaded)
     }
 
     /// Stores what the steps have changed, and returns the partitions for which that has failed (rule G4).
     pub(super) async fn store_steps(&self, steps: Steps) -> Vec<PartitionId> {
-        let (mut due, mut writes) = (Vec::new(), Vec::new());
-        // ORDER: every request locks in the order of the keys.
-        for (loaded, version) in steps.changed.values() {
-            let writing = loaded.writing.lock().await;
-            if !loaded.has_stored(*version) && !loaded.is_dropped() {
-                let (version, write) = loaded.to_write();
-                due.push((loaded, writing, version));
-                writes.push((loaded.key.topic, write));
+        let Some(first) = steps.changed.values().next() else { return Vec::new() };
+        let writes: Vec<_> =
+            steps.changed.values().map(|loaded| (loaded.key.topic, loaded.to_write())).collect();
+        let outcomes = self.ask_share_coordinators(&first.key.group, &writes).await;
+        for (loaded, outcome) in steps.changed.values().zip(outcomes) {
+            if !outcome.error.is_none() && !loaded.is_dropped() {
+                info!(key = %loaded.key, cause = outcome.error.name(), "share partition dropped: its state was not stored");
+                events::SHARE_PARTITIONS_DROPPED.count();
+                loaded.set_dropped();
             }
         }
-        if let Some(group) = due.first().map(|(loaded, ..)| loaded.key.group.clone()) {
-            let outcomes = self.ask_share_coordinators(&group, &writes).await;
-            for ((loaded, _writing, version), outcome) in due.into_iter().zip(outcomes) {
-                if !outcome.error.is_none() {
-                    info!(key = %loaded.key, cause = outcome.error.name(), "share partition dropped: its state was not stored");
-                    events::SHARE_PARTITIONS_DROPPED.count();
-                    loaded.set_dropped();
-                } else if !loaded.is_dropped() {
-                    // Otherwise its successor may have been loaded before this write.
-                    loaded.stored.store(version, Ordering::SeqCst);
-                }
-            }
-        }
-        let failed = steps.changed.iter().filter(|(_, (loaded, version))| !loaded.has_stored(*version));
-        failed.map(|(partition, _)| *partition).collect()
+        // Also if the write has succeeded: the successor of a dropped one may have been loaded before it.
+        steps
+            .changed
+            .iter()
+            .filter(|(_, loaded)| loaded.is_dropped())
+            .map(|(partition, _)| *partition)
+            .collect()
     }
 
     /// Whether the group has not begun again since the share partition was loaded: its offsets may have been altered or deleted.
@@ -202,14 +209,12 @@ impl Broker {
             leader_epoch,
             state_epoch: state.state_epoch,
             core: Mutex::new(SharePartition::new(progress)),
-            stored: AtomicU64::new(0),
-            writing: tokio::sync::Mutex::default(),
             is_dropped: AtomicBool::new(false),
             watches: Watches::default(),
         };
         if begins {
             // Otherwise the next leader would begin at a later end of the log.
-            self.ask_about(key, loaded.to_write().1).await?;
+            self.ask_about(key, loaded.to_write()).await?;
         }
         Ok(Arc::new(loaded))
     }

@@ -105,7 +105,7 @@ impl Broker {
             if asked.rights.is_some_and(|rights| !rights.topic_by_id(Operation::Read, held.key.topic)) {
                 return Err(ErrorCode::TopicAuthorizationFailed.into());
             }
-            self.load_share_partition(held).await
+            self.share_source(held).await
         };
         let mut sources = Vec::with_capacity(held.len());
         for held in held {

@@ -82,9 +82,8 @@ impl Held {
         self.last_error.swap(error.code(), Ordering::Relaxed) != error.code()
     }
 
-    fn may_have_locks(&self, holder: Holder) -> bool {
-        let Ok(slot) = self.slot.try_lock() else { return true };
-        slot.as_ref().is_some_and(|loaded| loaded.look(|core| core.has_locks(holder)))
+    fn has_locks(&self, holder: Holder) -> bool {
+        self.slot.loaded.load().as_ref().is_some_and(|loaded| loaded.look(|core| core.has_locks(holder)))
     }
 }
 
@@ -144,7 +143,7 @@ impl Table {
     /// Adds the partitions that a request names to a session, and lets it forget others. With `fetches`, the added ones are
     /// fetched from now on.
     fn change(&mut self, session: &mut Session, request: &ShareFetch, fetches: bool) {
-        session.partitions.retain(|_, held| held.is_fetched || held.may_have_locks(session.holder));
+        session.partitions.retain(|_, held| held.is_fetched || held.has_locks(session.holder));
         for (topic, partitions) in &request.topics {
             for partition in partitions {
                 let known = session.partitions.get(&(*topic, partition.index));
@@ -234,7 +233,7 @@ impl Broker {
         session.ended.cancel();
         let mut steps = self.steps_of(session);
         for held in session.partitions.values() {
-            if let Some(loaded) = &*held.slot.lock().await {
+            if let Some(loaded) = &held.slot.loaded.load_full() {
                 steps.take(loaded, SharePartition::release_all);
             }
         }

@@ -81,9 +81,7 @@ struct Leader {
     epoch: i32,
     core: SharePartition,
     is_dropped: bool,
-    /// The version that is known to be stored.
-    stored: u64,
-    /// Records whose acceptance or rejection is answered when this version is stored.
+    /// Records whose acceptance or rejection is answered when the write of this version is.
     waiting: Vec<(u64, Vec<i64>)>,
     /// Who was given each record, and until when, as the members see it.
     locks: BTreeMap<i64, (u64, Millis)>,
@@ -194,7 +192,6 @@ impl World {
             epoch,
             core,
             is_dropped: false,
-            stored: 0,
             waiting: Vec::new(),
             locks: BTreeMap::new(),
         });
@@ -277,8 +274,7 @@ impl World {
             && is_answered
             && !leader.is_dropped
         {
-            leader.stored = leader.stored.max(write.version);
-            let answered = leader.waiting.extract_if(.., |(version, _)| *version <= leader.stored);
+            let answered = leader.waiting.extract_if(.., |(version, _)| *version == write.version);
             self.confirmed.extend(answered.flat_map(|(_, finished)| finished));
         }
     }
