@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
-use tracing::{debug, info};
+use tracing::{info, warn};
 
 use super::read::Source;
 use super::sessions::{Held, Session};
@@ -27,10 +27,13 @@ use crate::protocol::share_state::{NO_START, ReadState, SummarizeState, WriteSta
 use crate::replication::watch::{Readable, TopicKey, Watches};
 use crate::replication::{Partition, PartitionError};
 use crate::telemetry::events;
-use crate::types::LeaderEpoch;
+use crate::types::{LeaderEpoch, shortened};
 
 /// How long a request waits for a share partition. Its other partitions wait too.
 const LOADS_WITHIN: Duration = Duration::from_secs(2);
+
+/// Most characters of a key in a log line.
+const KEY_CHARS_MAX: usize = 200;
 
 /// The error for a share partition whose state cannot be loaded or stored. Clients try again after it; Kafka's Java client throws an
 /// exception at COORDINATOR_NOT_AVAILABLE.
@@ -240,7 +243,16 @@ impl Broker {
         match Q::error(&answer) {
             ErrorCode::None => Ok(answer),
             error => {
-                debug!(%key, cause = error.name(), "share partition not loaded");
+                // Clients can ask for any partition (rule X13).
+                if let Some(kept_back) = self.share_sessions.refusals.admit((), self.clock.elapsed()) {
+                    let has_none = error == ErrorCode::InvalidRequest;
+                    let cause = if has_none {
+                        "the group has no state there; `ketcd group seek` sets one"
+                    } else {
+                        error.name()
+                    };
+                    warn!(key = %shortened(&key.to_string(), KEY_CHARS_MAX), cause, kept_back, "a share partition cannot be loaded");
+                }
                 Err(NO_STATE)
             }
         }

@@ -19,6 +19,7 @@ use crate::coordinator::share::ShareKey;
 use crate::coordinator::share::partition::{Holder, SharePartition};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::share_fetch::{CLOSES, OPENS, ShareFetch};
+use crate::telemetry::line_limit::LineLimit;
 
 /// The memory of a partition in a session, with its share of an idle share partition.
 const HELD_BYTES: usize = 512;
@@ -30,6 +31,8 @@ pub struct ShareSessions {
     held_max: usize,
     /// The next number of a connection or a holder.
     numbers: AtomicU64,
+    /// Limits log lines about share partitions that cannot be loaded.
+    pub(super) refusals: LineLimit<()>,
 }
 
 #[derive(Default)]
@@ -112,6 +115,7 @@ impl ShareSessions {
             sessions_max,
             held_max: bytes_max / HELD_BYTES,
             numbers: AtomicU64::new(0),
+            refusals: LineLimit::default(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Members, leaders and the coordinator of one share partition, in a random order of events: locks expire, sessions end, leaders and
 //! coordinators change, and writes and their answers are delayed, repeated or lost. Checks rule G4.
 //!
-//! `PROPTEST_CASES=100000 cargo test --lib share::tests::simulation` runs more of them.
+//! `PROPTEST_CASES=5000 cargo test --lib share::tests::simulation` runs more of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
