@@ -1,7 +1,7 @@
 //! A share partition in the memory of its leader: how it is loaded, changed and stored.
 //!
-//! Memory is ahead of the share coordinator while writes are under way; their order does not matter. If the write fails, the share partition is dropped with all its
-//! locks, and the next request loads it again.
+//! Memory is ahead of the share coordinator while writes are under way; their order does not matter. If one fails, the share partition is
+//! dropped with all its locks, and the next request loads it again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ const HELD_BYTES: usize = 512;
 pub struct ShareSessions {
     table: Mutex<Table>,
     sessions_max: usize,
-    held_max: usize,
+    bytes_max: usize,
     /// The next number of a connection or a holder.
     numbers: AtomicU64,
     /// Limits log lines about share partitions that cannot be loaded.
@@ -40,8 +40,8 @@ struct Table {
     /// By group and member.
     sessions: BTreeMap<(Name, Name), Session>,
     slots: BTreeMap<ShareKey, Weak<Slot>>,
-    /// The number of partitions in all sessions.
-    held: usize,
+    /// The memory of all sessions.
+    bytes: usize,
 }
 
 #[derive(Clone)]
@@ -54,6 +54,12 @@ pub(super) struct Session {
     /// That of the next request.
     epoch: i32,
     connection: u64,
+}
+
+impl Session {
+    fn bytes(&self) -> usize {
+        self.group.len() + self.partitions.len() * HELD_BYTES
+    }
 }
 
 /// A partition in a session.
@@ -113,7 +119,7 @@ impl ShareSessions {
         Self {
             table: Mutex::default(),
             sessions_max,
-            held_max: bytes_max / HELD_BYTES,
+            bytes_max,
             numbers: AtomicU64::new(0),
             refusals: LineLimit::default(),
         }
@@ -128,18 +134,18 @@ impl Table {
     fn remove_where(&mut self, ends: impl Fn(&Session) -> bool) -> Vec<Session> {
         let ended = self.sessions.extract_if(.., |_, session| ends(session));
         let ended: Vec<Session> = ended.map(|(_, session)| session).collect();
-        self.held -= ended.iter().map(|session| session.partitions.len()).sum::<usize>();
+        self.bytes -= ended.iter().map(Session::bytes).sum::<usize>();
         ended
     }
 
     fn remove(&mut self, id: &(Name, Name)) -> Option<Session> {
-        self.sessions.remove(id).inspect(|session| self.held -= session.partitions.len())
+        self.sessions.remove(id).inspect(|session| self.bytes -= session.bytes())
     }
 
     fn insert(&mut self, id: (Name, Name), session: Session) {
-        self.held += session.partitions.len();
+        self.bytes += session.bytes();
         self.sessions.insert(id, session);
-        if self.slots.len() > 2 * self.held {
+        if self.slots.len() > 2 * self.bytes / HELD_BYTES {
             self.slots.retain(|_, slot| slot.strong_count() > 0);
         }
     }
@@ -217,7 +223,7 @@ impl Broker {
         let named = request.topics.iter().flat_map(|(topic, of)| of.iter().map(|one| (*topic, one.index)));
         let new = named.filter(|partition| !session.partitions.contains_key(partition)).count();
         if table.sessions.len() >= sessions.sessions_max
-            || table.held + session.partitions.len() + new > sessions.held_max
+            || table.bytes + session.bytes() + new * HELD_BYTES > sessions.bytes_max
         {
             ended.push(session);
             return Err(ErrorCode::ShareSessionLimitReached);
