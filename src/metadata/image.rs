@@ -172,7 +172,7 @@ impl ClusterImage {
 
     /// Whether a topic of `before` is gone or being deleted, has come back, or another one has its name.
     pub fn has_lost_topics(&self, before: &Self) -> bool {
-        let is_lost = |id: &TopicId| self.topics.get(id).is_none_or(|topic| topic.deleting);
+        let is_lost = |id: &TopicId| self.topic_by_id(*id).is_none();
         let mut changed = before.topics.diff(&self.topics).map(|change| changed_key(&change));
         changed.any(|id| is_lost(id) || before.undo(*id).is_some())
             || before.topic_names.diff(&self.topic_names).any(|change| !matches!(change, DiffItem::Add(..)))

@@ -60,7 +60,10 @@ impl<'a> Fetch<'a> {
             let taken = if is_due { self.acquire(&mut sources, &mut steps).await } else { Vec::new() };
             let failed = self.broker.store_steps(steps).await;
             for ((held, source), taking) in self.held.iter().zip(&sources).zip(taken) {
-                if let (Ok(source), true) = (source, taking.size_bytes > 0 && !failed.contains(&held.id())) {
+                if let Ok(source) = source
+                    && taking.size_bytes > 0
+                    && !failed.contains(&held.id())
+                {
                     deliver(held, source, taking, answered);
                 }
             }

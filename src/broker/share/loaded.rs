@@ -68,7 +68,7 @@ impl Steps {
     /// Lets the locks of a share partition expire, and takes a step in it.
     pub fn take<T>(&mut self, loaded: &Arc<Loaded>, take: impl FnOnce(&mut SharePartition, &Step) -> T) -> T {
         let step = &self.step;
-        let next = |core: &SharePartition| core.next_to_read(step, &Acquisition::new(1, false, 1));
+        let next = |core: &SharePartition| core.next_to_read(step, &Acquisition::ANY_RECORD);
         let mut core = loaded.core.lock();
         let (version, next_before) = (core.version(), next(&core));
         if let expired @ 1.. = core.expire(step) {

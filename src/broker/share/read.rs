@@ -8,7 +8,7 @@ use super::loaded::{Loaded, Steps};
 use crate::broker::fetch::{FetchError, read_with_aborted};
 use crate::coordinator::share::partition::{Acquisition, LogBatch, SharePartition, Step};
 use crate::log::{AbortedTransaction, Read, ReadError, ReadOptions};
-use crate::protocol::batch::BatchHeader;
+use crate::protocol::batch::{self, BatchHeader};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::fetch_body::Chunks;
 use crate::replication::{Partition, PartitionError};
@@ -56,9 +56,8 @@ impl Taking {
     ) -> Result<Option<i64>, ErrorCode> {
         // Neighbours are sent as one piece.
         let (mut at, mut piece) = (0, 0..0);
-        while let Some(rest) = chunk.get(at..).filter(|rest| !rest.is_empty()) {
-            let header = BatchHeader::parse(rest).ok().filter(|header| header.size_bytes() <= rest.len());
-            let header = header.ok_or(ErrorCode::CorruptMessage)?;
+        for batch in batch::split(chunk) {
+            let (header, _) = batch.map_err(|_| ErrorCode::CorruptMessage)?;
             if !self.has_room_for(&header) {
                 return Ok(None);
             }
@@ -102,7 +101,7 @@ impl Source {
 
     /// The size of the log from the first available record on, or `enough` if it has more.
     pub async fn available_bytes(&self, steps: &mut Steps, enough: usize) -> Result<usize, FetchError> {
-        let Some(from) = self.next_to_read(steps, &Acquisition::new(1, false, 1)) else { return Ok(0) };
+        let Some(from) = self.next_to_read(steps, &Acquisition::ANY_RECORD) else { return Ok(0) };
         let end = end(&self.partition, &steps.step);
         let (read, _) = read(&self.partition, &steps.step, from, enough).await?;
         let is_cut = read.size_bytes > 0 && read.cursor.is_none_or(|cursor| cursor.offset() < end);

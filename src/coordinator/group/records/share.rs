@@ -46,7 +46,7 @@ message! {
         pub topic_names: Vec<Name>,
     }
 
-    /// The assignment that a member was told.
+    /// The current assignment of a member.
     pub struct ShareAssignmentValue {
         pub epoch: i32,
         /// Its previous epoch, still accepted if the answer with the new one was lost.

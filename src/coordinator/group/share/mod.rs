@@ -1,7 +1,7 @@
 //! A share group (KIP-932): its members, and the partitions that each of them fetches from.
 //!
-//! The epochs are those of a consumer group. But a partition may have several members, so nobody revokes anything: a member gets its target
-//! with its next heartbeat. A partition is assigned only after the share coordinator has initialized its state ([`states`]). What became of
+//! The epochs are those of a consumer group. But a partition may have several members, so members revoke no partitions: each gets its
+//! target with its next heartbeat. A partition is assigned only after the share coordinator has initialized its state ([`states`]). What became of
 //! the records is not known here, but in [`crate::coordinator::share`].
 //!
 //! Every step changes the group by applying the records that it writes. As in Kafka, a share group does not expire.

@@ -29,6 +29,9 @@ pub struct Acquisition {
 }
 
 impl Acquisition {
+    /// For [`SharePartition::next_to_read`]: finds the first record that a new fetch could acquire.
+    pub const ANY_RECORD: Self = Self::new(1, false, 1);
+
     pub const fn new(wanted: i64, completes_batches: bool, batch_size: i64) -> Self {
         Self { next: 0, wanted, completes_batches, batch_size, acquired: Vec::new() }
     }

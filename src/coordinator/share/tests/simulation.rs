@@ -109,7 +109,7 @@ struct World {
     delivered: BTreeMap<i64, i16>,
     /// Records that a member has asked to finish.
     judged: BTreeSet<i64>,
-    /// Those for which it was told that it has.
+    /// Those for which the leader has answered without an error.
     confirmed: BTreeSet<i64>,
 }
 
