@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -39,8 +38,6 @@ pub const LEAVING: &str = "ketcd.leaving";
 pub const DRAINING: &str = "ketcd.draining";
 /// Cluster-wide configuration key: the controller spreads replicas evenly over all brokers.
 pub const REBALANCE: &str = "ketcd.rebalance";
-/// The broker configuration entry that shows what a rebalance would move: an [`Outlook`] as JSON. Returned only if requested by name.
-pub const OUTLOOK_ENTRY: &str = "ketcd.rebalance.plan";
 
 /// Time between two rounds while there is nothing to move.
 const IDLE: Duration = Duration::from_secs(1);
@@ -58,40 +55,9 @@ const REFUSED: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The principal in the audit trail.
 const WHO: &str = "controller";
-/// Most bytes of the moves in an [`Outlook`]: strings in Kafka's protocol hold at most 32,767.
-const MOVES_BYTES_MAX: usize = 24_000;
 
 /// Whether a broker gives away all of its replicas.
 pub(super) type Leaves<'a> = &'a (dyn Fn(BrokerId) -> bool + Sync);
-
-/// The moves that a rebalance would make, or still has to make.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outlook {
-    /// A rebalance was requested and is not finished.
-    pub asked: bool,
-    /// Partitions with a reassignment in progress.
-    pub moving: usize,
-    /// Partitions that get other replicas.
-    pub partitions: usize,
-    /// Replicas that must be copied.
-    pub copies: usize,
-    /// Partitions that only get another preferred leader.
-    pub leaders: usize,
-    /// Some of the partitions that get other replicas.
-    pub moves: Vec<Change>,
-}
-
-/// A partition and its replicas.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
-    pub topic: String,
-    /// The partition's index.
-    pub partition: i32,
-    /// The current replicas.
-    pub from: Vec<i32>,
-    /// The planned replicas.
-    pub to: Vec<i32>,
-}
 
 /// What a controller remembers from round to round.
 struct Memory {
@@ -264,7 +230,7 @@ async fn measure(
 }
 
 /// The plan for what an operator has requested.
-fn requested_plan(image: &ClusterImage, aim: Aim, most: usize) -> Plan {
+pub(super) fn requested_plan(image: &ClusterImage, aim: Aim, most: usize) -> Plan {
     let leaves = &|id| is_leaving(image, id);
     balance::plan(&members(image, &BTreeSet::new(), leaves), &placed(image, leaves), aim, most)
 }
@@ -451,39 +417,6 @@ fn asks(image: &ClusterImage, moves: &[Move]) -> Vec<Reassign> {
         Some(Reassign { topic, partition: one.partition, target: Some(one.replicas.clone()) })
     };
     moves.iter().filter_map(ask).collect()
-}
-
-impl Broker {
-    /// What a rebalance would move in the current image. Cost: as [`balance::plan`] for the whole cluster.
-    pub fn outlook(&self) -> Outlook {
-        let image = self.image();
-        let asked = self.config().balancing(&self.dynamic(&image)).asked;
-        let plan = requested_plan(&image, Aim::Even, usize::MAX);
-        outlook(&image, &plan, asked)
-    }
-}
-
-fn outlook(image: &ClusterImage, plan: &Plan, asked: bool) -> Outlook {
-    let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.get()).collect::<Vec<i32>>();
-    let mut bytes_left = MOVES_BYTES_MAX;
-    let changes = plan.moves.iter().filter_map(|one| {
-        let topic = image.topics.get(&one.topic)?;
-        let from = topic.partition(one.partition).map(|state| target_replicas(state))?;
-        let topic = topic.name.to_string();
-        Some(Change { topic, partition: one.partition, from: ids(&from), to: ids(&one.replicas) })
-    });
-    let fits = |change: &Change| {
-        let size = serde_json::to_string(change).map_or(usize::MAX, |text| text.len() + 1);
-        bytes_left.checked_sub(size).inspect(|left| bytes_left = *left).is_some()
-    };
-    Outlook {
-        asked,
-        moving: image.partitions().filter(|(_, _, state)| reassignment::in_progress(state)).count(),
-        partitions: plan.moves.len(),
-        copies: plan.copies(),
-        leaders: plan.leaders.len(),
-        moves: changes.take_while(fits).collect(),
-    }
 }
 
 /// Checks that the remaining brokers can hold all replicas of the partitions that `id` has.

@@ -1,6 +1,7 @@
 use uuid::Uuid;
 
 use super::*;
+use crate::broker::outlook::{Change, outlook};
 use crate::metadata::image::{BrokerImage, ReplicaEntry, TopicImage};
 use crate::metadata::keys::BrokerMetaValue;
 use crate::types::{BrokerEpoch, TopicId, TopicName};

@@ -42,6 +42,7 @@ pub mod lag;
 mod leader_throttle;
 mod links;
 pub mod listings;
+pub mod outlook;
 pub mod partitions;
 mod peers;
 pub mod problems;

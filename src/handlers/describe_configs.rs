@@ -18,7 +18,7 @@ use super::wire::{config_entity, keep_first, text};
 use crate::broker::configs::entries;
 use crate::broker::errors::Refusal;
 use crate::broker::topics::not_found;
-use crate::broker::{Broker, balance, problems, restored, status, strays, undelete, warnings, why};
+use crate::broker::{Broker, outlook, problems, restored, status, strays, undelete, warnings, why};
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
 use crate::metadata::image::ConfigEntity;
@@ -132,7 +132,7 @@ const REPORTS: &[Report] = &[
         documentation: "Logs on this broker that elect leaders after a restore of etcd, as JSON; not a setting",
     },
     Report {
-        name: balance::OUTLOOK_ENTRY,
+        name: outlook::OUTLOOK_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&broker.outlook()),
         documentation: "What a rebalance of the cluster would move now, as JSON; not a setting",

@@ -19,64 +19,76 @@ pub(super) fn hold(
     lost: &[Difference],
     source: &str,
 ) -> Vec<GuardedTxn> {
-    let unchanged = |key: &Key| Guard::ChangedAt(keys.bytes(key), fresh.revision_of(key).unwrap_or(0));
-    let change = |key: &Key| GuardedTxn::new(format!("safer value of {key}")).when(unchanged(key));
-    let (mut changes, mut owners) = (Vec::new(), BTreeMap::new());
-    let mut held: BTreeMap<Key, HeldValue> = BTreeMap::new();
+    let change = |key: &Key| {
+        let unchanged = Guard::ChangedAt(keys.bytes(key), fresh.revision_of(key).unwrap_or(0));
+        GuardedTxn::new(format!("safer value of {key}")).when(unchanged)
+    };
+    let replaced: BTreeMap<&Key, _> =
+        lost.iter().filter_map(|one| Some((&one.key, replacement((known, fresh), one)?))).collect();
+    let replaced = replaced.into_iter().map(|(key, value)| change(key).set(keys.bytes(key), value));
+    let held = held_values((known, fresh), lost, source).into_iter().map(|(key, value)| {
+        let change = change(&key).set(keys.bytes(&key), value.safer.encode());
+        change.put(keys.bytes(&Key::Held(Box::new(key))), Record::new(value).encode())
+    });
+    batches(replaced.chain(held))
+}
+
+/// The value that replaces the restored one without a confirmation, because no operator could want the restored one. `Some(None)` deletes the key.
+fn replacement((known, fresh): (&ClusterImage, &ClusterImage), lost: &Difference) -> Option<Option<Vec<u8>>> {
+    match (&lost.key, &lost.harm) {
+        // Brokers would delete the logs of this topic. Without its key, they keep them as strays.
+        (Key::TopicById(id), Some(Harm::TopicVanishes)) => fresh.topics.contains_key(id).then_some(None),
+        // The time of an earlier deletion may be over.
+        (Key::TopicById(id), None) if known.undo(*id).is_some() && fresh.topics.get(id)?.deleting => {
+            let mut value = TopicValue::clone(known.topic_values.get(id)?);
+            // Their broker epochs may be revisions of another etcd.
+            value.undo.iter_mut().for_each(|undo| undo.isrs.clear());
+            Some(Some(Record::new(value).encode()))
+        }
+        // Elections must wait for the logs of a broker that is newer than the backup.
+        (Key::BrokerMeta(id), _) => Some(Some(Record::new(known.broker_meta.get(id)?.clone()).encode())),
+        // No restore brings earlier owners back.
+        (key, _) => key.is_of_owners().then(|| known.setting(key).and_then(|setting| setting.encode())),
+    }
+}
+
+/// The restored values that wait for an operator, each with the safer one.
+fn held_values(
+    (known, fresh): (&ClusterImage, &ClusterImage),
+    lost: &[Difference],
+    source: &str,
+) -> BTreeMap<Key, HeldValue> {
+    let unchanged = |restored: Setting| HeldValue {
+        safer: restored.clone(),
+        restored,
+        what: Vec::new(),
+        source: source.to_owned(),
+        keeps_name_free: false,
+    };
+    let mut held = BTreeMap::new();
     for Difference { key, what, harm, .. } in lost {
         match (key, harm, fresh.setting(key)) {
-            // Brokers would delete the logs of this topic. Without its key, they keep them as strays.
-            (Key::TopicById(id), Some(Harm::TopicVanishes), _) if fresh.topics.contains_key(id) => {
-                changes.push(change(key).delete(keys.bytes(key)));
-            }
-            // Created anew, it would lack the offsets of all groups or the open transactions.
+            // If it were created again, it would lack the offsets of all groups or the open transactions.
             (Key::TopicById(id), Some(Harm::TopicVanishes), _) => {
-                let names = known.topics.get(id).map(|topic| topic.name.clone()).into_iter();
-                for name in names.filter(|name| is_internal(name) && !fresh.topic_names.contains_key(name)) {
-                    let (nothing, what) = (
-                        Setting::Config(BTreeMap::new()),
-                        vec![format!("{what}, and it begins again, empty")],
-                    );
+                let Some(topic) = known.topics.get(id).filter(|_| !fresh.topics.contains_key(id)) else {
+                    continue;
+                };
+                if is_reserved(&topic.name) && !fresh.topic_names.contains_key(&topic.name) {
+                    let what = vec![format!("{what}, and it begins again, empty")];
                     let value = HeldValue {
-                        restored: nothing.clone(),
-                        safer: nothing,
                         what,
-                        source: source.to_owned(),
                         keeps_name_free: true,
+                        ..unchanged(Setting::Config(BTreeMap::new()))
                     };
-                    held.insert(Key::Config(ConfigEntity::Topic(name)), value);
+                    held.insert(Key::Config(ConfigEntity::Topic(topic.name.clone())), value);
                 }
             }
-            // The time of an earlier deletion may be over.
-            (Key::TopicById(id), None, _)
-                if known.undo(*id).is_some() && fresh.topics.get(id).is_some_and(|topic| topic.deleting) =>
-            {
-                let mut value = known.topic_values.get(id).map(|value| TopicValue::clone(value));
-                // Their broker epochs may be revisions of another etcd.
-                value.iter_mut().flat_map(|value| &mut value.undo).for_each(|undo| undo.isrs.clear());
-                changes
-                    .push(change(key).set(keys.bytes(key), value.map(|value| Record::new(value).encode())));
-            }
-            // Elections must wait for the logs of a broker that is newer than the backup.
-            (Key::BrokerMeta(id), ..) => {
-                let value = known.broker_meta.get(id).map(|value| Record::new(value.clone()).encode());
-                changes.extend(value.map(|value| change(key).put(keys.bytes(key), value)));
-            }
-            // No restore brings earlier owners back, so nothing waits for an operator.
-            _ if key.is_of_owners() => {
-                owners.insert(key, known.setting(key).and_then(|setting| setting.encode()));
-            }
-            (_, Some(harm), Some(restored)) => {
+            (Key::BrokerMeta(_), ..) => {}
+            (_, Some(harm), Some(restored)) if !key.is_of_owners() => {
                 let value = held.entry(key.clone()).or_insert_with(|| {
                     match fresh.held.get(key).filter(|it| it.safer == restored) {
                         Some(earlier) => HeldValue { source: source.to_owned(), ..HeldValue::clone(earlier) },
-                        None => HeldValue {
-                            safer: restored.clone(),
-                            restored,
-                            what: Vec::new(),
-                            source: source.to_owned(),
-                            keeps_name_free: false,
-                        },
+                        None => unchanged(restored),
                     }
                 });
                 harm.undo(&mut value.safer);
@@ -85,20 +97,15 @@ pub(super) fn hold(
             _ => {}
         }
     }
-    changes.extend(owners.into_iter().map(|(key, value)| change(key).set(keys.bytes(key), value)));
-    changes.extend(held.into_iter().map(|(key, value)| {
-        let change = change(&key).set(keys.bytes(&key), value.safer.encode());
-        change.put(keys.bytes(&Key::Held(Box::new(key))), Record::new(value).encode())
-    }));
-    batches(changes)
+    held
 }
 
 /// Whether the name is one of those that Kafka keeps for its own topics.
-fn is_internal(name: &TopicName) -> bool {
+fn is_reserved(name: &TopicName) -> bool {
     name.as_str().starts_with("__")
 }
 
-/// Whether a restore has lost the topic with this name, and it must not be created anew before an operator has decided.
+/// Whether a restore has lost the topic with this name, and it must not be created again before an operator has decided.
 pub fn keeps_name_free(image: &ClusterImage, name: &str) -> bool {
     let is_named =
         |key: &Key| matches!(key, Key::Config(ConfigEntity::Topic(topic)) if topic.as_str() == name);

@@ -250,7 +250,7 @@ fn topic_that_was_deleted_again_keeps_its_later_time() {
 }
 
 #[test]
-fn internal_topic_that_the_backup_lacks_is_not_created_anew() {
+fn internal_topic_that_the_backup_lacks_is_not_created_again() {
     let mut offsets = topic(false);
     offsets["name"] = json!("__consumer_offsets");
     let backup = Etcd::new().without("topics/name/t").without(TOPIC);

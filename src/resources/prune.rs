@@ -24,7 +24,7 @@ impl Plan {
         }
         if !replaced.is_empty() {
             let subjects = some_of(&replaced, "; ");
-            self.notes.push(format!("not pruned, because made anew or changed since the apply: {subjects}"));
+            self.notes.push(format!("not pruned, because made again or changed since the apply: {subjects}"));
         }
         for (other, subjects) in of_others {
             self.notes.push(format!(

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::admin::configs::Resource;
-use crate::broker::balance::{OUTLOOK_ENTRY, Outlook, REBALANCE};
+use crate::broker::balance::REBALANCE;
+use crate::broker::outlook::{OUTLOOK_ENTRY, Outlook};
 use crate::cli::prelude::*;
 
 /// Options of `ketcd cluster rebalance`.

@@ -54,7 +54,7 @@ pub struct HeldValue {
     pub what: Vec<String>,
     /// The file with the newer metadata, and its broker.
     pub source: String,
-    /// The key is that of an internal topic that the restored metadata lacks. Brokers do not create it anew.
+    /// The key is that of an internal topic that the restored metadata lacks. Brokers do not create it again.
     #[serde(default)]
     pub keeps_name_free: bool,
 }

@@ -72,7 +72,7 @@ pub(super) enum Verdict<'o> {
     Delete,
     /// The owner has not made it.
     NotMade,
-    /// Somebody has made it anew or given it another value.
+    /// Somebody has made it again or given it another value.
     Replaced,
     ListedBy(&'o str),
 }
