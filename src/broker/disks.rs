@@ -2,7 +2,7 @@
 //! the failure (rule B5). The broker's registration lists the directories that take no records, so that they get no new replicas, and the
 //! cordoned directories.
 //!
-//! A full disk can still be read: its replicas stay in service if no other replica can take over.
+//! A log that is full, hangs or cannot be written may still be read: it stays in service if no other replica can take over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::replication::Partition;
 use crate::replication::election;
 use crate::replication::withdrawal::{self, Decision, Stage, Withdrawal};
 
-/// Interval of the checks while replicas fail: other replicas may be able to take over by then, and logs may open.
+/// Interval of the checks while replicas fail: other replicas may be able to take over by then, and logs may work again.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// Takes the replicas of this broker out of service and back, until `stop`.
@@ -71,6 +71,10 @@ fn check_replicas(broker: &Broker) -> bool {
         for partition in held.partitions() {
             let health = partition.log().health();
             let is_out = partition.withdrawn().is_some_and(|(reason, _)| reason.is_temporary());
+            if partition.log().has_failed() && health != LogHealth::Offline {
+                any_fails = true;
+                try_again(partition);
+            }
             if health == LogHealth::Works && !is_out {
                 continue;
             }
@@ -80,29 +84,32 @@ fn check_replicas(broker: &Broker) -> bool {
                 (false, true) => partition.rejoin(),
                 _ => {}
             }
-            if health == LogHealth::NotOpened {
-                open_again(partition);
-            }
         }
     }
     any_fails
 }
 
-/// Tries to open a log again, e.g. after the process had too many open files. The next check sees the result.
-fn open_again(partition: &Arc<Partition>) {
-    let partition = Arc::clone(partition);
+/// Repeats the operation that failed on a log. The next check sees the result.
+fn try_again(partition: &Arc<Partition>) {
+    let is_replaceable = matches!(partition.withdrawn(), Some((_, Stage::Replaceable)));
+    let (works, partition) = (partition.log().try_again(is_replaceable), Arc::clone(partition));
     tokio::spawn(async move {
-        let opened = partition.log().settled().await;
         // The partition's role may have waited for the log.
-        let begun = if opened.is_ok() { partition.ready().await } else { opened };
-        if let Err(cause) = begun {
-            debug!(partition = %partition.name(), %cause, "a log still cannot be opened");
+        if works.await
+            && let Err(cause) = partition.ready().await
+        {
+            debug!(partition = %partition.name(), %cause, "a log still cannot be used");
         }
     });
 }
 
-fn reason_for(health: LogHealth) -> Withdrawal {
-    if health == LogHealth::NotOpened { Withdrawal::NotOpened } else { Withdrawal::Offline }
+const fn reason_for(health: LogHealth) -> Withdrawal {
+    match health {
+        LogHealth::NotOpened => Withdrawal::NotOpened,
+        LogHealth::NotWritten => Withdrawal::NotWritten,
+        LogHealth::Hangs => Withdrawal::Hangs,
+        LogHealth::Works | LogHealth::Offline => Withdrawal::Offline,
+    }
 }
 
 /// Whether the partition should be served by other replicas only.
@@ -119,7 +126,9 @@ fn serves_better_without(
     match health {
         LogHealth::Works => false,
         // Without etcd no other replica can take over, and clients could no longer read.
-        LogHealth::Full => broker.metadata().session().reachable && is_served_by_another(image, state, me),
+        LogHealth::NotWritten | LogHealth::Hangs => {
+            broker.metadata().session().reachable && is_served_by_another(image, state, me)
+        }
         LogHealth::NotOpened | LogHealth::Offline => {
             let rules = broker.election_rules(image, topic);
             let (reason, last_role) = (reason_for(health), partition.role().epoch());
@@ -133,4 +142,11 @@ fn serves_better_without(
 fn is_served_by_another(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> bool {
     election::leader_now(image, state).is_some_and(|leader| leader != me.id)
         || election::successor(image, state, me.id).is_some()
+}
+
+impl Broker {
+    /// Continues all fetches of followers on new threads.
+    pub fn restart_fetchers(&self) {
+        self.fetchers.restart();
+    }
 }

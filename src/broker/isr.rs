@@ -10,6 +10,7 @@ use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 use super::Broker;
+use super::problems::LASTING;
 use super::withdrawals::{self, RETRY_AFTER};
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
@@ -85,10 +86,13 @@ impl Checks {
         }
         withdrawals::repair(broker, &partitions, batches);
         let taken = take_changes(broker, &partitions);
-        partitions
-            .iter()
-            .filter(|partition| !partition.is_at_rest())
-            .for_each(|partition| again.add(partition));
+        for partition in partitions.iter().filter(|partition| !partition.is_at_rest()) {
+            again.add(partition);
+            // It may become a problem before the next check.
+            if !partition.waits_for(LASTING.saturating_sub(CHECK_INTERVAL_MAX)).is_empty() {
+                broker.isr_checks.troubled.add(partition);
+            }
+        }
         (!taken.is_empty()).then(|| batches.spawn(send(Arc::clone(broker), taken)))
     }
 }

@@ -75,7 +75,7 @@ async fn reports(
     }
     let broker = Arc::clone(&context.broker);
     let rows = move || wanted.into_iter().map(|report| report.row(&broker)).collect();
-    context.broker.log_dirs().on_storage_thread(rows).await
+    context.broker.log_dirs().describe(rows).await
 }
 
 /// An entry that this broker reports about itself. Every Kafka client can read it.

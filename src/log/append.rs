@@ -14,7 +14,7 @@ use super::home::SHORT_OF_SPACE_BYTES;
 use super::segment::step;
 use super::slot::WriterState;
 use super::storage::Work;
-use super::validate::{self, AppendOptions, Checked, VerificationGuard};
+use super::validate::{self, AppendOptions, Checked, Origin, VerificationGuard};
 use super::writer::{AppendInfo, Outcome, Writer};
 
 /// After a delayed write, the log's writes run on a storage thread for this time.
@@ -34,8 +34,8 @@ impl Log {
     /// compressed again.
     ///
     /// Appends take effect in the order of the calls, even if they complete in another order. The result is available at once unless the
-    /// file must be opened, extended or rolled first, the batch must be recompressed or is compressed and large, or the topic requires a
-    /// sync (`ketcd.flush=ack`, `flush.messages`).
+    /// file must be opened, extended or rolled first, the batch must be recompressed or is compressed and large, it is a coordinator's, or the
+    /// topic requires a sync (`ketcd.flush=ack`, `flush.messages`).
     /// # Cost
     /// One pass for the CRC, one over the records' lengths (decompressed first, unless `log.validation=header`), one write into the
     /// page cache. No allocation for small batches.
@@ -45,11 +45,22 @@ impl Log {
         leader_epoch: LeaderEpoch,
         options: AppendOptions,
     ) -> MaybeFuture<AppendResult> {
-        let home = match self.home_in_use() {
+        self.append_and_unlock(batch.into(), leader_epoch, options, ())
+    }
+
+    /// As [`Log::append`], for a caller that holds `lock` until the batch has its place in the order. It is released before the write, which
+    /// blocks if the disk hangs.
+    pub fn append_and_unlock(
+        self: &Arc<Self>,
+        batch: ProducedBatch,
+        leader_epoch: LeaderEpoch,
+        options: AppendOptions,
+        lock: impl Sized,
+    ) -> MaybeFuture<AppendResult> {
+        let home = match self.home_to_write() {
             Ok(home) => home,
             Err(error) => return MaybeFuture::Ready(Err(error.into())),
         };
-        let batch = batch.into();
         let header = match validate::read_header(&batch) {
             Ok(header) => header,
             Err(error) => return MaybeFuture::Ready(Err(error)),
@@ -80,26 +91,31 @@ impl Log {
                 return self.durable(step, &config);
             }
         };
-        let done = self.with_quick_writer(|writer| {
+        let slowly = move |mut batch: Checked| {
+            move |log: &Arc<Self>, state: &mut WriterState| {
+                log.append_slowly(state, &mut batch, leader_epoch, options, now)
+            }
+        };
+        // Coordinators append under their locks, and on the thread that hands leaderships over: neither may block on a disk that hangs.
+        let is_of_client = matches!(origin, Origin::Client);
+        let Some(mut quick) = is_of_client.then(|| self.quick_writer()).flatten() else {
+            return self.durable(self.submit(slowly(batch)), &config);
+        };
+        drop(lock);
+        let done = quick.with(|writer| {
             let outcome = writer.append(self, &mut batch, leader_epoch, options, now, &config);
             let extends = matches!(outcome, Outcome::Done(_))
                 && writer.segment.should_extend(writer.end.position, config.segment_bytes);
             (outcome, extends.then(|| extension(self, writer, &config)))
         });
-        match done {
-            Some((Outcome::Done(result), extension)) => {
-                if let Some(extend) = extension {
-                    home.storage.run(Work::Extend, extend);
-                }
-                self.durable(MaybeFuture::Ready(result), &config)
-            }
-            Some((Outcome::NoRoom, _)) | None => {
-                let step = self.submit(move |log, state| {
-                    log.append_slowly(state, &mut batch, leader_epoch, options, now)
-                });
-                self.durable(step, &config)
-            }
+        let Some((Outcome::Done(result), extension)) = done else {
+            return self.durable(quick.continue_with(slowly(batch)), &config);
+        };
+        drop(quick);
+        if let Some(extend) = extension {
+            home.storage.run(Work::Extend, extend);
         }
+        self.durable(MaybeFuture::Ready(result), &config)
     }
 
     /// What the transaction coordinator must confirm before the next transactional batch of a producer; `None` if its transaction is

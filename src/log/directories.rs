@@ -17,7 +17,9 @@ use crate::types::{BrokerId, Clock, MaybeFuture, TopicId, TopicPartition, random
 use super::clean::threads::Cleaner;
 use super::deleting::{Fate, Names};
 use super::error::OpenError;
-use super::handle::{Known, Log, LogHealth};
+use super::failing::FailingLog;
+use super::handle::{Known, Log};
+use super::hang::Hang;
 use super::home::{Home, LogDirsOptions, LogOptions};
 use super::housekeeping::{Housekeeper, Rounds};
 use super::identity::NONE_SEEN;
@@ -68,11 +70,12 @@ pub(super) struct LogDirsInner {
     pub intact_incarnations: Mutex<Vec<Uuid>>,
     /// Notified when the health of a directory or a log changes.
     pub health_changed: Notify,
+    pub hang_began: Notify,
     /// Called after the first I/O error.
     pub failure_listener: Listener<dyn Fn() + Send + Sync>,
     pub housekeeper: Mutex<Option<Housekeeper>>,
-    /// Locked during each round of housekeeping.
-    pub rounds: Mutex<Rounds>,
+    /// For each of `homes`; locked during each round of its housekeeping.
+    pub rounds: Vec<Mutex<Rounds>>,
     pub cleaner: Cleaner,
     pub moves: Arc<Moves>,
 }
@@ -91,6 +94,10 @@ pub struct DirectoryInfo {
     pub failed: Option<String>,
     /// Its disk is too full for more records. Updated once a second.
     pub full: bool,
+    /// Why no file can be written in it, although its disk works.
+    pub unwritable: Option<String>,
+    /// Its disk does not answer, or did not a short time ago.
+    pub hang: Option<Hang>,
 }
 
 impl LogDirs {
@@ -146,6 +153,7 @@ impl LogDirs {
             node_id: options.node_id,
             clock: options.clock,
             storage: options.storage,
+            rounds: opened.homes.iter().map(|_| Mutex::default()).collect(),
             homes: opened.homes,
             broken: opened.broken,
             logs: Mutex::new(HashMap::new()),
@@ -161,9 +169,9 @@ impl LogDirs {
             incarnation_id: random::uuid(),
             intact_incarnations: Mutex::new(opened.intact_incarnations.unwrap_or_default()),
             health_changed: Notify::new(),
+            hang_began: Notify::new(),
             failure_listener: Listener::default(),
             housekeeper: Mutex::new(None),
-            rounds: Mutex::default(),
             cleaner: Cleaner::new(options.options.cleaner.clone()),
             options: options.options,
             moves: opened.moves.into_moves(),
@@ -225,7 +233,7 @@ impl LogDirs {
         self.shared.health_changed.notified().await;
     }
 
-    /// Ids of the directories that take no records: they failed, or their disks are full.
+    /// Ids of the directories that take no records: they failed, hang, are full or cannot be written.
     pub fn offline(&self) -> Vec<Uuid> {
         let offline = self.shared.homes.iter().filter(|home| !home.takes_records());
         offline.map(|home| home.directory_id).collect()
@@ -262,10 +270,10 @@ impl LogDirs {
         self.shared.data_may_be_lost
     }
 
-    /// The directories and their space. Blocks on the disk.
+    /// The directories and their space. Blocks on the disks, except those that are known to be slow.
     pub fn directories(&self) -> Vec<DirectoryInfo> {
         let open = self.shared.homes.iter().map(|home| {
-            let space = home.volume.space().ok();
+            let space = if home.is_slow() { Some(home.space()) } else { home.volume.space().ok() };
             DirectoryInfo {
                 id: Some(home.directory_id),
                 path: home.path(),
@@ -273,6 +281,8 @@ impl LogDirs {
                 usable_bytes: space.map_or(0, |space| space.usable_bytes),
                 failed: home.failure(),
                 full: home.is_full(),
+                unwritable: home.unwritable(),
+                hang: home.hang(),
             }
         });
         let broken = self.shared.broken.iter().map(|(path, why)| DirectoryInfo {
@@ -376,8 +386,10 @@ impl LogDirs {
         // A broker that ends soon after its first start has lost nothing.
         let shared = Arc::clone(&self.shared);
         self.shared.storage.run(Work::Maintenance, move || {
-            let _between_rounds = shared.rounds.lock();
-            shared.settle();
+            for (home, rounds) in shared.homes.iter().zip(&shared.rounds) {
+                let _between_rounds = rounds.lock();
+                shared.settle(home);
+            }
         });
     }
 
@@ -393,11 +405,20 @@ impl LogDirs {
             .ok_or_else(|| OpenError::NoDirectory { reason: reason() })
     }
 
-    /// How many logs have the health [`LogHealth::NotOpened`].
-    pub fn not_opened(&self) -> usize {
-        let names = self.shared.homes.iter().flat_map(|home| home.not_opened.lock().clone());
-        let logs = names.collect::<BTreeSet<_>>().into_iter().filter_map(|name| self.log(&name));
-        logs.filter(|log| log.health() == LogHealth::NotOpened).count()
+    /// The logs that cannot be opened or written although their directory works. Reads memory only.
+    pub fn failing(&self) -> Vec<FailingLog> {
+        let names = self.shared.homes.iter().flat_map(|home| home.failed_logs.lock().clone());
+        names.collect::<BTreeSet<_>>().iter().filter_map(|name| self.log(name)?.failing()).collect()
+    }
+
+    /// Whether a call on one of the directories has been pending for some time: another one would probably wait too.
+    pub fn is_any_slow(&self) -> bool {
+        self.shared.homes.iter().any(|home| home.is_slow())
+    }
+
+    /// Waits until a disk begins to hang. Threads that wrote to it before that was noticed are blocked. Only one task may wait.
+    pub async fn hang_began(&self) {
+        self.shared.hang_began.notified().await;
     }
 
     /// The open log of a partition.
@@ -405,17 +426,30 @@ impl LogDirs {
         self.shared.logs.lock().get(partition).cloned()
     }
 
-    /// Runs one round of housekeeping with all work that may be due, for tests and tools. The housekeeping thread runs one each second.
+    /// Runs one round of housekeeping with all work that may be due, for tests and tools. The housekeeping threads run one each second.
     pub fn housekeep(&self) {
-        let mut rounds = self.shared.rounds.lock();
-        rounds.make_all_due();
-        rounds.next(&self.shared);
+        let all = || self.shared.homes.iter().zip(&self.shared.rounds);
+        all().for_each(|(home, rounds)| rounds.lock().pass_moved_logs_on(home));
+        for (home, rounds) in all() {
+            let mut rounds = rounds.lock();
+            rounds.make_all_due();
+            rounds.next(&self.shared, home);
+        }
     }
 
     /// Runs [`LogDirs::directories`] on a storage thread.
     pub fn inspect(&self) -> MaybeFuture<Vec<DirectoryInfo>> {
         let here = self.clone();
-        self.on_storage_thread(move || here.directories())
+        self.describe(move || here.directories())
+    }
+
+    /// As [`LogDirs::on_storage_thread`], but does not wait for removals while a disk is slow: they may hang. `read` must not use that disk.
+    pub fn describe<T: Default + Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> MaybeFuture<T> {
+        let work = if self.is_any_slow() { Work::Describe } else { Work::Remove };
+        self.shared.storage.call(work, read).map(Option::unwrap_or_default)
     }
 
     /// Runs `read` on a storage thread. Returns the default value if it panics. Removals wait meanwhile, so that `read`

@@ -44,6 +44,9 @@ pub enum Unusable {
     /// The disk has no space for the next bytes of the log.
     #[error("log directory {directory} is full")]
     DiskFull { directory: PathBuf },
+    /// An earlier call on the directory has not returned for a long time.
+    #[error("the disk of log directory {directory} does not answer")]
+    Hangs { directory: PathBuf },
 }
 
 impl Unusable {

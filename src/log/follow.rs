@@ -33,21 +33,37 @@ impl Log {
         records: Bytes,
         current_epoch: LeaderEpoch,
     ) -> MaybeFuture<Result<(), AppendError>> {
-        let now = match self.home_in_use() {
+        self.append_as_follower_and_unlock(records, current_epoch, ())
+    }
+
+    /// As [`Log::append_as_follower`], for a caller that holds a lock: see [`Log::append_and_unlock`].
+    pub fn append_as_follower_and_unlock(
+        self: &Arc<Self>,
+        records: Bytes,
+        current_epoch: LeaderEpoch,
+        lock: impl Sized,
+    ) -> MaybeFuture<Result<(), AppendError>> {
+        let now = match self.home_to_write() {
             Ok(home) => home.clock.now_ms(),
             Err(error) => return MaybeFuture::Ready(Err(error.into())),
         };
         let mut incoming = Incoming::of(&records, current_epoch);
         let config = self.config_ref();
-        let done = self.with_quick_writer(|writer| incoming.write_while_room(self, writer, &config, now));
-        match done {
-            Some(Ok(true)) => self.durable(MaybeFuture::Ready(Ok(())), &config),
-            Some(Err(error)) => MaybeFuture::Ready(Err(error)),
-            Some(Ok(false)) | None => {
-                let step = self.submit(move |log, state| incoming.write_all(log, state, now));
-                self.durable(step, &config)
+        let Some(mut quick) = self.quick_writer() else {
+            return self.durable(self.submit(move |log, state| incoming.write_all(log, state, now)), &config);
+        };
+        drop(lock);
+        let step = match quick.with(|writer| incoming.write_while_room(self, writer, &config, now)) {
+            Some(Ok(true)) => {
+                drop(quick);
+                MaybeFuture::Ready(Ok(()))
             }
-        }
+            Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
+            Some(Ok(false)) | None => {
+                quick.continue_with(move |log, state| incoming.write_all(log, state, now))
+            }
+        };
+        self.durable(step, &config)
     }
 
     /// [`Log::append_as_follower`] for callers that hold the log's slot.

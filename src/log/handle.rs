@@ -14,6 +14,7 @@ use crate::types::{LeaderEpoch, MaybeFuture, Offset, TopicId, TopicPartition};
 use super::ends::{LogEnd, UNKNOWN};
 use super::epochs::Epochs;
 use super::error::Unusable;
+use super::failing::Failure;
 use super::home::Home;
 use super::listener::Listener;
 use super::offsets::offset;
@@ -49,8 +50,8 @@ pub struct Log {
     epochs: Mutex<Epochs>,
     /// The newest epoch in `epochs`, -1 if there is none.
     latest_epoch: AtomicI32,
-    /// Whether the last attempt to open the log's files failed.
-    cannot_open: AtomicBool,
+    /// Why the last attempt to open or write the log's files failed.
+    pub(super) failure: Mutex<Option<Box<Failure>>>,
     /// Whether housekeeping looks at the log each second: see [`Log::activate`].
     pub(super) is_active: AtomicBool,
     /// This log, for [`Log::activate`].
@@ -65,6 +66,8 @@ pub struct Log {
     pub(super) removed: AtomicBool,
     segments: ArcSwapOption<Vec<Arc<Segment>>>,
     pub(super) slot: Mutex<Slot>,
+    /// Held by a [`QuickWriter`](super::slot::QuickWriter). Lock order: this one, then `slot`.
+    pub(super) quick_writes: Mutex<()>,
     pub(super) sync: Mutex<SyncQueue>,
     /// Held while files are synced and while the log is truncated, so that the recovery point never covers truncated records.
     pub(super) syncing: Mutex<()>,
@@ -109,13 +112,14 @@ impl Log {
             undecided_from: AtomicI64::new(end.first_undecided.unwrap_or(i64::MAX)),
             undecided: Mutex::new(Undecided::new(end.first_undecided)),
             epochs: Mutex::new(epochs),
-            cannot_open: AtomicBool::new(false),
+            failure: Mutex::new(None),
             open_number: AtomicU64::new(0),
             epochs_dirty: AtomicBool::new(false),
             directory_dirty: AtomicBool::new(false),
             removed: AtomicBool::new(false),
             segments: ArcSwapOption::empty(),
             slot: Mutex::new(Slot::new(closed)),
+            quick_writes: Mutex::new(()),
             sync: Mutex::new(SyncQueue::default()),
             syncing: Mutex::new(()),
             swapping: RwLock::new(()),
@@ -193,27 +197,6 @@ impl Log {
     /// Whether the log's offsets are known. Otherwise the log must be opened first, for example after an unclean stop.
     pub fn is_recovered(&self) -> bool {
         self.recovered.load(Ordering::Acquire)
-    }
-
-    /// Whether the log accepts records, as of the last check. Reads memory only.
-    pub fn health(&self) -> LogHealth {
-        if self.home().check().is_err() {
-            LogHealth::Offline
-        } else if self.cannot_open.load(Ordering::Acquire) {
-            LogHealth::NotOpened
-        } else if self.home().is_full() {
-            LogHealth::Full
-        } else {
-            LogHealth::Works
-        }
-    }
-
-    /// Records whether the log's files could be opened.
-    pub(super) fn note_open(&self, done: bool) {
-        if self.cannot_open.swap(!done, Ordering::AcqRel) == done {
-            self.home().not_opened.lock().insert(self.partition.clone());
-            self.home().health_changed();
-        }
     }
 
     /// Waits until the log's offsets are known, recovering it after an unclean shutdown. After a clean start
@@ -337,7 +320,7 @@ impl Log {
         self.set_segments(Some(segments));
     }
 
-    /// Sets the listener that is called after every append, in order, before the append returns. It runs under the log's lock: it must
+    /// Sets the listener that is called after every append, in order, before the append returns. Other appends wait meanwhile: it must
     /// be short and must not append. Only the first call of `on_append` has an effect. With `ketcd.flush=ack` the listener is called
     /// after each sync, once for all appends that the sync covers.
     pub fn on_append(&self, listener: impl Fn(Offset, usize) + Send + Sync + 'static) {
@@ -404,11 +387,20 @@ impl Log {
         }
     }
 
-    /// The home of the log for a read or an append. It fails while the directory is offline.
+    /// The home of the log for a read. It fails while the directory is offline.
     pub(super) fn home_in_use(&self) -> Result<arc_swap::Guard<Arc<Home>>, Unusable> {
         let home = self.home();
         home.check()?;
         self.touch_in(&home);
+        Ok(home)
+    }
+
+    /// The home of the log for an append. It also fails while the disk hangs: appends that wait would use up the memory for requests.
+    pub(super) fn home_to_write(&self) -> Result<arc_swap::Guard<Arc<Home>>, Unusable> {
+        let home = self.home_in_use()?;
+        if home.is_slow() && home.hang().is_some_and(|hang| hang.is_pending()) {
+            return Err(Unusable::Hangs { directory: home.path() });
+        }
         Ok(home)
     }
 
@@ -428,19 +420,6 @@ impl Log {
     pub fn is_open(&self) -> bool {
         self.segments.load().is_some()
     }
-}
-
-/// Whether a log accepts records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogHealth {
-    /// It accepts records.
-    Works,
-    /// It can be read; its disk is full.
-    Full,
-    /// The last attempt to open its files failed.
-    NotOpened,
-    /// Its directory failed.
-    Offline,
 }
 
 /// The state of a log before its files are opened.

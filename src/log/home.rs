@@ -13,14 +13,16 @@ use uuid::Uuid;
 
 use crate::config::CleanerConfig;
 use crate::sys::volume::is_full;
-use crate::sys::{DirectoryLock, Volume};
+use crate::sys::{DirectoryLock, Space, Volume};
 use crate::types::{BrokerId, Clock, Millis, Offset, TopicId, TopicPartition};
 
 use super::deleting::Removals;
 use super::error::{FileError, Unusable};
 use super::handle::Log;
+use super::hang::Hang;
 use super::identity::Lost;
 use super::listener::Listener;
+use super::names::CANARY;
 use super::offsets::{Checkpoint, OffsetCheckpoints, Offsets};
 use super::open_logs::OpenLogs;
 use super::segment::Segment;
@@ -78,6 +80,8 @@ pub struct LogOptions {
     pub sealed_segments_open_max: usize,
     /// Most logs of one directory with open files, unless more are in use. The process's limits can lower it.
     pub open_logs_max: usize,
+    /// A directory is out of service when a call on it has been pending for so long.
+    pub hang_limit: Duration,
     /// Initial configuration of the log cleaner.
     pub cleaner: CleanerConfig,
     /// How sealed segments are scrubbed.
@@ -94,6 +98,7 @@ impl Default for LogOptions {
             reserve_bytes: 16 << 20,
             sealed_segments_open_max: 4096,
             open_logs_max: usize::MAX,
+            hang_limit: Duration::MAX,
             cleaner: CleanerConfig::default(),
             scrub: ScrubOptions::default(),
         }
@@ -121,8 +126,8 @@ pub(super) struct Home {
     pub options: LogOptions,
     /// How many logs it has: a new one goes to the directory with the fewest.
     pub logs: AtomicIsize,
-    /// Logs whose files could not be opened at the last attempt, and some that could since.
-    pub not_opened: Mutex<BTreeSet<TopicPartition>>,
+    /// Logs whose files could not be opened or written at the last attempt, and some that could since.
+    pub failed_logs: Mutex<BTreeSet<TopicPartition>>,
     /// Logs with open files.
     pub open_logs: Mutex<OpenLogs>,
     /// Logs that housekeeping must look at from now on.
@@ -133,6 +138,13 @@ pub(super) struct Home {
     pub stopped: AtomicBool,
     /// Whether the disk had no space for a large batch at the last check.
     full: AtomicBool,
+    /// The space of the disk at that check.
+    space: Mutex<Space>,
+    /// Why the last attempt to create a file in the directory failed, if the disk was not full.
+    unwritable: Mutex<Option<String>>,
+    /// Whether a call on the directory has been pending for some time.
+    slow: AtomicBool,
+    hang: Mutex<Option<Hang>>,
     /// Whether the directory gets no new logs (KIP-1066).
     cordoned: AtomicBool,
     /// Why the directory is offline.
@@ -179,12 +191,16 @@ impl Home {
             storage: options.storage.clone(),
             options: options.options.clone(),
             logs: AtomicIsize::new(0),
-            not_opened: Mutex::default(),
+            failed_logs: Mutex::default(),
             open_logs: Mutex::default(),
             activated: Mutex::default(),
             root_dirty: AtomicBool::new(false),
             stopped: AtomicBool::new(false),
             full: AtomicBool::new(false),
+            space: Mutex::default(),
+            unwritable: Mutex::default(),
+            slow: AtomicBool::new(false),
+            hang: Mutex::default(),
             cordoned: AtomicBool::new(false),
             failure: OnceLock::new(),
             on_change: Listener::default(),
@@ -208,7 +224,7 @@ impl Home {
         self.on_change.set(Box::new(changed));
     }
 
-    /// Calls the listener: the disk became full or has space again, or a log became openable or unopenable.
+    /// Calls the listener: the directory or one of its logs has stopped taking records, or takes them again.
     pub fn health_changed(&self) {
         if let Some(changed) = self.on_change.get() {
             changed(None);
@@ -231,9 +247,10 @@ impl Home {
         Unusable::Offline { directory: self.path(), reason: Arc::clone(reason) }
     }
 
-    /// As [`Home::fail`], but the directory stays online after an error of this process: too many open files, or no memory.
+    /// As [`Home::fail`], but the directory stays online after an error that says nothing about the data: too many open files, no memory, or a
+    /// path that cannot be opened.
     pub fn fail_unless_temporary(&self, what: &str, error: io::Error) -> Unusable {
-        if is_one_of(&error, &PROCESS_ERRORS) {
+        if is_one_of(&error, &PROCESS_ERRORS) || is_one_of(&error, &PATH_ERRORS) {
             self.write_error(what, error)
         } else {
             self.fail(what, &error)
@@ -280,7 +297,57 @@ impl Home {
 
     /// Whether the directory accepts records.
     pub fn takes_records(&self) -> bool {
-        self.check().is_ok() && !self.is_full()
+        self.check().is_ok() && !self.is_full() && self.hang().is_none() && self.unwritable.lock().is_none()
+    }
+
+    /// Whether a write would probably wait for the disk. Costs one atomic load.
+    pub fn is_slow(&self) -> bool {
+        self.slow.load(Ordering::Relaxed)
+    }
+
+    pub fn hang(&self) -> Option<Hang> {
+        *self.hang.lock()
+    }
+
+    /// Returns the state before.
+    pub fn set_hang(&self, is_slow: bool, hang: Option<Hang>) -> Option<Hang> {
+        self.slow.store(is_slow, Ordering::Relaxed);
+        let before = std::mem::replace(&mut *self.hang.lock(), hang);
+        if before.is_some() != hang.is_some() {
+            self.health_changed();
+        }
+        before
+    }
+
+    /// Why the directory cannot be written although its disk works.
+    pub fn unwritable(&self) -> Option<String> {
+        self.unwritable.lock().clone()
+    }
+
+    /// Writes and syncs a file, to detect a disk that is dead or hangs: writes to maps and to the page cache do not fail (rule S4).
+    pub fn write_canary(&self) {
+        if self.check().is_err() {
+            return;
+        }
+        let write = || -> io::Result<()> {
+            let file = self.volume.create_file(CANARY)?;
+            let _call = self.volume.pending().begin("write");
+            file.write_at(&self.clock.now_ms().to_be_bytes(), 0)?;
+            file.sync()
+        };
+        let unwritable = match write() {
+            Ok(()) => None,
+            Err(error) if is_full(&error) || is_one_of(&error, &PROCESS_ERRORS) => None,
+            // A directory that is not found has lost its lock and its identity too, and cannot come back.
+            Err(error) if is_one_of(&error, &PATH_ERRORS) && error.kind() != io::ErrorKind::NotFound => {
+                Some(format!("{CANARY}: {error}"))
+            }
+            Err(error) => return drop(self.fail("canary", &error)),
+        };
+        let is_unwritable = unwritable.is_some();
+        if std::mem::replace(&mut *self.unwritable.lock(), unwritable).is_some() != is_unwritable {
+            self.health_changed();
+        }
     }
 
     /// Whether the directory accepts new logs.
@@ -322,9 +389,15 @@ impl Home {
         self.full.load(Ordering::Relaxed)
     }
 
+    /// The space of the disk at the last check.
+    pub fn space(&self) -> Space {
+        *self.space.lock()
+    }
+
     /// Fails if `bytes` more would use the reserve (rule S12). Returns the free bytes without the reserve.
     pub fn check_space(&self, bytes: u64) -> Result<u64, Unusable> {
         let space = self.volume.space().map_err(|error| self.write_error("statvfs", error))?;
+        *self.space.lock() = space;
         let free = space.usable_bytes.checked_sub(self.options.reserve_bytes).filter(|free| *free >= bytes);
         free.ok_or_else(|| Unusable::DiskFull { directory: self.path() })
     }
@@ -426,6 +499,8 @@ impl Home {
 const DEVICE_ERRORS: [Errno; 4] = [Errno::IO, Errno::ROFS, Errno::NXIO, Errno::NODEV];
 /// Errors of the process, not of the file or the device.
 const PROCESS_ERRORS: [Errno; 3] = [Errno::MFILE, Errno::NFILE, Errno::NOMEM];
+/// Errors of a path, before its file is opened.
+const PATH_ERRORS: [Errno; 5] = [Errno::NOENT, Errno::ACCESS, Errno::PERM, Errno::NOTDIR, Errno::ISDIR];
 
 fn is_one_of(error: &io::Error, errnos: &[Errno]) -> bool {
     error.raw_os_error().is_some_and(|code| errnos.iter().any(|errno| errno.raw_os_error() == code))

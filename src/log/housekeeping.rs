@@ -1,7 +1,7 @@
 //! Periodic work: retention, checkpoints, timed syncs, closing idle logs, unmapping pages, expiring producers, the canary file.
 //!
-//! One thread serves all directories. It decides what is due; work on a log goes through the log's queue. A second thread verifies sealed
-//! segments.
+//! Each directory has a thread, so that a disk that hangs stops only its own work. It decides what is due; work on a log goes through the log's
+//! queue. One more thread verifies sealed segments, and one looks for disks that hang.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -9,14 +9,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::sys::host::mapped_file_bytes;
-use crate::sys::volume::is_full;
 use crate::types::Millis;
 
 use super::directories::LogDirsInner;
 use super::error::Unusable;
 use super::handle::Log;
+use super::hang;
 use super::home::Home;
-use super::names::CANARY;
 use super::offsets::{Checkpoint, OffsetCheckpoints};
 use super::scrub;
 use super::signal::Stop;
@@ -37,6 +36,8 @@ const MAPPED_BYTES_MAX: u64 = 64 << 20;
 pub(super) const WRITTEN: [Checkpoint; 3] =
     [Checkpoint::RecoveryPoint, Checkpoint::LogStart, Checkpoint::HighWatermark];
 
+type Serve = dyn FnOnce(&Weak<LogDirsInner>, &Stop) + Send;
+
 /// The threads.
 #[derive(Debug)]
 pub(super) struct Housekeeper {
@@ -47,14 +48,16 @@ pub(super) struct Housekeeper {
 impl Housekeeper {
     pub fn start(shared: &Arc<LogDirsInner>) -> Self {
         let stop = Arc::new(Stop::default());
-        let start = |name: &str, serve: fn(&Weak<LogDirsInner>, &Stop)| {
+        let start = |name: &str, serve: Box<Serve>| {
             let (stop, weak) = (Arc::clone(&stop), Arc::downgrade(shared));
             std::thread::Builder::new()
                 .name(name.to_owned())
                 .spawn(move || serve(&weak, &stop))
                 .expect("a thread can be started at start-up")
         };
-        let threads = vec![start("housekeeping", serve), start("scrub", scrub::serve)];
+        let of_directory = |at| start("housekeeping", Box::new(move |shared, stop| serve(shared, at, stop)));
+        let mut threads: Vec<_> = (0..shared.homes.len()).map(of_directory).collect();
+        threads.extend([start("scrub", Box::new(scrub::serve)), start("hang", Box::new(hang::serve))]);
         Self { stop, threads }
     }
 
@@ -70,14 +73,16 @@ impl Housekeeper {
     }
 }
 
-fn serve(shared: &Weak<LogDirsInner>, stop: &Stop) {
+/// The thread of the directory number `at`.
+fn serve(shared: &Weak<LogDirsInner>, at: usize, stop: &Stop) {
     while !stop.wait(ROUND) {
         let Some(shared) = shared.upgrade() else { return };
-        shared.rounds.lock().next(&shared);
+        let Some((home, rounds)) = shared.homes.iter().zip(&shared.rounds).nth(at) else { return };
+        rounds.lock().next(&shared, home);
     }
 }
 
-/// The state of the periodic work.
+/// The state of the periodic work in one directory.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
     number: u64,
@@ -97,7 +102,14 @@ impl Rounds {
             Self { next_retention: Millis::MIN, active: std::mem::take(&mut self.active), ..Self::default() };
     }
 
-    pub fn next(&mut self, shared: &Arc<LogDirsInner>) {
+    /// Gives the logs that have moved to another directory to the rounds of that one.
+    pub fn pass_moved_logs_on(&mut self, home: &Arc<Home>) {
+        for moved in self.active.extract_if(.., |log| !log.is_in(home)) {
+            moved.home().activated.lock().push(Arc::downgrade(&moved));
+        }
+    }
+
+    pub fn next(&mut self, shared: &LogDirsInner, home: &Arc<Home>) {
         let now = shared.clock.now_ms();
         // The wall clock can be set back.
         let elapsed_ms = shared.clock.elapsed_ms();
@@ -106,14 +118,13 @@ impl Rounds {
             let first = self.next_retention == 0;
             self.next_retention = elapsed_ms.saturating_add(shared.options.retention_check_interval_ms);
             if !first {
-                retain(shared, now);
+                retain(shared, home, now);
             }
         }
         // ORDER: first, so that a directory counts as settled only if this round sees all of its recovered logs.
-        shared.settle();
-        for home in &shared.homes {
-            self.active.extend(home.activated.lock().drain(..).filter_map(|log| log.upgrade()));
-        }
+        shared.settle(home);
+        self.pass_moved_logs_on(home);
+        self.active.extend(home.activated.lock().drain(..).filter_map(|log| log.upgrade()));
         self.active.iter().for_each(tend);
         if self.number.is_multiple_of(UNMAP_ROUNDS) && mapped_file_bytes() > MAPPED_BYTES_MAX {
             unmap_pages(&self.active);
@@ -121,32 +132,30 @@ impl Rounds {
         if self.number.is_multiple_of(EXPIRY_ROUNDS) {
             expire_producers(&self.active, now);
         }
-        let due = self.take_due(shared);
-        for home in &shared.homes {
-            canary(home);
-            home.look_at_space();
-            if checkpoint(home, self.active.iter().filter(|log| log.is_in(home)), &due) {
-                home.delete_due_files(elapsed_ms);
-            }
-            home.resume_removals();
+        let due = self.take_due(home);
+        home.write_canary();
+        home.look_at_space();
+        if checkpoint(home, self.active.iter().filter(|log| log.is_in(home)), &due) {
+            home.delete_due_files(elapsed_ms);
         }
+        home.resume_removals();
         self.active.retain(stays_active);
         self.number += 1;
     }
 
     /// Those of the checkpoints that may lag whose time has come.
-    fn take_due(&mut self, shared: &LogDirsInner) -> Vec<Checkpoint> {
-        let (now, mut due) = (shared.clock.elapsed(), Vec::new());
+    fn take_due(&mut self, home: &Home) -> Vec<Checkpoint> {
+        let (now, mut due) = (home.clock.elapsed(), Vec::new());
         for (kind, next, interval) in [
             (Checkpoint::RecoveryPoint, &mut self.next_recovery_points, Duration::ZERO),
             (
                 Checkpoint::HighWatermark,
                 &mut self.next_high_watermarks,
-                shared.options.high_watermark_checkpoint_interval,
+                home.options.high_watermark_checkpoint_interval,
             ),
         ] {
             if now >= *next {
-                let lines = shared.homes.iter().map(|home| home.checkpoints.lock().lines(kind)).sum();
+                let lines = home.checkpoints.lock().lines(kind);
                 *next = now.saturating_add(interval.max(pause_after(lines)));
                 due.push(kind);
             }
@@ -177,8 +186,8 @@ fn stays_active(log: &Arc<Log>) -> bool {
 }
 
 /// Applies retention to logs that have something to delete. Idle logs stay closed.
-fn retain(shared: &LogDirsInner, now: Millis) {
-    let logs: Vec<Arc<Log>> = shared.logs.lock().values().cloned().collect();
+fn retain(shared: &LogDirsInner, home: &Arc<Home>, now: Millis) {
+    let logs: Vec<Arc<Log>> = shared.logs.lock().values().filter(|log| log.is_in(home)).cloned().collect();
     for log in logs.iter().filter(|log| log.may_be_retained(now)) {
         // Runs on the log's queue, where failures are reported.
         drop(log.apply_retention(now));
@@ -204,8 +213,8 @@ fn tend(log: &Arc<Log>) {
         log.sync_soon();
     }
     let idle_close_s = u64::try_from(log.home().options.idle_close_ms).unwrap_or(u64::MAX) / 1000;
-    // Closing the segments would drop the list of their damaged records.
-    if idle_s >= idle_close_s && log.damaged_records().is_none() {
+    // Closing the segments would drop the list of their damaged records. A log that cannot be written may not open again.
+    if idle_s >= idle_close_s && log.damaged_records().is_none() && !log.has_failed() {
         // Runs on the log's queue; the next use opens the log again.
         drop(log.close_files());
     }
@@ -215,24 +224,6 @@ fn expire_producers(logs: &[Arc<Log>], now: Millis) {
     for log in logs {
         let before = now.saturating_sub(log.home().options.producer_id_expiration_ms);
         log.with_open_writer(|writer| writer.producers.expire(before));
-    }
-}
-
-/// Detects a dead disk: writes to maps and to the page cache do not fail (rule S4).
-fn canary(home: &Home) {
-    if home.check().is_err() {
-        return;
-    }
-    let write = || -> std::io::Result<()> {
-        let file = home.volume.create_file(CANARY)?;
-        file.write_at(&home.clock.now_ms().to_be_bytes(), 0)?;
-        file.sync()
-    };
-    match write() {
-        Ok(()) => {}
-        Err(error) if is_full(&error) => {}
-        // The directory's state records the failure; there is no caller to return it to.
-        Err(error) => drop(home.fail_unless_temporary("canary", error)),
     }
 }
 

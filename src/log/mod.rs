@@ -15,6 +15,7 @@
 //! | `follow`, `truncate` | a follower's appends and truncations |
 //! | `verify`, `scrub` | damaged segments: detected, not served, removed |
 //! | `retention`, `sync`, `housekeeping`, `signal` | periodic work |
+//! | `failing`, `hang` | logs that cannot be opened or written, and disks that do not answer |
 //! | `clean` | compaction |
 //! | `moves` | moves of a log to another log directory while it is in use |
 //! | `repair` | recovery of the data in a damaged last copy |
@@ -34,8 +35,10 @@ mod directories;
 mod ends;
 pub(crate) mod epochs;
 mod error;
+mod failing;
 mod follow;
 mod handle;
+mod hang;
 mod home;
 mod housekeeping;
 mod identity;
@@ -82,7 +85,9 @@ pub use clean::Cleaned;
 pub use damage::Missing;
 pub use directories::{DirectoryInfo, LogDirs};
 pub use error::{AppendError, OpenError, ReadError, RecordRefusal, RefusedRecord, Unusable};
-pub use handle::{Log, LogHealth};
+pub use failing::{FailingLog, LogHealth};
+pub use handle::Log;
+pub use hang::Hang;
 pub use home::{LogDirsOptions, LogOptions, ScrubOptions};
 pub use moves::{FutureLog, MoveError};
 pub use producers::{Batch, ProducerEntry, ProducerState, Producers};

@@ -120,8 +120,10 @@ impl Log {
                     Ok(map) => map,
                     Err(_) => return Ok(()),
                 };
+                let home = self.home();
+                let _call = home.volume.pending().begin("read");
                 map.populate(range.start as usize..range.end as usize)
-                    .map_err(|error| self.home().fail_unless_temporary("read", error).into())
+                    .map_err(|error| home.fail_unless_temporary("read", error).into())
             }
         }
     }

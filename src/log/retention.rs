@@ -108,9 +108,11 @@ impl Log {
         if count == 0 {
             return Ok(0);
         }
-        if count == segments.len() {
-            // The active segment is deleted too: the log needs a new one first (`UnifiedLog.deleteSegments`).
-            writer.roll(self, &config)?;
+        // If the active segment is deleted too, the log needs a new one first (`UnifiedLog.deleteSegments`). Without it the others are still
+        // deleted: that may free the space or the inode that it needs.
+        let rolled = if count == segments.len() { writer.roll(self, &config) } else { Ok(()) };
+        if rolled.is_err() && (count == 1 || self.home().check().is_err()) {
+            return rolled.map(|()| 0);
         }
         let Some(segments) = self.segments() else { return Ok(0) };
         let (deleted, kept) = segments.split_at(count.min(segments.len().saturating_sub(1)));
@@ -125,7 +127,7 @@ impl Log {
                 .map_err(|error| self.home().write_error("deletion of a segment", error))?;
         }
         tracing::info!(partition = %self.partition(), segments = deleted.len(), start, "segments deleted");
-        Ok(deleted.len())
+        rolled.map(|()| deleted.len())
     }
 
     /// How many of the first segments may go (`UnifiedLog.deleteOldSegments`).

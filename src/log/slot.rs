@@ -1,8 +1,8 @@
 //! The slot that passes a log's writer between threads, in order.
 //!
-//! The slot holds the [`Writer`] of an open log. Short operations use it under the lock. Operations that may wait for a disk are queued: a
-//! storage thread takes the writer out of the slot until the queue is empty. All changes of the log therefore happen in the order of the
-//! calls.
+//! The slot holds the [`Writer`] of an open log. Operations that may wait for a disk are queued: a storage thread takes the writer out of
+//! the slot until the queue is empty. All changes of the log therefore happen in the order of the calls. A write into the page cache takes the
+//! writer out too ([`QuickWriter`]): on a frozen file system it never returns, and must not keep a lock that other threads wait for.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,13 +11,15 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use parking_lot::MutexGuard;
+
 use super::error::{ReadError, Unusable};
 use super::handle::Log;
 use super::moves::Switch;
 use super::open;
 use super::signal::Stop;
 use super::storage::Work;
-use super::writer::Writer;
+use super::writer::{QUICK_WRITE_MAX, Writer};
 use crate::types::MaybeFuture;
 
 /// How often a blocked thread checks whether it should give up.
@@ -49,7 +51,7 @@ impl std::fmt::Debug for Slot {
 pub(super) enum WriterState {
     Open(Box<Writer>),
     Closed(Closed),
-    /// A storage thread has the writer, and will run the queued jobs.
+    /// A thread has the writer, and will run the queued jobs.
     Busy,
     /// The log's files are damaged, and stay as they are: see [`Log::accept_damage`].
     Damaged(Box<Unusable>),
@@ -77,19 +79,67 @@ pub(super) enum Closed {
     Unfinished,
 }
 
+/// The writer, on a thread that serves connections. Jobs that are queued meanwhile run after it is dropped.
+pub(super) struct QuickWriter<'a> {
+    log: &'a Arc<Log>,
+    state: WriterState,
+    /// Other such threads wait a moment for the writer: that is cheaper than a storage thread.
+    _others_wait: MutexGuard<'a, ()>,
+}
+
+impl QuickWriter<'_> {
+    pub fn with<T>(&mut self, work: impl FnOnce(&mut Writer) -> T) -> Option<T> {
+        let WriterState::Open(writer) = &mut self.state else { return None };
+        Some(work(writer))
+    }
+
+    /// Leaves the rest of the operation to a storage thread, before all jobs that were queued since it began.
+    pub fn continue_with<T: Send + 'static, E: From<Unusable> + Send + 'static>(
+        self,
+        work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
+    ) -> MaybeFuture<Result<T, E>> {
+        let (sender, step) = MaybeFuture::promise(|| Err(Unusable::Closed.into()));
+        let job: Job = Box::new(move |log, state| drop(sender.send(work(log, state))));
+        self.log.slot.lock().waiting.push_front((Work::Append, job));
+        step
+    }
+}
+
+impl Drop for QuickWriter<'_> {
+    fn drop(&mut self) {
+        let state = std::mem::replace(&mut self.state, WriterState::Busy);
+        let mut slot = self.log.slot.lock();
+        if slot.waiting.is_empty() {
+            slot.state = state;
+            return;
+        }
+        drop(slot);
+        let log = Arc::clone(self.log);
+        self.log.home().storage.run(Work::Append, move || log.drain(Work::Append, state));
+    }
+}
+
 impl Log {
-    /// Runs `work` on the writer if the log is open and no storage thread has the writer.
+    /// Runs `work`, which must not write, on the writer if the log is open and no storage thread has the writer.
     pub(super) fn with_open_writer<T>(&self, work: impl FnOnce(&mut Writer) -> T) -> Option<T> {
+        let _others_wait = self.quick_writes.try_lock_for(QUICK_WRITE_MAX)?;
         let WriterState::Open(writer) = &mut self.slot.lock().state else { return None };
         Some(work(writer))
     }
 
-    /// As [`Log::with_open_writer`], unless a write would probably wait for the disk now, and with it all connections of this thread.
-    pub(super) fn with_quick_writer<T>(&self, work: impl FnOnce(&mut Writer) -> T) -> Option<T> {
-        self.with_open_writer(|writer| (!writer.may_wait(self)).then(|| work(writer))).flatten()
+    /// Takes the writer for this thread, if the log is open, no storage thread has the writer, and a write would probably not wait for the
+    /// disk, and with it all connections of this thread.
+    pub(super) fn quick_writer(self: &Arc<Self>) -> Option<QuickWriter<'_>> {
+        let others_wait = self.quick_writes.try_lock_for(QUICK_WRITE_MAX)?;
+        let mut slot = self.slot.lock();
+        if !matches!(&slot.state, WriterState::Open(writer) if !writer.may_wait(self)) {
+            return None;
+        }
+        let state = std::mem::replace(&mut slot.state, WriterState::Busy);
+        Some(QuickWriter { log: self, state, _others_wait: others_wait })
     }
 
-    /// Whether a storage thread has the writer: changes of the log are in progress.
+    /// Whether a thread has the writer: changes of the log are in progress.
     pub(super) fn is_busy(&self) -> bool {
         matches!(self.slot.lock().state, WriterState::Busy)
     }
@@ -230,7 +280,7 @@ impl Log {
         {
             let closed = switch.take_place(self).inspect_err(|error| {
                 tracing::warn!(partition = %self.partition(), %error, "the move of a log is not complete yet");
-                self.note_open(false);
+                self.note_not_opened(error);
             })?;
             *state = WriterState::Closed(closed);
         }
@@ -242,14 +292,14 @@ impl Log {
                 Ok(writer) => self.opened(state, writer),
                 Err(error) if error.is_damage() => {
                     // Another attempt would find the same damage.
-                    self.note_open(true);
+                    self.note_opened();
                     tracing::error!(partition = %self.partition(), %error, "log is not served");
                     *state = WriterState::Damaged(Box::new(error.clone()));
                     self.report_damage();
                     return Err(error);
                 }
                 Err(error) => {
-                    self.note_open(false);
+                    self.note_not_opened(&error);
                     return Err(error);
                 }
             }
@@ -262,7 +312,7 @@ impl Log {
     }
 
     pub(super) fn opened(self: &Arc<Self>, state: &mut WriterState, writer: Writer) {
-        self.note_open(true);
+        self.note_opened();
         *state = WriterState::Open(Box::new(writer));
         self.home().opened_log(self);
     }

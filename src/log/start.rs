@@ -115,8 +115,14 @@ impl Opened {
         identity.store(&volume).map_err(failed)?;
         self.unclean |= !clean;
         let checkpoints = OffsetCheckpoints::read(&volume).map_err(failed)?;
+        let storage = if self.homes.is_empty() {
+            options.storage.clone()
+        } else {
+            options.storage.for_another_directory()
+        };
+        let own = LogDirsOptions { storage, ..options.clone() };
         let home =
-            Home::new(Arc::clone(&volume), directory_lock, directory_id, lost, (&path, options), checkpoints);
+            Home::new(Arc::clone(&volume), directory_lock, directory_id, lost, (&path, &own), checkpoints);
         for entry in volume.list("").map_err(failed)?.unwrap_or_default() {
             if !entry.is_directory || is_outdated_export(&volume, &entry.name).map_err(failed)? {
                 continue;

@@ -136,17 +136,15 @@ impl LogDirsInner {
     }
 
     /// Ends what the start found lost in a directory, when all of its logs are recovered.
-    pub fn settle(&self) {
-        for home in &self.homes {
-            let is_open = home.has_opened_all.load(Ordering::Acquire);
-            if is_open && !home.is_settled.load(Ordering::Acquire) {
-                let is_settled =
-                    self.logs.lock().values().filter(|log| log.is_in(home)).all(|log| log.is_recovered());
-                home.is_settled.store(is_settled, Ordering::Release);
-                if is_settled {
-                    self.prove_recovery(home);
-                }
-            }
+    pub fn settle(&self, home: &Arc<Home>) {
+        if !home.has_opened_all.load(Ordering::Acquire) || home.is_settled.load(Ordering::Acquire) {
+            return;
+        }
+        let is_settled =
+            self.logs.lock().values().filter(|log| log.is_in(home)).all(|log| log.is_recovered());
+        home.is_settled.store(is_settled, Ordering::Release);
+        if is_settled {
+            self.prove_recovery(home);
         }
     }
 

@@ -3,6 +3,8 @@
 //! Each kind of work ([`Work`]) has a blocking pool of tokio for itself: a sync that takes a second does not delay reads, and a look-up that
 //! decompresses for a second does not delay appends. A pool starts its threads when it needs them. Its queue holds at most one job per log
 //! plus one per read or look-up in flight; the server's memory budget limits the requests, and so the queues.
+//!
+//! Each log directory has its own pools for the work on logs, so that a disk that hangs blocks only its own threads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,10 +35,19 @@ pub(super) enum Work {
     Remove,
     /// Start and shutdown of a broker, and operator requests.
     Maintenance,
+    /// Descriptions of the directories, which must also be possible while one of them hangs.
+    Describe,
+}
+
+impl Work {
+    /// Whether all directories share its thread, which keeps the order of its jobs.
+    const fn is_common(self) -> bool {
+        matches!(self, Self::Remove | Self::Maintenance | Self::Describe)
+    }
 }
 
 /// Each kind of work, the name of its threads, and their number if `storage.threads` is `threads`.
-const fn kinds(threads: usize) -> [(Work, &'static str, usize); 9] {
+const fn kinds(threads: usize) -> [(Work, &'static str, usize); 10] {
     [
         (Work::Append, "storage", threads),
         (Work::Recover, "recover", threads),
@@ -48,7 +59,13 @@ const fn kinds(threads: usize) -> [(Work, &'static str, usize); 9] {
         (Work::Extend, "extend", 1),
         (Work::Remove, "remove", 1),
         (Work::Maintenance, "maintenance", 1),
+        (Work::Describe, "describe", 1),
     ]
+}
+
+fn pool((work, name, threads): (Work, &str, usize)) -> (Work, Arc<Runtime>) {
+    let pool = Builder::new_current_thread().thread_name(name).max_blocking_threads(threads).build();
+    (work, Arc::new(pool.expect("a runtime without I/O needs no resources")))
 }
 
 /// A handle to the storage threads. Cheap to clone; the threads end when the last handle is gone and the queues are empty.
@@ -57,7 +74,8 @@ pub struct Storage(Arc<Pools>);
 
 #[derive(Debug)]
 struct Pools {
-    by_work: BTreeMap<Work, Runtime>,
+    threads: usize,
+    by_work: BTreeMap<Work, Arc<Runtime>>,
     #[cfg(test)]
     unfinished: tokio_util::task::TaskTracker,
 }
@@ -65,14 +83,25 @@ struct Pools {
 impl Storage {
     /// Up to `threads` threads for appends, as many for reads, recoveries and checks (at least one), and a few for other work.
     pub fn start(threads: usize) -> Self {
-        let pools = kinds(threads.max(1)).map(|(work, name, threads)| {
-            let pool = Builder::new_current_thread().thread_name(name).max_blocking_threads(threads).build();
-            (work, pool.expect("a runtime without I/O needs no resources"))
-        });
+        let threads = threads.max(1);
         Self(Arc::new(Pools {
-            by_work: pools.into(),
+            threads,
+            by_work: kinds(threads).map(pool).into(),
             #[cfg(test)]
             unfinished: tokio_util::task::TaskTracker::new(),
+        }))
+    }
+
+    /// The threads for one more log directory.
+    pub(super) fn for_another_directory(&self) -> Self {
+        let common = self.0.by_work.iter().filter(|(work, _)| work.is_common());
+        let common = common.map(|(work, pool)| (*work, Arc::clone(pool)));
+        let own = kinds(self.0.threads).into_iter().filter(|(work, ..)| !work.is_common()).map(pool);
+        Self(Arc::new(Pools {
+            threads: self.0.threads,
+            by_work: own.chain(common).collect(),
+            #[cfg(test)]
+            unfinished: self.0.unfinished.clone(),
         }))
     }
 
@@ -122,7 +151,8 @@ impl Storage {
 impl Drop for Pools {
     fn drop(&mut self) {
         // No job is left, and this may be a thread that must not block, or one of a pool.
-        std::mem::take(&mut self.by_work).into_values().for_each(Runtime::shutdown_background);
+        let pools = std::mem::take(&mut self.by_work).into_values();
+        pools.filter_map(Arc::into_inner).for_each(Runtime::shutdown_background);
     }
 }
 

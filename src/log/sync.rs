@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use crate::types::{MaybeFuture, Millis, Offset};
 
 use super::error::Unusable;
+use super::failing::Attempt;
 use super::handle::Log;
 use super::storage::Work;
 
@@ -99,7 +100,8 @@ impl Log {
         // ORDER: read the bytes before the end, and the end before the sync: all of these records lie below it, and the sync covers them.
         let unsynced_bytes = self.unsynced_bytes.swap(0, Ordering::AcqRel);
         let end = self.log_end_offset();
-        self.sync_all().inspect_err(|_| {
+        self.sync_all().inspect_err(|error| {
+            self.note_not_written(Attempt::Sync, error);
             // The next sync reports these bytes.
             self.unsynced_bytes.fetch_add(unsynced_bytes, Ordering::AcqRel);
         })?;

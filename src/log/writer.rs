@@ -14,6 +14,7 @@ use crate::types::{LeaderEpoch, Millis, Offset, random};
 
 use super::damage::STORED_LAST;
 use super::error::{AppendError, Unusable};
+use super::failing::Attempt;
 use super::handle::Log;
 use super::home::SHORT_OF_SPACE_BYTES;
 use super::index;
@@ -30,7 +31,7 @@ use super::validate::{AppendOptions, Checked};
 /// Batches up to this size are copied next to their patched header and written in one piece: cheaper than a vectored write.
 const COPY_BYTES_MAX: usize = 2048;
 /// A write into the page cache that takes longer was delayed by Linux, because too many written pages wait for the disk.
-const QUICK_WRITE_MAX: Duration = Duration::from_millis(2);
+pub(super) const QUICK_WRITE_MAX: Duration = Duration::from_millis(2);
 
 /// The state that appends change. At most one thread uses it.
 #[derive(Debug)]
@@ -111,9 +112,10 @@ impl Writer {
         needed <= self.segment.file_bytes() as usize && !self.should_roll(header, size, now, config)
     }
 
-    /// Whether a write would probably wait for the disk: the file is being extended, which locks it, or Linux delays writes.
+    /// Whether a write would probably wait for the disk: the file is being extended, which locks it, or Linux delays writes, or
+    /// other calls have waited for some time.
     pub fn may_wait(&self, log: &Log) -> bool {
-        self.segment.is_extending() || log.are_writes_delayed()
+        self.segment.is_extending() || log.are_writes_delayed() || log.home().is_slow()
     }
 
     /// Writes a batch whose header has its final offsets, and publishes it.
@@ -137,10 +139,11 @@ impl Writer {
         };
         if let Err(error) = written {
             let error = log.home().write_error("append", error);
-            if matches!(error, Unusable::DiskFull { .. }) {
+            if !matches!(error, Unusable::Offline { .. }) {
                 // Recovery must not find a part of the batch behind later ones. What was written has its space, so the zeros need none (rule S1).
                 let _ = self.file.write_zeros(position, size as u64);
             }
+            log.note_not_written(Attempt::Append(*header, size), &error);
             return Err(error.into());
         }
         let marker = if header.is_control() { EndMarker::read(header, body) } else { None };
@@ -201,6 +204,18 @@ impl Writer {
 
     /// Rolls or extends the active segment, if the batch does not fit. Waits for the disk then.
     pub fn make_room(
+        &mut self,
+        log: &Arc<Log>,
+        header: &BatchHeader,
+        size: usize,
+        now: Millis,
+        config: &TopicConfig,
+    ) -> Result<(), Unusable> {
+        self.roll_or_extend(log, header, size, now, config)
+            .inspect_err(|error| log.note_not_written(Attempt::Append(*header, size), error))
+    }
+
+    fn roll_or_extend(
         &mut self,
         log: &Arc<Log>,
         header: &BatchHeader,

@@ -31,7 +31,7 @@ use super::writer::Writer;
 use super::{apis, header};
 use crate::security::client::ClientSecurity;
 use crate::security::stream::{self, Stream};
-pub use halves::{PeerReader, PeerWriter, RESPONSE_BYTES_MAX, Transport};
+pub use halves::{PeerReader, PeerWriter, Transport};
 
 /// The default port.
 pub const KAFKA_PORT: u16 = 9092;

@@ -4,8 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::peer::RESPONSE_BYTES_MAX;
-
 /// Why a request to a broker failed. The variants contain the address of the broker.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
@@ -80,7 +78,7 @@ pub enum PeerError {
         address: Arc<str>,
     },
     /// The announced size of the answer exceeds the limit.
-    #[error("{address}: announced an answer of {size} bytes, more than {RESPONSE_BYTES_MAX}")]
+    #[error("{address}: announced an answer of {size} bytes, which is too large")]
     FrameTooLarge {
         /// The configured address.
         address: Arc<str>,

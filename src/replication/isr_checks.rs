@@ -58,7 +58,7 @@ pub struct IsrCheckQueue {
     pub busy: PartitionSet,
     /// To check when there is time.
     pub idle: PartitionSet,
-    /// They were out of service since the start, or have a newer leader epoch than etcd.
+    /// Since the start, they were out of service, waited long for a follower, or had a newer leader epoch than etcd.
     pub troubled: PartitionSet,
     roles: Notify,
 }

@@ -48,6 +48,8 @@ pub struct Leader {
     pub epoch_start: Offset,
     log_end: Offset,
     high_watermark: Offset,
+    /// An offset above the high watermark, and since when the log has reached it.
+    uncommitted: Option<(Offset, Duration)>,
     /// The newest observed state of the record, on which decisions are based.
     pub committed: Arc<PartitionImage>,
     /// See [`Leader::isr_size`].
@@ -125,6 +127,7 @@ impl Leader {
             epoch_start: log_end,
             log_end,
             high_watermark: high_watermark.min(log_end),
+            uncommitted: None,
             committed: Arc::clone(committed),
             isr_size: 0,
             eligible: Vec::new(),
@@ -324,6 +327,23 @@ impl Leader {
 
     /// Advances the high watermark as far as rule L3 allows, and returns it. It never goes back within an epoch.
     pub fn advance(&mut self, now: Duration) -> Offset {
+        self.high_watermark = self.next_high_watermark(now);
+        if self.uncommitted.is_none_or(|(end, _)| end <= self.high_watermark) {
+            self.uncommitted = (self.high_watermark < self.log_end).then_some((self.log_end, now));
+        }
+        self.high_watermark
+    }
+
+    /// The members of the ISR that lack records which were appended at least `time` ago. Writes with acks=all wait for them.
+    pub fn waits_for(&self, time: Duration, now: Duration) -> Vec<BrokerId> {
+        let old = self.uncommitted.filter(|(_, since)| now.saturating_sub(*since) >= time);
+        let lacks = |follower: &&Follower| {
+            follower.in_isr && old.is_some_and(|(end, _)| follower.log_end < Some(end))
+        };
+        self.followers.iter().filter(lacks).map(|follower| follower.id).collect()
+    }
+
+    fn next_high_watermark(&self, now: Duration) -> Offset {
         if !seeded(Bug::L3NoMinIsr) && (self.isr_size < self.min_isr() || self.has_eligible_outside_isr()) {
             return self.high_watermark;
         }
@@ -346,8 +366,7 @@ impl Leader {
                 lowest = lowest.min(log_end);
             }
         }
-        self.high_watermark = self.high_watermark.max(lowest);
-        self.high_watermark
+        self.high_watermark.max(lowest)
     }
 
     /// Whether a replica outside of the maximal ISR is in the ELR. It may be elected, so records that it lacks must not be committed

@@ -23,6 +23,10 @@ pub enum Withdrawal {
     Offline,
     /// As `Offline`, but the log may open soon, for example when the process has fewer open files.
     NotOpened,
+    /// As `Offline`, but the log can be read: only its writes fail.
+    NotWritten,
+    /// As `Offline`, but the disk may answer again at any time.
+    Hangs,
 }
 
 impl Withdrawal {
@@ -32,12 +36,14 @@ impl Withdrawal {
             Self::Gone => "its log is gone",
             Self::Offline => "its log directory is offline",
             Self::NotOpened => "its log cannot be opened",
+            Self::NotWritten => "its log cannot be written",
+            Self::Hangs => "its disk does not answer",
         }
     }
 
     /// Whether the records may be intact.
     pub const fn is_temporary(self) -> bool {
-        matches!(self, Self::Offline | Self::NotOpened)
+        !matches!(self, Self::Damaged | Self::Gone)
     }
 }
 

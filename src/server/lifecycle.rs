@@ -1,7 +1,7 @@
 //! Starting and stopping the server.
 
 use std::fmt;
-use std::net::{IpAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
@@ -17,6 +17,7 @@ use super::listener::{BoundListener, ServerError, bind, listen};
 use super::options::ServerOptions;
 use super::runtimes::DataRuntimes;
 use crate::handlers::Service;
+use crate::sys;
 use crate::telemetry::line_limit::LineLimit;
 use crate::telemetry::metrics::{Scrape, ScrapeRegistration, on_scrape, report};
 use crate::types::throttle::Throttle;
@@ -60,6 +61,8 @@ pub struct Server {
     acceptor: JoinHandle<()>,
     stop_accepting: CancellationToken,
     listeners: Vec<BoundListener>,
+    /// Of all listening sockets.
+    addresses: Vec<SocketAddr>,
     _scrape: ScrapeRegistration,
 }
 
@@ -137,11 +140,13 @@ impl Bound {
             grace_ms: AtomicU64::new(0),
             options,
         });
+        let all = sockets.iter().flat_map(|(_, sockets)| sockets);
+        let addresses = all.filter_map(|socket| socket.local_addr().ok()).collect();
         let stop_accepting = CancellationToken::new();
         let acceptor = acceptor::start(sockets, shared.clone(), runtimes.clone(), stop_accepting.clone())
             .inspect_err(|_| runtimes.end())?;
         let scrape = on_scrape(move |scrape| report_budget(scrape, &budget));
-        Ok(Server { shared, runtimes, acceptor, stop_accepting, listeners, _scrape: scrape })
+        Ok(Server { shared, runtimes, acceptor, stop_accepting, listeners, addresses, _scrape: scrape })
     }
 }
 
@@ -173,7 +178,26 @@ impl Server {
 
     /// Whether every data thread runs a new task within `timeout`: the liveness check of the data path.
     pub async fn responds_within(&self, timeout: Duration) -> bool {
-        self.runtimes.respond_within(timeout).await
+        self.runtimes.without_response(timeout).await.is_empty()
+    }
+
+    /// To be called when a disk hangs. Replaces the data threads that wait for it, and closes all connections: a request that waits for the disk
+    /// holds up the later ones of its connection. Clients connect again, and find the new leaders.
+    pub async fn leave_blocked_threads(&self) {
+        let threads = self.runtimes.replace_blocked().await.map_err(|error| error.to_string());
+        let connections = sys::socket::shut_down_accepted(&self.addresses).map_err(|error| error.to_string());
+        match (threads, connections) {
+            (Ok(threads), Ok(connections)) => {
+                tracing::warn!(
+                    threads,
+                    connections,
+                    "because a disk hangs, blocked data threads are replaced and all connections closed"
+                );
+            }
+            (Err(cause), _) | (_, Err(cause)) => {
+                tracing::error!(cause, "connections stay blocked by a disk that hangs")
+            }
+        }
     }
 
     /// Stops listening, sends the answers of received requests within `grace`, closes every connection and ends the

@@ -1,16 +1,23 @@
 //! The data runtimes: threads that serve connections and must never block.
+//!
+//! They write into the page cache, and that does block when a disk hangs. Other threads then take their place.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use parking_lot::RwLock;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 
 use super::listener::ServerError;
 use super::options::ServerOptions;
 use crate::sys;
+
+/// A thread counts as blocked if it runs no new task for so long.
+const BLOCKED_AFTER: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct DataRuntime {
@@ -19,12 +26,17 @@ pub(super) struct DataRuntime {
     pub(super) load: Arc<AtomicUsize>,
     /// Cancelled to end its connections. One per runtime, so that connections of different threads share no lock.
     pub(super) stop: CancellationToken,
+    /// Its thread waits for a disk that hangs, and gets no connections.
+    is_blocked: AtomicBool,
     thread: JoinHandle<()>,
 }
 
 #[derive(Debug)]
 pub(super) struct DataRuntimes {
-    runtimes: Vec<DataRuntime>,
+    /// `data.threads`.
+    wanted: usize,
+    /// The first `wanted` of them that are not blocked are in use. The others stand in for blocked ones.
+    runtimes: RwLock<Vec<Arc<DataRuntime>>>,
     /// Start of the search for the least loaded runtime, so that equally loaded ones take turns.
     next: AtomicUsize,
     /// Cancelled to end the threads, even with open connections.
@@ -33,23 +45,50 @@ pub(super) struct DataRuntimes {
 
 impl DataRuntimes {
     pub(super) fn start(options: &ServerOptions) -> Result<Self, ServerError> {
-        let end = CancellationToken::new();
-        let runtimes = (0..options.data_threads.max(1)).map(|number| DataRuntime::start(number, end.clone()));
-        Ok(Self { runtimes: runtimes.collect::<Result<_, _>>()?, next: AtomicUsize::new(0), end })
+        let (wanted, end) = (options.data_threads.max(1), CancellationToken::new());
+        let this = Self { wanted, runtimes: RwLock::default(), next: AtomicUsize::new(0), end };
+        this.start_missing()?;
+        Ok(this)
+    }
+
+    fn start_missing(&self) -> Result<(), ServerError> {
+        for _ in self.in_use().len()..self.wanted {
+            let mut runtimes = self.runtimes.write();
+            let runtime = DataRuntime::start(runtimes.len(), self.end.clone())?;
+            runtimes.push(Arc::new(runtime));
+        }
+        Ok(())
+    }
+
+    fn in_use(&self) -> Vec<Arc<DataRuntime>> {
+        let runtimes = self.runtimes.read();
+        let running = runtimes.iter().filter(|runtime| !runtime.is_blocked.load(Ordering::Relaxed));
+        running.take(self.wanted).cloned().collect()
     }
 
     /// The runtime with the fewest connections.
-    pub(super) fn least_loaded(&self) -> Option<&DataRuntime> {
-        let start = self.next.fetch_add(1, Ordering::Relaxed).checked_rem(self.runtimes.len())?;
-        let (before, from) = self.runtimes.split_at(start);
-        from.iter().chain(before).min_by_key(|runtime| runtime.load.load(Ordering::Relaxed))
+    pub(super) fn least_loaded(&self) -> Option<Arc<DataRuntime>> {
+        let mut runtimes = self.in_use();
+        let start = self.next.fetch_add(1, Ordering::Relaxed).checked_rem(runtimes.len())?;
+        runtimes.rotate_left(start);
+        runtimes.into_iter().min_by_key(|runtime| runtime.load.load(Ordering::Relaxed))
+    }
+
+    /// Gives new connections to other threads instead of those that are blocked, until these continue. Returns how many are blocked.
+    pub(super) async fn replace_blocked(&self) -> Result<usize, ServerError> {
+        let blocked = self.without_response(BLOCKED_AFTER).await;
+        for runtime in &blocked {
+            runtime.is_blocked.store(true, Ordering::Relaxed);
+            let continues = Arc::clone(runtime);
+            runtime.handle.spawn(async move { continues.is_blocked.store(false, Ordering::Relaxed) });
+        }
+        self.start_missing()?;
+        Ok(blocked.len())
     }
 
     /// Signals all connections to end.
     pub(super) fn stop_connections(&self) {
-        for runtime in &self.runtimes {
-            runtime.stop.cancel();
-        }
+        self.runtimes.read().iter().for_each(|runtime| runtime.stop.cancel());
     }
 
     /// Signals the threads to end, which closes all open connections. Does not wait.
@@ -59,21 +98,16 @@ impl DataRuntimes {
 
     /// Whether every thread has ended.
     pub(super) fn have_ended(&self) -> bool {
-        self.runtimes.iter().all(|runtime| runtime.thread.is_finished())
+        self.runtimes.read().iter().all(|runtime| runtime.thread.is_finished())
     }
 
-    /// Whether every data runtime runs a new task within `timeout`.
-    pub(super) async fn respond_within(&self, timeout: Duration) -> bool {
-        let ticks: Vec<_> = self.runtimes.iter().map(|runtime| runtime.handle.spawn(async {})).collect();
-        let all = async {
-            for tick in ticks {
-                if tick.await.is_err() {
-                    return false;
-                }
-            }
-            true
+    /// The runtimes in use that do not run a new task within `timeout`.
+    pub(super) async fn without_response(&self, timeout: Duration) -> Vec<Arc<DataRuntime>> {
+        let ask = |runtime: Arc<DataRuntime>| async move {
+            let ran = tokio::time::timeout(timeout, runtime.handle.spawn(async {})).await;
+            (!matches!(ran, Ok(Ok(())))).then_some(runtime)
         };
-        tokio::time::timeout(timeout, all).await.unwrap_or(false)
+        join_all(self.in_use().into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 }
 
@@ -92,7 +126,8 @@ impl DataRuntime {
                 drop(runtime);
             })
             .map_err(failed)?;
-        Ok(Self { handle, load: Arc::default(), stop: CancellationToken::new(), thread })
+        let (stop, is_blocked) = (CancellationToken::new(), AtomicBool::new(false));
+        Ok(Self { handle, load: Arc::default(), stop, is_blocked, thread })
     }
 }
 
@@ -109,7 +144,7 @@ mod tests {
                 .unwrap();
         let _alone = crate::testing::BLOCKED_CALLS.lock().await;
         let before = sys::blocked_calls();
-        for runtime in &runtimes.runtimes {
+        for runtime in runtimes.in_use() {
             // An assertion fails in debug builds.
             let called = runtime.handle.spawn(async { drop(sys::Volume::open(Path::new("/"))) });
             assert_eq!(called.await.is_err(), cfg!(debug_assertions));

@@ -10,7 +10,6 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 
-use super::blocking::may_block;
 use super::map::Map;
 use super::stores::Stores;
 use super::volume::Volume;
@@ -69,7 +68,7 @@ impl DataFile {
 
     /// Reads exactly `buffer.len()` bytes at `position`. May wait for a disk.
     pub fn read_exact_at(&self, buffer: &mut [u8], position: u64) -> io::Result<()> {
-        may_block("pread");
+        let _call = self.volume.pending().begin("pread");
         self.file.read_exact_at(buffer, position)
     }
 
@@ -78,7 +77,7 @@ impl DataFile {
     ///
     /// Errors: `StorageFull` if the disk (or the test's quota) has no room; an I/O error.
     pub fn extend(&self, size: u64, longer: u64, reserves: bool) -> io::Result<()> {
-        may_block("ftruncate or fallocate");
+        let _call = self.volume.pending().begin_bulk("ftruncate or fallocate");
         let faults = self.volume.faults();
         let length = longer.saturating_sub(size);
         faults.before_extension(length)?;
@@ -111,20 +110,22 @@ impl DataFile {
 
     /// Waits until the file's bytes and size are on the disk. An error is final: the caller must stop using the directory.
     pub fn sync(&self) -> io::Result<()> {
-        may_block("fdatasync");
+        let _call = self.volume.pending().begin_bulk("fdatasync");
         self.volume.faults().before_sync()?;
-        self.file.sync_data()
+        self.file.sync_data()?;
+        self.volume.pending().synced();
+        Ok(())
     }
 
     /// Cuts or extends the file to `size` bytes. Only for ranges that no reader holds.
     pub fn set_size(&self, size: u64) -> io::Result<()> {
-        may_block("ftruncate");
+        let _call = self.volume.pending().begin_bulk("ftruncate");
         self.file.set_len(size)
     }
 
     /// Sets the modification time, in milliseconds since the Unix epoch: a copy keeps the time of its original.
     pub fn set_modified_ms(&self, modified_ms: i64) -> io::Result<()> {
-        may_block("utimensat");
+        let _call = self.volume.pending().begin("utimensat");
         let since_epoch = Duration::from_millis(u64::try_from(modified_ms).unwrap_or_default());
         self.file.set_modified(SystemTime::UNIX_EPOCH + since_epoch)
     }

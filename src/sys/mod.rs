@@ -14,6 +14,7 @@ pub mod host;
 pub mod lock;
 pub mod map;
 pub mod owner;
+pub mod pending;
 pub mod read;
 pub mod scratch;
 pub mod share;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::blocking::may_block;
 use super::faults::Faults;
 use super::file::DataFile;
+use super::pending::PendingCalls;
 use super::share;
 use super::small_file::{self, if_present};
 
@@ -19,6 +20,7 @@ pub struct Volume {
     /// The open directory `root`: syncing it needs no free file descriptor.
     directory: File,
     faults: Faults,
+    pending: PendingCalls,
 }
 
 /// An entry of a directory.
@@ -31,12 +33,14 @@ pub struct Entry {
 }
 
 /// Space of a file system, in bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {
     /// Its size.
     pub total_bytes: u64,
     /// The free space for unprivileged processes.
     pub usable_bytes: u64,
+    /// No more files can be created.
+    pub lacks_inodes: bool,
 }
 
 impl Volume {
@@ -45,7 +49,8 @@ impl Volume {
         may_block("mkdir");
         fs::create_dir_all(root)?;
         let root = root.canonicalize()?;
-        Ok(Arc::new(Self { directory: File::open(&root)?, root, faults: Faults::default() }))
+        let directory = File::open(&root)?;
+        Ok(Arc::new(Self { directory, root, faults: Faults::default(), pending: PendingCalls::default() }))
     }
 
     /// Its absolute path.
@@ -58,9 +63,14 @@ impl Volume {
         &self.faults
     }
 
+    /// The calls that wait for its disk.
+    pub const fn pending(&self) -> &PendingCalls {
+        &self.pending
+    }
+
     /// Creates a directory, if it does not exist. Its parent is not synced.
     pub fn create_directory(&self, path: &str) -> io::Result<()> {
-        may_block("mkdir");
+        let _call = self.pending.begin("mkdir");
         match fs::create_dir(self.root.join(path)) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             done => done,
@@ -69,7 +79,7 @@ impl Volume {
 
     /// Creates a file for reading and writing, or opens it if it exists.
     pub fn create_file(self: &Arc<Self>, path: &str) -> io::Result<DataFile> {
-        may_block("open");
+        let _call = self.pending.begin("open");
         self.faults.before_open()?;
         let file = OpenOptions::new()
             .create(true)
@@ -82,7 +92,7 @@ impl Volume {
 
     /// Opens an existing file for reading. A change of it fails: see [`Volume::open_to_change`].
     pub fn open_file(self: &Arc<Self>, path: &str) -> io::Result<DataFile> {
-        may_block("open");
+        let _call = self.pending.begin("open");
         self.faults.before_open()?;
         let file = File::open(self.root.join(path))?;
         Ok(DataFile::new(file, Arc::clone(self)))
@@ -91,7 +101,7 @@ impl Volume {
     /// Opens an existing file for reading and writing. If the file has other names (hard links), it is replaced by a copy first: another
     /// directory uses the same bytes. Then this costs as much as the file is large.
     pub fn open_to_change(self: &Arc<Self>, path: &str) -> io::Result<DataFile> {
-        may_block("open");
+        let _call = self.pending.begin_bulk("open");
         self.faults.before_open()?;
         let full = self.root.join(path);
         if share::has_other_names(&full)? {
@@ -104,14 +114,14 @@ impl Volume {
 
     /// All bytes of a file, or `None` if there is none.
     pub fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>> {
-        may_block("read");
+        let _call = self.pending.begin("read");
         self.faults.before_open()?;
         small_file::read_if_present(&self.root.join(path))
     }
 
     /// Writes a file that may be incomplete after a crash: for data that can be rebuilt.
     pub fn write_rebuildable(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
-        may_block("write");
+        let _call = self.pending.begin("write");
         self.faults.before_open()?;
         self.faults.before_write()?;
         let path = self.root.join(path);
@@ -131,7 +141,7 @@ impl Volume {
 
     /// Replaces a file as a whole: after a crash it has either its old or its new content (rule S6).
     pub fn write_atomically(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
-        may_block("fsync");
+        let _call = self.pending.begin("fsync");
         self.faults.before_open()?;
         self.faults.before_write()?;
         let target = self.root.join(path);
@@ -153,6 +163,7 @@ impl Volume {
             Err(error) if is_full(&error) => error,
             written => return written,
         };
+        let _call = self.pending.begin("fsync");
         let file = OpenOptions::new().write(true).open(self.root.join(path)).map_err(|_| full)?;
         file.write_all_at(bytes, 0)?;
         file.set_len(bytes.len() as u64)?;
@@ -161,7 +172,7 @@ impl Volume {
 
     /// Renames a file or a directory. The directory is not synced.
     pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        may_block("rename");
+        let _call = self.pending.begin("rename");
         self.faults.before_rename()?;
         fs::rename(self.root.join(from), self.root.join(to))
     }
@@ -176,21 +187,21 @@ impl Volume {
 
     /// Removes a file, if it exists.
     pub fn remove_file(&self, path: &str) -> io::Result<()> {
-        may_block("unlink");
+        let _call = self.pending.begin_bulk("unlink");
         self.faults.before_step()?;
         small_file::remove(&self.root.join(path))
     }
 
     /// Removes a directory with its content, if it exists.
     pub fn remove_directory(&self, path: &str) -> io::Result<()> {
-        may_block("unlink");
+        let _call = self.pending.begin_bulk("unlink");
         self.faults.before_open()?;
         if_present(fs::remove_dir_all(self.root.join(path))).map(drop)
     }
 
     /// Syncs the names in a directory to the disk (rule S10). `""` is the volume's root.
     pub fn sync_directory(&self, path: &str) -> io::Result<()> {
-        may_block("fsync");
+        let _call = self.pending.begin("fsync");
         if path.is_empty() {
             self.faults.before_sync()?;
             return self.directory.sync_all();
@@ -202,7 +213,7 @@ impl Volume {
 
     /// Lists a directory, in any order; `None` if it does not exist. `""` is the volume's root.
     pub fn list(&self, path: &str) -> io::Result<Option<Vec<Entry>>> {
-        may_block("readdir");
+        let _call = self.pending.begin("readdir");
         self.faults.before_open()?;
         let Some(entries) = if_present(fs::read_dir(self.root.join(path)))? else { return Ok(None) };
         let mut listed = Vec::new();
@@ -217,25 +228,27 @@ impl Volume {
 
     /// Size of a file in bytes, or `None` if there is none.
     pub fn file_size(&self, path: &str) -> io::Result<Option<u64>> {
-        may_block("stat");
+        let _call = self.pending.begin("stat");
         Ok(if_present(fs::metadata(self.root.join(path)))?.map(|metadata| metadata.len()))
     }
 
     /// When a file was last written, in milliseconds since the epoch, or `None` if there is none.
     pub fn modified_ms(&self, path: &str) -> io::Result<Option<i64>> {
-        may_block("stat");
+        let _call = self.pending.begin("stat");
         let metadata = if_present(fs::metadata(self.root.join(path)))?;
         Ok(metadata.map(|metadata| metadata.mtime() * 1000 + metadata.mtime_nsec() / 1_000_000))
     }
 
     /// The space of its file system, limited by [`Faults::set_space_left`].
     pub fn space(&self) -> io::Result<Space> {
-        may_block("statvfs");
+        let _call = self.pending.begin("statvfs");
         let stat = rustix::fs::statvfs(&self.root)?;
         let usable_bytes = stat.f_bavail.saturating_mul(stat.f_frsize);
         Ok(Space {
             total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
             usable_bytes: usable_bytes.min(self.faults.space_left()),
+            // File systems that allocate inodes on demand report none at all.
+            lacks_inodes: stat.f_files > 0 && stat.f_favail == 0,
         })
     }
 

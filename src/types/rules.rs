@@ -85,7 +85,8 @@
 //! - **B3** A broker serves, fetches and elects a partition only when its log is recovered and the image shows the broker's own
 //!   registration.
 //! - **B4** A log directory belongs to one cluster, one broker and one directory id. With another one the broker does not start.
-//! - **B5** A failed directory takes its replicas offline, and the broker continues with the other directories (KIP-112, KIP-858).
+//! - **B5** A failed directory takes its replicas offline, and the broker continues with the other directories (KIP-112, KIP-858). A replica
+//!   whose writes keep failing, or whose disk hangs, does so if another one can lead, and comes back by itself.
 //! - **B6** Two processes cannot use one log directory or one broker id.
 //! - **B7** A restarted broker ends its old registration only if that contains its own host and boot id. Otherwise it waits for the lease
 //!   to end.

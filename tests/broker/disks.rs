@@ -1,16 +1,20 @@
-//! Failed and full disks: other replicas take over the partitions.
+//! Failed and full disks, and logs that cannot be written: other replicas take over the partitions.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use harness::client::{batch, connect, fetch, produce, produce_values, values_of};
 use harness::eventually;
+use ketcd::config::TopicConfig;
 use ketcd::log::LogDirs;
 use ketcd::protocol::peer::Peer;
 
 use crate::broker::fixture::{OwnBroker, is_served, topic};
+use crate::broker::problems;
 use crate::broker::replicas::{Trio, create, ids, in_sync, partition};
 
 const KAFKA_STORAGE_ERROR: i16 = 56;
+const SMALL_SEGMENTS: &str = "log.segment.bytes=1048576";
 
 fn log_dirs(trio: &Trio, id: usize) -> Arc<LogDirs> {
     Arc::clone(trio.brokers[id].as_ref().unwrap().node().broker().log_dirs())
@@ -85,5 +89,103 @@ async fn only_replica_on_full_disk_serves_reads_and_accepts_records_once_space_i
     assert_eq!(values_of(fetch(&mut peer, &topic.name, 0, 0).await.records.as_ref()), ["before"]);
     disks.faults(0).unwrap().set_space_left(None);
     assert_eq!(produce(&mut peer, &topic.name, 0, batch(&[&large])).await.error_code, 0);
+    broker.stop().await;
+}
+
+/// Writes large records until one is refused: the log needs its next segment.
+async fn until_refused(peer: &mut Peer, topic: &str) {
+    let large = "x".repeat(600_000);
+    eventually("a record is refused", async || {
+        produce(peer, topic, 0, batch(&[&large])).await.error_code == KAFKA_STORAGE_ERROR
+    })
+    .await;
+}
+
+fn folder_of(broker: &OwnBroker, topic: &str) -> PathBuf {
+    broker.node().broker().log_dirs().directories()[0].path.join(format!("{topic}-0"))
+}
+
+#[tokio::test]
+async fn leader_that_cannot_create_its_next_segment_hands_over_until_it_can() {
+    let trio = Trio::start_with(&[SMALL_SEGMENTS]).await;
+    let (mut peer, mut failing) = (trio.peer(0).await, trio.peer(1).await);
+    let (name, _) = create(&mut peer, &[&[1, 0, 2]]).await;
+    let (other, _) = create(&mut peer, &[&[1, 0, 2]]).await;
+    in_sync(&mut peer, &name, 3).await;
+    is_served(&mut failing, &name, 0).await;
+    produce_values(&mut failing, &name, 0, &[&"x".repeat(600_000)]).await;
+    let in_the_way = folder_of(trio.brokers[1].as_ref().unwrap(), &name).join("00000000000000000001.log");
+    std::fs::create_dir(&in_the_way).unwrap();
+    until_refused(&mut failing, &name).await;
+    without_broker_1(&mut peer, &name).await;
+    assert_eq!(partition(&mut peer, &other).await.leader_id.0, 1);
+    let problems = trio.brokers[1].as_ref().unwrap().node().broker().problems();
+    assert!(
+        problems[0].text.contains(&format!("{name}-0 (roll in "))
+            && problems[0].text.contains("Is a directory"),
+        "{problems:?}"
+    );
+    std::fs::remove_dir(&in_the_way).unwrap();
+    in_sync(&mut peer, &name, 3).await;
+    trio.stop().await;
+}
+
+#[tokio::test]
+async fn leader_whose_folder_was_removed_hands_over_and_copies_its_log_again() {
+    let trio = Trio::start_with(&[SMALL_SEGMENTS]).await;
+    let (mut peer, mut failing) = (trio.peer(0).await, trio.peer(1).await);
+    let (name, _) = create(&mut peer, &[&[1, 0, 2]]).await;
+    in_sync(&mut peer, &name, 3).await;
+    is_served(&mut failing, &name, 0).await;
+    produce_values(&mut failing, &name, 0, &["before"]).await;
+    let folder = folder_of(trio.brokers[1].as_ref().unwrap(), &name);
+    std::fs::remove_dir_all(&folder).unwrap();
+    until_refused(&mut failing, &name).await;
+    let first = folder.join("00000000000000000000.log");
+    eventually("the first record is copied", async || {
+        std::fs::read(&first).is_ok_and(|bytes| bytes.windows(6).any(|bytes| bytes == b"before"))
+    })
+    .await;
+    in_sync(&mut peer, &name, 3).await;
+    trio.stop().await;
+}
+
+#[tokio::test]
+async fn only_replica_that_cannot_be_written_is_read_applies_retention_and_is_a_problem() {
+    let data = harness::directory();
+    let broker =
+        OwnBroker::start(data.path(), &[SMALL_SEGMENTS, "log.retention.check.interval.ms=100"]).await;
+    let mut peer = connect(&broker.address).await;
+    let (name, large) = (topic(&mut peer, "unwritable").await.name, "x".repeat(600_000));
+    for _ in 0..2 {
+        produce_values(&mut peer, &name, 0, &[&large]).await;
+    }
+    let in_the_way = folder_of(&broker, &name).join("00000000000000000002.log");
+    std::fs::create_dir(&in_the_way).unwrap();
+    until_refused(&mut peer, &name).await;
+    problems::until(&mut peer, &[("logs_not_written", 1)]).await;
+    assert_eq!(values_of(fetch(&mut peer, &name, 0, 1).await.records.as_ref()).len(), 1);
+    let log = broker.node().broker().replica(&name, 0).unwrap().log().clone();
+    log.update_config(Arc::new(TopicConfig { retention_ms: Some(1), ..TopicConfig::clone(&log.config()) }));
+    eventually("the sealed segment is deleted", async || log.log_start_offset().get() == 1).await;
+    std::fs::remove_dir(&in_the_way).unwrap();
+    problems::until(&mut peer, &[]).await;
+    produce_values(&mut peer, &name, 0, &[&large]).await;
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn directory_in_which_no_file_can_be_opened_comes_back_without_a_restart() {
+    let data = harness::directory();
+    let broker = OwnBroker::start(data.path(), &[]).await;
+    let mut peer = connect(&broker.address).await;
+    let canary = broker.node().broker().log_dirs().directories()[0].path.join(ketcd::log::names::CANARY);
+    eventually("a folder is in its place", async || {
+        std::fs::remove_file(&canary).and_then(|()| std::fs::create_dir(&canary)).is_ok()
+    })
+    .await;
+    problems::until(&mut peer, &[("log_directory_not_writable", 1)]).await;
+    std::fs::remove_dir(&canary).unwrap();
+    problems::until(&mut peer, &[]).await;
     broker.stop().await;
 }

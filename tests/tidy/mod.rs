@@ -100,6 +100,7 @@ const ACCESS_RULES: &[AccessRule] = &[
         ],
         owners: &[
             "server/",
+            "sys/socket.rs",
             "protocol/peer.rs",
             "protocol/peer/",
             // Encrypts connections that the server and the peer client have opened.

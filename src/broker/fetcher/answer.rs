@@ -91,8 +91,7 @@ pub fn apply(partition: &Arc<Partition>, follows: Follows, answer: FetchedPartit
     if leaves_out_uncommitted(&records, partition.log().log_end_offset(), high_watermark) {
         return failed(FetchFailure::InvalidResponse("uncommitted offsets are missing"));
     }
-    let epoch = follows.epoch;
-    partition.follow(epoch, |log| log.append_as_follower(records, epoch)).map(move |appended| {
+    partition.append_as_follower(records, follows.epoch).map(move |appended| {
         if appended.is_ok() {
             drop(update_offsets());
         }

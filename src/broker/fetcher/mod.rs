@@ -8,6 +8,7 @@
 //! whose role ends needs no notification: it rejects everything that belongs to an earlier epoch.
 
 mod answer;
+mod failures;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ mod worker;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
@@ -30,6 +32,7 @@ use crate::security::client::ClientSecurity;
 use crate::types::throttle::SharedThrottle;
 use crate::types::{BrokerId, LeaderEpoch};
 
+use self::failures::{Failure, Failures};
 use self::worker::Worker;
 
 /// Most threads that the fetchers share. One thread can append the records of several leaders at the speed of a network.
@@ -87,9 +90,10 @@ impl PartialEq for Followed {
     }
 }
 
-/// Changes for a worker.
+/// Changes for a worker, and its failures.
 #[derive(Default)]
 struct Inbox {
+    failures: Mutex<Failures>,
     changes: Mutex<Changes>,
     changed: Notify,
 }
@@ -201,6 +205,25 @@ impl Fetchers {
         runtime.spawn(worker.run());
         state.workers.insert((leader, shard), Arc::clone(&inbox));
         inbox
+    }
+
+    /// The failures that have lasted for at least `time`.
+    pub fn failures(&self, time: Duration) -> Vec<Failure> {
+        self.state.lock().workers.values().flat_map(|inbox| inbox.failures.lock().lasting(time)).collect()
+    }
+
+    /// Continues all fetches on new threads, because the present ones may be blocked on a disk that hangs. A blocked worker ends when it
+    /// continues; the partitions reject what is outdated by then.
+    pub fn restart(&self) {
+        let mut state = self.state.lock();
+        state.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+        state.workers.clear();
+        for (key, followed) in state.followed.clone() {
+            let inbox = self.worker(&mut state, followed.leader, shard_of(key, self.shared.keys.fetchers));
+            inbox.update(|changes| {
+                changes.partitions.insert(key, Some(followed));
+            });
+        }
     }
 
     /// Stops all fetchers permanently. Appends in progress are completed or rejected.

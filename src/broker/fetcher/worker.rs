@@ -121,6 +121,7 @@ impl Worker {
             let address = self.inbox.address().filter(|_| !self.parts.is_empty());
             let Some(address) = address else {
                 failures = 0;
+                self.inbox.failures.lock().forget_connection();
                 self.inbox.changed.notified().await;
                 continue;
             };
@@ -146,12 +147,28 @@ impl Worker {
                     warn!(leader = %self.leader, address = %address, "a leader does not respond")
                 }
             }
+            self.note_end(&ended, &address);
             failures = if matches!(ended, Ended::NotNeeded) { 0 } else { failures + 1 };
             // The first retry has no pause.
             if failures > 1 {
                 self.pause(self.pause_after(failures - 1), &address).await;
             }
         }
+    }
+
+    fn note_end(&self, ended: &Ended, address: &str) {
+        let cause = match ended {
+            Ended::NotNeeded => return self.inbox.failures.lock().forget_connection(),
+            Ended::Session(code) => format!("{address}: it answers {code}"),
+            Ended::Lost(error) => error.to_string(),
+            Ended::Silent => format!("{address}: no response"),
+        };
+        let text = format!(
+            "the connection to broker {} fails ({cause}): look at that broker, at the network, and at the settings of the listener \
+             between brokers",
+            self.leader
+        );
+        self.inbox.failures.lock().connection_failed(self.parts.len(), text);
     }
 
     fn pause_after(&self, failures: u32) -> Duration {
@@ -250,6 +267,9 @@ impl Worker {
                         Err(error) => return Ended::Lost(error),
                         Ok(answer) if !answer.error.is_none() => return Ended::Session(answer.error),
                         Ok(answer) => {
+                            if !self.session.is_answered() {
+                                self.inbox.failures.lock().forget_connection();
+                            }
                             self.apply_response(answer);
                             self.wait_for_disks().await;
                         }
@@ -318,10 +338,16 @@ impl Worker {
                                 state => state,
                             }
                         }
-                        _ => FetchState::New,
+                        _ => {
+                            self.inbox.failures.lock().forget_partition(key);
+                            FetchState::New
+                        }
                     };
+                    // The count goes on within an epoch, so that the next success forgets the failure.
+                    let same = self.parts.get(&key).filter(|part| part.followed.epoch == followed.epoch);
+                    let failures = same.map_or(0, |part| part.failures);
                     is_new |= state == FetchState::New;
-                    self.parts.insert(key, FollowedPartition { followed, state, failures: 0 });
+                    self.parts.insert(key, FollowedPartition { followed, state, failures });
                     self.moved.insert(key);
                 }
                 None => self.leave(key),
@@ -332,6 +358,7 @@ impl Worker {
 
     fn leave(&mut self, key: PartitionId) {
         self.parts.remove(&key);
+        self.inbox.failures.lock().forget_partition(key);
         self.session.forget(key);
     }
 

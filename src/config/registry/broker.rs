@@ -144,7 +144,7 @@ keys! {
         ["Threads"]
         /// Number of threads that serve connections. 0: one per core.
         data_threads: Option<usize> = "data.threads = 0 (int 0..1024 ketcd)", |count| count.unless(|count| count == 0);
-        /// Number of threads for operations that can wait for a disk. 0: automatic.
+        /// Number of threads for operations that can wait for a disk, for each log directory. 0: automatic.
         storage_threads: Option<usize> = "storage.threads = 0 (int 0..1024 ketcd)",
             |count| count.unless(|count| count == 0);
 
@@ -188,7 +188,7 @@ keys! {
         tls_ca: Option<PathBuf> = "etcd.tls.ca (string ketcd)";
         /// PEM file with the client certificate of this broker for etcd.
         tls_identity: Option<(PathBuf, PathBuf)> = "etcd.tls.cert (string ketcd see=etcd.tls.key)", set_later;
-        /// A broker counts as failed if etcd does not hear from it for this long.
+        /// A broker counts as failed if etcd does not hear from it for this long, and a log directory if its disk does not answer.
         session_ttl: Duration = "etcd.session.ttl = 9000 (int 2000..300000 ms high ketcd)";
         /// Maximum wait for one answer of etcd. A longer one suits a slow etcd, but delays the change to another member when one hangs.
         request_timeout: Duration = "etcd.request.timeout = 2000 (int 500..300000 ms ketcd)";

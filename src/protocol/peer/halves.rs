@@ -8,8 +8,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Re
 
 use super::PeerError;
 
-/// Maximum size of a response in bytes. A larger size means that the server does not use the Kafka protocol.
-pub const RESPONSE_BYTES_MAX: usize = 128 << 20;
+/// Maximum size of the first response in bytes. A larger size means that the server does not use the Kafka protocol.
+const FIRST_RESPONSE_BYTES_MAX: usize = 128 << 20;
+/// Later responses have only the limit of the protocol: a follower must be able to fetch every batch that its leader has accepted.
+const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Maximum number of bytes read beyond the current frame, so that one system call can read several small responses.
 const READ_AHEAD_BYTES: usize = 16 << 10;
@@ -30,12 +32,14 @@ impl fmt::Debug for dyn Transport {
 pub struct PeerReader {
     socket: ReadHalf<Box<dyn Transport>>,
     buffer: BytesMut,
+    /// The limit for the next response.
+    bytes_max: usize,
     address: Arc<str>,
 }
 
 impl PeerReader {
     pub(super) fn new(socket: ReadHalf<Box<dyn Transport>>, address: Arc<str>) -> Self {
-        Self { socket, buffer: BytesMut::new(), address }
+        Self { socket, buffer: BytesMut::new(), bytes_max: FIRST_RESPONSE_BYTES_MAX, address }
     }
 
     /// The next response, without its length. Cancel-safe: data that was read stays buffered.
@@ -77,7 +81,7 @@ impl PeerReader {
             return Ok(None);
         };
         let size = usize::try_from((&mut &*prefix).get_u32()).unwrap_or(usize::MAX);
-        if size > RESPONSE_BYTES_MAX {
+        if size > self.bytes_max {
             let address = Arc::clone(&self.address);
             return Err(match prefix {
                 [0x15 | 0x16, 0x03, ..] => PeerError::LooksLikeTls { address },
@@ -90,6 +94,7 @@ impl PeerReader {
             self.buffer.reserve(missing.max(READ_AHEAD_BYTES));
             return Ok(None);
         }
+        self.bytes_max = RESPONSE_BYTES_MAX;
         self.buffer.advance(4);
         Ok(Some(self.buffer.split_to(size).freeze()))
     }
@@ -114,5 +119,27 @@ impl PeerWriter {
             self.socket.flush().await
         };
         sent.await.map_err(|e| PeerError::io(&self.address, e, "while a request was sent"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn response_above_128_mib_is_received_once_the_server_has_answered() {
+        let (client, mut server) = tokio::io::duplex(1 << 20);
+        let (socket, _) = tokio::io::split(Box::new(client) as Box<dyn Transport>);
+        let mut reader = PeerReader::new(socket, "leader".into());
+        let sizes = [4, FIRST_RESPONSE_BYTES_MAX + 1];
+        tokio::spawn(async move {
+            for size in sizes {
+                server.write_u32(size.try_into().unwrap()).await.unwrap();
+                server.write_all(&vec![0; size]).await.unwrap();
+            }
+        });
+        for size in sizes {
+            assert_eq!(reader.recv().await.unwrap().len(), size);
+        }
     }
 }

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{ActiveRole, Partition, PartitionError, Role};
+use bytes::Bytes;
+use parking_lot::RwLockReadGuard;
+
+use super::{ActiveRole, Assigned, Partition, PartitionError, Role};
 use crate::log::Log;
 use crate::replication::follower::{self, FetchFrom};
 use crate::types::seeded::{Bug, seeded};
@@ -16,15 +19,36 @@ impl Partition {
         epoch: LeaderEpoch,
         change: impl FnOnce(&Arc<Log>) -> MaybeFuture<Result<T, E>>,
     ) -> MaybeFuture<Result<T, PartitionError>> {
+        match self.lock_as_follower(epoch) {
+            Ok(_assigned) => change(&self.log).map(|done| done.map_err(Into::into)),
+            Err(error) => MaybeFuture::Ready(Err(error)),
+        }
+    }
+
+    /// Appends the records of the leader of `epoch`, as a change of [`Partition::follow`].
+    pub fn append_as_follower(
+        &self,
+        records: Bytes,
+        epoch: LeaderEpoch,
+    ) -> MaybeFuture<Result<(), PartitionError>> {
+        match self.lock_as_follower(epoch) {
+            Ok(assigned) => self
+                .log
+                .append_as_follower_and_unlock(records, epoch, assigned)
+                .map(|done| done.map_err(Into::into)),
+            Err(error) => MaybeFuture::Ready(Err(error)),
+        }
+    }
+
+    fn lock_as_follower(&self, epoch: LeaderEpoch) -> Result<RwLockReadGuard<'_, Assigned>, PartitionError> {
         let assigned = self.assigned.read();
         let follows =
             matches!(assigned.role, Role::NotLeader { leader: Some(_), epoch: current } if current == epoch);
         let in_service = assigned.withdrawn.is_none() && self.starting().is_none();
         if (!follows && !seeded(Bug::F1OtherEpoch)) || !in_service {
-            let partition = self.name.clone();
-            return MaybeFuture::Ready(Err(PartitionError::NotFollowing { partition, epoch }));
+            return Err(PartitionError::NotFollowing { partition: self.name.clone(), epoch });
         }
-        change(&self.log).map(|done| done.map_err(Into::into))
+        Ok(assigned)
     }
 
     /// Applies the high watermark and the log start of the leader of `epoch` (rule F6). The high watermark never goes back: committed

@@ -18,7 +18,7 @@ use crate::replication::follower::{self, FetchFrom};
 use crate::replication::leader::Leader;
 use crate::replication::watch::Readable;
 use crate::types::seeded::{Bug, seeded};
-use crate::types::{LeaderEpoch, MaybeFuture, Offset, PartitionEpoch};
+use crate::types::{BrokerId, LeaderEpoch, MaybeFuture, Offset, PartitionEpoch};
 
 impl Partition {
     /// Handles growth of the log, as leader or follower.
@@ -66,6 +66,11 @@ impl Partition {
         };
         self.committed.notify_waiters();
         self.watches.grew(Readable::Committed, bytes.max(1));
+    }
+
+    /// The followers for which appended records have been waiting for at least `time`.
+    pub fn waits_for(&self, time: Duration) -> Vec<BrokerId> {
+        self.with_leader(|leader| leader.waits_for(time, self.clock.elapsed())).unwrap_or_default()
     }
 
     /// Whether enough replicas are in sync for acks=all (rule L7). True without a leader's role.
@@ -180,7 +185,10 @@ impl Partition {
         let appended = match allowed {
             // The lock of the role is held until the log has queued the records: no append of an old epoch can follow the end of the
             // leadership (rule L11).
-            Ok(true) => self.log.append(batch, epoch, options).map(|result| result.map_err(Into::into)),
+            Ok(true) => self
+                .log
+                .append_and_unlock(batch, epoch, options, assigned)
+                .map(|result| result.map_err(Into::into)),
             Ok(false) => return None,
             Err(error) => MaybeFuture::Ready(Err(error)),
         };

@@ -115,6 +115,7 @@ impl Node {
         warn_of_strays(&broker);
         let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);
         health.serves(&broker, &server);
+        tasks.spawn(outlast_hangs(Arc::clone(&broker), Arc::clone(&server), stop.clone()));
         let listeners = server.listeners().to_vec();
         tasks.spawn(addresses::follow_files(Arc::clone(&broker), listeners, stop.clone()));
         tasks.spawn(addresses::check(Arc::clone(&broker), stop.clone()));
@@ -254,6 +255,14 @@ fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationTok
     }
     let directory = state_dir(broker.broker_config());
     tasks.spawn(keep_metadata::run(Arc::clone(broker), directory, stop.clone()));
+}
+
+/// Lets the other log directories go on when threads that serve them too are blocked on a disk that hangs.
+async fn outlast_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: CancellationToken) {
+    while stop.run_until_cancelled(broker.log_dirs().hang_began()).await.is_some() {
+        broker.restart_fetchers();
+        server.leave_blocked_threads().await;
+    }
 }
 
 /// Writes the proof of intact data to the disk for each new registration, because each has a new broker epoch.

@@ -83,6 +83,7 @@ pub fn log_dirs(config: &Config, node_id: BrokerId, clock: &Clock) -> LogDirsOpt
             producer_id_expiration_ms: keys.producer_id_expiration_ms,
             retention_check_interval_ms: keys.log_retention_check_interval_ms,
             high_watermark_checkpoint_interval: keys.replication.high_watermark_checkpoint_interval,
+            hang_limit: keys.etcd.session_ttl,
             cleaner: config.cleaner(&Dynamic::default()),
             scrub: ScrubOptions {
                 interval_ms: keys.log_scrub_interval_ms,

@@ -2,14 +2,16 @@
 //!
 //! `KETCD_CHAOS_{KILLS,PAUSES,PARTITIONS,OUTAGES,FLIPS,DISKS,RECORDS,BANK,MINUTES}` set the amounts. The run ends when all amounts are
 //! reached, or after the given minutes. `KETCD_SEED` determines the order of the faults, but not their times. `BANK` is the number of
-//! records in committed transactions; with 0, there are no transactions.
+//! records in committed transactions; with 0, there are no transactions. `DISKS` counts for each of three faults: a disk that fails, one
+//! that is frozen, and a folder that cannot be written.
 
 use std::time::{Duration, Instant};
 
 use harness::cluster::{Options, REPLICA_LAG, SESSION_TTL};
 use harness::load::faults::{self, Count, Cut, Loss};
+use harness::load::health::HealthCheck;
 use harness::load::producer::Sending;
-use harness::load::{Load, TOPIC, Work};
+use harness::load::{Load, TOPIC, Work, disk_faults};
 use harness::{Cluster, Random, disk, scenario};
 
 use super::cluster;
@@ -89,6 +91,8 @@ enum Fault {
     Outage,
     FlippedBit,
     FailedDisk,
+    FrozenDisk,
+    FailedFolder,
 }
 
 #[test]
@@ -119,6 +123,7 @@ async fn run(options: Options, dose: Dose) {
     let work = if dose.records > FEW_RECORDS { Work::at_full_pace() } else { Work::default() };
     let load = Load::start(&cluster, Work { sending, ..work }).await;
     let bank = if dose.bank > 0 { Bank::start(&cluster, TRANSACTIONS).await } else { None };
+    let health = HealthCheck::start(&load, &cluster.bootstraps());
     let begun = Instant::now();
     let mut random = Random::new(dose.seed);
     let mut count = Count::default();
@@ -147,18 +152,21 @@ async fn run(options: Options, dose: Dose) {
     while missing() && begun.elapsed() < Duration::from_secs(dose.minutes * 60) {
         load.progress(&load.window("until the records are there")).await;
     }
+    drop(health);
     if let Some(bank) = bank {
         bank.finish(&mut cluster).await;
     }
     let report = load.finish(&mut cluster).await;
     println!(
-        "{} kills, {} partitions, {} pauses, {} etcd outages, {} flipped bits, {} failed disks, {} leader changes in {:?}: {} acknowledged records checked, {} lost",
+        "{} kills, {} partitions, {} pauses, {} etcd outages, {} flipped bits, {} failed disks, {} frozen disks, {} failed folders, {} leader changes in {:?}: {} acknowledged records checked, {} lost",
         count.kills,
         count.partitions,
         count.pauses,
         count.etcd_outages,
         count.flipped_bits,
         count.failed_disks,
+        count.frozen_disks,
+        count.failed_folders,
         count.leader_changes,
         begun.elapsed(),
         report.acked_records,
@@ -176,6 +184,8 @@ fn next(random: &mut Random, dose: Dose, done: Count) -> Option<Fault> {
         (Fault::Outage, dose.outages.saturating_sub(done.etcd_outages)),
         (Fault::FlippedBit, dose.flips.saturating_sub(done.flipped_bits)),
         (Fault::FailedDisk, dose.disks.saturating_sub(done.failed_disks)),
+        (Fault::FrozenDisk, dose.disks.saturating_sub(done.frozen_disks)),
+        (Fault::FailedFolder, dose.disks.saturating_sub(done.failed_folders)),
     ];
     let all: u32 = due.iter().map(|(_, left)| left).sum();
     let mut at = random.below(u64::from(all.max(1))) as u32;
@@ -228,6 +238,8 @@ async fn happens(
             faults::flip_a_bit(cluster, load, victim, below, count).await;
         }
         Fault::FailedDisk => faults::fail_disk(cluster, load, victim, count).await,
+        Fault::FrozenDisk => disk_faults::freeze_disk(cluster, load, victim, count).await,
+        Fault::FailedFolder => disk_faults::fail_folder(cluster, load, victim, count).await,
         Fault::Outage if dose.outages > 1 && random.below(4) == 0 => {
             let loss = random.pick(&[Loss::Killed, Loss::Frozen]);
             faults::etcd_leader_lost(cluster, load, loss).await;

@@ -6,6 +6,7 @@ use harness::{Cluster, skip};
 mod alone;
 mod bank;
 mod chaos;
+mod disks;
 mod etcd_away;
 mod groups;
 mod kills;

@@ -13,7 +13,10 @@ const PREFIX: &str = "ketcd-test-";
 const WATCHER: &str = r#"
 read -r _
 kill -9 "-$1"
-awk -v folder="$2/" 'index($2, folder) == 1 { print $2 }' /proc/self/mounts | sort -r | xargs -r umount --lazy
+awk -v folder="$2/" 'index($2, folder) == 1 { print $2 }' /proc/self/mounts | sort -r | while read -r disk; do
+    fsfreeze --unfreeze "$disk"
+    umount --lazy "$disk"
+done
 rm -rf --one-file-system -- "$2" "$3" || { sleep 1; rm -rf --one-file-system -- "$2" "$3"; }
 "#;
 

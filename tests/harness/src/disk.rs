@@ -49,10 +49,42 @@ impl Disk {
         assert_eq!(code, 0, "{}", std::io::Error::last_os_error());
     }
 
+    /// Blocks every write to the file system, until the result is dropped.
+    pub fn freeze(&self) -> Fault {
+        run(command("fsfreeze").arg("--freeze").arg(&self.mounted_at)).expect("a mounted disk");
+        let mut undo = command("fsfreeze");
+        undo.arg("--unfreeze").arg(&self.mounted_at);
+        Fault { undo }
+    }
+
+    /// Makes a folder of this disk and its files immutable, until the result is dropped. Writes then fail also for root, and to open files.
+    pub fn make_immutable(&self, folder: &str) -> Fault {
+        let change = |attribute| {
+            let mut change = command("chattr");
+            change.args(["-R", attribute]).arg(self.mounted_at.join(folder));
+            change
+        };
+        // It reports a file that the broker removes meanwhile, and changes the others.
+        run(&mut change("+i")).ok();
+        Fault { undo: change("-i") }
+    }
+
     /// Makes the device work again, with the data that had reached it. The broker must not run.
     pub fn replace(&self) {
         run(command("umount").arg(&self.mounted_at)).expect("no process uses the disk");
         self.attach().expect("the file system is mounted again");
+    }
+}
+
+/// A fault of a [`Disk`] that lasts until this is dropped.
+#[must_use]
+pub struct Fault {
+    undo: Command,
+}
+
+impl Drop for Fault {
+    fn drop(&mut self) {
+        run(&mut self.undo).ok();
     }
 }
 
@@ -80,6 +112,12 @@ impl MemoryDisk {
     /// Changes its size, like a volume that grows while it is in use.
     pub fn resize(&self, size: &str) {
         run(command("mount").args(["-o", &format!("remount,size={size}")]).arg(self.path()))
+            .expect("a mounted disk");
+    }
+
+    /// Sets the number of files and folders that it can have; at least those that it has.
+    pub fn set_inodes(&self, inodes: u64) {
+        run(command("mount").args(["-o", &format!("remount,nr_inodes={inodes}")]).arg(self.path()))
             .expect("a mounted disk");
     }
 

@@ -43,7 +43,9 @@ impl Worker {
         match done {
             Ok(()) => {
                 part.state = FetchState::Ready;
-                part.failures = 0;
+                if std::mem::take(&mut part.failures) > 0 {
+                    self.inbox.failures.lock().forget_partition(key);
+                }
             }
             Err(trouble) => self.trouble(key, &trouble),
         }
@@ -61,7 +63,15 @@ impl Worker {
         part.failures += 1;
         let (failures, epoch) = (part.failures, part.followed.epoch);
         let name = partition.name();
-        if let FetchFailure::CommittedDataMissing { .. } = trouble {
+        let is_final = matches!(trouble, FetchFailure::CommittedDataMissing { .. });
+        let repair = if is_final {
+            "copy its directory to keep the records that the leader lacks, then restart this broker"
+        } else {
+            "it is tried again; see also the problems of that broker"
+        };
+        let text = format!("the first is {name} of broker {} ({trouble}): {repair}", self.leader);
+        self.inbox.failures.lock().partition_failed(key, text);
+        if is_final {
             error!(partition = %name, leader = %self.leader, error = %trouble, "replica is stopped");
             part.state = FetchState::Stopped;
             self.shared.stopped.lock().insert(key);

@@ -20,6 +20,8 @@ pub struct Count {
     pub etcd_outages: u32,
     pub flipped_bits: u32,
     pub failed_disks: u32,
+    pub frozen_disks: u32,
+    pub failed_folders: u32,
     pub leader_changes: u32,
 }
 

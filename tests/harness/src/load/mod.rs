@@ -3,8 +3,10 @@
 pub mod agent;
 pub mod checker;
 pub mod directory;
+pub mod disk_faults;
 pub mod faults;
 pub mod group;
+pub mod health;
 pub mod history;
 pub mod producer;
 pub mod reader;

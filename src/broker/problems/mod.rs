@@ -6,14 +6,18 @@
 //! To add a problem, add a [`Kind`] and a function that [`Broker::problems`] calls. It may read a disk, but must not use the network:
 //! what a task finds there, it keeps with [`Broker::set_problem`].
 
+mod disks;
+mod replication;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Serialize;
 
 use super::{Broker, balance, restored, strays};
 use crate::controller::kept_logs;
-use crate::log::{DamagedLog, DirectoryInfo, Stray};
+use crate::log::{DamagedLog, Stray};
 use crate::metadata::keys::Key;
 use crate::metadata::{EtcdDatabase, SessionState};
 use crate::replication::{Partition, Role, Stage, Withdrawal};
@@ -21,6 +25,9 @@ use crate::types::enumeration;
 
 /// The entry of the broker's configuration that lists its problems: a JSON array of objects with `kind`, `count` and `text`.
 pub const CONFIG_ENTRY: &str = "ketcd.problems";
+
+/// A failure of replication is a problem when it has lasted so long. A change of leaders takes less.
+pub(super) const LASTING: Duration = Duration::from_secs(10);
 
 enumeration! {
     /// A kind of problem. Its name is stable, because alerts use it.
@@ -31,6 +38,16 @@ enumeration! {
         LogDirectoryFailed => "log_directory_failed",
         /// Log directories take no records because their disk is full.
         LogDirectoryFull => "log_directory_full",
+        /// The disks of log directories do not answer, or did not a short time ago.
+        LogDirectoryHangs => "log_directory_hangs",
+        /// No files can be written in log directories, although their disks work.
+        LogDirectoryNotWritable => "log_directory_not_writable",
+        /// Writes to logs keep failing although their directories work.
+        LogsNotWritten => "logs_not_written",
+        /// Replicas of this broker keep failing to fetch from their leaders.
+        ReplicasNotFetched => "replicas_not_fetched",
+        /// Writes with acks=all wait for followers that are still in the ISR.
+        FollowersStalled => "followers_stalled",
         /// Logs cannot be opened although their directories work.
         LogsNotOpened => "logs_not_opened",
         /// etcd does not respond.
@@ -100,15 +117,19 @@ impl Problem {
 impl Broker {
     /// Returns the problems of this broker. May wait for a disk. Cost: only partitions with a problem are looked at.
     pub fn problems(&self) -> Vec<Problem> {
-        let mut problems = failed_or_full_directories(&self.log_dirs().directories());
-        problems.extend(self.logs_not_opened());
+        let mut problems = disks::of_directories(&self.log_dirs().directories());
+        problems.extend(disks::of_logs(&self.log_dirs().failing()));
+        problems.extend(self.of_replication());
         problems.extend(ended_session(&self.metadata().session()));
         problems.extend(of_etcd(&self.metadata().etcd_database()));
         problems.extend(self.rolled_back());
         problems.extend(self.held_values());
         problems.extend(accepted_rollback(self.broker_config().etcd.accept_rollback));
         problems.extend(unreadable_values(&self.image().unreadable));
-        problems.extend(stray_logs(&strays::strays(self)));
+        // This reads the disks, and the report of one that hangs must not wait for it.
+        if !self.log_dirs().is_any_slow() {
+            problems.extend(stray_logs(&strays::strays(self)));
+        }
         problems.extend(damaged_records(&self.log_dirs().damaged()));
         problems.extend(self.damaged());
         problems.extend(self.not_compacted());
@@ -156,14 +177,6 @@ impl Broker {
                 .is_ok_and(|held| Arc::ptr_eq(&held, one))
         });
         partitions
-    }
-
-    fn logs_not_opened(&self) -> Option<Problem> {
-        let count = self.log_dirs().not_opened();
-        let text = format!(
-            "the logs of {count} partitions cannot be opened and are tried again: see this broker's log"
-        );
-        (count > 0).then(|| Problem::new(Kind::LogsNotOpened, count, text))
     }
 
     fn damaged(&self) -> Option<Problem> {
@@ -253,25 +266,6 @@ fn accepted_rollback(is_accepted: bool) -> Option<Problem> {
     let text = "etcd.accept.rollback is set, so this broker would also follow an empty etcd: when all brokers have started with it, remove \
                 it and restart them";
     is_accepted.then(|| Problem::new(Kind::RollbackAccepted, 1, text.to_owned()))
-}
-
-fn failed_or_full_directories(directories: &[DirectoryInfo]) -> Vec<Problem> {
-    let failed = directories.iter().filter_map(|one| {
-        let reason = one.failed.as_ref()?;
-        let text = format!(
-            "log directory {} is offline ({reason}): replace or repair the disk, then restart the broker",
-            one.path.display()
-        );
-        Some(Problem::new(Kind::LogDirectoryFailed, 1, text))
-    });
-    let full = directories.iter().filter(|one| one.failed.is_none() && one.full).map(|one| {
-        let text = format!(
-            "log directory {} is full and takes no records: free space, shorten the retention of topics, or add a disk",
-            one.path.display()
-        );
-        Problem::new(Kind::LogDirectoryFull, 1, text)
-    });
-    failed.chain(full).collect()
 }
 
 fn unreadable_values(keys: &BTreeSet<Key>) -> Option<Problem> {
@@ -373,9 +367,6 @@ fn full_database(database: &EtcdDatabase) -> Option<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-    use std::time::Duration;
-
     use super::*;
     use crate::types::{BrokerEpoch, BrokerId};
 
@@ -391,25 +382,6 @@ mod tests {
             remaining: Duration::ZERO,
             controller: None,
         }
-    }
-
-    #[test]
-    fn failed_directory_is_not_also_reported_as_full() {
-        let directory = |path: &str, failed: Option<&str>, full| DirectoryInfo {
-            path: PathBuf::from(path),
-            failed: failed.map(str::to_owned),
-            full,
-            ..DirectoryInfo::default()
-        };
-        let problems = failed_or_full_directories(&[
-            directory("/a", None, false),
-            directory("/b", Some("sync: EIO"), true),
-            directory("/c", None, true),
-        ]);
-        let kinds: Vec<Kind> = problems.iter().map(|problem| problem.kind).collect();
-        assert_eq!(kinds, [Kind::LogDirectoryFailed, Kind::LogDirectoryFull]);
-        assert!(problems[0].text.contains("/b is offline (sync: EIO)"), "{problems:?}");
-        assert!(problems[1].text.contains("/c is full"), "{problems:?}");
     }
 
     #[test]

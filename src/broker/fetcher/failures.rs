@@ -1,0 +1,54 @@
+//! Why a worker cannot fetch, and since when: for the problems of this broker.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::broker::partitions::PartitionId;
+
+/// The failures of one worker since their last success.
+#[derive(Default)]
+pub(super) struct Failures {
+    /// Of the connection to the leader.
+    connection: Option<Failure>,
+    partitions: BTreeMap<PartitionId, Failure>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Failure {
+    since: Instant,
+    /// How many partitions are not fetched because of it.
+    pub partitions: usize,
+    /// The last cause, and the repair.
+    pub text: String,
+}
+
+impl Failures {
+    pub fn connection_failed(&mut self, partitions: usize, text: String) {
+        let since = self.connection.as_ref().map_or_else(tokio::time::Instant::now, |failure| failure.since);
+        self.connection = Some(Failure { since, partitions, text });
+    }
+
+    pub fn forget_connection(&mut self) {
+        self.connection = None;
+    }
+
+    pub fn partition_failed(&mut self, key: PartitionId, text: String) {
+        let since = self.partitions.get(&key).map_or_else(tokio::time::Instant::now, |failure| failure.since);
+        self.partitions.insert(key, Failure { since, partitions: 1, text });
+    }
+
+    pub fn forget_partition(&mut self, key: PartitionId) {
+        self.partitions.remove(&key);
+    }
+
+    /// Those that began at least `time` ago. A failed connection stands for all of its partitions.
+    pub fn lasting(&self, time: Duration) -> Vec<Failure> {
+        let lasts = |failure: &&Failure| failure.since.elapsed() >= time;
+        match self.connection.as_ref().filter(lasts) {
+            Some(connection) => vec![connection.clone()],
+            None => self.partitions.values().filter(lasts).cloned().collect(),
+        }
+    }
+}

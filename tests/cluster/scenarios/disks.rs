@@ -1,0 +1,148 @@
+//! A broker runs but cannot do its work: a frozen file system, no inodes, a follower that stands still. Others take over, and health says why.
+
+use std::time::Duration;
+
+use harness::client::{self, View, batch, produce_request};
+use harness::cluster::Options;
+use harness::disk::{Disk, MemoryDisk};
+use harness::{Cluster, directory, eventually, program, scenario, skip};
+use ketcd::protocol::peer::messages::BrokerId;
+use ketcd::protocol::peer::messages::create_topics_request::CreatableReplicaAssignment;
+
+use super::cluster;
+
+/// Long enough that no session ends on a busy machine: the test shows that broker 1 keeps the leaderships of its other directory.
+const HANG_LIMIT: Duration = Duration::from_secs(9);
+/// A write to a frozen disk gets no answer.
+const WRITE_LIMIT: Duration = Duration::from_secs(2);
+
+/// Creates a topic of one partition, and writes to it.
+async fn create(cluster: &Cluster, topic: &str, replicas: &[i32], configs: &[(&str, &str)]) {
+    let assignment = CreatableReplicaAssignment::default()
+        .with_broker_ids(replicas.iter().map(|id| BrokerId(*id)).collect());
+    client::create_on(
+        &cluster.answering(),
+        client::new_topic(topic, -1, -1, configs).with_assignments(vec![assignment]),
+    )
+    .await;
+    cluster.until_in_sync(topic).await;
+    until_written(cluster, topic, "first").await;
+}
+
+/// Sends one record with acks=all to the leader. Returns the error code; `None` without an answer.
+async fn write(cluster: &Cluster, topic: &str, value: &str) -> Option<i16> {
+    let written = async {
+        let leader = client::leader_of(&cluster.answering(), topic, 0).await?;
+        let request = produce_request(topic, 0, -1, Some(batch(&[value])));
+        let answer = client::try_connect(&leader).await.ok()?.call(&request).await.ok()?;
+        Some(answer.responses[0].partition_responses[0].error_code)
+    };
+    tokio::time::timeout(WRITE_LIMIT, written).await.ok().flatten()
+}
+
+async fn until_written(cluster: &Cluster, topic: &str, value: &str) {
+    eventually(&format!("{topic} takes a record"), async || write(cluster, topic, value).await == Some(0))
+        .await;
+}
+
+/// Waits until `cluster health` is not good and prints `text`; with an empty text, until it is good.
+async fn until_health_says(cluster: &Cluster, text: &str) {
+    eventually(&format!("health says {text:?}"), async || {
+        let health =
+            program::run(&["cluster", "health", "--timeout", "10s", "-b", &cluster.answering().join(",")]);
+        let says = (health.code == 0) == text.is_empty() && health.stdout.contains(text);
+        says.then_some(()).ok_or(health.stdout + &health.stderr)
+    })
+    .await;
+}
+
+fn is_without_broker_1(view: &View) -> bool {
+    view.is_led() && !view.partitions[&0].isr.contains(&1)
+}
+
+#[test]
+fn frozen_disk_loses_its_replicas_until_it_thaws_and_the_other_directory_goes_on() {
+    scenario::run(async {
+        let folder = directory();
+        let (root, frozen_path) = (folder.path().display(), folder.path().join("1/a"));
+        let Ok(disk) = Disk::mount(&frozen_path, "256M").inspect_err(|why| skip(why)) else { return };
+        let settings = vec![format!("log.dirs={root}/{{id}}/a,{root}/{{id}}/b"), "data.threads=1".to_owned()];
+        let Some(mut cluster) =
+            cluster(Options { session_ttl: HANG_LIMIT, settings, ..Options::default() }).await
+        else {
+            return;
+        };
+        // New logs go to the two directories in turn.
+        for (topic, replicas) in [("led", &[1, 2, 3][..]), ("followed", &[2, 1, 3]), ("only", &[1])] {
+            create(&cluster, &format!("{topic}-a"), replicas, &[]).await;
+            create(&cluster, &format!("{topic}-b"), replicas, &[]).await;
+            assert!(
+                frozen_path.join(format!("{topic}-a-0")).exists()
+                    && !frozen_path.join(format!("{topic}-b-0")).exists()
+            );
+        }
+        let frozen = disk.freeze();
+        // These block the only data thread of broker 1, and the only thread of its fetchers.
+        tokio::join!(write(&cluster, "led-a", "blocks"), write(&cluster, "followed-a", "blocks"));
+        for topic in ["led-a", "followed-a"] {
+            cluster.until(topic, "the partition goes on without broker 1", is_without_broker_1).await;
+        }
+        for topic in ["led-a", "followed-a", "led-b", "followed-b", "only-b"] {
+            until_written(&cluster, topic, "meanwhile").await;
+        }
+        until_health_says(&cluster, &format!("log directory {} does not answer", frozen_path.display()))
+            .await;
+        for (topic, leader) in [("led-b", 1), ("followed-b", 2), ("only-a", 1)] {
+            let view = cluster.view(topic).await;
+            assert!(view.is_in_sync() && view.partitions[&0].leader == leader, "{topic}: {view:?}");
+        }
+        assert_eq!(cluster.brokers[&1].admin("/livez").0, 200);
+        drop(frozen);
+        until_health_says(&cluster, "").await;
+        until_written(&cluster, "only-a", "after").await;
+        cluster.assert_all_well();
+    });
+}
+
+#[test]
+fn leader_without_inodes_hands_over_until_it_has_some() {
+    scenario::run(async {
+        let Ok(disk) = MemoryDisk::mount("200m").inspect_err(|why| skip(why)) else { return };
+        let folder = directory();
+        std::os::unix::fs::symlink(disk.path(), folder.path().join("1")).unwrap();
+        disk.set_inodes(300);
+        let settings = vec![format!("log.dirs={}/{{id}}", folder.path().display())];
+        let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };
+        create(&cluster, "t", &[1, 2, 3], &[("segment.bytes", "1048576")]).await;
+        let (mut names, large) = (0.., "x".repeat(600_000));
+        eventually("broker 1 refuses a record", async || {
+            // The broker's own temporary files may have left an inode.
+            names.find(|name| std::fs::write(disk.path().join(format!("other-{name}")), "").is_err());
+            write(&cluster, "t", &large).await == Some(56)
+        })
+        .await;
+        cluster.until("t", "the partition goes on without broker 1", is_without_broker_1).await;
+        until_written(&cluster, "t", &large).await;
+        until_health_says(&cluster, "t-0 (its file system has no inodes left)").await;
+        disk.set_inodes(1000);
+        until_health_says(&cluster, "").await;
+        cluster.assert_all_well();
+    });
+}
+
+#[test]
+fn leader_names_the_follower_that_its_writes_wait_for_and_follower_names_the_leader_that_it_cannot_reach() {
+    scenario::run(async {
+        let settings = vec!["replica.socket.timeout.ms=2000".to_owned()];
+        let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };
+        create(&cluster, "led", &[1, 2, 3], &[]).await;
+        create(&cluster, "followed", &[3, 2, 1], &[]).await;
+        cluster.freeze(3);
+        assert_eq!(write(&cluster, "led", "waits").await, None);
+        for text in ["for the brokers 3, the first is led-0", "the connection to broker 3 fails"] {
+            eventually(text, async || cluster.brokers[&1].admin("/readyz?verbose").1.contains(text)).await;
+        }
+        cluster.thaw(3);
+        until_health_says(&cluster, "").await;
+    });
+}
