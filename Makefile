@@ -106,7 +106,7 @@ cluster: build-needs etcd ## Test three brokers and an etcd that are killed, pau
 	@$(SETUP)/go.sh
 	@$(TEST) cluster
 
-chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILLS,PARTITIONS,PAUSES,OUTAGES,FLIPS,DISKS,RECORDS,BANK,MINUTES} set the amount, KETCD_SEED repeats a run
+chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILLS,PARTITIONS,PAUSES,OUTAGES,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES} set the amount, KETCD_SEED repeats a run
 	@$(SETUP)/python.sh
 	@$(SETUP)/java.sh
 	@$(SETUP)/go.sh
@@ -114,6 +114,7 @@ chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILL
 	KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-100} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-40} \
 	KETCD_CHAOS_PAUSES=$${KETCD_CHAOS_PAUSES:-30} KETCD_CHAOS_OUTAGES=$${KETCD_CHAOS_OUTAGES:-10} \
 	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-30} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-10} \
+	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-5} \
 	KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-1000000} KETCD_CHAOS_BANK=$${KETCD_CHAOS_BANK:-1000000} \
 	$(CARGO) test --release --test system -- --nocapture chaos
 
@@ -125,7 +126,7 @@ bank: ## Test 1,000,000 records in transactions with fewer random faults than `m
 	@KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-15} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-10} \
 	KETCD_CHAOS_PAUSES=$${KETCD_CHAOS_PAUSES:-8} KETCD_CHAOS_OUTAGES=$${KETCD_CHAOS_OUTAGES:-4} \
 	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-4} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-2} \
-	KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-100000} $(MAKE) chaos
+	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-1} KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-100000} $(MAKE) chaos
 
 instructions: build-needs ## Test with callgrind that a creation costs as much beside 20,000 topics as beside 2,000 (needs an idle machine)
 	@$(SETUP)/valgrind.sh

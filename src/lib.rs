@@ -15,6 +15,7 @@
 use mimalloc as _;
 
 // Layer 0
+pub mod net;
 pub mod sys;
 pub mod telemetry;
 pub mod types;

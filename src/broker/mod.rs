@@ -126,6 +126,8 @@ pub struct Broker {
     replica_counts: Mutex<ReplicaCounts>,
     /// See [`Broker::set_problem`].
     found_problems: Mutex<Vec<problems::Problem>>,
+    /// See [`Broker::set_warning`].
+    found_warnings: Mutex<Vec<warnings::Warning>>,
     restored_topics: Mutex<SelectedTopics>,
     /// The last restore after which [`reconcile`] has set aside the logs that are not assigned here.
     set_aside_after: Mutex<Option<(u32, i64)>>,
@@ -223,6 +225,7 @@ impl Broker {
             creating: internal::Creating::default(),
             replica_counts: Mutex::default(),
             found_problems: Mutex::default(),
+            found_warnings: Mutex::default(),
             restored_topics: Mutex::new(SelectedTopics::new(restored::is_restored)),
             set_aside_after: Mutex::default(),
             sharing_racks: Mutex::new(racks::Selection::new(racks::shares_rack)),

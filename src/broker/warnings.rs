@@ -3,7 +3,8 @@
 //! `/readyz?verbose`, the metric `ketcd_warnings{kind=...}` and `ketcd cluster health` show them. They have an entry of their own in the
 //! broker's configuration, because earlier versions of that command count everything in the entry of the problems as one.
 //!
-//! To add a warning, add a [`Kind`] and a function that [`Broker::warnings`] calls. It must not use the network.
+//! To add a warning, add a [`Kind`] and a function that [`Broker::warnings`] calls. It must not use the network. A task
+//! that does reports its result with [`Broker::set_warning`].
 
 use serde::Serialize;
 
@@ -25,6 +26,8 @@ enumeration! {
         EtcdCompactionRefused => "etcd_compaction_refused",
         /// etcd does not show this broker its status.
         EtcdStatusRefused => "etcd_status_refused",
+        /// The keys that check the tokens of OAUTHBEARER cannot be read again.
+        TokenKeysNotRead => "token_keys_not_read",
     }
 }
 
@@ -41,7 +44,25 @@ pub struct Warning {
 impl Broker {
     /// Returns the warnings of this broker. Cost: the topics that have changed since the last call, and those with a warning.
     pub fn warnings(&self) -> Vec<Warning> {
-        self.shared_racks().into_iter().chain(of_etcd(&self.metadata().etcd_database())).collect()
+        let found = self.found_warnings.lock().clone();
+        self.shared_racks()
+            .into_iter()
+            .chain(of_etcd(&self.metadata().etcd_database()))
+            .chain(found)
+            .collect()
+    }
+
+    /// Sets or clears a warning that a task has found: its count and its text. It is logged when it begins.
+    pub fn set_warning(&self, kind: Kind, found: Option<(usize, String)>) {
+        let mut warnings = self.found_warnings.lock();
+        let is_new = warnings.iter().all(|warning| warning.kind != kind);
+        warnings.retain(|warning| warning.kind != kind);
+        if let Some((count, text)) = found {
+            if is_new {
+                tracing::warn!(warning = kind.name(), "{text}");
+            }
+            warnings.push(Warning { kind, count, text });
+        }
     }
 
     fn shared_racks(&self) -> Option<Warning> {

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+mod oauth;
+
 use super::merge::Settings;
 use super::problem::Problem;
 use super::value::Value;
@@ -13,7 +15,6 @@ use crate::security::access::AccessConfig;
 use crate::security::client::ClientKeys;
 use crate::security::jaas::JaasConfig;
 use crate::security::listener::{ListenerSecurity, SaslConfig, SecurityProtocol};
-use crate::security::oauth::TokenRules;
 use crate::security::principal::MappingRules;
 use crate::security::sasl::{Credentials, Mechanism};
 use crate::security::tls::{ClientAuth, TlsKeys};
@@ -77,6 +78,7 @@ impl Keys<'_> {
                 Some(mechanism) => mechanisms.push(mechanism),
                 None => problems.push(unsupported(
                     self.problem(key, format!("{key} has {name}, which ketcd does not support")),
+                    &Mechanism::ALL,
                 )),
             }
         }
@@ -85,7 +87,6 @@ impl Keys<'_> {
         let tokens = mechanisms.contains(&Mechanism::OauthBearer).then(|| self.tokens(problems)).flatten();
         SaslConfig {
             tokens,
-            keys_refresh: self.value("sasl.oauthbearer.jwks.endpoint.refresh.ms").into(),
             mechanisms,
             plain_users: config.map(|config| config.plain_users()).unwrap_or_default(),
             max_session: Some(Duration::from(self.value("connections.max.reauth.ms")))
@@ -94,33 +95,9 @@ impl Keys<'_> {
     }
 }
 
-impl Keys<'_> {
-    fn tokens(&self, problems: &mut Vec<Problem>) -> Option<TokenRules> {
-        let key = "sasl.oauthbearer.jwks.endpoint.url";
-        let Some(keys_url) = self.text(key) else {
-            problems.push(
-                self.problem(key, format!("listener {} has no keys to check tokens with", self.listener))
-                    .help(format!("{key}=https://PROVIDER/keys, or file:///PATH")),
-            );
-            return None;
-        };
-        if !["file:", "http://", "https://"].iter().any(|scheme| keys_url.starts_with(scheme)) {
-            problems
-                .push(self.problem(key, format!("{key} = {keys_url:?} is no file:, http: or https: URL")));
-        }
-        Some(TokenRules {
-            keys_url,
-            audiences: self.list("sasl.oauthbearer.expected.audience"),
-            issuer: self.text("sasl.oauthbearer.expected.issuer"),
-            subject_claim: self.text("sasl.oauthbearer.sub.claim.name").unwrap_or_default(),
-            clock_skew_seconds: self.value("sasl.oauthbearer.clock.skew.seconds").integer(),
-        })
-    }
-}
-
-fn unsupported(problem: Problem) -> Problem {
-    let names = Mechanism::ALL.map(Mechanism::name).join(", ");
-    problem.help(format!("supported are {names}"))
+fn unsupported(problem: Problem, supported: &[Mechanism]) -> Problem {
+    let names: Vec<&str> = supported.iter().map(|mechanism| mechanism.name()).collect();
+    problem.help(format!("supported are {}", names.join(", ")))
 }
 
 /// The security of the listener called `name`.
@@ -181,10 +158,11 @@ pub(super) fn between_brokers(
 fn broker_credentials(keys: &Keys<'_>, problems: &mut Vec<Problem>) -> Option<Credentials> {
     let key = "sasl.mechanism.inter.broker.protocol";
     let mechanism = keys.text(key).unwrap_or_default();
-    let named = Mechanism::named(&mechanism).filter(|mechanism| *mechanism != Mechanism::OauthBearer);
+    let named =
+        Mechanism::named(&mechanism).filter(|mechanism| Mechanism::BETWEEN_BROKERS.contains(mechanism));
     let Some(mechanism) = named else {
         let what = format!("{key} = {mechanism:?}, which ketcd does not support");
-        problems.push(unsupported(keys.problem(key, what)));
+        problems.push(unsupported(keys.problem(key, what), &Mechanism::BETWEEN_BROKERS));
         return None;
     };
     if !keys.list("sasl.enabled.mechanisms").iter().any(|enabled| enabled == mechanism.name()) {

@@ -71,7 +71,10 @@ impl Unused {
         problems: &mut Vec<Problem>,
     ) {
         let text = setting.value.to_text();
-        if matches!(key.tier, Tier::NoEffect(_)) || text == key.default.unwrap_or_default() {
+        if matches!(key.tier, Tier::NoEffect(_))
+            || text == key.default.unwrap_or_default()
+            || is_built_in(key, &text)
+        {
             return;
         }
         if let Some(reason) = reason {
@@ -81,6 +84,20 @@ impl Unused {
             problems.push(problem.at(&setting.origin).help(hint));
         }
     }
+}
+
+/// Whether the value names a class of Kafka whose work ketcd does itself.
+fn is_built_in(key: &Key, value: &str) -> bool {
+    const HANDLERS: [&str; 4] = [
+        "oauthbearer.OAuthBearerValidatorCallbackHandler",
+        "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+        "plain.internals.PlainServerCallbackHandler",
+        "scram.internals.ScramServerCallbackHandler",
+    ];
+    key.name == "sasl.server.callback.handler.class"
+        && value
+            .strip_prefix("org.apache.kafka.common.security.")
+            .is_some_and(|class| HANDLERS.contains(&class))
 }
 
 /// What the listeners of a broker, or one of them, use.

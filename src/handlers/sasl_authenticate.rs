@@ -19,6 +19,7 @@ use crate::broker::{Broker, users};
 use crate::protocol::error::ErrorCode;
 use crate::security::listener::SaslConfig;
 use crate::security::login::Client;
+use crate::security::oauth::Bearer;
 use crate::security::sasl::{Mechanism, ServerExchange, Step};
 use crate::security::scram::{ClientFirst, Hash, Verifier};
 use crate::security::{Principal, Secret};
@@ -108,7 +109,7 @@ fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<Outcome> {
             };
             succeed(context, mechanism, &token.owner, answer, Some(token.expires_ms))
         }
-        Ok(Step::CheckToken(token)) => check_token(context, &token),
+        Ok(Step::CheckToken(bearer)) => check_token(context, bearer),
         Ok(Step::Check(user, password)) => check_password(context, user, password),
         Err(why) => fail(context, mechanism, why),
     }
@@ -150,17 +151,20 @@ async fn accepts(checks: Arc<Semaphore>, verifier: Verifier, hash: Hash, passwor
     tokio::task::spawn_blocking(check).await.unwrap_or_default()
 }
 
-fn check_token(context: &RequestContext, token: &Secret) -> MaybeFuture<Outcome> {
-    let now_seconds = context.broker.clock().now_ms() / 1000;
-    let tokens = context.connection.login.tokens();
-    match tokens.map(|tokens| tokens.check(token.reveal(), now_seconds)) {
-        Some(Ok(claims)) => {
-            let expires_ms = claims.expires_seconds.saturating_mul(1000);
-            succeed(context, Mechanism::OauthBearer, &claims.user, String::new(), Some(expires_ms))
+fn check_token(context: &RequestContext, bearer: Bearer) -> MaybeFuture<Outcome> {
+    let Some(tokens) = context.connection.login.tokens().cloned() else {
+        return fail(context, Mechanism::OauthBearer, "this listener accepts no tokens");
+    };
+    let context = context.clone();
+    MaybeFuture::Pending(Box::pin(async move {
+        match tokens.log_in(&bearer, || context.broker.clock().now_ms() / 1000).await {
+            Ok(claims) => {
+                let expires_ms = claims.expires_seconds.saturating_mul(1000);
+                succeed(&context, Mechanism::OauthBearer, &claims.user, String::new(), Some(expires_ms)).await
+            }
+            Err(error) => fail(&context, Mechanism::OauthBearer, &error.to_string()).await,
         }
-        Some(Err(error)) => fail(context, Mechanism::OauthBearer, &error.to_string()),
-        None => fail(context, Mechanism::OauthBearer, "this listener accepts no tokens"),
-    }
+    }))
 }
 
 /// The client is `user`, with a token that is valid until `expires_ms`, or with a password.

@@ -14,18 +14,17 @@ use etcd_client::{
 use parking_lot::Mutex;
 
 use super::call_error::{CallError, LOGIN_NEEDED, NO_LOGINS};
+use super::channel;
 use super::error::MetadataError;
 use super::keys::prefix_end;
 use super::options::ConnectionOptions;
 use super::tls;
 use super::txn::{GuardedTxn, Outcome, Stored};
+use crate::net;
 
 /// Largest answer accepted from etcd. Pages are much smaller, but one of our own Txns or a watch response under load
 /// may be larger.
 const DECODED_BYTES_MAX: usize = 64 << 20;
-/// Time between HTTP/2 pings. Not below 5 s: etcd closes connections that ping more often
-/// (`--grpc-keepalive-min-time`). Pings only detect dead connections; the deadlines of calls detect a frozen server.
-const PING_INTERVAL: Duration = Duration::from_secs(6);
 
 /// A connection that is opened on first use and moves to the next endpoint when one fails. Cheap to clone. Belongs to
 /// the runtime on which it is first used.
@@ -81,17 +80,15 @@ impl Connector {
             if let Some(client) = &state.client {
                 return Ok((client.clone(), state.generation));
             }
-            let endpoints = &self.0.options.endpoints;
-            (endpoints.get(state.endpoint % endpoints.len()).cloned(), state.generation)
+            (self.endpoint(&state), state.generation)
         };
         let endpoint = endpoint.ok_or_else(|| Error::InvalidArgs("no endpoint".into()))?;
-        let (client, is_logged_in) =
-            match Client::connect([&endpoint], Some(self.connect_options(true)?)).await {
-                Err(error) if self.0.options.is_login_optional && error.to_string().contains(NO_LOGINS) => {
-                    (Client::connect([&endpoint], Some(self.connect_options(false)?)).await?, false)
-                }
-                connected => (connected?, self.0.options.user.is_some()),
-            };
+        let (client, is_logged_in) = match self.open(endpoint, true).await {
+            Err(error) if self.0.options.is_login_optional && error.to_string().contains(NO_LOGINS) => {
+                (self.open(endpoint, false).await?, false)
+            }
+            connected => (connected?, self.0.options.user.is_some()),
+        };
         let mut state = self.0.state.lock();
         if state.generation == generation && state.client.is_none() {
             (state.client, state.is_logged_in) = (Some(client.clone()), is_logged_in);
@@ -99,22 +96,35 @@ impl Connector {
         Ok((client, generation))
     }
 
-    fn connect_options(&self, logs_in: bool) -> Result<ConnectOptions, Error> {
+    fn endpoint(&self, state: &CurrentClient) -> Option<&str> {
+        let endpoints = &self.0.options.endpoints;
+        endpoints.get(state.endpoint % endpoints.len()).map(String::as_str)
+    }
+
+    /// Waits until the name of the next endpoint has an address, unless there is a client.
+    async fn until_resolved(&self) -> Result<(), CallError> {
+        let endpoint = {
+            let state = self.0.state.lock();
+            self.endpoint(&state).filter(|_| state.client.is_none())
+        };
+        let Some(address) = endpoint.and_then(channel::address) else { return Ok(()) };
+        // A later change to another endpoint must not have to wait for a slow name server.
+        for other in self.0.options.endpoints.iter().filter_map(|endpoint| channel::address(endpoint)) {
+            net::look_up_ahead(&other);
+        }
+        let failed = |error| CallError::Passing { why: format!("{address}: {error}"), changed_nothing: true };
+        net::until_resolved(&address).await.map_err(failed)
+    }
+
+    async fn open(&self, endpoint: &str, logs_in: bool) -> Result<Client, Error> {
         let options = &self.0.options;
-        let mut connect = ConnectOptions::new()
-            .with_keep_alive(PING_INTERVAL, options.request_timeout)
-            .with_keep_alive_while_idle(false)
-            .with_connect_timeout(options.request_timeout)
-            .with_require_leader(true);
+        let mut connect = ConnectOptions::new().with_require_leader(true);
         if logs_in && let (Some(user), Some(password)) = (&options.user, &options.password) {
             // The crate could renew an expired login, but only with the same password: a new connection reads it again.
             let unreadable = || Error::InvalidArgs("etcd.password cannot be read now".into());
             connect = connect.with_user(user, password.read().ok_or_else(unreadable)?);
         }
-        if let Some(tls) = &options.tls {
-            connect = connect.with_tls(tls::read(tls)?);
-        }
-        Ok(connect)
+        Client::from_channel(channel::open(endpoint, options)?, Some(connect)).await
     }
 
     /// Whether the last client has logged in.
@@ -156,7 +166,7 @@ impl Connector {
     }
 
     /// Runs one call with a deadline. If a server did not take it, it is sent to the next endpoint at once; an expired login is
-    /// renewed in the same way.
+    /// renewed in the same way. The first look-up of a name does not count for the deadline.
     async fn call_within<T, F>(
         &self,
         deadline: Duration,
@@ -165,30 +175,33 @@ impl Connector {
     where
         F: Future<Output = Result<T, Error>> + Send,
     {
-        let until = tokio::time::Instant::now() + deadline;
+        let mut until = tokio::time::Instant::now() + deadline;
         for _ in &self.0.options.endpoints {
-            match self.call_once(until, &call).await {
+            match self.call_once(&mut until, &call).await {
                 Err(CallError::Passing { changed_nothing: true, .. }) => {}
                 other => return other,
             }
         }
-        self.call_once(until, &call).await
+        self.call_once(&mut until, &call).await
     }
 
     async fn call_once<T, F>(
         &self,
-        until: tokio::time::Instant,
+        until: &mut tokio::time::Instant,
         call: impl Fn(Client) -> F + Send,
     ) -> Result<T, CallError>
     where
         F: Future<Output = Result<T, Error>> + Send,
     {
-        let generation = self.generation();
+        let (generation, begun) = (self.generation(), tokio::time::Instant::now());
+        let resolved = self.until_resolved().await;
+        *until += begun.elapsed();
+        resolved.inspect_err(|_| self.failed(generation))?;
         let attempt = async {
             let (client, generation) = self.client().await.map_err(|error| (error, generation, true))?;
             call(client).await.map_err(|error| (error, generation, false))
         };
-        let (error, generation) = match tokio::time::timeout_at(until, attempt).await {
+        let (error, generation) = match tokio::time::timeout_at(*until, attempt).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err((error, generation, not_sent))) => (CallError::of(error, not_sent), generation),
             Err(_) => {

@@ -16,6 +16,7 @@ pub mod apply;
 pub mod backup;
 mod call_error;
 mod changes;
+mod channel;
 mod client;
 pub mod compare;
 mod connect;

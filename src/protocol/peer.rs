@@ -10,11 +10,9 @@
 mod halves;
 mod login;
 pub mod questions;
-pub mod reach;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,15 +21,15 @@ use bytes::{Buf as _, Bytes};
 pub use kafka_protocol::messages;
 pub use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
 use messages::{ApiVersionsRequest, ApiVersionsResponse};
-use tokio::net::TcpStream;
 
 use super::message::FRAME_BYTES;
 pub use super::peer_error::PeerError;
 use super::writer::Writer;
 use super::{apis, header};
+use crate::net::{self, ConnectError, Connection, Unconfirmed};
 use crate::security::client::ClientSecurity;
-use crate::security::stream::{self, Stream};
 pub use halves::{PeerReader, PeerWriter, Transport};
+use login::NextLogin;
 
 /// The default port.
 pub const KAFKA_PORT: u16 = 9092;
@@ -117,15 +115,19 @@ pub struct Peer {
     writer: PeerWriter,
     address: Arc<str>,
     remote: Option<SocketAddr>,
+    /// Set while `remote` is only a remembered address of the name.
+    unconfirmed: Option<Box<Unconfirmed>>,
     client_id: Arc<str>,
     timeout: Duration,
     versions: BTreeMap<i16, (i16, i16)>,
     last_correlation_id: i32,
+    /// `None`: the connection has no login, or one that does not expire.
+    next_login: Option<Box<NextLogin>>,
 }
 
 impl Peer {
     /// Connects to `address` (`host:port`; without a port 9092) and requests the supported versions. `timeout` applies
-    /// to the connection attempt and to each later call.
+    /// to the connection attempt, to the TLS handshake and to each later call. The look-up of the name has its own time.
     pub async fn connect(address: &str, client_id: &str, timeout: Duration) -> Result<Self, PeerError> {
         Self::connect_as(&ClientSecurity::default(), address, client_id, timeout).await
     }
@@ -137,10 +139,25 @@ impl Peer {
         client_id: &str,
         timeout: Duration,
     ) -> Result<Self, PeerError> {
-        let mut peer = Self::connect_bare(security, address, client_id, timeout).await?;
-        peer.negotiate().await?;
-        peer.log_in(security).await?;
-        Ok(peer)
+        Self::connect_bare(security, address, client_id, timeout).await?.introduce(security).await
+    }
+
+    /// As [`Peer::connect_as`], for a caller that needs to know whether the port refuses: see [`net::probe`].
+    pub async fn probe(
+        security: &ClientSecurity,
+        address: &str,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Result<Self, PeerError> {
+        let address: Arc<str> = with_port(address).into();
+        let connected = net::probe(&address, timeout).await;
+        Self::secure(connected, security, address, client_id, timeout).await?.introduce(security).await
+    }
+
+    async fn introduce(mut self, security: &ClientSecurity) -> Result<Self, PeerError> {
+        self.negotiate().await?;
+        self.log_in(security).await?;
+        Ok(self)
     }
 
     /// As [`Peer::connect_as`], but without requesting versions and without a login: [`Peer::call`] then fails, [`Peer::call_at`] works.
@@ -151,11 +168,29 @@ impl Peer {
         timeout: Duration,
     ) -> Result<Self, PeerError> {
         let address: Arc<str> = with_port(address).into();
-        let socket = tokio::time::timeout(timeout, open_socket(&address, security))
+        Self::secure(net::connect(&address, timeout).await, security, address, client_id, timeout).await
+    }
+
+    async fn secure(
+        connected: Result<Connection, ConnectError>,
+        security: &ClientSecurity,
+        address: Arc<str>,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Result<Self, PeerError> {
+        let Connection { socket, unconfirmed } =
+            connected.map_err(|error| PeerError::not_connected(&address, error))?;
+        let remote = socket.peer_addr().ok();
+        let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
+        let stream = tokio::time::timeout(timeout, security.secure(socket, host))
             .await
-            .map_err(|_| PeerError::ConnectTimeout { address: Arc::clone(&address), after: timeout })??;
-        let remote = stream::socket(&socket).peer_addr().ok();
-        Ok(Self { remote, ..Self::over(Box::new(socket), address, client_id, timeout) })
+            .map_err(|_| PeerError::ConnectTimeout { address: Arc::clone(&address), after: timeout })?
+            .map_err(|error| PeerError::io(&address, error, "during the TLS handshake"))?;
+        Ok(Self {
+            remote,
+            unconfirmed: unconfirmed.map(Box::new),
+            ..Self::over(Box::new(stream), address, client_id, timeout)
+        })
     }
 
     /// As [`Peer::connect_bare`], over an open connection to the broker that messages call `address`.
@@ -171,10 +206,12 @@ impl Peer {
             writer: PeerWriter::new(write, Arc::clone(&address)),
             address,
             remote: None,
+            unconfirmed: None,
             client_id: client_id.into(),
             timeout,
             versions: BTreeMap::new(),
             last_correlation_id: 0,
+            next_login: None,
         }
     }
 
@@ -240,6 +277,17 @@ impl Peer {
         version: i16,
         timeout: Duration,
     ) -> Result<R::Response, PeerError> {
+        self.log_in_again_if_due().await?;
+        self.request(request, version, timeout).await
+    }
+
+    /// As [`Peer::call_within`], for requests that need no login.
+    async fn request<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<R::Response, PeerError> {
         let correlation_id = self.next_correlation_id();
         let frame = encode_frame(request, version, correlation_id, &self.client_id)?;
         let answer = self.exchange(apis::name(R::KEY), &frame, timeout).await?;
@@ -254,6 +302,7 @@ impl Peer {
 
     /// Sends a request that has no response (Produce with acks=0).
     pub async fn send_silent<R: Request>(&mut self, request: &R) -> Result<(), PeerError> {
+        self.log_in_again_if_due().await?;
         let version = self.version_of::<R>()?;
         let correlation_id = self.next_correlation_id();
         let frame = encode_frame(request, version, correlation_id, &self.client_id)?;
@@ -271,18 +320,34 @@ impl Peer {
         (self.reader, self.writer)
     }
 
+    /// As [`Peer::into_halves`], for a caller that also sends requests through `self` while it has none in flight.
+    pub(super) const fn halves(&mut self) -> (&mut PeerReader, &mut PeerWriter) {
+        (&mut self.reader, &mut self.writer)
+    }
+
     async fn exchange(
         &mut self,
         api: &'static str,
         frame: &[u8],
         timeout: Duration,
     ) -> Result<Bytes, PeerError> {
+        self.check_remote()?;
         let answered = async {
             self.writer.send(frame).await?;
             self.reader.recv().await
         };
         let late = || PeerError::Timeout { address: Arc::clone(&self.address), api, after: timeout };
         tokio::time::timeout(timeout, answered).await.map_err(|_| late())?
+    }
+
+    /// Fails if the connection was made to a remembered address, and the name has turned out to have others.
+    pub(super) fn check_remote(&mut self) -> Result<(), PeerError> {
+        let Some(unconfirmed) = &mut self.unconfirmed else { return Ok(()) };
+        let moved = |source| PeerError::Io { address: Arc::clone(&self.address), source };
+        if unconfirmed.is_confirmed().map_err(moved)? {
+            self.unconfirmed = None;
+        }
+        Ok(())
     }
 
     fn next_correlation_id(&mut self) -> i32 {
@@ -310,26 +375,6 @@ impl Peer {
             response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
         Ok(())
     }
-}
-
-async fn open_socket(address: &Arc<str>, security: &ClientSecurity) -> Result<Stream, PeerError> {
-    let resolved: Vec<_> = tokio::net::lookup_host(&**address)
-        .await
-        .map_err(|source| PeerError::Unresolved { address: Arc::clone(address), source })?
-        .collect();
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for candidate in resolved {
-        match TcpStream::connect(candidate).await {
-            Ok(socket) => {
-                socket.set_nodelay(true).map_err(|e| PeerError::io(address, e, "at its start"))?;
-                let host = address.rsplit_once(':').map_or(&**address, |(host, _)| host);
-                let secured = security.secure(socket, host).await;
-                return secured.map_err(|e| PeerError::io(address, e, "during the TLS handshake"));
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(PeerError::io(address, last, "at its start"))
 }
 
 #[cfg(test)]

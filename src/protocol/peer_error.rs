@@ -4,6 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::net::ConnectError;
+
 /// Why a request to a broker failed. The variants contain the address of the broker.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
@@ -15,7 +17,7 @@ pub enum PeerError {
         /// The resolver's error.
         source: io::Error,
     },
-    /// The connection was refused.
+    /// The addresses that the name has now refuse the connection.
     #[error("{address}: connection refused")]
     Refused {
         /// The configured address.
@@ -147,13 +149,26 @@ impl PeerError {
         )
     }
 
+    pub(super) fn not_connected(address: &Arc<str>, error: ConnectError) -> Self {
+        match error {
+            ConnectError::Unresolved(why) => {
+                Self::Unresolved { address: Arc::clone(address), source: io::Error::other(why) }
+            }
+            ConnectError::Refused(_) => Self::Refused { address: Arc::clone(address) },
+            ConnectError::Timeout(after) => Self::ConnectTimeout { address: Arc::clone(address), after },
+            ConnectError::Remembered(_) => {
+                Self::Io { address: Arc::clone(address), source: io::Error::other(error) }
+            }
+            ConnectError::Io(source) => Self::io(address, source, "at its start"),
+        }
+    }
+
     pub(super) fn io(address: &Arc<str>, source: io::Error, during: &'static str) -> Self {
         let address = Arc::clone(address);
         match source.kind() {
             _ if source.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => {
                 Self::Tls { address, source }
             }
-            io::ErrorKind::ConnectionRefused => Self::Refused { address },
             io::ErrorKind::ConnectionReset
             | io::ErrorKind::BrokenPipe
             | io::ErrorKind::ConnectionAborted

@@ -1,15 +1,18 @@
 //! A follower's connection to a leader: pipelined Fetch requests, with responses in the order of the requests.
 //!
-//! A request may be sent before the response to an earlier one has arrived.
+//! A request may be sent before the response to an earlier one has arrived. A new login needs a connection without requests in
+//! flight, so no request waits at the leader beyond the time at which one is due.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::apis;
 use super::fetch_body::{FETCH_KEY, FetchResponse};
 use super::fetch_request::FetchRequest;
-use super::peer::{Answerer, Peer, PeerReader, PeerWriter, messages};
+use super::peer::{Answerer, Peer, messages};
 use super::peer_error::PeerError;
 use crate::security::client::ClientSecurity;
 
@@ -20,14 +23,15 @@ const VERSION_MIN: i16 = 15;
 /// A connection on which only Fetch is sent.
 #[derive(Debug)]
 pub struct ReplicaConnection {
-    reader: PeerReader,
-    writer: PeerWriter,
+    peer: Peer,
     address: Arc<str>,
     client_id: Arc<str>,
     version: i16,
     last_correlation_id: i32,
     /// Correlation ids of the requests in flight. The caller bounds their number, because it waits for responses.
     under_way: VecDeque<i32>,
+    /// The responses to the oldest of them, if they had to be read before a login.
+    arrived: VecDeque<Bytes>,
 }
 
 impl ReplicaConnection {
@@ -47,15 +51,14 @@ impl ReplicaConnection {
         if version < VERSION_MIN {
             return Err(PeerError::NotServed { address, api: apis::name(FETCH_KEY) });
         }
-        let (reader, writer) = peer.into_halves();
         Ok(Self {
-            reader,
-            writer,
+            peer,
             address,
             client_id: client_id.into(),
             version,
             last_correlation_id: 0,
             under_way: VecDeque::new(),
+            arrived: VecDeque::new(),
         })
     }
 
@@ -65,16 +68,38 @@ impl ReplicaConnection {
     }
 
     pub async fn send(&mut self, request: &FetchRequest) -> Result<(), PeerError> {
+        self.peer.check_remote()?;
+        if self.peer.until_next_login() == Some(Duration::ZERO) {
+            self.log_in_again().await?;
+        }
+        let shortened = self.waiting_until_next_login(request);
+        let request = shortened.as_ref().unwrap_or(request);
         self.last_correlation_id = self.last_correlation_id.checked_add(1).unwrap_or(0);
         let frame = request.encode_frame(self.version, self.last_correlation_id, &self.client_id);
-        self.writer.send(&frame).await?;
+        self.peer.halves().1.send(&frame).await?;
         self.under_way.push_back(self.last_correlation_id);
         Ok(())
     }
 
+    async fn log_in_again(&mut self) -> Result<(), PeerError> {
+        while self.arrived.len() < self.under_way.len() {
+            self.arrived.push_back(self.peer.halves().0.recv().await?);
+        }
+        self.peer.log_in_again_if_due().await
+    }
+
+    /// `request` with a wait that ends when the next login is due; `None` if its own wait ends before.
+    fn waiting_until_next_login(&self, request: &FetchRequest) -> Option<FetchRequest> {
+        let left_ms = i32::try_from(self.peer.until_next_login()?.as_millis() + 1).ok()?;
+        (left_ms < request.max_wait_ms).then(|| FetchRequest { max_wait_ms: left_ms, ..request.clone() })
+    }
+
     /// The response to the oldest request in flight. Cancel-safe.
     pub async fn receive(&mut self) -> Result<FetchResponse, PeerError> {
-        let frame = self.reader.recv().await?;
+        let frame = match self.arrived.pop_front() {
+            Some(frame) => frame,
+            None => self.peer.halves().0.recv().await?,
+        };
         let expected = self.under_way.pop_front().unwrap_or(-1);
         let from = Answerer { address: &self.address, api_key: FETCH_KEY, version: self.version };
         let body = from.body(&frame, expected, apis::is_flexible(FETCH_KEY, self.version))?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Secret;
 use super::oauth::TokenRules;
+use super::oauth::provider::KeyProvider;
 use super::principal::MappingRules;
 use super::sasl::Mechanism;
 use super::tls::TlsKeys;
@@ -66,8 +67,6 @@ pub struct SaslConfig {
     pub plain_users: BTreeMap<String, Secret>,
     /// Time after which clients must authenticate again; `None`: never.
     pub max_session: Option<Duration>,
-    /// What tokens must have, if OAUTHBEARER is enabled.
-    pub tokens: Option<TokenRules>,
-    /// Time between two requests for the keys that check tokens.
-    pub keys_refresh: Duration,
+    /// What tokens must have and where their keys are, if OAUTHBEARER is enabled.
+    pub tokens: Option<(TokenRules, KeyProvider)>,
 }

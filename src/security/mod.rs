@@ -5,7 +5,7 @@
 //!
 //! - [`tls`]: certificates and keys from PEM files, which are read again when they change
 //! - [`sasl`]: the exchanges of PLAIN and SCRAM, for both sides; [`scram`] has the messages and credentials
-//! - [`oauth`]: signed tokens of OAUTHBEARER; [`http`] fetches the keys that check them
+//! - [`oauth`]: signed tokens of OAUTHBEARER, and the keys that check them; [`http`] fetches those
 //! - [`login`]: how far a connection is authenticated
 //! - [`access`]: ACLs and the decision whether a request is allowed; [`grants`] remembers what a connection may do
 //! - [`tokens`]: delegation tokens

@@ -3,21 +3,28 @@
 //! A token is accepted only if it has an allowed algorithm, a signature by a key of the key set, an expiration, and the configured issuer
 //! and audience. Without a key set, the listener does not start (rule X8).
 
-use std::collections::BTreeMap;
+mod key_set;
+pub mod provider;
+
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde::Deserialize;
 use serde_json::Value;
+use tokio::sync::{Notify, watch};
+
+use super::Secret;
+pub use key_set::KeySet;
+
+/// How long a login waits for the key set if its token names an unknown key.
+const NEW_KEYS_WAIT: Duration = Duration::from_secs(5);
 
 /// What tokens must have: `sasl.oauthbearer.*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenRules {
-    /// Where the public keys are: a `file:`, `http:` or `https:` URL.
-    pub keys_url: String,
     /// Accepted values of `aud`; empty: any.
     pub audiences: Vec<String>,
     /// Accepted value of `iss`; `None`: any.
@@ -54,6 +61,8 @@ pub enum TokenError {
     /// Another audience.
     #[error("the token is for another audience")]
     Audience,
+    #[error("the client wants to act as another user than that of its token")]
+    OtherUser,
     /// No name.
     #[error("the token names no user")]
     Subject,
@@ -67,114 +76,31 @@ pub struct Claims {
     pub expires_seconds: i64,
 }
 
-/// A public key as JSON (RFC 7517).
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
-struct JsonKey {
-    kid: Option<String>,
-    kty: String,
-    crv: String,
-    n: String,
-    e: String,
-    x: String,
-    y: String,
-}
-
-/// A public key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Key {
-    Rsa { n: Vec<u8>, e: Vec<u8> },
-    P256(Vec<u8>),
-    P384(Vec<u8>),
-    Ed25519(Vec<u8>),
-}
-
-impl Key {
-    /// `None` for types that are not supported.
-    fn read(json: &JsonKey) -> Option<Self> {
-        let point = || {
-            let mut point = vec![4];
-            point.extend(decode(&json.x)?);
-            point.extend(decode(&json.y)?);
-            Some(point)
-        };
-        match (json.kty.as_str(), json.crv.as_str()) {
-            ("RSA", _) => Some(Self::Rsa { n: decode(&json.n)?, e: decode(&json.e)? }),
-            ("EC", "P-256") => point().map(Self::P256),
-            ("EC", "P-384") => point().map(Self::P384),
-            ("OKP", "Ed25519") => decode(&json.x).map(Self::Ed25519),
-            _ => None,
-        }
-    }
-
-    fn check(&self, algorithm: &str, signed: &[u8], signature: &[u8]) -> Result<(), TokenError> {
-        let with = |key: &[u8], algorithm: &'static dyn VerificationAlgorithm| {
-            UnparsedPublicKey::new(algorithm, key).verify(signed, signature)
-        };
-        let result = match (self, algorithm) {
-            (Self::Rsa { n, e }, _) => {
-                let algorithm = match algorithm {
-                    "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
-                    "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
-                    "RS512" => &signature::RSA_PKCS1_2048_8192_SHA512,
-                    "PS256" => &signature::RSA_PSS_2048_8192_SHA256,
-                    "PS384" => &signature::RSA_PSS_2048_8192_SHA384,
-                    "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
-                    _ => return Err(TokenError::Algorithm),
-                };
-                RsaPublicKeyComponents { n, e }.verify(algorithm, signed, signature)
-            }
-            (Self::P256(key), "ES256") => with(key, &signature::ECDSA_P256_SHA256_FIXED),
-            (Self::P384(key), "ES384") => with(key, &signature::ECDSA_P384_SHA384_FIXED),
-            (Self::Ed25519(key), "EdDSA") => with(key, &signature::ED25519),
-            _ => return Err(TokenError::Algorithm),
-        };
-        result.map_err(|_| TokenError::Signature)
-    }
-}
-
-/// The public keys that sign tokens, by their ids.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct KeySet(BTreeMap<Option<String>, Key>);
-
-impl KeySet {
-    /// Reads a JSON Web Key Set. Keys of unknown types are left out.
-    pub fn parse(text: &[u8]) -> Result<Self, String> {
-        #[derive(Deserialize)]
-        struct Set {
-            keys: Vec<JsonKey>,
-        }
-        let set: Set = serde_json::from_slice(text).map_err(|error| format!("it is no key set: {error}"))?;
-        let keys = set.keys.into_iter().filter_map(|json| Some((json.kid.clone(), Key::read(&json)?)));
-        let keys: BTreeMap<_, _> = keys.collect();
-        if keys.is_empty() { Err("it has no key for signatures".to_owned()) } else { Ok(Self(keys)) }
-    }
-
-    /// The key with this id. A token without an id fits if there is only one key.
-    fn get(&self, id: Option<&str>) -> Option<&Key> {
-        match id {
-            Some(id) => self.0.get(&Some(id.to_owned())),
-            None => self.0.values().next().filter(|_| self.0.len() == 1),
-        }
-    }
-}
-
 /// Checks tokens with the newest key set.
 #[derive(Debug)]
 pub struct TokenVerifier {
     /// What tokens must have.
     pub rules: TokenRules,
     keys: ArcSwap<KeySet>,
+    /// Notified when a token may have been signed with a newer key.
+    keys_wanted: Notify,
+    /// Changes after each request for the keys. True while the next request has to wait.
+    is_rate_limited: watch::Sender<bool>,
 }
 
 impl TokenVerifier {
     /// Checks tokens with `keys`.
     pub fn new(rules: TokenRules, keys: KeySet) -> Self {
-        Self { rules, keys: ArcSwap::from_pointee(keys) }
+        Self {
+            rules,
+            keys: ArcSwap::from_pointee(keys),
+            keys_wanted: Notify::new(),
+            is_rate_limited: watch::Sender::new(false),
+        }
     }
 
     /// Replaces the keys. Returns whether they changed.
-    pub fn set_keys(&self, keys: KeySet) -> bool {
+    fn set_keys(&self, keys: KeySet) -> bool {
         let has_changed = **self.keys.load() != keys;
         if has_changed {
             self.keys.store(Arc::new(keys));
@@ -182,7 +108,25 @@ impl TokenVerifier {
         has_changed
     }
 
-    /// Checks a token. `now_seconds` is the time since the Unix epoch.
+    /// Checks the token of a login. If it may have a newer key, the keys are requested again ([`provider::KeyProvider::follow`]).
+    pub async fn log_in(&self, bearer: &Bearer, now_seconds: impl Fn() -> i64) -> Result<Claims, TokenError> {
+        let check = || self.check(bearer.token.reveal(), now_seconds());
+        let mut requests = self.is_rate_limited.subscribe();
+        let is_rate_limited = *requests.borrow_and_update();
+        let mut checked = check();
+        // Some providers give a new key the id of the old one, or no id.
+        if matches!(checked, Err(TokenError::UnknownKey | TokenError::Signature)) {
+            self.keys_wanted.notify_one();
+            if !is_rate_limited && tokio::time::timeout(NEW_KEYS_WAIT, requests.changed()).await.is_ok() {
+                checked = check();
+            }
+        }
+        let claims = checked?;
+        let is_other = bearer.acts_as.as_ref().is_some_and(|user| *user != claims.user);
+        if is_other { Err(TokenError::OtherUser) } else { Ok(claims) }
+    }
+
+    /// Checks a token with the present keys. `now_seconds` is the time since the Unix epoch.
     pub fn check(&self, token: &str, now_seconds: i64) -> Result<Claims, TokenError> {
         #[derive(Deserialize)]
         struct Header {
@@ -193,9 +137,7 @@ impl TokenVerifier {
         let (header, payload) = signed.split_once('.').ok_or(TokenError::Malformed)?;
         let json = |text: &str| decode(text).ok_or(TokenError::Malformed);
         let header: Header = serde_json::from_slice(&json(header)?).map_err(|_| TokenError::Malformed)?;
-        let keys = self.keys.load();
-        let key = keys.get(header.kid.as_deref()).ok_or(TokenError::UnknownKey)?;
-        key.check(&header.alg, signed.as_bytes(), &json(signature)?)?;
+        self.keys.load().check(header.kid.as_deref(), &header.alg, signed.as_bytes(), &json(signature)?)?;
         let claims: Value = serde_json::from_slice(&json(payload)?).map_err(|_| TokenError::Malformed)?;
         self.check_claims(&claims, now_seconds)
     }
@@ -241,18 +183,32 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
 }
 
-/// Reads the token from the client's only message: `n,,^Aauth=Bearer TOKEN^A^A`.
-pub fn read_token(message: &[u8]) -> Result<&str, &'static str> {
+/// What a client sends to log in.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Bearer {
+    pub token: Secret,
+    /// The authorization identity. It must be the token's user.
+    pub acts_as: Option<String>,
+}
+
+/// Reads the client's only message: `n,,^Aauth=Bearer TOKEN^A^A`, or with `n,a=USER,`.
+pub fn read_bearer(message: &[u8]) -> Result<Bearer, &'static str> {
     let text = std::str::from_utf8(message).map_err(|_| "the message is not UTF-8")?;
     let (header, fields) = text.split_once('\u{1}').ok_or("the message has no fields")?;
-    // A client cannot act as another user than the token's.
-    if !matches!(header, "n,," | "y,,") {
-        return Err("the client wants to act as another user, or asks for channel binding");
-    }
+    let identity = header.strip_prefix("n,").or_else(|| header.strip_prefix("y,"));
+    let identity = identity.ok_or("the client asks for channel binding")?;
+    let acts_as = match identity.strip_suffix(',').ok_or("the header is malformed")? {
+        "" | "a=" => None,
+        named => Some(named.strip_prefix("a=").ok_or("the header is malformed")?),
+    };
+    let acts_as = acts_as.map(|name| name.replace("=2C", ",").replace("=3D", "="));
     let token = fields.split('\u{1}').find_map(|field| field.strip_prefix("auth="));
     let token = token.ok_or("the message has no token")?;
     let (scheme, token) = token.split_once(' ').ok_or("the token has no type")?;
-    if scheme.eq_ignore_ascii_case("bearer") { Ok(token.trim()) } else { Err("the token is no bearer token") }
+    if !scheme.eq_ignore_ascii_case("bearer") {
+        return Err("the token is no bearer token");
+    }
+    Ok(Bearer { token: token.trim().into(), acts_as })
 }
 
 #[cfg(test)]

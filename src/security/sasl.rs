@@ -22,6 +22,10 @@ impl Mechanism {
     pub const ALL: [Self; 4] =
         [Self::Scram(Hash::Sha512), Self::Scram(Hash::Sha256), Self::OauthBearer, Self::Plain];
 
+    /// Those with which a broker can log in to another: it cannot request tokens.
+    pub const BETWEEN_BROKERS: [Self; 3] =
+        [Self::Scram(Hash::Sha512), Self::Scram(Hash::Sha256), Self::Plain];
+
     /// Kafka's name.
     pub const fn name(self) -> &'static str {
         match self {
@@ -106,7 +110,7 @@ pub enum Step {
     },
     /// Check this password.
     Check(String, Secret),
-    CheckToken(Secret),
+    CheckToken(oauth::Bearer),
 }
 
 impl ServerExchange {
@@ -122,9 +126,7 @@ impl ServerExchange {
             Self::Begun(Mechanism::Plain) => {
                 read_plain(message).map(|(user, password)| Step::Check(user, password))
             }
-            Self::Begun(Mechanism::OauthBearer) => {
-                oauth::read_token(message).map(|token| Step::CheckToken(token.into()))
-            }
+            Self::Begun(Mechanism::OauthBearer) => oauth::read_bearer(message).map(Step::CheckToken),
             Self::Begun(mechanism @ Mechanism::Scram(hash)) => {
                 let first = ClientFirst::parse(message)?;
                 let verifier = verifier(hash, &first);

@@ -181,13 +181,16 @@ async fn connection_is_served_after_its_session_only_if_client_logs_in_again() {
         let mut other = secured.connect("SASL_PLAINTEXT", user).await.unwrap();
         let mut logged_in = Instant::now();
         eventually("the session without a new login ends", async || {
-            let has_ended = other.call(&MetadataRequest::default()).await.is_err();
+            // A typed call would log in again by itself.
+            let frame = encode_frame(&MetadataRequest::default(), 1, 1, "tests").unwrap();
+            let has_ended = other.call_bytes(&frame).await.is_err();
             logged_in = Instant::now();
             renewed.log_in(&security).await.unwrap();
             has_ended
         })
         .await;
-        let is_served = renewed.call(&MetadataRequest::default()).await.is_ok();
+        let frame = encode_frame(&MetadataRequest::default(), 1, 1, "tests").unwrap();
+        let is_served = renewed.call_bytes(&frame).await.is_ok();
         assert!(is_served || logged_in.elapsed() >= SESSION);
         is_served.then_some(renewed)
     })

@@ -13,7 +13,6 @@ static VERIFIER: LazyLock<Verifier> =
     LazyLock::new(|| Verifier::of_password(Hash::Sha256, "secret", b"salt", 1));
 static TOKENS: LazyLock<TokenVerifier> = LazyLock::new(|| {
     let rules = TokenRules {
-        keys_url: String::new(),
         audiences: Vec::new(),
         issuer: None,
         subject_claim: "sub".to_owned(),
@@ -41,8 +40,8 @@ pub fn run(data: &[u8]) {
         }
         2 => {
             let step = advance(ServerExchange::Begun(Mechanism::OauthBearer), data);
-            let Some(Step::CheckToken(token)) = step else { return };
-            assert!(TOKENS.check(token.reveal(), 0).is_err(), "there is no key");
+            let Some(Step::CheckToken(bearer)) = step else { return };
+            assert!(TOKENS.check(bearer.token.reveal(), 0).is_err(), "there is no key");
         }
         3 => drop(KeySet::parse(data)),
         4 => drop(JaasConfig::parse(text()).map(|entry| entry.plain_users())),

@@ -18,6 +18,7 @@ use source::{Source, read_tree, test_modules};
 /// The layer of each module.
 const LAYERS: &[(&str, u8)] = &[
     ("sys", 0),
+    ("net", 0),
     ("types", 0),
     ("telemetry", 1),
     ("security", 1),
@@ -100,19 +101,24 @@ const ACCESS_RULES: &[AccessRule] = &[
         ],
         owners: &[
             "server/",
+            // Shuts down the connections of threads that are blocked.
             "sys/socket.rs",
-            "protocol/peer.rs",
-            "protocol/peer/",
-            // Encrypts connections that the server and the peer client have opened.
+            "net/",
+            // Encrypts connections that the server and `net` have opened.
             "security/stream.rs",
             "security/client.rs",
-            "security/http.rs",
             "metadata/embedded/",
             // Measures this machine's loopback without a broker.
             "cli/perf/",
         ],
         except: &[],
-        instead: "only the server, the peer client and the embedded store open sockets",
+        instead: "only the server, net and the embedded store open sockets",
+    },
+    AccessRule {
+        names: &["TcpStream::connect", "lookup_host", "Client::connect"],
+        owners: &["net/"],
+        except: &[],
+        instead: "connect through net, which copes with slow name servers and with several addresses",
     },
 ];
 

@@ -3,7 +3,8 @@
 //!
 //! Every broker keeps one idle connection to each of the next [`WATCHED_MAX`] live brokers in the circle of ids. In a cluster of any size,
 //! each broker is therefore watched by as many others as it watches. A time-out is never evidence: a silent host stays registered until its
-//! lease ends. A wrong decision costs the deposed broker a new registration, nothing else.
+//! lease ends. Nor is a refusal at a remembered address, because the name may have another one now. A wrong decision costs the deposed broker
+//! a new registration, nothing else.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -192,13 +193,13 @@ async fn watch_connection(evidence: &Evidence, entry: ReplicaEntry, mut peer: Pe
 /// Tries to connect again to a broker whose connection closed. [`PeerError::Refused`]: its process is dead. Other errors say nothing.
 async fn probe(security: &ClientSecurity, address: &str) -> Result<Peer, PeerError> {
     for _ in 1..PROBES {
-        match Peer::connect_as(security, address, CLIENT_ID, CONNECT_TIMEOUT).await {
+        match Peer::probe(security, address, CLIENT_ID, CONNECT_TIMEOUT).await {
             // Accepted by a port that is about to close, or by a server at its connection limit.
             Err(PeerError::Closed { .. }) => tokio::time::sleep(PROBE_PAUSE).await,
             probed => return probed,
         }
     }
-    Peer::connect_as(security, address, CLIENT_ID, CONNECT_TIMEOUT).await
+    Peer::probe(security, address, CLIENT_ID, CONNECT_TIMEOUT).await
 }
 
 /// Ends the session of a dead broker, unless it has ended already or the broker is shutting down in order.

@@ -11,7 +11,7 @@ use crate::cli::prelude::*;
 use crate::cli::wait::retry;
 use crate::metadata::member_data::{self, MemberData};
 use crate::metadata::members::{InitialState, Members};
-use crate::protocol::peer::reach::reach;
+use crate::net::{self, ConnectError};
 use crate::sys::small_file;
 use crate::types::Clock;
 
@@ -97,7 +97,10 @@ fn others<'s>(initial_cluster: &'s str, own_urls: &str) -> Vec<&'s str> {
 /// Succeeds if this member and those whose hosts it reaches are a majority. Then a cluster that works has a member on one of these hosts.
 async fn reach_majority(others: &[&str], timeout: Duration) -> Result<(), String> {
     let tries = others.iter().map(|address| async move {
-        reach(address, timeout).await.err().map(|error| format!("{address} cannot be reached ({error})"))
+        match net::probe(address, timeout).await {
+            Ok(_) | Err(ConnectError::Refused(_)) => None,
+            Err(error) => Some(format!("{address} cannot be reached ({error})")),
+        }
     });
     let missing: Vec<String> = join_all(tries).await.into_iter().flatten().collect();
     if 2 * missing.len() <= others.len() { Ok(()) } else { Err(missing.join(", ")) }

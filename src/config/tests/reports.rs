@@ -105,6 +105,16 @@ fn tokens_need_keys_and_logins_need_an_encrypted_etcd() {
 }
 
 #[test]
+fn help_lists_only_mechanisms_that_work_between_brokers() {
+    let report = report(
+        "server.properties",
+        "listeners=SASL_PLAINTEXT://:9092\nsasl.enabled.mechanisms=OAUTHBEARER\nsecurity.inter.broker.protocol=SASL_PLAINTEXT\n\
+         sasl.mechanism.inter.broker.protocol=OAUTHBEARER\n",
+    );
+    assert!(report.contains("help: supported are SCRAM-SHA-512, SCRAM-SHA-256, PLAIN\n"), "{report}");
+}
+
+#[test]
 fn contradicting_listeners_are_reported() {
     let report = report(
         "server.properties",

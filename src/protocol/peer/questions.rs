@@ -35,7 +35,7 @@ pub type Partitions = BTreeMap<String, BTreeSet<i32>>;
 impl Peer {
     /// Returns when the broker answers, with any answer. Waits at most `limit`.
     pub async fn is_there(&mut self, limit: Duration) -> Result<(), PeerError> {
-        self.call_within(&ApiVersionsRequest::default(), 0, limit).await.map(drop)
+        self.request(&ApiVersionsRequest::default(), 0, limit).await.map(drop)
     }
 
     /// The value of a key in the configuration of this broker; `None` if the key does not exist.

@@ -1,11 +1,9 @@
 //! The addresses that clients use to reach this broker: how they are registered, and how they change while the broker runs.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -14,6 +12,7 @@ use crate::broker::Broker;
 use crate::broker::problems::Kind;
 use crate::config::{AdvertisedListener, BrokerConfig};
 use crate::metadata::image::Endpoint;
+use crate::net::{self, ConnectError};
 use crate::server::BoundListener;
 
 /// Interval between two reads of the files in `advertised.listeners`. Kubernetes itself takes up to a minute to update a mounted file.
@@ -90,7 +89,7 @@ pub async fn check(broker: Arc<Broker>, stop: CancellationToken) {
         let endpoints = checked_endpoints(&broker);
         if endpoints != accepted {
             let Some(failed) = stop.run_until_cancelled(first_failure(&endpoints)).await else { return };
-            let refused = failed.filter(|(_, kind)| *kind == ErrorKind::ConnectionRefused);
+            let refused = failed.as_ref().filter(|(_, error)| matches!(error, ConnectError::Refused(_)));
             refusals = if refused.is_some() { refusals + 1 } else { 0 };
             let reported = refused.filter(|_| refusals >= REFUSALS_REPORTED);
             broker.set_problem(Kind::AddressRefused, reported.map(|(endpoint, _)| (1, refusal(endpoint))));
@@ -112,12 +111,10 @@ fn checked_endpoints(broker: &Broker) -> Vec<Endpoint> {
         .collect()
 }
 
-async fn first_failure(endpoints: &[Endpoint]) -> Option<(&Endpoint, ErrorKind)> {
+async fn first_failure(endpoints: &[Endpoint]) -> Option<(&Endpoint, ConnectError)> {
     for endpoint in endpoints {
-        match tokio::time::timeout(LOOK_AGAIN, TcpStream::connect((&*endpoint.host, endpoint.port))).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) => return Some((endpoint, error.kind())),
-            Err(_) => return Some((endpoint, ErrorKind::TimedOut)),
+        if let Err(error) = net::probe(&format!("{}:{}", endpoint.host, endpoint.port), LOOK_AGAIN).await {
+            return Some((endpoint, error));
         }
     }
     None

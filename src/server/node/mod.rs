@@ -7,6 +7,7 @@ mod metrics;
 mod options;
 mod resources;
 pub mod security;
+mod token_keys;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -111,7 +112,7 @@ impl Node {
             tasks.spawn(initial_topics::keep_trying(Arc::clone(&broker), stop.clone()));
         }
         tasks.spawn(Arc::clone(&security).follow_files(stop.clone()));
-        tasks.spawn(security.follow_keys(stop.clone()));
+        tasks.spawn(security.tokens.clone().follow(Arc::clone(&broker), stop.clone()));
         warn_of_strays(&broker);
         let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);
         health.serves(&broker, &server);

@@ -5,16 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use futures_util::future::join_all;
 use rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::last_error::LastError;
+use super::token_keys::TokenKeys;
 use crate::config::{BrokerConfig, ListenerConfig};
 use crate::security::client::ClientSecurity;
-use crate::security::http;
-use crate::security::oauth::{KeySet, TokenVerifier};
 use crate::security::tls::{Tls, TlsError};
 use crate::server::Identification;
 use crate::server::admin_access::AdminAccess;
@@ -27,8 +25,8 @@ const LOOK_AGAIN: Duration = Duration::from_secs(5);
 pub struct Security {
     /// By the name of the listener.
     listeners: BTreeMap<String, Arc<Tls<ServerConfig>>>,
-    /// Checks tokens, by the name of the listener; with the time between two requests for the keys.
-    tokens: BTreeMap<String, (Arc<TokenVerifier>, Duration)>,
+    /// The keys that check tokens.
+    pub(super) tokens: TokenKeys,
     /// The certificate of the admin port.
     admin_tls: Option<Arc<Tls<ServerConfig>>>,
     /// How this broker connects to others.
@@ -38,16 +36,7 @@ pub struct Security {
 impl Security {
     /// Reads the certificates.
     pub async fn load(keys: &BrokerConfig) -> anyhow::Result<Self> {
-        let mut tokens = BTreeMap::new();
-        for listener in &keys.listeners {
-            let Some(sasl) = &listener.security.sasl else { continue };
-            let Some(rules) = sasl.tokens.clone() else { continue };
-            let keys = read_keys(&rules.keys_url).await;
-            let keys =
-                keys.map_err(anyhow::Error::msg).with_context(|| format!("listener {}", listener.name))?;
-            let verifier = Arc::new(TokenVerifier::new(rules, keys));
-            tokens.insert(listener.name.clone(), (verifier, sasl.keys_refresh));
-        }
+        let tokens = TokenKeys::load(&keys.listeners).await?;
         Ok(Self { tokens, ..Self::of_files(keys)? })
     }
 
@@ -64,7 +53,7 @@ impl Security {
             keys.admin_certificate.clone().map(Tls::load).transpose().context("admin.tls: ssl.*")?;
         Ok(Self {
             admin_tls: admin_tls.map(Arc::new),
-            tokens: BTreeMap::new(),
+            tokens: TokenKeys::default(),
             listeners: listeners.collect::<Result<_, _>>()?,
             to_brokers: Arc::new(to_brokers.context("connections to other brokers: ssl.*")?),
         })
@@ -91,30 +80,8 @@ impl Security {
             tls: self.listeners.get(&listener.name).cloned(),
             principals: listener.security.principals.clone(),
             needs_sasl: listener.security.sasl.is_some(),
-            tokens: self.tokens.get(&listener.name).map(|(verifier, _)| Arc::clone(verifier)),
+            tokens: self.tokens.verifier(&listener.name),
         }
-    }
-
-    /// Reads the keys that check tokens again, until `stop`. If that fails, the old ones stay.
-    pub async fn follow_keys(self: Arc<Self>, stop: CancellationToken) {
-        let follow = self.tokens.iter().map(|(listener, (verifier, refresh))| async move {
-            let url = &verifier.rules.keys_url;
-            let interval = if url.starts_with("file:") { LOOK_AGAIN } else { (*refresh).max(LOOK_AGAIN) };
-            loop {
-                tokio::time::sleep(interval).await;
-                match read_keys(url).await {
-                    Ok(keys) => {
-                        if verifier.set_keys(keys) {
-                            info!(listener, "new keys check the tokens of clients");
-                        }
-                    }
-                    Err(error) => {
-                        warn!(listener, %error, "the keys that check tokens cannot be read: the old ones stay");
-                    }
-                }
-            }
-        });
-        stop.run_until_cancelled(join_all(follow)).await;
     }
 
     /// Reads certificate files again that have changed, until `stop`. Open connections continue; an invalid file changes nothing.
@@ -141,9 +108,4 @@ impl Security {
         }
         Ok(has_changed)
     }
-}
-
-async fn read_keys(url: &str) -> Result<KeySet, String> {
-    let text = http::get(url).await?;
-    KeySet::parse(&text).map_err(|error| format!("{url}: {error}"))
 }

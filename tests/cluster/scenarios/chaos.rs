@@ -1,6 +1,6 @@
 //! Random faults: a short run in the test suite, a long one by `make chaos`.
 //!
-//! `KETCD_CHAOS_{KILLS,PAUSES,PARTITIONS,OUTAGES,FLIPS,DISKS,RECORDS,BANK,MINUTES}` set the amounts. The run ends when all amounts are
+//! `KETCD_CHAOS_{KILLS,PAUSES,PARTITIONS,OUTAGES,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES}` set the amounts. The run ends when all amounts are
 //! reached, or after the given minutes. `KETCD_SEED` determines the order of the faults, but not their times. `BANK` is the number of
 //! records in committed transactions; with 0, there are no transactions. `DISKS` counts for each of three faults: a disk that fails, one
 //! that is frozen, and a folder that cannot be written.
@@ -14,7 +14,7 @@ use harness::load::producer::Sending;
 use harness::load::{Load, TOPIC, Work, disk_faults};
 use harness::{Cluster, Random, disk, scenario};
 
-use super::cluster;
+use super::{cluster, name_servers};
 use crate::cluster::bank::{self, Bank};
 
 /// Small segments, so that they are sealed soon, and a frequent scrub that finds damage in segments that clients no longer read.
@@ -35,6 +35,7 @@ struct Dose {
     outages: u32,
     flips: u32,
     disks: u32,
+    names: u32,
     records: u64,
     bank: u64,
     minutes: u64,
@@ -55,6 +56,7 @@ impl Dose {
             outages: asked("OUTAGES", 1) as u32,
             flips: asked("FLIPS", 2) as u32,
             disks: asked("DISKS", 1) as u32,
+            names: asked("NAMES", 0) as u32,
             records: asked("RECORDS", FEW_RECORDS),
             bank: asked("BANK", 0),
             minutes: asked("MINUTES", 240),
@@ -68,14 +70,15 @@ struct Repeat(Dose);
 
 impl Drop for Repeat {
     fn drop(&mut self) {
-        let Dose { kills, pauses, partitions, outages, flips, disks, records, bank, minutes, seed } = self.0;
+        let Dose { kills, pauses, partitions, outages, flips, disks, names, records, bank, minutes, seed } =
+            self.0;
         let release = if cfg!(debug_assertions) { "" } else { " --release" };
         if std::thread::panicking() {
             eprintln!(
                 "to repeat: KETCD_SEED={seed} KETCD_CHAOS_KILLS={kills} KETCD_CHAOS_PAUSES={pauses} \
                  KETCD_CHAOS_PARTITIONS={partitions} KETCD_CHAOS_OUTAGES={outages} KETCD_CHAOS_FLIPS={flips} \
                  KETCD_CHAOS_DISKS={disks} KETCD_CHAOS_RECORDS={records} KETCD_CHAOS_BANK={bank} \
-                 KETCD_CHAOS_MINUTES={minutes} cargo test{release} --test system -- --nocapture chaos"
+                 KETCD_CHAOS_NAMES={names} KETCD_CHAOS_MINUTES={minutes} cargo test{release} --test system -- --nocapture chaos"
             );
         }
     }
@@ -88,6 +91,7 @@ enum Fault {
     KillAll,
     Pause,
     Partition,
+    SlowNameServer,
     Outage,
     FlippedBit,
     FailedDisk,
@@ -110,10 +114,13 @@ fn random_faults_lose_no_acknowledged_record() {
         settings,
         ..Options::default()
     };
-    if dose.partitions > 0 && scenario::has_networks() {
-        scenario::run_in_network(move |network| run(Options { network: Some(network), ..options }, dose));
+    if dose.partitions + dose.names > 0 && scenario::has_networks() {
+        scenario::run_in_network(move |network| {
+            let network = if dose.names > 0 { network.with_names() } else { network };
+            run(Options { network: Some(network), ..options }, dose)
+        });
     } else {
-        scenario::run(run(options, Dose { partitions: 0, ..dose }));
+        scenario::run(run(options, Dose { partitions: 0, names: 0, ..dose }));
     }
 }
 
@@ -158,9 +165,10 @@ async fn run(options: Options, dose: Dose) {
     }
     let report = load.finish(&mut cluster).await;
     println!(
-        "{} kills, {} partitions, {} pauses, {} etcd outages, {} flipped bits, {} failed disks, {} frozen disks, {} failed folders, {} leader changes in {:?}: {} acknowledged records checked, {} lost",
+        "{} kills, {} partitions, {} slow name servers, {} pauses, {} etcd outages, {} flipped bits, {} failed disks, {} frozen disks, {} failed folders, {} leader changes in {:?}: {} acknowledged records checked, {} lost",
         count.kills,
         count.partitions,
+        count.slow_name_servers,
         count.pauses,
         count.etcd_outages,
         count.flipped_bits,
@@ -181,6 +189,7 @@ fn next(random: &mut Random, dose: Dose, done: Count) -> Option<Fault> {
         (kill, dose.kills.saturating_sub(done.kills)),
         (Fault::Pause, dose.pauses.saturating_sub(done.pauses)),
         (Fault::Partition, dose.partitions.saturating_sub(done.partitions)),
+        (Fault::SlowNameServer, dose.names.saturating_sub(done.slow_name_servers)),
         (Fault::Outage, dose.outages.saturating_sub(done.etcd_outages)),
         (Fault::FlippedBit, dose.flips.saturating_sub(done.flipped_bits)),
         (Fault::FailedDisk, dose.disks.saturating_sub(done.failed_disks)),
@@ -231,6 +240,7 @@ async fn happens(
             let cut = random.pick(&Cut::ALL);
             faults::cut_off(cluster, load, victim, cut, count).await;
         }
+        Fault::SlowNameServer => name_servers::kill_while_slow(cluster, load, victim, count).await,
         Fault::FlippedBit => {
             // How many numbers this takes depends on the files, and must not change the later faults.
             let mut places = Random::new(random.next());

@@ -34,7 +34,7 @@ async fn write(cluster: &Cluster, topic: &str, value: &str) -> Option<i16> {
     let written = async {
         let leader = client::leader_of(&cluster.answering(), topic, 0).await?;
         let request = produce_request(topic, 0, -1, Some(batch(&[value])));
-        let answer = client::try_connect(&leader).await.ok()?.call(&request).await.ok()?;
+        let answer = client::try_connect(&leader).await.ok()?.call_at(&request, 12).await.ok()?;
         Some(answer.responses[0].partition_responses[0].error_code)
     };
     tokio::time::timeout(WRITE_LIMIT, written).await.ok().flatten()

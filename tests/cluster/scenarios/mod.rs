@@ -11,6 +11,7 @@ mod etcd_away;
 mod groups;
 mod kills;
 mod losses;
+mod name_servers;
 mod pauses;
 mod reassignment;
 mod routes;

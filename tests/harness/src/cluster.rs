@@ -11,7 +11,7 @@ use crate::client::{self, View};
 use crate::disk::Disk;
 use crate::etcd::{self, Etcd, Host};
 use crate::network::Network;
-use crate::{Broker, TIMEOUT, directory, eventually};
+use crate::{Broker, TIMEOUT, directory, eventually, name_servers};
 
 /// The TTL of a broker's session in tests of its expiry. On a busy machine, the session of any broker may then end.
 pub const SESSION_TTL: Duration = Duration::from_secs(4);
@@ -177,8 +177,12 @@ impl Cluster {
             None => Broker::on_etcd(&data, &endpoint, &settings),
             Some(network) => {
                 let number = u8::try_from(id).expect("few brokers");
-                Broker::on_etcd_at(&network.add(number)?, OWN_PORT, &data, &endpoint, &settings)
-                    .under(&network.inside(number))
+                let mut broker =
+                    Broker::on_etcd_at(&network.add(number)?, OWN_PORT, &data, &endpoint, &settings);
+                if network.name_servers.is_some() {
+                    broker.add_settings(&name_servers::broker_settings(number, OWN_PORT, &endpoint));
+                }
+                broker.under(&network.inside(number))
             }
         };
         if let Ok(level) = std::env::var("KETCD_TEST_LOG_LEVEL") {

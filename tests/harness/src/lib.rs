@@ -26,6 +26,7 @@ mod java;
 pub mod load;
 pub mod logs;
 pub mod measure;
+pub mod name_servers;
 pub mod namespaces;
 pub mod network;
 mod ports;

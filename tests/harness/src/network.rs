@@ -12,10 +12,11 @@ use std::process::{Child, Stdio};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use crate::name_servers::NameServers;
 use crate::process::command;
 
 /// The servers' addresses are `10.200.N.2`, the router's `10.200.N.1`.
-const NET: &str = "10.200";
+pub(crate) const NET: &str = "10.200";
 
 /// One server's namespace; it exists as long as the process that holds it.
 struct Host {
@@ -27,6 +28,8 @@ pub struct Network {
     hosts: BTreeMap<u8, Host>,
     /// Directed pairs whose packets are dropped.
     cuts: Vec<(u8, u8)>,
+    /// After [`Network::with_names`].
+    pub name_servers: Option<NameServers>,
 }
 
 impl Network {
@@ -38,7 +41,13 @@ impl Network {
             let path = format!("/proc/sys/net/ipv4/{key}");
             std::fs::write(&path, value).map_err(|error| format!("{path}: {error}"))?;
         }
-        Ok(Self { hosts: BTreeMap::new(), cuts: Vec::new() })
+        Ok(Self { hosts: BTreeMap::new(), cuts: Vec::new(), name_servers: None })
+    }
+
+    /// Adds name servers. The brokers of a cluster then reach each other and etcd by names; clients still use addresses.
+    pub fn with_names(mut self) -> Self {
+        self.name_servers = Some(NameServers::start());
+        self
     }
 
     /// Adds a server's namespace and returns its address.
@@ -135,7 +144,7 @@ fn rule(verb: &str, from: u8, to: u8) {
     run("ip", &["rule", verb, "from", &from, "to", &to, "blackhole"]).unwrap();
 }
 
-fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
+pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     let output = command(program)
         .args(arguments)
         .stdin(Stdio::null())

@@ -22,6 +22,7 @@ pub struct Count {
     pub failed_disks: u32,
     pub frozen_disks: u32,
     pub failed_folders: u32,
+    pub slow_name_servers: u32,
     pub leader_changes: u32,
 }
 

@@ -1,0 +1,222 @@
+//! A broker with OAUTHBEARER, and a token provider that changes its keys, fails, redirects, or has a private authority.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use harness::certificates::Authority;
+use harness::client::now_ms;
+use harness::tokens::Signer;
+use harness::{TIMEOUT, eventually};
+use ketcd::protocol::peer::{Peer, PeerError};
+use ketcd::security::client::{ClientKeys, ClientSecurity};
+use ketcd::security::sasl::{Credentials, Mechanism};
+use ketcd::security::tls::{Pem, Tls, TlsKeys};
+use ketcd::server::node::Node;
+use parking_lot::Mutex;
+use rustls::ServerConfig;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+
+use crate::broker::fixture::{self, OwnBroker};
+
+/// Serves a key set at `/keys`. `/old/keys` redirects to it, `/loop` to itself.
+struct Provider {
+    url: String,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    keys: Vec<Value>,
+    /// Number of requests that still get the status 503.
+    failures: usize,
+    /// The heads of all requests.
+    requests: Vec<String>,
+}
+
+impl State {
+    fn respond(&mut self, head: String) -> String {
+        let (status, body) = match head.split(' ').nth(1).unwrap_or_default() {
+            _ if self.failures > 0 => ("503 Service Unavailable", String::new()),
+            "/keys" => ("200 OK", json!({"keys": self.keys}).to_string()),
+            "/old/keys" => ("301 Moved Permanently\r\nLocation: ../keys", String::new()),
+            "/loop" => ("307 Temporary Redirect\r\nLocation: /loop", String::new()),
+            _ => ("404 Not Found", String::new()),
+        };
+        self.failures = self.failures.saturating_sub(1);
+        self.requests.push(head);
+        format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
+    }
+}
+
+impl Provider {
+    /// With HTTPS, if it has the file of a certificate.
+    async fn start(key: Value, identity: Option<&Path>) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let scheme = if identity.is_some() { "https" } else { "http" };
+        let url = format!("{scheme}://{}", listener.local_addr().unwrap());
+        let tls = identity.map(|path| {
+            let keys = TlsKeys { identity: Some(Pem::File(path.to_owned())), ..TlsKeys::default() };
+            TlsAcceptor::from(Tls::<ServerConfig>::load(keys).unwrap().config())
+        });
+        let state = Arc::new(Mutex::new(State { keys: vec![key], ..State::default() }));
+        let shared = Arc::clone(&state);
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                let served = async {
+                    match &tls {
+                        Some(tls) => serve(tls.accept(socket).await?, &shared).await,
+                        None => serve(socket, &shared).await,
+                    }
+                };
+                served.await.ok();
+            }
+        });
+        Self { url, state }
+    }
+
+    fn settings(&self, path: &str) -> Vec<String> {
+        vec![
+            "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0".to_owned(),
+            "sasl.enabled.mechanisms=OAUTHBEARER".to_owned(),
+            "connection.failed.authentication.delay.ms=0".to_owned(),
+            format!("sasl.oauthbearer.jwks.endpoint.url={}{path}", self.url),
+            "listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class=\
+             org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler"
+                .to_owned(),
+        ]
+    }
+}
+
+async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, state: &Mutex<State>) -> std::io::Result<()> {
+    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    while stream.read_line(&mut head).await? > "\r\n".len() {}
+    let response = state.lock().respond(head);
+    stream.write_all(response.as_bytes()).await?;
+    stream.shutdown().await
+}
+
+async fn start(settings: &[String]) -> (OwnBroker, TempDir) {
+    let (data, settings) = (harness::directory(), Vec::from_iter(settings.iter().map(String::as_str)));
+    (OwnBroker::start(data.path(), &settings).await, data)
+}
+
+async fn error_of_start(settings: &[String]) -> String {
+    let (data, settings) = (harness::directory(), Vec::from_iter(settings.iter().map(String::as_str)));
+    let started = Node::start(fixture::config(data.path(), &settings), axum::Router::new()).await;
+    format!("{:#}", started.err().expect("the start fails"))
+}
+
+async fn log_in(broker: &OwnBroker, signer: &Signer, key_id: &str) -> Result<Peer, PeerError> {
+    let claims = json!({"sub": "alice", "exp": now_ms() / 1000 + 3600});
+    let password = signer.sign(&json!({"alg": "ES256", "kid": key_id}), &claims).into();
+    let credentials = Credentials { mechanism: Mechanism::OauthBearer, user: String::new(), password };
+    let security = ClientSecurity::load(ClientKeys { tls: None, credentials: Some(credentials) }).unwrap();
+    Peer::connect_as(&security, &broker.node().listeners()[1].address.to_string(), "tests", TIMEOUT).await
+}
+
+#[tokio::test]
+async fn first_token_of_a_new_key_is_accepted_and_the_withdrawn_key_is_not() {
+    let (old, new) = (Signer::generate(), Signer::generate());
+    for new_id in ["new", "old"] {
+        let provider = Provider::start(old.key("old"), None).await;
+        let (broker, _data) = start(&provider.settings("/keys")).await;
+        log_in(&broker, &old, "old").await.unwrap();
+        assert_eq!(provider.state.lock().requests.len(), 1, "a known key causes no request");
+        provider.state.lock().keys = vec![new.key(new_id)];
+        let begun = Instant::now();
+        // A login waits only 5 s for the keys.
+        assert!(log_in(&broker, &new, new_id).await.is_ok() || begun.elapsed().as_secs() >= 5);
+        eventually("the new key is in use", async || log_in(&broker, &new, new_id).await).await;
+        assert!(matches!(log_in(&broker, &old, "old").await, Err(PeerError::Login { .. })));
+        broker.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn tokens_with_unknown_keys_cause_few_requests_and_do_not_hide_a_new_key() {
+    let signer = Signer::generate();
+    let provider = Provider::start(signer.key("old"), None).await;
+    let (broker, _data) = start(&provider.settings("/keys")).await;
+    let begun = Instant::now();
+    for number in 0..30 {
+        let error = log_in(&broker, &signer, &number.to_string()).await.unwrap_err();
+        assert!(error.to_string().contains("no key for this token"), "{error}");
+    }
+    let requests = provider.state.lock().requests.len() as u64;
+    assert!(requests <= 2 + begun.elapsed().as_secs() / 2, "{requests}");
+    provider.state.lock().keys.push(signer.key("new"));
+    eventually("the new key is in use", async || log_in(&broker, &signer, "new").await).await;
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn old_keys_stay_and_health_warns_while_the_provider_fails() {
+    let signer = Signer::generate();
+    let provider = Provider::start(signer.key("old"), None).await;
+    let (broker, _data) = start(&provider.settings("/keys")).await;
+    provider.state.lock().failures = usize::MAX;
+    log_in(&broker, &signer, "new").await.unwrap_err();
+    let warnings = || broker.node().broker().warnings();
+    let warning = eventually("a warning", async || warnings().pop()).await;
+    assert!(warning.text.contains(&provider.url) && warning.text.contains("503"), "{warning:?}");
+    log_in(&broker, &signer, "old").await.unwrap();
+    provider.state.lock().failures = 0;
+    eventually("the warning ends by itself", async || warnings().is_empty()).await;
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn start_outlasts_failures_follows_a_redirect_and_names_the_port() {
+    let signer = Signer::generate();
+    let provider = Provider::start(signer.key("1"), None).await;
+    provider.state.lock().failures = 2;
+    let (broker, _data) = start(&provider.settings("/old/keys")).await;
+    log_in(&broker, &signer, "1").await.unwrap();
+    let host = format!("host: {}\r\n", provider.url.trim_start_matches("http://"));
+    let requests = provider.state.lock().requests.clone();
+    assert!(requests.len() == 4 && requests.iter().all(|head| head.contains(&host)), "{requests:?}");
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn start_without_keys_fails_with_the_url_and_the_cause() {
+    let provider = Provider::start(Signer::generate().key("1"), None).await;
+    for (path, failures, cause) in [
+        ("/none", 0, "status 404"),
+        ("/loop", 0, "more than 10 redirects"),
+        ("/keys", usize::MAX, "status 503"),
+    ] {
+        provider.state.lock().failures = failures;
+        let mut settings = provider.settings(path);
+        settings.push("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms=200".to_owned());
+        let error = error_of_start(&settings).await;
+        assert!(error.contains(&format!("{}{path}: {cause}", provider.url)), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_authority_among_the_options_of_the_login_module_is_trusted() {
+    let (folder, signer) = (harness::directory(), Signer::generate());
+    let identity = Authority::new(folder.path(), "ca").identity("provider");
+    Authority::new(folder.path(), "other");
+    let provider = Provider::start(signer.key("1"), Some(&identity)).await;
+    let trusting = |name: &str| {
+        let mut settings = provider.settings("/keys");
+        settings.push(format!(
+            "listener.name.sasl_plaintext.oauthbearer.sasl.jaas.config=OAuthBearerLoginModule required \
+             ssl.truststore.type=\"PEM\" ssl.truststore.location=\"{}\";",
+            folder.path().join(name).display()
+        ));
+        settings
+    };
+    let error = error_of_start(&trusting("other.pem")).await;
+    assert!(error.contains("UnknownIssuer") && error.contains("ssl.truststore.location"), "{error}");
+    let (broker, _data) = start(&trusting("ca.pem")).await;
+    log_in(&broker, &signer, "1").await.unwrap();
+    broker.stop().await;
+}
