@@ -132,6 +132,17 @@ impl Broker {
         }
     }
 
+    /// The image, and a current one if by this one nothing would be written: another broker may just have changed or created `entity`.
+    async fn image_to_decide_by(&self, entity: &ConfigEntity, change: &ConfigChange) -> Arc<ClusterImage> {
+        let image = self.image();
+        let current = entries(&image, entity);
+        let writes = check_entity(&image, entity).is_ok()
+            && change
+                .apply(self.config(), &image, self.id(), entity, current)
+                .is_ok_and(|new| new != *current);
+        if !writes && self.metadata().catch_up().await.is_ok() { self.image() } else { image }
+    }
+
     /// Changes the configuration of `entity` and waits until this broker has applied it.
     pub async fn alter_config(
         &self,
@@ -140,7 +151,7 @@ impl Broker {
         validate_only: bool,
         who: &str,
     ) -> Result<(), Refusal> {
-        let image = self.image();
+        let image = self.image_to_decide_by(&entity, &change).await;
         check_entity(&image, &entity)?;
         let (config, me) = (Arc::clone(self.config()), self.id());
         let current = entries(&image, &entity);

@@ -76,7 +76,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{BrokerConfig, Config, Dynamic};
+use crate::config::{BrokerConfig, Config, ConnectionLimits, Dynamic};
 use crate::coordinator::group::GroupCoordinator;
 use crate::coordinator::share::ShareCoordinator;
 use crate::coordinator::transaction::TransactionCoordinator;
@@ -88,14 +88,12 @@ use crate::replication::{IsrCheckQueue, Partition, PartitionError};
 use crate::security::Principal;
 use crate::security::client::ClientSecurity;
 use crate::telemetry::line_limit::LineLimit;
+use crate::types::memory::Share;
 use crate::types::throttle::SharedThrottle;
 use crate::types::{BrokerId, Clock, TopicId, TopicPartition};
 
 use errors::Refusal;
 pub use partitions::{Partitions, Topic};
-
-/// The memory limit divided by this is the limit for fetch sessions, and that for share sessions.
-const SESSIONS_PART: usize = 32;
 
 /// A client in [`Broker::denials`]: its principal, if it is authenticated, and its address.
 pub type DeniedClient = (Option<Arc<Principal>>, IpAddr);
@@ -122,6 +120,7 @@ pub struct Broker {
     fetchers: fetcher::Fetchers,
     /// What this broker has sent of the partitions in `leader.replication.throttled.replicas`.
     leader_throttle: SharedThrottle,
+    connection_limits: watch::Sender<ConnectionLimits>,
     creating: internal::Creating,
     replica_counts: Mutex<ReplicaCounts>,
     /// See [`Broker::set_problem`].
@@ -186,11 +185,12 @@ impl Broker {
         let replication = config.broker().replication.clone();
         let fetchers = fetcher::Fetchers::new(metadata.broker_id(), replication, Arc::clone(&security));
         fetchers.set_copy_rate(config.copy_rate(&Dynamic::default()));
+        let connection_limits = watch::Sender::new(config.connection_limits(&Dynamic::default()));
         let leader_throttle = SharedThrottle::default();
         leader_throttle.set_rate(config.send_rate(&Dynamic::default()));
         let sessions = sessions::FetchSessions::new(
             config.broker().max_incremental_fetch_session_cache_slots,
-            config.broker().memory_limit_bytes / SESSIONS_PART,
+            Share::FetchSessions.of(config.broker().memory_limit_bytes),
         );
         let start_transactions = |broker: &Weak<Self>| {
             let broker = broker.clone();
@@ -209,7 +209,7 @@ impl Broker {
             shares,
             share_sessions: share::sessions::ShareSessions::new(
                 group_config.share.sessions_max,
-                config.broker().memory_limit_bytes / SESSIONS_PART,
+                Share::ShareSessions.of(config.broker().memory_limit_bytes),
             ),
             shared_topic_config: Mutex::default(),
             links: links::Links::default(),
@@ -222,6 +222,7 @@ impl Broker {
             isr_checks: Arc::default(),
             fetchers,
             leader_throttle,
+            connection_limits,
             creating: internal::Creating::default(),
             replica_counts: Mutex::default(),
             found_problems: Mutex::default(),

@@ -6,9 +6,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::Broker;
 use super::errors::Refusal;
+use crate::config::ConnectionLimits;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::types::quota::{Quota, QuotaEntity, QuotaName};
 use crate::types::throttle::Throttle;
@@ -104,6 +106,11 @@ impl Broker {
         let revision = self.metadata().alter_config(ConfigEntity::Quota(entity), change).await?;
         self.audit(who, what, revision);
         Ok(())
+    }
+
+    /// The limits for new connections, which change with the dynamic configuration.
+    pub fn connection_limits(&self) -> watch::Receiver<ConnectionLimits> {
+        self.connection_limits.subscribe()
     }
 
     /// Whether the quota for connections admits a new one from this address.

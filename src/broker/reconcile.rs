@@ -129,6 +129,7 @@ impl Reconciler {
             configure_log_dirs(&self.broker, &dynamic);
             self.broker.fetchers.set_copy_rate(self.broker.config().copy_rate(&dynamic));
             self.broker.leader_throttle.set_rate(self.broker.config().send_rate(&dynamic));
+            self.broker.connection_limits.send_replace(self.broker.config().connection_limits(&dynamic));
             self.broker.groups().set_settings(self.broker.config().groups(&dynamic));
             self.broker.transactions().set_settings(self.broker.config().transactions(&dynamic));
         }
@@ -342,6 +343,7 @@ fn has_same_replicas(before: &TopicImage, topic: &TopicImage) -> bool {
 fn configure_log_dirs(broker: &Broker, dynamic: &Dynamic<'_>) {
     broker.log_dirs.cordon(&broker.config().cordoned_log_dirs(dynamic));
     broker.log_dirs.set_move_rate(broker.config().move_rate(dynamic));
+    broker.log_dirs.set_producer_id_expiration(broker.config().producer_id_expiration_ms(dynamic));
 }
 
 /// Starts a role in the background if it cannot begin at once, because a log needs recovery or operations of an earlier role are still

@@ -8,15 +8,16 @@ use super::errors::Refusal;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::metadata::{MetadataError, PartitionOutcome};
+use crate::types::PartitionEpoch;
 
-/// Most attempts for one partition.
+/// Most attempts for one partition while its record stays the same. Attempts that lose against another change of it do not count.
 const ROUNDS: u32 = 8;
 /// How long an attempt waits for a newer image before the next one.
 const NEWER_IMAGE: Duration = Duration::from_millis(200);
 
 impl Broker {
     /// Makes one change for each element of `asks`. `decide` returns the change to write under an image, or `Ok(None)` for none; it is
-    /// called again, a few times, while the change is rejected. Returns when this broker has applied what was written, or after `timeout`.
+    /// called again while the change is rejected. Returns when this broker has applied what was written, or after `timeout`.
     /// The outcomes are in the order of `asks`: whether something was written.
     pub(super) async fn change_each<A>(
         &self,
@@ -26,20 +27,27 @@ impl Broker {
     ) -> Vec<Result<bool, Refusal>> {
         let mut done: BTreeMap<usize, Result<bool, Refusal>> = BTreeMap::new();
         let mut revision = 0;
-        for round in 1..=ROUNDS {
+        // The partition epoch of each one's last attempt, and the number of attempts with it.
+        let mut tried: BTreeMap<usize, (PartitionEpoch, u32)> = BTreeMap::new();
+        loop {
             let image = self.image();
             let (mut sent, mut changes) = (Vec::new(), Vec::new());
             for (index, ask) in asks.iter().enumerate() {
                 let Entry::Vacant(outcome) = done.entry(index) else { continue };
                 match decide(&image, ask) {
                     Ok(Some(change)) => {
-                        sent.push(index);
+                        let same = tried.get(&index).filter(|(read, _)| *read == change.read);
+                        let round = same.map_or(1, |(_, rounds)| rounds + 1);
+                        tried.insert(index, (change.read, round));
+                        sent.push((index, round));
                         changes.push(change);
                     }
                     unchanged => drop(outcome.insert(unchanged.map(|_| false))),
                 }
             }
-            for (index, outcome) in sent.into_iter().zip(self.metadata().change_partitions(changes).await) {
+            for ((index, round), outcome) in
+                sent.into_iter().zip(self.metadata().change_partitions(changes).await)
+            {
                 let what = "change of a partition".to_owned();
                 let outcome = match outcome {
                     PartitionOutcome::Written(at) => {

@@ -209,8 +209,37 @@ impl Broker {
         timeout: Duration,
         who: &str,
     ) -> Result<(), Refusal> {
-        let image = self.image_to_place_by().await;
-        let topic = image.topic(name).ok_or_else(|| not_found(name))?;
+        let revision = loop {
+            let image = self.image_to_place_by().await;
+            let topic = image.topic(name).ok_or_else(|| not_found(name))?;
+            let replicas = self.replicas_to_add(&image, topic, count, added.as_ref()).await?;
+            if validate_only {
+                return Ok(());
+            }
+            let before = topic.partitions.len();
+            let created = self.metadata().create_partitions(topic.id, before, replicas).await;
+            if matches!(created, Err(MetadataError::Conflict { .. })) {
+                self.metadata().catch_up().await?;
+                // Another client has added partitions meanwhile.
+                if self.image().topic(name).is_none_or(|now| now.partitions.len() != before) {
+                    continue;
+                }
+            }
+            break created?;
+        };
+        self.audit(who, format!("raised topic {name} to {count} partitions"), revision);
+        Ok(self.wait_until_applied(revision, timeout).await?)
+    }
+
+    /// The replicas of the new partitions of a topic that is extended to `count`.
+    async fn replicas_to_add(
+        &self,
+        image: &Arc<ClusterImage>,
+        topic: &TopicImage,
+        count: i32,
+        added: Option<&Vec<Vec<BrokerId>>>,
+    ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+        let name = topic.name.as_str();
         if is_internal(name) {
             return Err(invalid_partitions(format!(
                 "the number of partitions of {name} cannot change: it decides which broker coordinates a group or transaction"
@@ -223,21 +252,16 @@ impl Broker {
             )));
         }
         check_count(count)?;
-        if self.is_being_restored(&image, topic).await {
+        if self.is_being_restored(image, topic).await {
             let message = format!(
                 "the logs of topic {name} are being compared after a restore of etcd: see ketcd cluster health"
             );
             return Err(Refusal::new(ErrorCode::ReassignmentInProgress, message));
         }
         let added =
-            self.placed(&image, |image| added_replicas(image, topic, count - now, added.clone())).await?;
-        self.check_replica_limit(&image, &added)?;
-        if validate_only {
-            return Ok(());
-        }
-        let revision = self.metadata().create_partitions(topic.id, topic.partitions.len(), added).await?;
-        self.audit(who, format!("raised topic {name} to {count} partitions"), revision);
-        Ok(self.wait_until_applied(revision, timeout).await?)
+            self.placed(image, |image| added_replicas(image, topic, count - now, added.cloned())).await?;
+        self.check_replica_limit(image, &added)?;
+        Ok(added)
     }
 
     /// Marks a topic for deletion and waits until this broker has removed its logs. If the topic is not in etcd, or was deleted and can come

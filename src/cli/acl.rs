@@ -165,7 +165,7 @@ async fn add(args: AddArgs) -> Outcome {
         acls::create(&mut cluster.first, &(resource.clone(), entry)).await?;
     }
     let operations = args.operation.iter().map(word).collect::<Vec<_>>().join(", ");
-    output::text(&format!("{} {operations} on {} {name} for {}\n", word(&permission), word(&kind), args.user))
+    output::line(format!("{} {operations} on {} {name} for {}", word(&permission), word(&kind), args.user))
 }
 
 async fn list(args: ListArgs) -> Outcome {
@@ -196,5 +196,5 @@ async fn delete(args: DeleteArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.connect).await?;
     let filter = Filter { resource, principal: Some(principal(&args.user)) };
     let deleted = acls::delete_all(&mut cluster.first, &filter).await?;
-    output::text(&format!("deleted {}\n", output::count(deleted, "rule")))
+    output::line(format!("deleted {}", output::count(deleted, "rule")))
 }

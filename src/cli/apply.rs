@@ -97,7 +97,7 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
         changes::carry_out(&mut cluster.first, &mut plan, (&args.owner, owners.as_ref()), show).await;
     }
     plan.notes.iter().skip(printed_notes).for_each(|text| remark("note", text));
-    args.common.output.print(&plan, |_| String::new())?;
+    args.common.output.print(&plan, |_| Screen::default())?;
     summary(&plan, args.dry_run)
 }
 
@@ -133,7 +133,7 @@ async fn name_pruned(cluster: &mut Cluster, plan: &Plan, present: &Present) {
     }
     let size = pruned.iter().any(|change| change.deleted_topic().is_some());
     let usages = UsageArgs { size, rate: None }.measure(cluster, &[]).await.unwrap_or_default();
-    eprintln!("the files no longer list:");
+    message!("the files no longer list:");
     for change in pruned {
         let details = change.deleted_topic().map(|name| {
             let partitions = present.topics.get(name).map_or(0, |topic| topic.replicas.len());
@@ -142,12 +142,12 @@ async fn name_pruned(cluster: &mut Cluster, plan: &Plan, present: &Present) {
                 size.map_or("size unknown".to_owned(), |size| output::bytes(size) + " in all replicas");
             format!(": {}, {size}", count(partitions, "partition"))
         });
-        eprintln!("  {}{}", output::printable(&change.to_string()), details.unwrap_or_default());
+        message!("  {change}{}", details.unwrap_or_default());
     }
 }
 
 fn remark(label: &str, text: &str) {
-    eprintln!("{label}: {}", output::printable(text));
+    message!("{label}: {text}");
 }
 
 /// Reads all files, and prints all their errors.
@@ -163,7 +163,7 @@ fn read(paths: &[PathBuf]) -> Outcome<Files> {
     }
     if !files.errors.is_empty() {
         for FileError { place, cause } in &files.errors {
-            eprint!("{}", CliError::failure(output::printable(cause)).at(output::printable(place)));
+            CliError::failure(cause).at(place).print();
         }
         return Err(CliError::failure(format!(
             "{} in the files: nothing was changed",
@@ -216,25 +216,28 @@ async fn compare_passwords(
 fn show(change: &Change, format: Format) {
     if change.error.is_none() && format != Format::Json {
         // A reader that has left does not stop the changes half-way.
-        let _ = output::text(&(output::printable(&change.to_string()) + "\n"));
+        let _ = output::line(change);
     }
 }
 
 fn summary(plan: &Plan, dry_run: bool) -> Outcome {
     let (all, left) = (count(plan.changes.len(), "change"), plan.left().count());
     if left > 0 {
-        let lines = plan.left().map(|change| {
+        let lines = plan.left().flat_map(|change| {
             let why = change.error.as_deref().unwrap_or_default();
-            format!("\n  {}\n      {}", output::printable(&change.to_string()), output::printable(why))
+            [change.to_string(), format!("    {why}")]
         });
         let verb = if dry_run { "cannot be made" } else { "not made" };
-        return Err(CliError::failure(format!("{left} of {all} {verb}:{}", lines.collect::<String>())));
+        return Err(CliError {
+            details: lines.collect(),
+            ..CliError::failure(format!("{left} of {all} {verb}:"))
+        });
     }
     match (plan.changes.is_empty(), dry_run) {
-        (true, _) => eprintln!("no changes"),
-        (false, false) => eprintln!("made {all}"),
+        (true, _) => message!("no changes"),
+        (false, false) => message!("made {all}"),
         (false, true) => {
-            eprintln!("dry run: {all} would be made");
+            message!("dry run: {all} would be made");
             return Err(CliError::silent(Exit::Differs));
         }
     }
@@ -247,7 +250,7 @@ pub async fn export(args: ExportArgs) -> Outcome {
     export::left_out(&present).iter().for_each(|what| remark("note", &format!("left out: {what}")));
     let text = export::export(present).map_err(|why| CliError::new(Exit::Internal, why))?;
     if text.is_empty() {
-        eprintln!("the cluster has no topics, users, rules or quotas");
+        message!("the cluster has no topics, users, rules or quotas");
     }
-    output::text(&text)
+    output::file(&text)
 }

@@ -273,7 +273,7 @@ async fn write_and_read(report: &mut Report, cluster: &mut Cluster, topic: Optio
         && let Err(error) =
             topics::delete(&mut cluster.first, std::slice::from_ref(&own), &[]).await.map_err(CliError::from)
     {
-        eprint!("{error}");
+        error.print();
     }
 }
 

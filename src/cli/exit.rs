@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
+use super::output;
+use super::screen::Screen;
 use crate::admin::{self, AdminError};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::peer::PeerError;
@@ -58,6 +60,8 @@ pub struct CliError {
     pub exit: Exit,
     /// What is wrong, in one sentence.
     pub cause: String,
+    /// Lines below the cause.
+    pub details: Vec<String>,
     /// Where it happened: an address, a file, an option.
     pub place: Option<String>,
     /// What to do about it, one line each.
@@ -69,7 +73,7 @@ pub struct CliError {
 impl CliError {
     /// An error with the exit code `exit` and the message `cause`.
     pub fn new(exit: Exit, cause: impl Into<String>) -> Self {
-        Self { exit, cause: cause.into(), place: None, cures: Vec::new(), quiet: false }
+        Self { exit, cause: cause.into(), details: Vec::new(), place: None, cures: Vec::new(), quiet: false }
     }
 
     /// An error with exit code 1.
@@ -107,6 +111,21 @@ impl CliError {
     pub fn help(mut self, cure: impl Into<String>) -> Self {
         self.cures.push(cure.into());
         self
+    }
+
+    /// Prints it on stderr.
+    pub fn print(&self) {
+        output::messages(&self.screen());
+    }
+
+    fn screen(&self) -> Screen {
+        let mut screen = Screen::line(format!("error: {}", self.cause));
+        screen += self.details.iter().map(|line| format!("  {line}")).collect();
+        screen += self.place.iter().map(|place| format!("  --> {place}")).collect();
+        for (index, cure) in self.cures.iter().enumerate() {
+            screen.push(format!("{} {cure}", if index == 0 { "help:" } else { "     " }));
+        }
+        screen
     }
 
     /// The error for an error code in a response: `what` has failed.
@@ -159,14 +178,7 @@ const fn cure_of(error: ErrorCode) -> Option<&'static str> {
 
 impl fmt::Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "error: {}", self.cause)?;
-        if let Some(place) = &self.place {
-            writeln!(f, "  --> {place}")?;
-        }
-        for (index, cure) in self.cures.iter().enumerate() {
-            writeln!(f, "{} {cure}", if index == 0 { "help:" } else { "     " })?;
-        }
-        Ok(())
+        f.write_str(&self.screen())
     }
 }
 
@@ -177,7 +189,7 @@ pub fn successes<T>(results: impl IntoIterator<Item = Outcome<T>>) -> (Vec<T>, O
         match result {
             Ok(value) => values.push(value),
             Err(error) if ended.is_ok() => ended = Err(error),
-            Err(error) => eprint!("{error}"),
+            Err(error) => error.print(),
         }
     }
     (values, ended)

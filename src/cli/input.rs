@@ -57,7 +57,7 @@ pub fn confirm(yes: bool, what: &str) -> Outcome {
     if yes {
         return Ok(());
     }
-    eprint!("{what}? [y/N] ");
+    super::output::question(&format!("{what}? [y/N] "));
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer)?;
     if matches!(answer.trim(), "y" | "Y" | "yes") {

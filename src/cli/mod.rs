@@ -5,6 +5,9 @@
 //!
 //! Read first: [`args`], then [`exit`] and [`client`].
 
+// Only `output` prints: it escapes what could control a terminal.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
 pub mod acl;
 pub mod adopt;
 pub mod apply;
@@ -28,6 +31,7 @@ mod prelude;
 pub mod quota;
 pub mod run;
 mod runtime;
+pub mod screen;
 pub mod shell;
 pub mod topic;
 pub mod txn;
@@ -37,7 +41,6 @@ pub mod wait;
 pub mod why;
 
 use std::ffi::{OsStr, OsString};
-use std::io::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 
@@ -66,7 +69,7 @@ pub fn main() -> ExitCode {
         Ok(()) => Exit::Done.into(),
         Err(error) => {
             if !error.quiet {
-                let _ = write!(std::io::stderr(), "{error}");
+                error.print();
             }
             error.exit.into()
         }

@@ -1,8 +1,8 @@
-//! Writes to stdout: tables for people, JSON for programs. Messages go to stderr.
+//! The one place that prints: tables for people and JSON for programs on stdout, messages on stderr. Control characters are escaped.
 
 use std::borrow::Cow;
 use std::fmt::Display;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -11,8 +11,9 @@ use serde_json::Value;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use super::exit::Outcome;
-use crate::telemetry::logging::write_printable;
+use super::screen::Screen;
 use crate::types::Clock;
+use crate::types::text::{printable, printable_json};
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -50,7 +51,7 @@ pub struct OutputArgs {
 
 impl OutputArgs {
     /// Prints a result: as JSON, or as the text that `text` makes of it for another format.
-    pub fn print<T: Serialize + ?Sized>(self, result: &T, text: impl FnOnce(Format) -> String) -> Outcome {
+    pub fn print<T: Serialize + ?Sized>(self, result: &T, text: impl FnOnce(Format) -> Screen) -> Outcome {
         match self.format {
             Format::Json => json(result),
             format => self::text(&text(format)),
@@ -76,21 +77,57 @@ pub fn stdout() -> Stdout {
 
 /// Prints one JSON document.
 pub fn json<T: Serialize + ?Sized>(value: &T) -> Outcome {
-    text(&(serde_json::to_string_pretty(value)? + "\n"))
+    write(&printable_json(&(serde_json::to_string_pretty(value)? + "\n")))
 }
 
 /// Prints lines of text.
-pub fn text(text: &str) -> Outcome {
+pub fn text(screen: &Screen) -> Outcome {
+    write(screen)
+}
+
+/// Prints one line.
+pub fn line(text: impl Display) -> Outcome {
+    write(&Screen::line(text))
+}
+
+/// Prints the content of a file, which has the escapes of its own format. Only a terminal gets further ones.
+pub fn file(content: &str) -> Outcome {
+    if io::stdout().is_terminal() { text(&Screen::lines(content)) } else { write(content) }
+}
+
+fn write(text: &str) -> Outcome {
     let mut out = stdout();
     out.write_all(text.as_bytes())?;
     Ok(out.flush()?)
 }
 
+/// Writes one line of a long output.
+pub fn text_line(text: impl Display, out: &mut impl Write) -> Outcome {
+    Ok(out.write_all(Screen::line(text).as_bytes())?)
+}
+
 /// Writes one JSON document in a line.
 pub fn json_line<T: Serialize>(value: &T, out: &mut impl Write) -> Outcome {
-    serde_json::to_writer(&mut *out, value)?;
-    Ok(out.write_all(b"\n")?)
+    Ok(writeln!(out, "{}", printable_json(&serde_json::to_string(value)?))?)
 }
+
+/// Prints lines on stderr. If it is closed, there is nobody to tell.
+pub fn messages(screen: &Screen) {
+    let _ = io::stderr().write_all(screen.as_bytes());
+}
+
+/// Prints a question on stderr, and stays in its line.
+pub fn question(text: &str) {
+    let _ = io::stderr().write_all(printable(text).as_bytes());
+}
+
+/// Prints one line on stderr. It takes the arguments of `format!`.
+macro_rules! message {
+    ($($arguments:tt)+) => {
+        $crate::cli::output::messages(&$crate::cli::screen::Screen::line(format_args!($($arguments)+)))
+    };
+}
+pub(crate) use message;
 
 /// Rows under headings. Wide columns appear only in `-o wide` and `-o plain`.
 #[derive(Debug, Default)]
@@ -125,11 +162,13 @@ impl Table {
         self
     }
 
-    /// Adds a row: a JSON array with one cell for each heading. Lists in it get commas. Control characters are escaped: names and messages
-    /// may come from clients.
+    /// Adds a row: a JSON array with one cell for each heading. Lists in it get commas. Cells are escaped here already, because
+    /// that changes their width.
     pub fn row(&mut self, cells: &Value) {
         let text = |cell| {
-            Some(printable(&plain(cell))).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
+            Some(printable(&plain(cell)).into_owned())
+                .filter(|text| !text.is_empty())
+                .unwrap_or_else(|| "-".to_owned())
         };
         self.rows.push(cells.as_array().into_iter().flatten().map(text).collect());
     }
@@ -141,14 +180,14 @@ impl Table {
     }
 
     /// Formats the table; empty cells are printed as `-`. On a terminal, `-o table` fits its width.
-    pub fn render(&self, format: Format) -> String {
+    pub fn render(&self, format: Format) -> Screen {
         let terminal = terminal_size::terminal_size_of(io::stdout()).filter(|_| format == Format::Table);
         self.render_within(format, terminal.map(|(width, _)| width.0.into()))
     }
 
-    fn render_within(&self, format: Format, width: Option<usize>) -> String {
+    fn render_within(&self, format: Format, width: Option<usize>) -> Screen {
         if format == Format::Plain {
-            return self.rows.iter().map(|row| row.join("\t") + "\n").collect();
+            return self.rows.iter().fold(Screen::default(), |screen, row| screen + Screen::fields(row));
         }
         let headings: Vec<String> = self.headings.iter().map(|heading| (*heading).to_owned()).collect();
         let rows = || std::iter::once(&headings).chain(&self.rows);
@@ -158,23 +197,23 @@ impl Table {
             |column| rows().filter_map(|row| row.get(column).map(|cell: &String| cell.width())).max();
         let mut widths: Vec<usize> = columns().filter_map(widest).collect();
         width.into_iter().for_each(|width| fit(&mut widths, width));
-        let mut text = String::new();
+        let mut screen = Screen::default();
         for row in rows() {
+            let mut text = String::new();
             for (cell, width) in columns().filter_map(|column| row.get(column)).zip(&widths) {
                 let cell = cut(cell, *width);
                 text.push_str(&cell);
                 text.extend(std::iter::repeat_n(' ', (width + GAP).saturating_sub(cell.width())));
             }
-            text.truncate(text.trim_end_matches(' ').len());
-            text.push('\n');
+            screen.push(text.trim_end_matches(' '));
         }
-        text
+        screen
     }
 
     /// Prints the table, or the message for a table without rows.
     pub fn print(&self, format: Format) -> Outcome {
         if self.rows.is_empty() && !self.if_empty.is_empty() && format != Format::Plain {
-            eprintln!("{}", self.if_empty);
+            message!("{}", self.if_empty);
             return Ok(());
         }
         text(&self.render(format))
@@ -210,13 +249,6 @@ fn cut(text: &str, width: usize) -> Cow<'_, str> {
     format!("{start}…{}", end.iter().rev().collect::<String>()).into()
 }
 
-/// The text with escapes for its control characters.
-pub fn printable(text: &str) -> String {
-    let mut escaped = String::new();
-    let _ = write_printable(text, &mut escaped);
-    escaped
-}
-
 /// A JSON value as people read it.
 fn plain(value: &Value) -> String {
     match value {
@@ -249,7 +281,7 @@ impl Progress {
         }
         let message = message();
         if self.last.as_ref().is_none_or(|(_, last)| *last != message) {
-            eprintln!("{message}");
+            message!("{message}");
             self.last = Some((now, message));
         }
     }

@@ -177,7 +177,7 @@ async fn unset(args: UnsetArgs) -> Outcome {
 async fn alter(cluster: &mut Cluster, entity: &EntityArgs, operations: Vec<(&str, Option<f64>)>) -> Outcome {
     quotas::alter(&mut cluster.first, &entity.get(), &operations).await?;
     let names: Vec<&str> = operations.iter().map(|(name, _)| *name).collect();
-    output::text(&format!("changed {}\n", names.join(", ")))
+    output::line(format!("changed {}", names.join(", ")))
 }
 
 #[cfg(test)]

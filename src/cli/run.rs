@@ -134,7 +134,7 @@ pub async fn dev(mut args: DevArgs) -> Outcome {
         let seconds = (Clock::system().elapsed() - begun).as_secs_f64();
         let data = format!("{} ({state})", data.display());
         // A closed stdout is not an error.
-        let _ = output::text(&screen(node, &data, security.as_ref(), seconds));
+        let _ = output::text(&Screen::lines(&screen(node, &data, security.as_ref(), seconds)));
         if is_default {
             // This level was parsed successfully before.
             let _ = set(&level);
@@ -165,7 +165,7 @@ pub async fn broker(args: BrokerArgs) -> Outcome {
         );
         if let Some(line) = args.ready_line {
             // A closed stdout is not an error.
-            let _ = output::text(&(line + "\n"));
+            let _ = output::line(line);
         }
     })
     .await
@@ -225,12 +225,13 @@ pub fn load(options: &LoadOptions, level: Option<String>) -> Outcome<(Config, Lo
     let log = logging::start(keys.log_format, &level, colours)
         .map_err(|error| CliError::new(Exit::Config, error.to_string()))?;
     for problem in config.warnings() {
-        tracing::warn!("{problem}");
+        let place = problem.place.as_ref().map(|origin| origin.place());
+        let joined = |lines: &[String]| (!lines.is_empty()).then(|| lines.join("; "));
+        let (details, help) = (joined(&problem.details), joined(&problem.help));
+        tracing::warn!(place, details, help, "{}", problem.headline);
     }
-    let ignored = config.without_effect();
-    if !ignored.is_empty() {
-        let list = ignored.iter().map(|(reason, keys)| format!("\n  {} ({reason})", keys.join(", ")));
-        tracing::info!("these keys have no effect:{}", list.collect::<String>());
+    for (reason, keys) in config.without_effect() {
+        tracing::info!("these keys have no effect: {} ({reason})", keys.join(", "));
     }
     Ok((config, log))
 }

@@ -40,7 +40,7 @@ pub struct ManArgs {
 pub async fn completions(args: CompletionsArgs) -> Outcome {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "ketcd", &mut script);
-    output::text(&String::from_utf8_lossy(&script))
+    output::file(&String::from_utf8_lossy(&script))
 }
 
 /// Runs `ketcd man`.
@@ -58,7 +58,7 @@ pub async fn man(args: ManArgs) -> Outcome {
                 .help("list the commands: ketcd --help")
         })?;
     }
-    output::text(&page(of)?)
+    output::file(&page(of)?)
 }
 
 fn page(command: &clap::Command) -> Outcome<String> {

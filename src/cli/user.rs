@@ -83,7 +83,7 @@ async fn add(args: AddArgs) -> Outcome {
     }
     users::set_password(&mut cluster.first, &args.user, &password).await?;
     let shown = if given.is_some() { "set" } else { &password };
-    output::text(&format!("{}: the password is {shown}\n", args.user))
+    output::line(format!("{}: the password is {shown}", args.user))
 }
 
 fn read_password(path: &Path) -> Outcome<String> {
@@ -124,5 +124,5 @@ async fn delete(args: DeleteArgs) -> Outcome {
     for (user, hashes) in &known {
         users::delete(&mut cluster.first, user, hashes).await?;
     }
-    output::text(&args.users.iter().map(|user| format!("deleted {user}\n")).collect::<String>())
+    output::text(&args.users.iter().map(|user| format!("deleted {user}")).collect())
 }

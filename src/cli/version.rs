@@ -34,5 +34,5 @@ pub async fn run(args: VersionArgs) -> Outcome {
     if args.json {
         return output::json(&version);
     }
-    output::text(&format!("{} {} ({}-{})\n", version.name, version.version, version.arch, version.os))
+    output::line(format!("{} {} ({}-{})", version.name, version.version, version.arch, version.os))
 }

@@ -92,7 +92,7 @@ fn split(partition: &str) -> Option<(&str, usize)> {
     Some((topic, index.parse().ok()?)).filter(|_| !topic.is_empty())
 }
 
-fn screen(report: &Report, format: Format) -> String {
+fn screen(report: &Report, format: Format) -> Screen {
     let leader = match (report.leader, report.led) {
         (Some(leader), true) => format!("led by broker {leader}"),
         (Some(leader), false) => {
@@ -100,28 +100,28 @@ fn screen(report: &Report, format: Format) -> String {
         }
         (None, _) => "NOT LED".to_owned(),
     };
-    let mut screen = format!(
-        "{}-{}  {leader}  leader epoch {}  topic id {}\n",
+    let mut screen = Screen::line(format!(
+        "{}-{}  {leader}  leader epoch {}  topic id {}",
         report.topic, report.partition, report.leader_epoch, report.topic_id
-    );
-    screen += &match report.partition_epoch {
-        0 => format!("last change: {}\n", report.why),
-        revision => format!("last change: {} (revision {revision})\n", report.why),
-    };
+    ));
+    screen.push(match report.partition_epoch {
+        0 => format!("last change: {}", report.why),
+        revision => format!("last change: {} (revision {revision})", report.why),
+    });
     if !report.adding.is_empty() || !report.removing.is_empty() {
-        screen += &format!("reassigning: adding {:?}, removing {:?}\n", report.adding, report.removing);
+        screen.push(format!("reassigning: adding {:?}, removing {:?}", report.adding, report.removing));
     }
     if report.recovering {
-        screen += "records may have been lost: the leader has not completed its recovery yet\n";
+        screen.push("records may have been lost: the leader has not completed its recovery yet");
     }
     if let Some(last) = report.last_known_leader {
-        screen += &format!("last known leader: broker {last}\n");
+        screen.push(format!("last known leader: broker {last}"));
     }
-    screen += &replicas_table(report).render(format);
+    screen += replicas_table(report).render(format);
     if !report.audit.is_empty() {
         let table = Table::new(&["AT", "WHO", "WHAT"]).wide(&["BROKER", "REVISION"]);
         let table = table.rows(&report.audit, |it| json!([it.at, it.who, it.what, it.broker, it.revision]));
-        screen += &format!("\n{}", table.render(format));
+        screen = screen.and("") + table.render(format);
     }
     screen
 }

@@ -9,7 +9,7 @@ use super::dynamic::Dynamic;
 use super::key::{Key, Kind, Tier, Update};
 use super::load::Config;
 use super::merge::{family_of, key_of_listener};
-use super::registry::{BROKER_KEYS, GROUP_KEYS, Scope, TOPIC_KEYS};
+use super::registry::{BROKER_KEYS, GROUP_KEYS, Scope, TOPIC_KEYS, connection_overrides};
 use super::value::{self, Value};
 use crate::types::enumeration;
 
@@ -83,7 +83,7 @@ impl AlterError {
     }
 
     fn read_only(name: &str) -> Self {
-        let hint = file_hint(name);
+        let hint = read_only_hint(name);
         Self::Config(format!(
             "configuration {name} cannot be changed at run time: set it in the broker's file and restart{hint}"
         ))
@@ -99,8 +99,12 @@ impl AlterError {
     }
 }
 
-/// Kafka's administrators set the same file again when its certificate has been renewed.
-fn file_hint(name: &str) -> &'static str {
+/// What to say about a key that Kafka changes at run time.
+fn read_only_hint(name: &str) -> &'static str {
+    if name == "num.replica.fetchers" {
+        return " (a partition cannot move between running fetchers: both could write its log)";
+    }
+    // Kafka's administrators set the same file again when its certificate has been renewed.
     let is_file = name.ends_with("ssl.keystore.location") || name.ends_with("ssl.truststore.location");
     if is_file { " (the broker reads a file that changes again by itself)" } else { "" }
 }
@@ -122,7 +126,14 @@ pub fn validate_change(
     match owner {
         Owner::Topic => check_topic(config, dynamic, current, &after)?,
         Owner::Group => check_group(config, dynamic, current, &after)?,
-        Owner::Broker | Owner::AllBrokers => check_broker(current, changes, &after)?,
+        Owner::Broker | Owner::AllBrokers => {
+            check_broker(current, changes, &after)?;
+            let dynamic = match owner {
+                Owner::Broker => Dynamic { broker: Some(&after), ..*dynamic },
+                _ => Dynamic { broker: None, cluster: Some(&after) },
+            };
+            check_connection_limits(config, &dynamic, current, &after)?;
+        }
     }
     Ok(after)
 }
@@ -170,6 +181,35 @@ fn check_broker(
     };
     if let Some(change) = changes.iter().find(ends_compaction) {
         return Err(AlterError::invalid(&change.name, "0", "must be at least 1"));
+    }
+    Ok(())
+}
+
+/// Refuses limits that lock out all clients: they are stored in etcd, and only a client could take them back. `dynamic` includes `after`.
+fn check_connection_limits(
+    config: &Config,
+    dynamic: &Dynamic<'_>,
+    current: &BTreeMap<String, String>,
+    after: &BTreeMap<String, String>,
+) -> Result<(), AlterError> {
+    const PER_IP: &str = "max.connections.per.ip";
+    const OVERRIDES: &str = "max.connections.per.ip.overrides";
+    let changes = |name: &str| after.get(name) != current.get(name);
+    if let Some(text) = after.get(OVERRIDES).filter(|_| changes(OVERRIDES))
+        && let Some(entry) = connection_overrides(text).1.first()
+    {
+        let rule = format!("has {entry:?}, which is not IP-ADDRESS:COUNT");
+        return Err(AlterError::invalid(OVERRIDES, text, &rule));
+    }
+    let limits = config.connection_limits(dynamic);
+    let admits_none = limits.per_ip_max == 0 && limits.per_ip_overrides.values().all(|max| *max == 0);
+    if admits_none && (changes(PER_IP) || changes(OVERRIDES)) {
+        let rule = format!("can be 0 only while {OVERRIDES} admits an address");
+        return Err(AlterError::invalid(PER_IP, "0", &rule));
+    }
+    if limits.max == 0 && changes("max.connections") && config.broker().protected_listener().is_none() {
+        let rule = "must be at least 1, unless brokers have a listener of their own";
+        return Err(AlterError::invalid("max.connections", "0", rule));
     }
     Ok(())
 }

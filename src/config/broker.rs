@@ -1,19 +1,18 @@
 //! Builds the typed configuration of a broker: sets the fields that depend on several keys, or on the machine.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::initial_topics;
 use super::merge::Settings;
 use super::origin::{Origin, ReadText};
 use super::problem::Problem;
-use super::registry::{
-    BrokerConfig, EtcdConfig, EtcdEndpoints, QuotaConfig, ReplicationConfig, connection_overrides,
-};
+use super::registry::{BrokerConfig, EtcdConfig, EtcdEndpoints, ReplicationConfig, connection_overrides};
 use super::template::Pod;
 use super::{checks, listeners, machine, security};
 use crate::types::BrokerId;
+use crate::types::memory::Share;
 
 /// Memory limit if the machine does not report one.
 const MEMORY_BYTES_UNKNOWN: u64 = 1 << 30;
@@ -46,28 +45,37 @@ pub fn build(
         advertised_listeners: advertised,
         replication: ReplicationConfig {
             inter_broker_listener: inter_broker.map(|(name, _)| name),
+            fetch_response_max_bytes: fetch_response_max_bytes(&keys.replication, memory_limit_bytes),
             ..keys.replication
         },
         between_brokers,
-        quotas: QuotaConfig { per_ip_overrides: per_ip_overrides(settings, problems), ..keys.quotas },
         admin_certificate: keys.admin_tls.then(|| security::of_admin_port(settings)),
         access,
         initial_users: security::initial_users(settings, has_sasl, problems),
         initial_topics: initial_topics::read(settings, problems),
-        queued_max_request_bytes: queued.filter(|bytes| *bytes > 0).unwrap_or(memory_limit_bytes / 4),
+        queued_max_request_bytes: queued
+            .filter(|bytes| *bytes > 0)
+            .unwrap_or(Share::Requests.of(memory_limit_bytes)),
         memory_limit_bytes,
         log_dirs: log_dirs(settings),
         admin_listen: socket_address(settings, "admin.listen", problems),
         ..keys
     };
+    check_per_ip_overrides(settings, problems);
     check_etcd(&config, settings, problems);
     config
 }
 
-fn per_ip_overrides(settings: &Settings, problems: &mut Vec<Problem>) -> BTreeMap<IpAddr, usize> {
+/// `replica.fetch.response.max.bytes` within the memory limit. A larger batch is still fetched, as the only one of its response.
+fn fetch_response_max_bytes(keys: &ReplicationConfig, memory_limit_bytes: usize) -> i32 {
+    let most = Share::ReplicaFetches.of(memory_limit_bytes) / keys.fetchers.max(1);
+    keys.fetch_response_max_bytes.min(i32::try_from(most).unwrap_or(i32::MAX))
+}
+
+fn check_per_ip_overrides(settings: &Settings, problems: &mut Vec<Problem>) {
     let key = "max.connections.per.ip.overrides";
     let text = settings.text(key).unwrap_or_default();
-    let (overrides, others) = connection_overrides(&text);
+    let (_, others) = connection_overrides(&text);
     for entry in others {
         // Kafka resolves host names.
         problems.push(
@@ -76,7 +84,6 @@ fn per_ip_overrides(settings: &Settings, problems: &mut Vec<Problem>) -> BTreeMa
                 .help(format!("{key}=10.0.0.7:100,10.0.0.8:0")),
         );
     }
-    overrides
 }
 
 /// A client that can write to etcd controls the cluster: the connection to etcd must not be weaker than those of clients (rule X15).

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use super::key::{Key, Synonym};
 use super::load::Config;
 use super::registry::{
-    BROKER_KEYS, Balancing, CleanerConfig, GroupConfig, TOPIC_KEYS, TopicConfig, TransactionConfig,
+    BROKER_KEYS, Balancing, CleanerConfig, ConnectionLimits, GroupConfig, TOPIC_KEYS, TopicConfig,
+    TransactionConfig,
 };
 use super::value::{self, Value};
+use crate::types::memory::Share;
 
 /// Log directories that get no new replicas (KIP-1066).
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
-/// Minimum memory of one cleaner thread for its map of keys, as in Kafka.
-const CLEANER_MAP_BYTES_MIN: u64 = 1 << 20;
 
 /// Configuration of a topic that deletes no records: for values in etcd that cannot be read.
 pub const KEEP_ALL_RECORDS: [(&str, &str); 3] =
@@ -97,10 +97,18 @@ impl Config {
 
     /// The log cleaner's configuration.
     pub fn cleaner(&self, dynamic: &Dynamic<'_>) -> CleanerConfig {
-        let mut cleaner = CleanerConfig::new(&|name| self.effective(name, dynamic));
-        let least = CLEANER_MAP_BYTES_MIN * cleaner.threads.max(1) as u64;
-        cleaner.dedupe_buffer_bytes = cleaner.dedupe_buffer_bytes.max(least);
-        cleaner
+        let memory_bytes = Share::Cleaner.of(self.broker().memory_limit_bytes);
+        CleanerConfig::new(&|name| self.effective(name, dynamic)).within(memory_bytes)
+    }
+
+    /// The limits for new connections.
+    pub fn connection_limits(&self, dynamic: &Dynamic<'_>) -> ConnectionLimits {
+        ConnectionLimits::new(&|name| self.effective(name, dynamic))
+    }
+
+    /// `producer.id.expiration.ms`.
+    pub fn producer_id_expiration_ms(&self, dynamic: &Dynamic<'_>) -> i64 {
+        self.effective("producer.id.expiration.ms", dynamic).into()
     }
 
     /// When and how fast the controller moves replicas by itself.

@@ -42,7 +42,7 @@ pub use merge::{Setting, Settings};
 pub use origin::{Entry, Mode, Origin, ReadText};
 pub use problem::{ConfigErrors, Problem};
 pub use registry::{
-    AdvertisedListener, Balancing, BrokerConfig, CleanerConfig, CompressionType, DeliveryRules, EtcdConfig,
-    EtcdEndpoints, GroupConfig, ListenerConfig, OffsetReset, Range, ReplicationConfig, ShareConfig,
-    TopicConfig, TransactionConfig,
+    AdvertisedListener, Balancing, BrokerConfig, CleanerConfig, CompressionType, ConnectionLimits,
+    DeliveryRules, EtcdConfig, EtcdEndpoints, GroupConfig, ListenerConfig, OffsetReset, Range,
+    ReplicationConfig, ShareConfig, TopicConfig, TransactionConfig,
 };

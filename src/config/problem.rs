@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::origin::Origin;
+use crate::types::text::printable;
 
 /// How bad a [`Problem`] is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,15 +87,15 @@ impl fmt::Display for Problem {
             Severity::Error => "error",
             Severity::Warning => "warning",
         };
-        write!(f, "{word}: {}", self.headline)?;
+        write!(f, "{word}: {}", printable(&self.headline))?;
         if let Some(place) = &self.place {
-            write!(f, "\n  --> {}", place.place())?;
+            write!(f, "\n  --> {}", printable(&place.place()))?;
         }
         for line in &self.details {
-            write!(f, "\n  {line}")?;
+            write!(f, "\n  {}", printable(line))?;
         }
         for (number, line) in self.help.iter().enumerate() {
-            write!(f, "\n{} {line}", if number == 0 { "help:" } else { "     " })?;
+            write!(f, "\n{} {}", if number == 0 { "help:" } else { "     " }, printable(line))?;
         }
         Ok(())
     }

@@ -41,7 +41,7 @@ impl AsyncApi for CreateAclsRequest {
         let who = context.who();
         let created = by_resource.into_iter().map(|(resource, entries)| async {
             let error = context.broker.create_acls(resource.clone(), entries, &who).await.err()?;
-            Some((resource, Refusal::from(error)))
+            Some((resource, error))
         });
         let failed: BTreeMap<_, _> = join_all(created).await.into_iter().flatten().collect();
         let results = acls.into_iter().map(|acl| {

@@ -13,9 +13,7 @@ use super::{api_versions, find, sasl_authenticate};
 use crate::broker::Broker;
 use crate::protocol::{apis, guard, header};
 use crate::telemetry::events;
-
-/// A decoded request may use 1 / `DECODED_PART` of the memory limit. Handlers make a few copies of it.
-const DECODED_PART: usize = 32;
+use crate::types::memory::Share;
 
 /// The only requests before a login (rule X6).
 const BEFORE_LOGIN: [i16; 3] =
@@ -61,7 +59,8 @@ impl BrokerService {
         let checked = checked.map_err(|cause| malformed(&cause))?;
         // A decoded request may use as much memory as the largest frame, but only a small part of the memory limit (rule X3).
         let config = self.broker.broker_config();
-        let memory_bytes_max = config.socket_request_max_bytes.min(config.memory_limit_bytes / DECODED_PART);
+        let memory_bytes_max =
+            config.socket_request_max_bytes.min(Share::DecodedRequest.of(config.memory_limit_bytes));
         if checked.memory_bytes() > memory_bytes_max {
             return Err(malformed(&format!("its {} elements are too many", checked.elements)));
         }

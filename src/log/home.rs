@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicIsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -68,7 +68,9 @@ pub(super) struct Renamed {
 /// Options of all logs. Fields with a broker configuration key have its name.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    pub producer_id_expiration_ms: Millis,
+    /// All copies of the options share it: it can change at run time.
+    pub producer_id_expiration_ms: Arc<AtomicI64>,
+    pub producer_id_expiration_check_interval_ms: Millis,
     pub retention_check_interval_ms: Millis,
     /// `replica.high.watermark.checkpoint.interval.ms`.
     pub high_watermark_checkpoint_interval: Duration,
@@ -91,7 +93,8 @@ pub struct LogOptions {
 impl Default for LogOptions {
     fn default() -> Self {
         Self {
-            producer_id_expiration_ms: 86_400_000,
+            producer_id_expiration_ms: Arc::new(AtomicI64::new(86_400_000)),
+            producer_id_expiration_check_interval_ms: 600_000,
             retention_check_interval_ms: 300_000,
             high_watermark_checkpoint_interval: Duration::from_secs(5),
             idle_close_ms: 600_000,

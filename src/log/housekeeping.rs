@@ -19,14 +19,13 @@ use super::home::Home;
 use super::offsets::{Checkpoint, OffsetCheckpoints};
 use super::scrub;
 use super::signal::Stop;
+use super::slot::WriterState;
 use super::storage::join;
 
 /// Interval of the rounds.
 const ROUND: Duration = Duration::from_secs(1);
 /// Kafka's checkpoints can only be written whole. Those that may lag wait a round for so many lines, so that their cost has a limit.
 const LINES_PER_ROUND: usize = 5_000;
-/// Rounds between two checks for expired producers (`producer.id.expiration.check.interval.ms`).
-const EXPIRY_ROUNDS: u64 = 600;
 /// Rounds between two checks whether too many bytes of files are mapped. Mapping them again costs a third of reading them.
 const UNMAP_ROUNDS: u64 = 10;
 /// If more bytes of files are mapped, the pages of all logs are unmapped.
@@ -87,6 +86,8 @@ fn serve(shared: &Weak<LogDirsInner>, at: usize, stop: &Stop) {
 pub(super) struct Rounds {
     number: u64,
     next_retention: Millis,
+    /// Next check for expired producers, on [`crate::types::Clock::elapsed_ms`].
+    next_expiry: Millis,
     /// Next write of the high watermarks, on [`crate::types::Clock::elapsed`]. Checked once per round: at most a second late.
     next_high_watermarks: Duration,
     /// The same for the recovery points.
@@ -129,7 +130,9 @@ impl Rounds {
         if self.number.is_multiple_of(UNMAP_ROUNDS) && mapped_file_bytes() > MAPPED_BYTES_MAX {
             unmap_pages(&self.active);
         }
-        if self.number.is_multiple_of(EXPIRY_ROUNDS) {
+        if elapsed_ms >= self.next_expiry {
+            self.next_expiry =
+                elapsed_ms.saturating_add(shared.options.producer_id_expiration_check_interval_ms);
             expire_producers(&self.active, now);
         }
         let due = self.take_due(home);
@@ -222,8 +225,30 @@ fn tend(log: &Arc<Log>) {
 
 fn expire_producers(logs: &[Arc<Log>], now: Millis) {
     for log in logs {
-        let before = now.saturating_sub(log.home().options.producer_id_expiration_ms);
-        log.with_open_writer(|writer| writer.producers.expire(before));
+        let before = log.producers_expire_before(now);
+        if log.with_open_writer(|writer| writer.producers.expire(before)).is_none() && log.is_busy() {
+            // A storage thread has the writer, and on a slow disk it would have it at the next check too.
+            drop(log.submit(move |_, state| {
+                if let WriterState::Open(writer) = state {
+                    writer.producers.expire(before);
+                }
+                Ok::<_, Unusable>(())
+            }));
+        }
+    }
+}
+
+impl Log {
+    /// Producers that last wrote before this time have expired at `now`.
+    pub(super) fn producers_expire_before(&self, now: Millis) -> Millis {
+        now.saturating_sub(self.home().options.producer_id_expiration_ms.load(Ordering::Relaxed))
+    }
+}
+
+impl super::LogDirs {
+    /// Changes `producer.id.expiration.ms`. The next check applies it.
+    pub fn set_producer_id_expiration(&self, expiration_ms: Millis) {
+        self.shared.options.producer_id_expiration_ms.store(expiration_ms, Ordering::Relaxed);
     }
 }
 

@@ -317,6 +317,8 @@ impl Producers {
     pub fn expire(&mut self, before: Millis) -> usize {
         let count = self.entries.len();
         self.entries.retain(|_, state| state.transaction_start.is_some() || state.seen_ms >= before);
+        // The table of a flood of producers would otherwise keep its size.
+        self.entries.shrink_to(self.entries.len() * 2);
         count - self.entries.len()
     }
 

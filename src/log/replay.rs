@@ -115,7 +115,7 @@ fn load(
     let Replay { mut producers, undecided, now } = replay;
     log.set_undecided(undecided);
     if from < writer.end.offset {
-        producers.expire(now.saturating_sub(log.home().options.producer_id_expiration_ms));
+        producers.expire(log.producers_expire_before(now));
     }
     Ok(producers)
 }

@@ -144,6 +144,14 @@ impl Log {
         matches!(self.slot.lock().state, WriterState::Busy)
     }
 
+    /// Size of the active segment; `None` if only recovery can find it. Reads no file.
+    pub(super) fn active_bytes(&self) -> Option<u32> {
+        if let WriterState::Closed(Closed::Clean { active_position, .. }) = &self.slot.lock().state {
+            return Some(*active_position);
+        }
+        self.segments()?.last().map(|active| active.size_bytes())
+    }
+
     /// Base offset of the active segment; `None` if there is none, or if only recovery can find it. Reads no file.
     pub(super) fn active_base(&self) -> Option<i64> {
         match &self.slot.lock().state {

@@ -42,6 +42,7 @@ impl Metadata {
             cell: Arc::new(ImageCell::new()),
             session: Arc::new(session),
             counters: Arc::default(),
+            turns: Arc::default(),
             clock: options.clock.clone(),
         };
         let (upkeep_options, members) = (options.upkeep, Members::new(&options.connection)?);

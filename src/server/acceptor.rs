@@ -88,21 +88,14 @@ struct Acceptor {
 impl Acceptor {
     async fn run(self) {
         let mut last_error_line = None;
-        let ServerOptions { clock, connections_per_second, connections_burst, .. } = &self.shared.options;
         loop {
             let accepted = self.socket.accept().await;
             // Deregisters the socket from this thread's poller, because another thread will serve it.
             match accepted.and_then(|(stream, peer)| Ok((stream.into_std()?, peer))) {
                 Ok((stream, peer)) => {
                     self.hand_over(stream, peer);
-                    if self.is_protected {
-                        continue;
-                    }
-                    let (rate, now) = (f64::from(*connections_per_second), clock.elapsed());
-                    let pause =
-                        self.shared.accepted.lock().add_with_burst(1.0, rate, *connections_burst, now);
-                    if !pause.is_zero() {
-                        tokio::time::sleep(pause).await;
+                    if !self.is_protected {
+                        self.keep_to_rate().await;
                     }
                 }
                 // The client closed the connection before it was accepted.
@@ -112,6 +105,21 @@ impl Acceptor {
                     self.log_error(&error, &mut last_error_line);
                     tokio::time::sleep(REST_AFTER_ERROR).await;
                 }
+            }
+        }
+    }
+
+    /// Counts a connection, and pauses as long as `max.connection.creation.rate` requires, or until the limits change.
+    async fn keep_to_rate(&self) {
+        let ServerOptions { clock, connection_limits, connections_burst, .. } = &self.shared.options;
+        let mut limits = connection_limits.clone();
+        let rate = f64::from(limits.borrow_and_update().per_second);
+        let pause =
+            self.shared.accepted.lock().add_with_burst(1.0, rate, *connections_burst, clock.elapsed());
+        if !pause.is_zero() {
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                Ok(()) = limits.changed() => {}
             }
         }
     }

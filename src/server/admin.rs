@@ -23,6 +23,7 @@ use super::listener::{self, ServerError};
 use crate::protocol::apis;
 use crate::telemetry::exposition::Format;
 use crate::telemetry::metrics;
+use crate::types::text::printable;
 
 /// The probes of Kubernetes and similar systems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -189,7 +190,8 @@ fn lines(checks: &[Check], well: bool) -> String {
             CheckState::Warning => ('!', "warning"),
             CheckState::Failed => ('-', "failed"),
         };
-        let detail = if check.detail.is_empty() { String::new() } else { format!(": {}", check.detail) };
+        let detail =
+            if check.detail.is_empty() { String::new() } else { format!(": {}", printable(&check.detail)) };
         let _ = writeln!(text, "[{mark}]{} {word}{detail}", check.name);
     }
     text.push_str(if well { "check passed\n" } else { "check failed\n" });

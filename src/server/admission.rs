@@ -1,14 +1,15 @@
 //! Limits the number of connections, in total and per address (`max.connections`, `max.connections.per.ip`).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::budget::FromAddress;
+use crate::config::ConnectionLimits;
 use crate::telemetry::events;
 use crate::telemetry::labels::ClosedBecause;
 
@@ -31,20 +32,34 @@ struct Address {
 }
 
 /// Counts connections and enforces the limits.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Admission {
-    max: usize,
-    per_address_max: usize,
-    /// Other limits of some addresses.
-    overrides: BTreeMap<IpAddr, usize>,
+    /// The most connections, whatever `limits` allows.
+    most: usize,
+    limits: watch::Receiver<ConnectionLimits>,
     open: AtomicUsize,
     by_address: Mutex<HashMap<IpAddr, Address>>,
     none_left: Notify,
 }
 
 impl Admission {
-    pub(super) fn new(max: usize, per_address_max: usize, overrides: BTreeMap<IpAddr, usize>) -> Self {
-        Self { max, per_address_max, overrides, ..Self::default() }
+    pub(super) fn new(most: usize, limits: watch::Receiver<ConnectionLimits>) -> Self {
+        Self {
+            most,
+            limits,
+            open: AtomicUsize::new(0),
+            by_address: Mutex::default(),
+            none_left: Notify::new(),
+        }
+    }
+
+    /// The present limits for all connections, and for those from `address`.
+    fn limits(&self, address: IpAddr, is_protected: bool) -> (usize, usize) {
+        let limits = self.limits.borrow();
+        let in_all = if is_protected { self.most } else { self.most.min(limits.max) };
+        // One address may be that of many clients, but not take all.
+        let of_any = limits.per_ip_max.min(in_all - in_all / 5);
+        (in_all, limits.per_ip_overrides.get(&address).copied().unwrap_or(of_any))
     }
 
     /// Counts a new connection on the data runtime with counter `load`. The limit for all does not hold for a protected listener.
@@ -54,15 +69,15 @@ impl Admission {
         load: Arc<AtomicUsize>,
         is_protected: bool,
     ) -> Result<OpenConnection, TooMany> {
+        let (in_all, max) = self.limits(address, is_protected);
         let mut by_address = self.by_address.lock();
-        if self.open() >= self.max && !is_protected {
-            return Err(TooMany::InAll { max: self.max });
+        if self.open() >= in_all && !is_protected {
+            return Err(TooMany::InAll { max: in_all });
         }
-        let from_address = by_address.entry(address).or_default();
-        let max = self.overrides.get(&address).copied().unwrap_or(self.per_address_max);
-        if from_address.connections >= max {
+        if by_address.get(&address).map_or(0, |known| known.connections) >= max {
             return Err(TooMany::FromAddress { max });
         }
+        let from_address = by_address.entry(address).or_default();
         from_address.connections += 1;
         let receiving = from_address.receiving.clone();
         self.open.fetch_add(1, Ordering::SeqCst);
@@ -133,7 +148,9 @@ mod tests {
     #[test]
     fn both_limits_hold_until_a_connection_closes() {
         let other = IpAddr::from([127, 0, 0, 3]);
-        let admission = Arc::new(Admission::new(3, 2, [(other, 0)].into()));
+        let limits =
+            ConnectionLimits { max: 3, per_ip_max: 2, per_ip_overrides: [(other, 0)].into(), per_second: 1 };
+        let admission = Arc::new(Admission::new(100, watch::channel(limits).1));
         let load = Arc::new(AtomicUsize::new(0));
         let a = IpAddr::from([127, 0, 0, 1]);
         let b = IpAddr::from([127, 0, 0, 2]);
@@ -147,5 +164,18 @@ mod tests {
         drop((first, of_a_broker));
         let _fourth = admission.admit(a, load.clone(), false).unwrap();
         assert_eq!(load.load(Ordering::Relaxed), 3);
+    }
+
+    #[test]
+    fn changed_limit_holds_for_the_next_connection_of_a_client_but_not_of_a_broker() {
+        let limits = watch::Sender::new(ConnectionLimits::default());
+        let admission = Arc::new(Admission::new(100, limits.subscribe()));
+        let admit = |is_protected| admission.admit([127, 0, 0, 1].into(), Arc::default(), is_protected);
+        let _open = admit(false).unwrap();
+        limits.send_modify(|limits| limits.max = 1);
+        assert_eq!(admit(false).unwrap_err(), TooMany::InAll { max: 1 });
+        assert!(admit(true).is_ok());
+        limits.send_modify(|limits| limits.max = 2);
+        assert!(admit(false).is_ok());
     }
 }

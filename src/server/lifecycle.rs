@@ -16,6 +16,7 @@ use super::budget::Budget;
 use super::listener::{BoundListener, ServerError, bind, listen};
 use super::options::ServerOptions;
 use super::runtimes::DataRuntimes;
+use crate::config::ConnectionLimits;
 use crate::handlers::Service;
 use crate::sys;
 use crate::telemetry::line_limit::LineLimit;
@@ -111,6 +112,12 @@ impl Bound {
         &self.listeners
     }
 
+    /// Replaces [`ServerOptions::connection_limits`]: the dynamic configuration is known only after the registration.
+    pub fn with_connection_limits(mut self, limits: tokio::sync::watch::Receiver<ConnectionLimits>) -> Self {
+        self.options.connection_limits = limits;
+        self
+    }
+
     /// Starts to accept connections. [`Bound::serve`] must follow soon.
     pub fn listen(&self) -> Result<(), ServerError> {
         let mut listeners = self.options.listeners.iter().zip(&self.sockets);
@@ -129,11 +136,7 @@ impl Bound {
             service,
             budget: budget.clone(),
             unread: Arc::default(),
-            admission: Arc::new(Admission::new(
-                options.connections_max,
-                options.connections_per_ip_max,
-                options.connections_per_ip_overrides.clone(),
-            )),
+            admission: Arc::new(Admission::new(options.connections_max, options.connection_limits.clone())),
             close_log: LineLimit::default(),
             accepted: Mutex::default(),
             stopping: AtomicBool::new(false),

@@ -1,12 +1,12 @@
 //! The options of the server, with Kafka's names and defaults if Kafka has them.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::ServerConfig;
+use tokio::sync::watch;
 
+use crate::config::ConnectionLimits;
 use crate::security::oauth::TokenVerifier;
 use crate::security::principal::MappingRules;
 use crate::security::tls::Tls;
@@ -73,12 +73,10 @@ pub struct ServerOptions {
     pub unread_timeout: Duration,
     /// Memory limit for unread answers: see `unread_timeout`.
     pub unread_bytes_max: usize,
+    /// The most connections that the process has files for, whatever `max.connections` is.
     pub connections_max: usize,
-    pub connections_per_ip_max: usize,
-    /// `max.connections.per.ip.overrides`.
-    pub connections_per_ip_overrides: BTreeMap<IpAddr, usize>,
-    /// `max.connection.creation.rate`: accepted connections per second.
-    pub connections_per_second: u32,
+    /// The configured limits, which can change while the server runs.
+    pub connection_limits: watch::Receiver<ConnectionLimits>,
     /// The time whose connections may be accepted at once.
     pub connections_burst: Duration,
     /// `socket.listen.backlog.size`.
@@ -101,9 +99,7 @@ impl ServerOptions {
             unread_timeout: Duration::from_secs(300),
             unread_bytes_max: 256 << 20,
             connections_max: 20_000,
-            connections_per_ip_max: 10_000,
-            connections_per_ip_overrides: BTreeMap::new(),
-            connections_per_second: u32::MAX,
+            connection_limits: watch::channel(ConnectionLimits::default()).1,
             connections_burst: Duration::from_secs(11),
             backlog: 1024,
             clock: Clock::system(),

@@ -1,6 +1,6 @@
 //! The log: structured lines on stderr, in one of three formats. The level can be changed at runtime.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
@@ -15,6 +15,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
+
+use crate::types::text::{needs_escape, printable, printable_json};
 
 /// The format of a line (`log.format`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -95,8 +97,8 @@ fn parse_level(level: &str) -> Result<EnvFilter, LoggingError> {
         .map_err(|error| LoggingError::Level { level: level.to_owned(), reason: error.to_string() })
 }
 
-/// The fields of the pretty format, without control characters: data of clients can neither forge a line nor control a terminal (rule
-/// X13). Messages are texts of ketcd, and some have several lines.
+/// The message and fields of the pretty format, without control characters: data of clients can neither forge a line nor control a terminal (rule
+/// X13).
 struct PrettyFields;
 
 impl<'writer> FormatFields<'writer> for PrettyFields {
@@ -111,36 +113,8 @@ struct EscapingVisitor<'a>(DefaultVisitor<'a>);
 
 impl Visit for EscapingVisitor<'_> {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        if field.name() == "message" {
-            self.0.record_debug(field, value);
-        } else {
-            self.0.record_debug(field, &Escaped(value));
-        }
+        self.0.record_debug(field, &format_args!("{}", printable(&format!("{value:?}"))));
     }
-}
-
-/// Prints a value with escape sequences instead of control characters.
-struct Escaped<'a>(&'a dyn fmt::Debug);
-
-impl fmt::Debug for Escaped<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(EscapingWriter(f), "{:?}", self.0)
-    }
-}
-
-struct EscapingWriter<'a, 'b>(&'a mut fmt::Formatter<'b>);
-
-impl fmt::Write for EscapingWriter<'_, '_> {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        write_printable(text, self.0)
-    }
-}
-
-/// Writes `text` with escape sequences instead of control characters, which could change what a terminal shows.
-pub fn write_printable(text: &str, out: &mut impl fmt::Write) -> fmt::Result {
-    text.chars().try_for_each(|c| {
-        if c.is_control() { write!(out, "{}", c.escape_debug()) } else { out.write_char(c) }
-    })
 }
 
 /// The two machine-readable formats.
@@ -176,7 +150,9 @@ where
         ];
         let fields = head.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(fields);
         match self {
-            Self::Json => writeln!(writer, "{}", Value::Object(fields.collect())),
+            Self::Json => {
+                writeln!(writer, "{}", printable_json(&Value::Object(fields.collect()).to_string()))
+            }
             Self::Logfmt => {
                 for (index, (key, value)) in fields.enumerate() {
                     let space = if index == 0 { "" } else { " " };
@@ -193,11 +169,11 @@ fn logfmt_value(value: &Value) -> String {
     match value {
         Value::String(text)
             if !text.is_empty()
-                && text.chars().all(|c| !c.is_whitespace() && !c.is_control() && c != '"' && c != '=') =>
+                && text.chars().all(|c| !c.is_whitespace() && !needs_escape(c) && c != '"' && c != '=') =>
         {
             text.clone()
         }
-        other => other.to_string(),
+        other => printable_json(&other.to_string()).into_owned(),
     }
 }
 
@@ -264,10 +240,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pretty_message_may_have_several_lines() {
-        assert!(
-            logged(LogFormat::Pretty, || tracing::info!("ready\n  at {}", 1)).ends_with("ready\n  at 1\n")
-        );
+    fn no_format_has_control_characters_of_a_message_or_a_field() {
+        let odd = "x\nforged\u{1b}[2J\u{9b}\u{202e}";
+        for format in [LogFormat::Pretty, LogFormat::Logfmt, LogFormat::Json] {
+            let line =
+                logged(format, || tracing::info!(name = %odd, reversed = "\u{202e}", "cannot read {odd}"));
+            assert!(!line.strip_suffix('\n').unwrap().contains(needs_escape), "{line:?}");
+            assert!(line.contains(r"cannot read x\nforged"), "{line}");
+        }
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! A limit for memory that grows while data arrives, shared by all connections and decompressors.
+//! How the memory limit of the process is divided ([`Share`]), and a limit for memory that grows while data arrives, shared by all
+//! connections and decompressors ([`MemoryBudget`]).
 //!
 //! The announced size of a frame may be wrong, and the size of decompressed records is unknown, so memory is taken in steps, when it
 //! is needed. Steps alone could deadlock: many holders with partial data fill the budget and none can finish. Therefore a budget has
@@ -21,6 +22,35 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+
+/// The users of large buffers. Each has a fixed share of the memory limit, so that none can make another wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Share {
+    /// The frames of all connections, unless `queued.max.request.bytes` is set.
+    Requests,
+    /// Decompressed records.
+    Decompression,
+    /// The maps of keys and the write buffers of all cleaner threads.
+    Cleaner,
+    /// One decoded request. Handlers make a few copies of it.
+    DecodedRequest,
+    /// The responses that the fetchers of a follower get from one leader.
+    ReplicaFetches,
+    FetchSessions,
+    ShareSessions,
+}
+
+impl Share {
+    /// Its bytes in a process that may use `limit_bytes`.
+    pub const fn of(self, limit_bytes: usize) -> usize {
+        limit_bytes
+            / match self {
+                Self::Requests => 4,
+                Self::Decompression | Self::Cleaner => 8,
+                Self::DecodedRequest | Self::ReplicaFetches | Self::FetchSessions | Self::ShareSessions => 32,
+            }
+    }
+}
 
 /// A memory limit for many holders.
 #[derive(Debug)]

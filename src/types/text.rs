@@ -1,4 +1,4 @@
-//! Texts of clients in log lines and in the audit trail.
+//! Texts of clients and files on terminals, in log lines and in the audit trail.
 
 use std::borrow::Cow;
 
@@ -11,9 +11,65 @@ pub fn shortened(text: &str, chars_max: usize) -> Cow<'_, str> {
     }
 }
 
+/// Whether a character can control a terminal, end a line, or reverse the direction of the text after it.
+pub fn needs_escape(letter: char) -> bool {
+    letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+fn escaped(text: &str, escape: impl Fn(char) -> Option<String>) -> Cow<'_, str> {
+    if !text.contains(needs_escape) {
+        return Cow::Borrowed(text);
+    }
+    let mut all = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match Some(letter).filter(|letter| needs_escape(*letter)).and_then(&escape) {
+            Some(sequence) => all.push_str(&sequence),
+            None => all.push(letter),
+        }
+    }
+    Cow::Owned(all)
+}
+
+/// `text` for one line of a terminal or a log, with sequences such as `\n` and `\u{1b}` for the characters that need them (rule X13).
+pub fn printable(text: &str) -> Cow<'_, str> {
+    escaped(text, |letter| Some(letter.escape_debug().to_string()))
+}
+
+/// As [`printable`], with `\xHH` for bytes that are not UTF-8.
+pub fn printable_bytes(bytes: &[u8]) -> String {
+    let chunk = |chunk: std::str::Utf8Chunk<'_>| {
+        format!("{}{}", printable(chunk.valid()), chunk.invalid().escape_ascii())
+    };
+    bytes.utf8_chunks().map(chunk).collect()
+}
+
+/// The same JSON, in which strings also have escapes where JSON does not require them: some terminals take U+009B for `ESC [`.
+pub fn printable_json(json: &str) -> Cow<'_, str> {
+    // Characters below the blank are escaped in strings already, and are the layout between them.
+    escaped(json, |letter| (letter > ' ').then(|| format!("\\u{:04x}", u32::from(letter))))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const ODD: &str = "ä\u{1b}[2J\n\t\u{7f}\u{9b}\u{202e}\u{2028}";
+
+    #[test]
+    fn characters_that_control_a_terminal_are_escaped() {
+        assert_eq!(printable(ODD), r"ä\u{1b}[2J\n\t\u{7f}\u{9b}\u{202e}\u{2028}");
+        assert_eq!(printable("注文 \"a\\b\""), "注文 \"a\\b\"");
+        assert_eq!(printable_bytes(b"\xc3\xa4\x9b\r"), r"ä\x9b\r");
+    }
+
+    #[test]
+    fn printable_json_has_the_same_value() {
+        let value = serde_json::json!({ ODD: [ODD, "\\\u{9b}"] });
+        let json = serde_json::to_string_pretty(&value).unwrap();
+        let printed = printable_json(&json);
+        assert!(!printed.replace('\n', "").contains(needs_escape), "{printed:?}");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&printed).unwrap(), value);
+    }
 
     #[test]
     fn long_text_is_cut_between_characters() {

@@ -7,8 +7,10 @@ use harness::client::{
 };
 use harness::eventually;
 use ketcd::protocol::peer::Peer;
+use ketcd::protocol::records::{BatchBuilder, NewRecord};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::broker::configs::{BROKER, TOPIC, alter};
+use crate::broker::configs::{BROKER, DELETE, TOPIC, alter};
 use crate::broker::fixture::{OwnBroker, peer, topic};
 
 const SET: i8 = 0;
@@ -104,5 +106,77 @@ async fn segments_roll_and_are_deleted_after_change_of_size_and_retention() {
     emptied.await;
     set(&mut peer, &topic, "retention.ms", "600000").await;
     assert_eq!(produce_values(&mut peer, &topic, 0, &["after"]).await, 22);
+    broker.stop().await;
+}
+
+/// Whether a new connection gets an answer to ApiVersions.
+async fn is_admitted(address: &str) -> bool {
+    let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
+    socket.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0]).await.is_ok()
+        && socket.read_i32().await.is_ok()
+}
+
+#[tokio::test]
+async fn limits_of_connections_apply_to_the_next_connection() {
+    let data = harness::directory();
+    // The rate then allows one connection in ten minutes.
+    let broker = OwnBroker::start(data.path(), &["dev.ephemeral=true", "quota.window.num=600"]).await;
+    let mut peer = connect(&broker.address).await;
+    for (name, key, value) in [
+        ("", "max.connections", "1"),
+        ("0", "max.connections.per.ip", "1"),
+        ("", "max.connections.per.ip.overrides", "127.0.0.1:1"),
+    ] {
+        assert_eq!(alter(&mut peer, BROKER, name, key, SET, Some(value)).await, 0, "{key}");
+        assert!(!is_admitted(&broker.address).await, "{key}");
+        assert_eq!(alter(&mut peer, BROKER, name, key, DELETE, None).await, 0, "{key}");
+        assert!(is_admitted(&broker.address).await, "{key}");
+    }
+    let rate = "max.connection.creation.rate";
+    assert_eq!(alter(&mut peer, BROKER, "", rate, SET, Some("0")).await, 0);
+    assert!(is_admitted(&broker.address).await);
+    let mut next = Box::pin(is_admitted(&broker.address));
+    assert!(tokio::time::timeout(std::time::Duration::from_millis(200), &mut next).await.is_err());
+    assert_eq!(alter(&mut peer, BROKER, "", rate, DELETE, None).await, 0);
+    assert!(harness::in_time(next).await);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn limits_of_connections_that_lock_out_all_clients_or_cannot_be_read_are_refused() {
+    let data = harness::directory();
+    let broker = OwnBroker::start(data.path(), &["dev.ephemeral=true"]).await;
+    let mut peer = connect(&broker.address).await;
+    for (key, value) in [
+        ("max.connections", "0"),
+        ("max.connections.per.ip", "0"),
+        ("max.connections.per.ip.overrides", "127.0.0.1"),
+    ] {
+        assert_ne!(alter(&mut peer, BROKER, "", key, SET, Some(value)).await, 0, "{key}");
+    }
+    assert!(is_admitted(&broker.address).await);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn producers_expire_after_the_changed_time_at_the_configured_interval() {
+    let data = harness::directory();
+    let keys = ["dev.ephemeral=true", "producer.id.expiration.check.interval.ms=100"];
+    let broker = OwnBroker::start(data.path(), &keys).await;
+    let mut peer = connect(&broker.address).await;
+    let topic = topic(&mut peer, "effect").await.name;
+    let replica = broker.node().broker().replica(&topic, 0).unwrap();
+    assert_eq!(alter(&mut peer, BROKER, "", "producer.id.expiration.ms", SET, Some("1")).await, 0);
+    // Two in turn: the first check after a start does not wait for the interval.
+    for producer in [7, 8] {
+        let mut builder = BatchBuilder::new().producer(producer, 0, 0);
+        builder.push(NewRecord { timestamp: now_ms(), key: None, value: Some(b"x"), headers: &[] }).unwrap();
+        assert_eq!(produce(&mut peer, &topic, 0, builder.build()).await.error_code, 0);
+        eventually("the producer has expired", async || {
+            let producers = replica.log().producers().await.unwrap();
+            if producers.is_empty() { Ok(()) } else { Err(format!("{producers:?}")) }
+        })
+        .await;
+    }
     broker.stop().await;
 }

@@ -32,6 +32,7 @@ mod metadata;
 mod nearby;
 mod oauth;
 mod outage;
+mod parallel;
 mod problems;
 mod produce;
 mod producers;

@@ -1,13 +1,15 @@
 //! Problems of a broker, which Kafka clients can read as an entry of its configuration.
 
-use harness::client::{connect, now_ms, produce, produce_values, text};
+use harness::client::{connect, now_ms, produce_values, text};
 use harness::eventually;
 use ketcd::broker::problems::CONFIG_ENTRY;
 use ketcd::config::CleanerConfig;
+use ketcd::protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use ketcd::protocol::peer::Peer;
 use ketcd::protocol::peer::messages::DescribeConfigsRequest;
 use ketcd::protocol::peer::messages::describe_configs_request::DescribeConfigsResource;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
+use ketcd::types::LeaderEpoch;
 
 use crate::broker::configs::BROKER;
 use crate::broker::fixture::{OwnBroker, topic, topic_with};
@@ -62,17 +64,20 @@ async fn compacted_topics_are_listed_while_they_are_not_compacted() {
     let configs = [("cleanup.policy", "compact"), ("segment.bytes", "1048576")];
     let compacted = topic_with(&mut peer, "compacted", 1, &configs).await;
     until(&mut peer, &[("not_compacted", 1)]).await;
-    // Too little memory for a batch with two keys.
-    let cleaner = CleanerConfig { dedupe_buffer_bytes: 1, backoff_ms: 1, ..CleanerConfig::default() };
+    let cleaner = CleanerConfig { backoff_ms: 1, ..CleanerConfig::default() };
     broker.node().broker().log_dirs().configure_cleaner(cleaner);
     until(&mut peer, &[]).await;
-    let value = vec![b'x'; 500_000];
-    let mut two_keys = BatchBuilder::new();
-    for key in [b"a", b"b"] {
-        let record = NewRecord { timestamp: now_ms(), key: Some(key), value: Some(&value), headers: &[] };
-        two_keys.push(record).unwrap();
-    }
-    assert_eq!(produce(&mut peer, &compacted.name, 0, two_keys.build()).await.error_code, 0);
+    let value = vec![b'x'; 1_000_000];
+    let mut builder = BatchBuilder::new().base_offset(0).leader_epoch(0);
+    builder
+        .push(NewRecord { timestamp: now_ms(), key: Some(b"a"), value: Some(&value), headers: &[] })
+        .unwrap();
+    // The batch claims to be compressed with gzip, so the cleaner cannot read it. A leader would refuse it.
+    let batch = builder.build();
+    let mut header = BatchHeader { attributes: 1, ..BatchHeader::parse(&batch).unwrap() };
+    let unreadable = header.write(&batch[BATCH_HEADER_BYTES..]);
+    let replica = broker.node().broker().replica(&compacted.name, 0).unwrap();
+    replica.log().append_as_follower(unreadable.into(), LeaderEpoch(0)).await.unwrap();
     // The next segment begins.
     produce_values(&mut peer, &compacted.name, 0, &[&"x".repeat(100_000)]).await;
     until(&mut peer, &[("not_compacted", 1)]).await;

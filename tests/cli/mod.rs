@@ -7,6 +7,7 @@ mod commands;
 mod configuration;
 mod daily;
 mod errors;
+mod escapes;
 mod files;
 mod groups;
 mod habits;

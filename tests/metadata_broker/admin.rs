@@ -20,7 +20,7 @@ crate::on_every_server!(
     topic_too_large_for_one_txn_is_refused,
     twenty_writers_create_topics_at_once,
     twenty_concurrent_creations_of_one_name_create_one_topic,
-    twenty_concurrent_changes_of_one_configuration_are_all_kept,
+    concurrent_changes_of_one_configuration_through_two_brokers_are_all_kept,
     restarted_broker_sends_ballots_for_all_its_partitions,
     ballot_with_false_condition_is_rejected_without_the_others,
     configuration_of_missing_topic_is_refused,
@@ -138,7 +138,7 @@ async fn twenty_concurrent_creations_of_one_name_create_one_topic(server: &mut S
     assert_eq!(made, [broker.metadata.image().topic("t").unwrap().id]);
 }
 
-async fn twenty_concurrent_changes_of_one_configuration_are_all_kept(server: &mut Server) {
+async fn concurrent_changes_of_one_configuration_through_two_brokers_are_all_kept(server: &mut Server) {
     let first = Broker::start(&server.endpoint(), 1).await;
     let second = Broker::start(&server.endpoint(), 2).await;
     first.metadata.create_topic(new_topic("t", 1)).await.unwrap();
@@ -146,7 +146,7 @@ async fn twenty_concurrent_changes_of_one_configuration_are_all_kept(server: &mu
     // An unknown field of a later version must survive all rewrites.
     let key = "/ketcd/test/config/topics/t";
     server.client().await.put(key, r#"{"v":1,"entries":{},"later":7}"#, None).await.unwrap();
-    let writers = (0..20).map(|writer| {
+    let writers = (0..300).map(|writer| {
         let metadata = if writer % 2 == 0 { first.metadata.clone() } else { second.metadata.clone() };
         let entity = entity.clone();
         tokio::spawn(async move {
@@ -163,8 +163,8 @@ async fn twenty_concurrent_changes_of_one_configuration_are_all_kept(server: &mu
     }
     let stored = server.client().await.get(key, None).await.unwrap();
     let value: serde_json::Value = serde_json::from_slice(stored.kvs()[0].value()).unwrap();
-    assert_eq!((value["entries"].as_object().unwrap().len(), &value["later"]), (20, &serde_json::json!(7)));
-    first.sees("all entries", |image| image.config(&entity).is_some_and(|config| config.len() == 20)).await;
+    assert_eq!((value["entries"].as_object().unwrap().len(), &value["later"]), (300, &serde_json::json!(7)));
+    first.sees("all entries", |image| image.config(&entity).is_some_and(|config| config.len() == 300)).await;
 }
 
 /// The ballot of a broker for a partition that its previous registration led.

@@ -210,7 +210,9 @@ fn client_that_reads_nothing_is_closed_after_timeout() {
 
 #[test]
 fn connections_are_limited_per_address() {
-    let running = start(ServerOptions { connections_per_ip_max: 2, ..options() });
+    let limits = ketcd::config::ConnectionLimits { per_ip_max: 2, ..Default::default() };
+    let running =
+        start(ServerOptions { connection_limits: tokio::sync::watch::channel(limits).1, ..options() });
     let mut first = running.connect();
     let mut second = running.connect();
     for client in [&mut first, &mut second] {

@@ -86,16 +86,16 @@ pub async fn run(args: ExportArgs) -> Outcome {
         }
     }
     for one in &snapshot.differences {
-        eprintln!("{}: {}", one.what, one.why);
+        message!("{}: {}", one.what, one.why);
     }
     let voters: Vec<i32> = brokers.union(&done).copied().collect();
     let paths: Vec<(i32, &Path)> =
         directories.iter().map(|directory| (directory.meta.node_id, directory.path())).collect();
-    eprintln!(
-        "{} can be served by Apache Kafka now. The server.properties of each broker needs:\n{}",
+    message!(
+        "{} can be served by Apache Kafka now. The server.properties of each broker needs:",
         count(metadata.image().topics.len(), "topic"),
-        properties(&voters, &paths)
     );
+    crate::cli::output::messages(&Screen::lines(&properties(&voters, &paths)));
     Ok(())
 }
 

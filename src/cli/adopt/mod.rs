@@ -71,7 +71,8 @@ pub async fn run(args: AdoptArgs) -> Outcome {
     let plan = Plan::new(original, &args.data, args.part)?;
     plan.print(args.output)?;
     if !args.yes {
-        eprintln!("\nNothing was written. Add --yes to do this.");
+        message!("");
+        message!("Nothing was written. Add --yes to do this.");
         return Ok(());
     }
     let _lock = take_new_directory(&args.directories, &args.data)?;
@@ -83,7 +84,8 @@ pub async fn run(args: AdoptArgs) -> Outcome {
             } else {
                 format!("Start it: {}", plan.start_command())
             };
-            eprintln!("\nDone{copied}. The old directories are unchanged. {next}");
+            message!("");
+            message!("Done{copied}. The old directories are unchanged. {next}");
             Ok(())
         }
         Err(error) => Err(match empty(&args.data, &[]) {

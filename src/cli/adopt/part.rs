@@ -88,25 +88,27 @@ pub async fn join(args: &AdoptArgs) -> Outcome {
     let differences = adoption::adopt(&mut metadata, &logs, &brokers);
     let image = metadata.image();
     let partitions = image.topics.values().map(|topic| topic.partitions.len()).sum();
-    eprintln!(
+    message!(
         "cluster {}: {} with {} on brokers {}",
         newest.cluster_id,
         count(image.topics.len(), "topic"),
         count(partitions, "partition"),
         list(brokers.keys().collect::<Vec<_>>()),
     );
-    differences.iter().for_each(|one| eprintln!("  {}: {}", one.what, one.why));
+    differences.iter().for_each(|one| message!("  {}: {}", one.what, one.why));
     if !args.yes {
-        eprintln!("\nNothing was written. Add --yes to do this.");
+        message!("");
+        message!("Nothing was written. Add --yes to do this.");
         return Ok(());
     }
     let _lock = take_new_directory(&args.directories, &args.data)?;
     store(&metadata, args).await?;
     let data = args.data.display();
-    eprintln!(
-        "\nDone. Copy the metadata to your etcd: ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME\n\
-         Then start each broker on its new directory, with that etcd and cluster.name."
+    message!("");
+    message!(
+        "Done. Copy the metadata to your etcd: ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME"
     );
+    message!("Then start each broker on its new directory, with that etcd and cluster.name.");
     Ok(())
 }
 

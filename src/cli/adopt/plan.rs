@@ -192,30 +192,33 @@ impl Plan {
         output.print(&summary, |_| self.text(&summary))
     }
 
-    fn text(&self, summary: &Summary) -> String {
-        let mut text = format!("{} cluster {}\n", summary.from, summary.cluster_id);
+    fn text(&self, summary: &Summary) -> Screen {
+        let mut text = Screen::line(format!("{} cluster {}", summary.from, summary.cluster_id));
         for broker in &summary.brokers {
             let stop = if broker.was_stopped_cleanly { "stopped cleanly" } else { "was killed" };
             let (id, logs) = (broker.id, count(broker.logs, "log"));
-            text += &format!("  broker {id}: {logs} in {}; {stop}\n", broker.directories.join(", "));
+            text.push(format!("  broker {id}: {logs} in {}; {stop}", broker.directories.join(", ")));
         }
         let size = bytes(summary.size_bytes);
-        text += &format!(
-            "\nComes over to {}\n  {} with {}, {size}, {}\n  {}, {}, {}, {}\n",
-            self.data.display(),
+        text = text.and("").and(format!("Comes over to {}", self.data.display()));
+        text.push(format!(
+            "  {} with {}, {size}, {}",
             count(summary.topics, "topic"),
             count(summary.partitions, "partition"),
             if self.is_shared { "shared with the old files" } else { "copied" },
+        ));
+        text.push(format!(
+            "  {}, {}, {}, {}",
             count(summary.configurations, "configuration"),
             count(summary.users, "user"),
             count(summary.access_rules, "access rule"),
             count(summary.quotas, "quota"),
-        );
+        ));
         if !summary.differences.is_empty() {
-            text += "\nDiffers\n";
+            text = text.and("").and("Differs");
         }
         for Difference { what, why } in &summary.differences {
-            text += &format!("  {what}: {why}\n");
+            text.push(format!("  {what}: {why}"));
         }
         text
     }

@@ -93,7 +93,7 @@ pub async fn run(args: DrainArgs) -> Outcome {
         // The first version of ketcd has no such list.
         drained.needed_logs = needed_from(&deleted(&mut cluster).await.unwrap_or_default(), broker);
     }
-    args.common.output.print(&drained, |_| sentence(&drained, replicas))?;
+    args.common.output.print(&drained, |_| Screen::line(sentence(&drained, replicas)))?;
     ended
 }
 
@@ -130,19 +130,19 @@ pub(super) fn replicas_on(metadata: &MetadataResponse, broker: i32) -> usize {
 fn sentence(drained: &Drained, replicas: bool) -> String {
     let Drained { broker, draining, leaders, replicas: held, .. } = drained;
     if let Some(logs) = &drained.needed_logs {
-        return format!("broker {broker} has no replicas, but keep its disks: it may have {logs}\n");
+        return format!("broker {broker} has no replicas, but keep its disks: it may have {logs}");
     }
     match (draining, leaders) {
         (false, leaders) => {
-            format!("broker {broker} takes leaderships again; it leads {}\n", count(*leaders, "partition"))
+            format!("broker {broker} takes leaderships again; it leads {}", count(*leaders, "partition"))
         }
-        (true, _) if replicas && *held == 0 => format!("broker {broker} is empty: it can be removed\n"),
+        (true, _) if replicas && *held == 0 => format!("broker {broker} is empty: it can be removed"),
         (true, _) if replicas => {
-            format!("broker {broker} is being emptied; it has {}\n", count(*held, "replica"))
+            format!("broker {broker} is being emptied; it has {}", count(*held, "replica"))
         }
-        (true, 0) => format!("broker {broker} is drained: it leads nothing\n"),
+        (true, 0) => format!("broker {broker} is drained: it leads nothing"),
         (true, leaders) => format!(
-            "broker {broker} is draining; it leads {} that no other broker can lead now\n",
+            "broker {broker} is draining; it leads {} that no other broker can lead now",
             count(*leaders, "partition")
         ),
     }

@@ -89,10 +89,10 @@ pub async fn run(args: ElectArgs) -> Outcome {
     args.common.output.print(&elections, |format| {
         let elected: Vec<&Election> = elections.iter().filter(|one| one.elected).collect();
         if format != Format::Plain {
-            eprintln!("{} elected", count(elected.len(), "leader"));
+            message!("{} elected", count(elected.len(), "leader"));
         }
         if elected.is_empty() {
-            return String::new();
+            return Screen::default();
         }
         let table = Table::new(&["TOPIC", "PARTITION", "LEADER"]);
         table.rows(elected, |one| json!([one.topic, one.partition, one.leader])).render(format)

@@ -55,7 +55,7 @@ pub async fn run(args: FeaturesArgs) -> Outcome {
         set(&mut cluster, &now, &args).await?;
         let verb = if args.dry_run { "can go to" } else { "is at" };
         for (name, level) in &args.levels {
-            eprintln!("{name} {verb} level {level}");
+            message!("{name} {verb} level {level}");
         }
         now = features(&mut cluster).await?;
     }

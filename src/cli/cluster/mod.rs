@@ -120,7 +120,7 @@ pub async fn run(args: ClusterArgs) -> Outcome {
     let report = state(&mut Cluster::connect(&args.common.connect).await?).await?;
     args.common.output.print(&report, |format| match format {
         Format::Plain => brokers_table(&report).render(format),
-        _ => health(&report) + &brokers_table(&report).render(format),
+        _ => health(&report) + brokers_table(&report).render(format),
     })
 }
 
@@ -312,10 +312,10 @@ fn sentence(report: &Report) -> String {
 }
 
 /// The summary, every problem and every warning.
-fn health(report: &Report) -> String {
-    let problems = report.problems.iter().map(|problem| format!("  ! {problem}\n"));
-    let warnings = report.warnings.iter().map(|warning| format!("  warning: {warning}\n"));
-    sentence(report) + "\n" + &problems.chain(warnings).collect::<String>()
+fn health(report: &Report) -> Screen {
+    let problems = report.problems.iter().map(|problem| format!("  ! {problem}"));
+    let warnings = report.warnings.iter().map(|warning| format!("  warning: {warning}"));
+    Screen::line(sentence(report)) + problems.chain(warnings).collect()
 }
 
 fn brokers_table(report: &Report) -> Table {
@@ -376,7 +376,7 @@ mod tests {
         let disks = BTreeMap::from([(0, vec![Disk { size_bytes: 1_258_291, ..Disk::default() }])]);
         let report = report(Seen { disks, ..seen(metadata(0, &[0])) });
         assert_eq!(
-            health(&report) + &brokers_table(&report).render(Format::Table),
+            health(&report) + brokers_table(&report).render(Format::Table),
             "\
 cluster dev-7f3a  healthy  1 broker  1 topic  1 partition  0 under-replicated
 ID  ADDRESS         RACK  LEADERS  DISK     STATE

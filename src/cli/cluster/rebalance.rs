@@ -39,8 +39,8 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
         return args.common.output.print(&before, |format| {
             let table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO"]);
             let table = table.rows(&before.moves, |it| json!([it.topic, it.partition, it.from, it.to]));
-            let table = if before.moves.is_empty() { String::new() } else { table.render(format) };
-            sentence(&before, args.dry_run) + &table
+            let table = if before.moves.is_empty() { Screen::default() } else { table.render(format) };
+            Screen::line(sentence(&before, args.dry_run)) + table
         });
     };
     let mut progress = Progress::default();
@@ -56,7 +56,7 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
     });
     args.common
         .output
-        .print(&done.await?, |_| "every broker has its share of replicas and leaders\n".to_owned())
+        .print(&done.await?, |_| Screen::line("every broker has its share of replicas and leaders"))
 }
 
 /// The planned moves, as reported by any broker.
@@ -83,7 +83,7 @@ async fn asked(cluster: &mut Cluster, id: i32) -> Outcome<Outlook> {
 fn sentence(outlook: &Outlook, dry_run: bool) -> String {
     let Outlook { partitions, copies, leaders, .. } = outlook;
     if *partitions == 0 && *leaders == 0 {
-        return "every broker has its share already\n".to_owned();
+        return "every broker has its share already".to_owned();
     }
     let (would, verb) = if dry_run { ("would be ", "would get") } else { ("are ", "get") };
     let mut sentence =
@@ -92,8 +92,8 @@ fn sentence(outlook: &Outlook, dry_run: bool) -> String {
         sentence += &format!(", {} {verb} another preferred leader", count(*leaders, "partition"));
     }
     match partitions.saturating_sub(outlook.moves.len()) {
-        0 => sentence + "\n",
-        more => sentence + &format!("; not listed: {more}\n"),
+        0 => sentence,
+        more => sentence + &format!("; not listed: {more}"),
     }
 }
 
@@ -107,10 +107,10 @@ mod tests {
             let outlook = Outlook { partitions, copies, leaders, ..Outlook::default() };
             sentence(&outlook, dry_run)
         };
-        assert_eq!(printed(0, 0, 0, true), "every broker has its share already\n");
+        assert_eq!(printed(0, 0, 0, true), "every broker has its share already");
         assert_eq!(
             printed(1, 2, 3, true),
-            "2 replicas of 1 partition would be copied, 3 partitions would get another preferred leader; not listed: 1\n"
+            "2 replicas of 1 partition would be copied, 3 partitions would get another preferred leader; not listed: 1"
         );
     }
 }

@@ -45,6 +45,6 @@ pub async fn run(args: UnregisterArgs) -> Outcome {
     let answer = cluster.ask(&request).await?;
     let what = format_args!("broker {} was not unregistered", args.broker);
     cluster.check(what, answer.error_code, &answer.error_message)?;
-    eprintln!("broker {} is forgotten", args.broker);
+    message!("broker {} is forgotten", args.broker);
     Ok(())
 }

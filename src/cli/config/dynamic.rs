@@ -103,7 +103,7 @@ pub async fn set(args: SetArgs) -> Outcome {
     let changes = args.configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
     Cluster::connect(&args.connect).await?.alter_configs(&resource, changes).await?;
     let keys: Vec<&str> = args.configs.iter().map(|(key, _)| key.as_str()).collect();
-    output::text(&format!("{resource}: set {}\n", keys.join(", ")))
+    output::line(format!("{resource}: set {}", keys.join(", ")))
 }
 
 /// Runs `ketcd config unset`.
@@ -111,5 +111,5 @@ pub async fn unset(args: UnsetArgs) -> Outcome {
     let resource = args.resource.resource();
     let changes = args.keys.iter().map(|key| (key.as_str(), None));
     Cluster::connect(&args.connect).await?.alter_configs(&resource, changes).await?;
-    output::text(&format!("{resource}: unset {}\n", args.keys.join(", ")))
+    output::line(format!("{resource}: unset {}", args.keys.join(", ")))
 }

@@ -135,8 +135,7 @@ pub struct ConvertArgs {
 
 /// Prints every configuration error on stderr; the returned error prints nothing more.
 pub fn refuse(errors: &ConfigErrors) -> CliError {
-    use std::io::Write as _;
-    let _ = writeln!(std::io::stderr(), "{errors}");
+    output::messages(&Screen::lines(&errors.to_string()));
     CliError::silent(Exit::Config)
 }
 
@@ -263,7 +262,7 @@ fn shown(key: &Key, text: &str) -> String {
 }
 
 impl Explained {
-    fn screen(&self, key: &Key, settings: &Settings) -> String {
+    fn screen(&self, key: &Key, settings: &Settings) -> Screen {
         let default = match key.default {
             Some("") => "empty".to_owned(),
             Some(default) => default.to_owned(),
@@ -276,7 +275,8 @@ impl Explained {
         if let Some(value) = &self.value {
             text.push_str(&format!("   now {value} ({})", self.origin));
         }
-        text.push_str(&format!("\n  {}", key.doc));
+        let mut screen = Screen::line(text);
+        let mut text = format!("  {}", key.doc);
         match self.synonym {
             Some(synonym) if key.update == Update::Topic => {
                 text.push_str(&format!(" Broker synonym: {synonym}."))
@@ -284,10 +284,11 @@ impl Explained {
             Some(synonym) => text.push_str(&format!(" Topic synonym: {synonym}.")),
             None => {}
         }
+        screen.push(text);
         if key.check != config::key::Check::Any {
-            text.push_str(&format!("\n  Must be {}.", key.check));
+            screen.push(format!("  Must be {}.", key.check));
         }
-        text.push_str(&format!("\n  Change at run time: {}.", change(key.update).1));
+        let mut text = format!("  Change at run time: {}.", change(key.update).1);
         let see: Vec<String> = self
             .see
             .iter()
@@ -299,13 +300,12 @@ impl Explained {
         if !see.is_empty() {
             text.push_str(&format!(" See also: {}", see.join(", ")));
         }
+        screen.push(text);
         match key.tier {
-            Tier::NoEffect(reason) => text.push_str(&format!("\n  No effect: {reason}.")),
-            Tier::Refused(hint) => text.push_str(&format!("\n  Refused unless it has its default: {hint}.")),
-            Tier::Effective => {}
+            Tier::NoEffect(reason) => screen.and(format!("  No effect: {reason}.")),
+            Tier::Refused(hint) => screen.and(format!("  Refused unless it has its default: {hint}.")),
+            Tier::Effective => screen,
         }
-        text.push('\n');
-        text
     }
 }
 
@@ -341,14 +341,14 @@ async fn check(args: CheckArgs) -> Outcome {
     if !valid {
         return Err(refuse(&ConfigErrors { problems }));
     }
-    let mut text = String::new();
+    let mut text = Screen::default();
     for warning in of(Severity::Warning) {
-        text.push_str(&format!("{warning}\n"));
+        text += Screen::lines(&warning.to_string());
     }
     for (reason, keys) in &without_effect {
-        text.push_str(&format!("no effect: {} ({reason})\n", keys.join(", ")));
+        text.push(format!("no effect: {} ({reason})", keys.join(", ")));
     }
-    text.push_str(&format!("{}: a broker would start with it\n", args.file.display()));
+    text.push(format!("{}: a broker would start with it", args.file.display()));
     output::text(&text)
 }
 
@@ -396,5 +396,5 @@ async fn convert(args: ConvertArgs) -> Outcome {
     if problems.iter().any(|problem| problem.severity == Severity::Error) {
         return Err(refuse(&ConfigErrors { problems }));
     }
-    output::text(&toml)
+    output::file(&toml)
 }

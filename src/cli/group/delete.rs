@@ -69,8 +69,8 @@ fn line(row: &Deleted) -> String {
     let verb = if row.deleted { "deleted" } else { "would delete" };
     let offsets = count(row.offsets, "offset");
     match &row.topic {
-        Some(topic) => format!("{verb} {offsets} of {} in {topic}\n", row.group),
-        None => format!("{verb} {} with {offsets}\n", row.group),
+        Some(topic) => format!("{verb} {offsets} of {} in {topic}", row.group),
+        None => format!("{verb} {} with {offsets}", row.group),
     }
 }
 

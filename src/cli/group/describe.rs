@@ -26,12 +26,10 @@ pub async fn run(args: DescribeArgs) -> Outcome {
     for group in &args.groups {
         groups.push(describe_existing(&mut cluster, group).await?);
     }
-    args.common.output.print(&groups, |format| {
-        groups.iter().map(|group| page(group, format)).collect::<Vec<_>>().join("\n")
-    })
+    args.common.output.print(&groups, |format| Screen::pages(groups.iter().map(|group| page(group, format))))
 }
 
-fn page(group: &Group, format: Format) -> String {
+fn page(group: &Group, format: Format) -> Screen {
     let mut head = format!("group {}  {}  {}", group.group, group.kind, group.state);
     if let (Some(epoch), Some(assignment)) = (group.epoch, group.assignment_epoch) {
         head.push_str(&format!("  epoch {epoch}  assignment epoch {assignment}"));
@@ -57,8 +55,8 @@ fn page(group: &Group, format: Format) -> String {
     });
     match format {
         Format::Plain => table.render(format),
-        _ if group.members.is_empty() => format!("{head}\n"),
-        _ => format!("{head}\n{}", table.render(format)),
+        _ if group.members.is_empty() => Screen::line(head),
+        _ => Screen::line(head) + table.render(format),
     }
 }
 

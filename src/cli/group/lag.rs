@@ -64,8 +64,8 @@ pub async fn run(args: LagArgs) -> Outcome {
     let lags = lags(&mut cluster, &args.groups, &args.topic).await?;
     args.common.output.print(&lags, |format| {
         if lags.iter().all(|group| group.partitions.is_empty()) && format != Format::Plain {
-            eprintln!("no committed offsets");
-            return String::new();
+            message!("no committed offsets");
+            return Screen::default();
         }
         page(&lags, format)
     })
@@ -207,7 +207,7 @@ fn age(ms: i64) -> String {
     output::seconds(ms.unsigned_abs() / 1_000)
 }
 
-fn page(groups: &[GroupLag], format: Format) -> String {
+fn page(groups: &[GroupLag], format: Format) -> Screen {
     let rows = groups.iter().flat_map(|group| group.partitions.iter().map(|it| (&group.group, it)));
     let table = Table::new(&["GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "CONSUMER", "HOST"]);
     let table = table.wide(&["MEMBER"]).last(&["BEHIND"]).rows(rows, |(group, it)| {
@@ -231,10 +231,8 @@ fn page(groups: &[GroupLag], format: Format) -> String {
     let mut page = table.render(format);
     if format != Format::Plain {
         let with_offsets = groups.iter().filter(|group| !group.partitions.is_empty());
-        let sums: Vec<_> = with_offsets
-            .map(|group| format!("{} {}", output::printable(&group.group), total(group)))
-            .collect();
-        page.push_str(&format!("total lag: {}\n", sums.join(", ")));
+        let sums: Vec<_> = with_offsets.map(|group| format!("{} {}", group.group, total(group))).collect();
+        page.push(format!("total lag: {}", sums.join(", ")));
     }
     page
 }

@@ -69,7 +69,7 @@ pub async fn run(args: SeekArgs) -> Outcome {
         .output
         .list(&moves, table, |it| json!([it.topic, it.partition, it.before, it.after, it.start, it.end]))?;
     if args.dry_run {
-        eprintln!("dry run: {} would be committed; nothing was changed", count(moves.len(), "offset"));
+        message!("dry run: {} would be committed; nothing was changed", count(moves.len(), "offset"));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::index::{self, OffsetEntry, TimeEntry};
 use super::{base_offset, files};
 use crate::cli::client::records::{records, timestamp, timestamp_type};
-use crate::cli::output::{Stdout, json_line};
+use crate::cli::output::{Stdout, json_line, text_line};
 use crate::cli::prelude::*;
 use crate::cli::topic::format::Text;
 use crate::protocol::records::walk;
@@ -76,7 +76,7 @@ pub async fn run(args: DumpArgs) -> Outcome {
     let mut ended = Ok(());
     for file in &files {
         if several && args.output.format != Format::Json {
-            writeln!(out, "{}", file.display())?;
+            text_line(file.display(), &mut out)?;
         }
         let one = dump(file, &args, &mut out);
         if let Err(error) = one {
@@ -112,9 +112,7 @@ fn print_entries<T: Serialize>(
     json: bool,
     out: &mut Stdout,
 ) -> Outcome {
-    entries
-        .iter()
-        .try_for_each(|it| if json { json_line(it, out) } else { Ok(writeln!(out, "{}", text(it))?) })
+    entries.iter().try_for_each(|it| if json { json_line(it, out) } else { text_line(text(it), out) })
 }
 
 fn segment(path: &Path, with_records: bool, json: bool, out: &mut Stdout) -> Outcome {
@@ -125,14 +123,14 @@ fn segment(path: &Path, with_records: bool, json: bool, out: &mut Stdout) -> Out
         if json {
             json_line(&batch, out)?
         } else {
-            writeln!(out, "{}", sentence(&batch))?
+            text_line(sentence(&batch), out)?
         }
         if with_records {
             print_records(&placed, json, out)?;
         }
     }
     if reader.bytes_left() > 0 && !json {
-        writeln!(out, "{} preallocated", output::bytes(reader.bytes_left()))?;
+        text_line(output::bytes(reader.bytes_left()) + " preallocated", out)?;
     }
     Ok(())
 }
@@ -202,7 +200,7 @@ fn print_records(placed: &Placed, json: bool, out: &mut Stdout) -> Outcome {
             value: record.value.map(Text),
             headers: record.headers().map(|one| (Text(one.key), one.value.map(Text))).collect(),
         };
-        if json { json_line(&record, out)? } else { writeln!(out, "{}", record_sentence(&record))? }
+        if json { json_line(&record, out)? } else { text_line(record_sentence(&record), out)? }
     }
     Ok(())
 }

@@ -82,9 +82,9 @@ pub async fn run(args: RepairArgs) -> Outcome {
     let holes = count(found.len(), "damaged place");
     if args.execute {
         mend(&volume, name, &found).map_err(cannot)?;
-        eprintln!("{holes} repaired; start the broker again");
+        message!("{holes} repaired; start the broker again");
     } else {
-        eprintln!("dry run: {holes} would be repaired with --execute; nothing was changed");
+        message!("dry run: {holes} would be repaired with --execute; nothing was changed");
     }
     Ok(())
 }

@@ -46,7 +46,7 @@ pub async fn backup(args: BackupArgs) -> Outcome {
     loop {
         match write_one(&args).await {
             Err(error) if is_first || args.every.is_none() => return Err(error),
-            Err(error) => eprint!("{error}"),
+            Err(error) => error.print(),
             Ok(()) => {}
         }
         is_first = false;
@@ -68,7 +68,7 @@ async fn write_one(args: &BackupArgs) -> Outcome {
     if read_backup(&path)? != taken {
         return Err(CliError::failure("the file differs from what was written").at(path.display()));
     }
-    eprintln!("{} in {}", describe(&taken), path.display());
+    message!("{} in {}", describe(&taken), path.display());
     if is_directory {
         remove_old(&args.to, &taken, args.keep.unwrap_or(KEPT)).map_err(failed)
     } else {

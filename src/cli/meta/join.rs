@@ -63,7 +63,7 @@ async fn join(args: &JoinArgs, data: &str, peer_url: &str, has_started: bool) ->
         let state = members.admit(peer_url, has_started).await.map_err(|error| args.etcd.error(&error))?;
         let (InitialState::New, Err(why)) = (state, reached) else { return Ok(state) };
         if !std::mem::replace(&mut is_waiting, true) {
-            eprintln!("waiting for the hosts of the other members: {why}");
+            message!("waiting for the hosts of the other members: {why}");
         }
         Err(CliError::new(Exit::Unreachable, format!("it is unknown whether the cluster exists: {why}"))
             .help("check the names in initial-cluster and the network, then run the command again")
@@ -73,13 +73,13 @@ async fn join(args: &JoinArgs, data: &str, peer_url: &str, has_started: bool) ->
     if has_started && state == InitialState::Existing {
         let unused = member_data::set_aside(Path::new(data), Clock::system().now_ms())
             .map_err(|error| CliError::cannot_write(Path::new(data), &error))?;
-        eprintln!(
+        message!(
             "{peer_url} has started before without reaching the cluster: {} can be deleted",
             unused.display()
         );
     }
     let cluster = if state == InitialState::New { "a new" } else { "the running" };
-    eprintln!("{peer_url} has no data, and joins {cluster} cluster");
+    message!("{peer_url} has no data, and joins {cluster} cluster");
     Ok(state)
 }
 

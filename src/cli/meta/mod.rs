@@ -107,7 +107,7 @@ async fn get(args: GetArgs) -> Outcome {
         json!([key, it.mod_revision, value(it), it.create_revision, it.kind])
     })?;
     if matches!(args.output.format, Format::Table | Format::Wide) {
-        eprintln!("{} under {prefix} at revision {revision}", output::count(entries.len(), "key"));
+        message!("{} under {prefix} at revision {revision}", output::count(entries.len(), "key"));
     }
     Ok(())
 }
@@ -122,7 +122,7 @@ async fn watch(args: WatchArgs) -> Outcome {
     };
     let mut changes = stored.watch(from).await.map_err(report)?;
     let prefix = args.etcd.keys().prefix().to_owned();
-    eprintln!("watching {prefix} from revision {from}; Ctrl-C ends");
+    message!("watching {prefix} from revision {from}; Ctrl-C ends");
     loop {
         let entries = changes.next().await.map_err(report)?;
         let mut out = output::stdout();
@@ -131,7 +131,7 @@ async fn watch(args: WatchArgs) -> Outcome {
                 json_line(entry, &mut out)?;
             } else {
                 let key = entry.key.strip_prefix(&prefix).unwrap_or(&entry.key);
-                writeln!(out, "{}  {key}  {}", entry.mod_revision, value(entry))?;
+                output::text_line(format!("{}  {key}  {}", entry.mod_revision, value(entry)), &mut out)?;
             }
         }
         out.flush()?;
@@ -144,7 +144,7 @@ async fn copy(args: CopyArgs) -> Outcome {
             .map(|name| args.data.join(name));
     let is_new = read::exists(&unfinished) || read::exists(&own);
     if args.if_exists && !is_new {
-        eprintln!("{} has no metadata store to copy", args.data.display());
+        message!("{} has no metadata store to copy", args.data.display());
         return Ok(());
     }
     // The last store can be copied again, if the first copy did not help.
@@ -177,12 +177,12 @@ async fn copy(args: CopyArgs) -> Outcome {
     let to = format!("{} at {}", args.etcd.keys().prefix(), args.etcd.endpoints);
     match keys {
         Some(keys) => {
-            eprintln!(
+            message!(
                 "cluster {cluster_id}: {} copied to {to}, revision {revision}",
                 output::count(keys, "key")
             );
         }
-        None => eprintln!("cluster {cluster_id} is under {to} already: nothing was changed"),
+        None => message!("cluster {cluster_id} is under {to} already: nothing was changed"),
     }
     Ok(())
 }

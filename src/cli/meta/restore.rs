@@ -56,19 +56,19 @@ pub async fn restore(args: RestoreArgs) -> Outcome {
     let present = Present::read(&stored).await;
     match &present {
         Ok(present) if !["", &backup.cluster_id].contains(&&*present.image.cluster_id) => {
-            eprintln!(
+            message!(
                 "This etcd has another cluster ({}), which no restore replaces.",
                 present.image.cluster_id
             );
         }
         Ok(present) => print_changes(present, &backup),
         Err(error) if !args.yes => {
-            eprintln!("It was not compared with the etcd at {}: {error}", args.etcd.endpoints)
+            message!("It was not compared with the etcd at {}: {error}", args.etcd.endpoints)
         }
         Err(_) => {}
     }
     if !args.yes {
-        eprintln!("Nothing was written. To write {} into an etcd, add --yes.", path.display());
+        message!("Nothing was written. To write {} into an etcd, add --yes.", path.display());
         return Ok(());
     }
     let purpose = if args.replace { Purpose::Replace } else { Purpose::Restore };
@@ -77,7 +77,7 @@ pub async fn restore(args: RestoreArgs) -> Outcome {
         return Err(CliError::failure("this etcd has the cluster already: nothing was changed")
             .help("to replace its metadata by that of the backup, add --replace"));
     };
-    eprintln!("{} written from {}. Start the brokers that do not run.", count(keys, "key"), path.display());
+    message!("{} written from {}. Start the brokers that do not run.", count(keys, "key"), path.display());
     Ok(())
 }
 
@@ -88,7 +88,7 @@ fn newest(from: &[PathBuf]) -> Outcome<(Backup, PathBuf)> {
     for path in from {
         let path = file_at(path)?;
         let backup = read_backup(&path)?;
-        eprintln!("{}: {}", path.display(), describe(&backup));
+        message!("{}: {}", path.display(), describe(&backup));
         if let Some((other, at)) =
             newest.as_ref().filter(|(newest, _)| newest.cluster_id != backup.cluster_id)
         {
@@ -115,7 +115,7 @@ fn newest(from: &[PathBuf]) -> Outcome<(Backup, PathBuf)> {
 /// Prints how the backup differs from the metadata in etcd.
 fn print_changes(present: &Present, backup: &Backup) {
     if present.image.cluster_id.is_empty() {
-        eprintln!(
+        message!(
             "This etcd does not have the cluster, so there is nothing to compare the backup with. Topics that it lacks become strays. {BROKERS_COMPARE}"
         );
         return;
@@ -127,20 +127,20 @@ fn print_changes(present: &Present, backup: &Backup) {
     print_list("These changes can cost records or open access:", harmful.iter().map(|one| &one.what));
     print_list("Other changes:", others.iter().map(|one| &one.what));
     if differences.is_empty() {
-        eprintln!("The backup has the same topics, settings and ACLs as this etcd.");
+        message!("The backup has the same topics, settings and ACLs as this etcd.");
     }
     if present.was_restored() {
-        eprintln!("This etcd was itself restored, so the backup may lack more. {BROKERS_COMPARE}");
+        message!("This etcd was itself restored, so the backup may lack more. {BROKERS_COMPARE}");
     }
 }
 
 fn print_list<'l>(heading: &str, lines: impl Iterator<Item = &'l String>) {
     for (number, line) in lines.enumerate() {
         if number == 0 {
-            eprintln!("{heading}");
+            message!("{heading}");
         }
         // Names of users and resources may contain anything.
-        eprintln!("  {}", output::printable(line));
+        message!("  {line}");
     }
 }
 
@@ -152,7 +152,7 @@ async fn accept(args: &RestoreArgs) -> Outcome {
         Ok(present) => present,
         Err(error) if args.yes => return Err(failed(error)),
         Err(error) => {
-            eprintln!("Nothing was written. The metadata under {place} cannot be read: {error}");
+            message!("Nothing was written. The metadata under {place} cannot be read: {error}");
             return Ok(());
         }
     };
@@ -162,17 +162,17 @@ async fn accept(args: &RestoreArgs) -> Outcome {
     if confirms {
         print_list("These restored values can cost records or open access:", held.iter().copied());
     } else {
-        eprintln!("Topics that the metadata lacks become strays. {BROKERS_COMPARE}");
+        message!("Topics that the metadata lacks become strays. {BROKERS_COMPARE}");
     }
     if !args.yes {
-        eprintln!("Nothing was written. To go on with the metadata under {place}, add --yes.");
+        message!("Nothing was written. To go on with the metadata under {place}, add --yes.");
     } else if confirms {
         copy::confirm(&stored, &present).await.map_err(failed)?;
-        eprintln!("{} confirmed.", count(held.len(), "restored value"));
+        message!("{} confirmed.", count(held.len(), "restored value"));
     } else {
         copy::accept(&stored, &present).await.map_err(failed)?;
         let cluster_id = &present.image.cluster_id;
-        eprintln!(
+        message!(
             "cluster {cluster_id} goes on with the metadata under {place}. Start the brokers that do not run."
         );
     }

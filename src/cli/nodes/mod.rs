@@ -6,7 +6,6 @@
 mod plan;
 
 use std::collections::BTreeSet;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -184,7 +183,7 @@ fn did_not_start(node: &NodePlan, what: &str) -> CliError {
     if tail.iter().any(|line| line.contains("port ")) {
         error = error.help("other ports: ketcd dev --nodes 3 --port 19092");
     }
-    let _ = writeln!(std::io::stderr(), "{}", tail.join("\n"));
+    output::messages(&tail.iter().collect());
     error
 }
 
@@ -267,5 +266,5 @@ fn print_screen(plan: &Plan, nodes: &[Running<'_>], ephemeral: bool, reused: boo
         file = victim.map_or(Path::new(""), |node| &node.plan.file).display(),
     ));
     // A closed stdout is not an error.
-    let _ = output::text(&text);
+    let _ = output::text(&Screen::lines(&text));
 }

@@ -94,14 +94,14 @@ impl Run {
         if args.delete {
             topics::delete(&mut cluster.first, std::slice::from_ref(&args.topic), &[]).await?;
         }
-        args.output.print(&report, |_| report.page())
+        args.output.print(&report, |_| Screen::lines(&report.page()))
     }
 
     /// Prints the number of records on stderr once a second. Never ends.
     async fn show_progress(&self) {
         for seconds in 1_u64.. {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            eprintln!("{seconds} s: {} records", self.totals.get().records);
+            message!("{seconds} s: {} records", self.totals.get().records);
         }
     }
 

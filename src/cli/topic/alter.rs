@@ -55,7 +55,7 @@ pub async fn run(args: AlterArgs) -> Outcome {
         configs_set: args.set.into_iter().map(|(key, _)| key).collect(),
         configs_deleted: args.unset,
     };
-    args.common.output.print(&altered, |_| sentence(&altered))
+    args.common.output.print(&altered, |_| Screen::line(sentence(&altered)))
 }
 
 fn sentence(altered: &Altered) -> String {
@@ -66,5 +66,5 @@ fn sentence(altered: &Altered) -> String {
         (!configs_set.is_empty()).then(|| format!("set {}", configs_set.join(", "))),
         (!configs_deleted.is_empty()).then(|| format!("unset {}", configs_deleted.join(", "))),
     ];
-    format!("altered {name}: {}\n", parts.into_iter().flatten().collect::<Vec<_>>().join("; "))
+    format!("altered {name}: {}", parts.into_iter().flatten().collect::<Vec<_>>().join("; "))
 }

@@ -22,7 +22,8 @@ Examples:
   ketcd topic consume orders --from -5 -e -f '%p:%o %T %k=%s\\n'
 
 -f supports %t topic %p partition %o offset %T timestamp %k key %K its length %s value %S its length
-%h headers %%, and \\n \\t \\r \\0 \\\\ \\xHH. A null key or value is printed as nothing and has length -1.")]
+%h headers %%, and \\n \\t \\r \\0 \\\\ \\xHH. A null key or value is printed as nothing and has length -1.
+On a terminal, control characters in records are escaped; a pipe or a file gets the bytes as they are.")]
 pub struct ConsumeArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
@@ -75,6 +76,7 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
         pattern: args.format,
         format: args.output,
         out: output::stdout(),
+        is_terminal: std::io::stdout().is_terminal(),
         records: 0,
         bytes: 0,
         // The records themselves show the progress on a terminal.
@@ -121,6 +123,7 @@ struct Printer {
     pattern: Pattern,
     format: RecordFormat,
     out: Stdout,
+    is_terminal: bool,
     /// Records left to print.
     left: u64,
     records: u64,
@@ -140,7 +143,7 @@ impl Sink for Printer {
 
     fn take(&mut self, record: &Shown<'_>) -> Outcome {
         match self.format {
-            RecordFormat::Plain => self.pattern.write(record, &mut self.out)?,
+            RecordFormat::Plain => self.pattern.write(record, self.is_terminal, &mut self.out)?,
             RecordFormat::Json => json_line(record, &mut self.out)?,
         }
         self.left -= 1;
@@ -160,7 +163,7 @@ impl Reading<Printer> {
             match &read {
                 Ok(()) => self.report(),
                 Err(error) if error.exit == Exit::Unreachable => {
-                    eprintln!("{}; looking for another leader", error.cause);
+                    message!("{}; looking for another leader", error.cause);
                 }
                 Err(_) => {}
             }
@@ -185,7 +188,7 @@ impl Reading<Printer> {
         );
         if unread == Some(0) && left > 0 && std::mem::take(&mut self.sink.says_that_it_waits) {
             let hint = if records == 0 { "; --from start reads earlier ones" } else { "" };
-            eprintln!("at the end of {}: waiting for new records, until Ctrl-C{hint}", self.name);
+            message!("at the end of {}: waiting for new records, until Ctrl-C{hint}", self.name);
         }
     }
 }

@@ -87,7 +87,7 @@ pub async fn create(
     let (created, ended) = successes(results);
     output.print(&created, |format| match format {
         Format::Plain => Table::new(&["NAME"]).rows(&created, |topic| json!([topic.name])).render(format),
-        _ => created.iter().map(|topic| sentence(topic, dry_run) + "\n").collect(),
+        _ => created.iter().map(|topic| sentence(topic, dry_run)).collect(),
     })?;
     ended
 }

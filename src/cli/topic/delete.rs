@@ -69,7 +69,7 @@ pub async fn run(args: DeleteArgs) -> Outcome {
         }
     }
     for line in describe(&mut cluster, &names, &ids).await {
-        eprintln!("{line}");
+        message!("{line}");
     }
     confirm(args.yes, &what)?;
     let answer = topics::delete(&mut cluster.first, &names, &ids).await?;
@@ -89,7 +89,7 @@ pub async fn run(args: DeleteArgs) -> Outcome {
     let (deleted, ended) = successes(results);
     args.common.output.print(&deleted, |_| {
         let verb = |topic: &Deleted| if topic.deleted { "deleted" } else { "not there:" };
-        deleted.iter().map(|topic| format!("{} {}\n", verb(topic), topic.name)).collect()
+        deleted.iter().map(|topic| format!("{} {}", verb(topic), topic.name)).collect()
     })?;
     ended
 }

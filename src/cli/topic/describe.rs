@@ -61,7 +61,7 @@ pub async fn run(args: DescribeArgs) -> Outcome {
     let topics = describe(&mut cluster, &args.topics, args.all_configs, args.usage).await?;
     args.common.output.print(&topics, |format| match format {
         Format::Plain => partitions_table(&topics, args.usage, format).render(format),
-        _ => topics.iter().map(|topic| page(topic, args.usage, format)).collect::<Vec<_>>().join("\n"),
+        _ => Screen::pages(topics.iter().map(|topic| page(topic, args.usage, format))),
     })
 }
 
@@ -124,20 +124,21 @@ async fn look(
     })
 }
 
-fn page(topic: &Topic, usage: UsageArgs, format: Format) -> String {
+fn page(topic: &Topic, usage: UsageArgs, format: Format) -> Screen {
     let behind = topic.partitions.iter().filter(|p| is_under_replicated(&p.replicas, &p.isr)).count();
-    let mut page = format!(
-        "topic {}  id {}  {}  replication factor {}  {behind} under-replicated\n",
+    let head = format!(
+        "topic {}  id {}  {}  replication factor {}  {behind} under-replicated",
         topic.name,
         topic.id.as_deref().unwrap_or("-"),
         count(topic.partitions.len(), "partition"),
         topic.replication_factor,
     );
-    page += &partitions_table(std::slice::from_ref(topic), usage, format).render(format);
+    let mut page =
+        Screen::line(head) + partitions_table(std::slice::from_ref(topic), usage, format).render(format);
     if !topic.configs.is_empty() {
         let table = Table::new(&["CONFIG", "VALUE"]);
         let cells = |(key, value): (_, &Option<String>)| json!([key, value.as_deref().unwrap_or("(hidden)")]);
-        page = page + "\n" + &table.rows(&topic.configs, cells).render(format);
+        page = page.and("") + table.rows(&topic.configs, cells).render(format);
     }
     page
 }

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::cli::prelude::*;
+use crate::types::text::printable_bytes;
 
 /// The formats of records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -105,7 +106,8 @@ impl Pattern {
         Ok(Self(pieces))
     }
 
-    pub fn write(&self, record: &Shown<'_>, out: &mut impl Write) -> io::Result<()> {
+    /// Writes a record. Its bytes stay as they are, unless `out` is a terminal.
+    pub fn write(&self, record: &Shown<'_>, is_terminal: bool, out: &mut impl Write) -> io::Result<()> {
         for piece in &self.0 {
             let letter = match piece {
                 Piece::Text(text) => {
@@ -115,26 +117,30 @@ impl Pattern {
                 Piece::Field(letter) => letter,
             };
             match letter {
-                't' => out.write_all(record.topic.as_bytes())?,
+                't' => write_bytes(record.topic.as_bytes(), is_terminal, out)?,
                 'p' => write!(out, "{}", record.partition)?,
                 'o' => write!(out, "{}", record.offset)?,
                 'T' => write!(out, "{}", record.timestamp.unwrap_or(-1))?,
-                'k' => out.write_all(record.key.map_or(&[], |key| key.0))?,
+                'k' => write_bytes(record.key.map_or(&[], |key| key.0), is_terminal, out)?,
                 'K' => write_length(record.key, out)?,
-                's' => out.write_all(record.value.map_or(&[], |value| value.0))?,
+                's' => write_bytes(record.value.map_or(&[], |value| value.0), is_terminal, out)?,
                 'S' => write_length(record.value, out)?,
                 _ => {
                     for (index, Header { key, value }) in record.headers.iter().enumerate() {
                         out.write_all(if index > 0 { b"," } else { b"" })?;
-                        out.write_all(key.0)?;
+                        write_bytes(key.0, is_terminal, out)?;
                         out.write_all(b"=")?;
-                        out.write_all(value.map_or(b"NULL", |value| value.0))?;
+                        write_bytes(value.map_or(b"NULL", |value| value.0), is_terminal, out)?;
                     }
                 }
             }
         }
         Ok(())
     }
+}
+
+fn write_bytes(bytes: &[u8], is_terminal: bool, out: &mut impl Write) -> io::Result<()> {
+    if is_terminal { out.write_all(printable_bytes(bytes).as_bytes()) } else { out.write_all(bytes) }
 }
 
 fn write_length(text: Option<Text<'_>>, out: &mut impl Write) -> io::Result<()> {
@@ -182,8 +188,24 @@ mod tests {
     fn format_prints_all_fields_of_a_record() {
         let pattern = Pattern::parse(r"%t-%p@%o %T [%k/%K] [%s/%S] %h 100%%\x41\t\\\n").unwrap();
         let mut out = Vec::new();
-        pattern.write(&record(), &mut out).unwrap();
+        pattern.write(&record(), false, &mut out).unwrap();
         assert_eq!(String::from_utf8(out).unwrap(), "orders-2@7 1000 [/-1] [hi/2] a=1,a=NULL 100%A\t\\\n");
+    }
+
+    #[test]
+    fn terminal_gets_escapes_and_pipe_gets_the_bytes() {
+        let odd = Text(b"\x1b[2J\n\xff");
+        let record = Shown {
+            key: Some(odd),
+            value: Some(odd),
+            headers: vec![Header { key: odd, value: Some(odd) }],
+            ..record()
+        };
+        for (is_terminal, shown) in [(true, &br"\u{1b}[2J\n\xff"[..]), (false, odd.0)] {
+            let mut out = Vec::new();
+            Pattern::parse(r"%k=%s=%h\n").unwrap().write(&record, is_terminal, &mut out).unwrap();
+            assert_eq!(out, [&[shown; 4].join(&b'=')[..], b"\n"].concat());
+        }
     }
 
     #[test]

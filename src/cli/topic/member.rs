@@ -88,7 +88,7 @@ impl Member {
     /// Commits, and leaves the group.
     pub async fn leave(mut self, cluster: &mut Cluster, topic: &str) -> Outcome {
         if !self.commit(cluster, topic).await? {
-            eprintln!("the group has changed: its next member reads the last records again");
+            message!("the group has changed: its next member reads the last records again");
         }
         let request = |version| {
             let request = LeaveGroupRequest::default().with_group_id(group_id(&self.group));

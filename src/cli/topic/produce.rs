@@ -111,8 +111,8 @@ pub async fn run(args: ProduceArgs) -> Outcome {
         partitions: written,
     };
     args.common.output.print(&produced, |_| {
-        eprintln!("produced {} to {}", records(&produced.partitions), args.topic);
-        String::new()
+        message!("produced {} to {}", records(&produced.partitions), args.topic);
+        Screen::default()
     })
 }
 
@@ -259,7 +259,7 @@ fn read_ahead(args: &ProduceArgs) -> Outcome<mpsc::Receiver<Outcome<Line>>> {
         Some(path) => Box::new(read::open(path).map_err(|error| CliError::cannot_read(path, &error))?),
         None => {
             if std::io::stdin().is_terminal() {
-                eprintln!("one record a line; Ctrl-D ends");
+                message!("one record a line; Ctrl-D ends");
             }
             Box::new(std::io::stdin())
         }

@@ -78,10 +78,10 @@ pub async fn run(args: StraysArgs) -> Outcome {
     })?;
     match args.common.output.format {
         Format::Json => {}
-        _ if topics.is_empty() => eprintln!("no stray logs: the topics of all logs are in etcd"),
+        _ if topics.is_empty() => message!("no stray logs: the topics of all logs are in etcd"),
         Format::Plain => {}
         _ => {
-            eprintln!("{} missing in etcd; for help: ketcd topic strays --help", count(topics.len(), "topic"))
+            message!("{} missing in etcd; for help: ketcd topic strays --help", count(topics.len(), "topic"))
         }
     }
     Ok(())
@@ -125,9 +125,7 @@ pub async fn adopt(args: AdoptArgs) -> Outcome {
     // The logs do not tell how long their records were to be kept.
     for key in ["retention.ms", "retention.bytes"].into_iter().filter(|_| !is_deleted) {
         if configs.iter().all(|(given, _)| given != key) {
-            eprintln!(
-                "note: {name} gets {key}=-1, so that no record expires: ketcd topic alter sets another"
-            );
+            message!("note: {name} gets {key}=-1, so that no record expires: ketcd topic alter sets another");
             configs.push((key.to_owned(), "-1".to_owned()));
         }
     }

@@ -49,7 +49,7 @@ pub async fn run(args: TrimArgs) -> Outcome {
         let size = bytes.of(&args.topic, Some(*index)).size_bytes;
         let size =
             size.map(|size| format!(", of {} in all replicas", output::bytes(size))).unwrap_or_default();
-        eprintln!("{}-{index}: the records before offset {}{size}", args.topic, place.offset);
+        message!("{}-{index}: the records before offset {}{size}", args.topic, place.offset);
     }
     confirm(args.yes, &what)?;
     let timeout_ms = cluster.timeout_ms();

@@ -73,12 +73,9 @@ pub async fn run(args: UndeleteArgs) -> Outcome {
     let topic = new_topic(name, -1, -1, &[(TOPIC_ID_CONFIG.to_owned(), id.to_string())]);
     create(&mut cluster, vec![topic], false, false, args.common.output).await?;
     if !logs.missing.is_empty() {
-        eprintln!(
-            "warning: {name} may lack records: it came back without logs of {}",
-            brokers(&logs.missing)
-        );
+        message!("warning: {name} may lack records: it came back without logs of {}", brokers(&logs.missing));
     } else if logs.may_be_incomplete {
-        eprintln!(
+        message!(
             "warning: {name} may lack records: its in-sync brokers have had a new disk or a power failure"
         );
     }

@@ -33,7 +33,7 @@ pub async fn run(args: AbortArgs) -> Outcome {
     let mut results = Vec::new();
     for id in &args.ids {
         let aborted = abort(&mut cluster, id).await;
-        results.push(aborted.map(|state| println!("{id}: aborted (it was {state})")));
+        results.push(aborted.and_then(|state| output::line(format!("{id}: aborted (it was {state})"))));
     }
     first_error(results)
 }

@@ -147,6 +147,6 @@ async fn abort(cluster: &mut Cluster, one: &OpenTransaction) -> Outcome {
             cluster.check(what, partition.error_code, &None)?;
         }
     }
-    println!("{}-{}: aborted", one.topic, one.partition);
+    output::line(format!("{}-{}: aborted", one.topic, one.partition))?;
     Ok(())
 }

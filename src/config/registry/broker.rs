@@ -72,10 +72,6 @@ keys! {
         /// Time after which an idle connection is closed. Negative: never.
         connections_max_idle: Option<Duration> = "connections.max.idle.ms = 600000 (long)",
             |ms| ms.unless(|ms| ms < 0);
-        /// Maximum number of connections. At most half of the process's file descriptors are used for connections; the rest is for logs.
-        max_connections: usize = "max.connections = 2147483647 (int >=0)";
-        /// Maximum number of connections from one IP address, and at most four fifths of max.connections.
-        max_connections_per_ip: usize = "max.connections.per.ip = 2147483647 (int >=0)";
         /// Maximum bytes of records in a fetch response.
         fetch_max_bytes: usize = "fetch.max.bytes = 57671680 (int >=1024)";
         /// Maximum number of incremental fetch sessions.
@@ -116,7 +112,10 @@ keys! {
         /// Maximum bytes per second that a scrub reads.
         log_scrub_bytes_per_second: u64 = "log.scrub.io.max.bytes.per.second = 20971520 (long >=1 bytes ketcd)";
         /// Time after which the state of an inactive idempotent producer is deleted.
-        producer_id_expiration_ms: Millis = "producer.id.expiration.ms = 86400000 (int >=1 low)";
+        producer_id_expiration_ms: Millis = "producer.id.expiration.ms = 86400000 (int >=1 low cluster-wide)";
+        /// Interval between checks for expired producers.
+        producer_id_expiration_check_interval_ms: Millis =
+            "producer.id.expiration.check.interval.ms = 600000 (int >=1 low internal)";
 
         /// `replica.*`, and the keys for changes of leaders.
         replication: ReplicationConfig, ReplicationConfig::new;
@@ -208,6 +207,11 @@ keys! {
 }
 
 impl BrokerConfig {
+    /// The listener between brokers, if clients have another one. `max.connections` and `max.connection.creation.rate` do not limit it.
+    pub fn protected_listener(&self) -> Option<&str> {
+        self.replication.inter_broker_listener.as_deref().filter(|_| self.listeners.len() > 1)
+    }
+
     /// Whether clients authenticate or need rights.
     pub fn is_secured(&self) -> bool {
         self.access.is_some() || self.authenticates()

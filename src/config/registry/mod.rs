@@ -5,6 +5,7 @@
 
 mod broker;
 mod cleaner;
+mod connections;
 mod groups;
 mod quotas;
 mod replication;
@@ -20,9 +21,10 @@ use std::sync::LazyLock;
 
 pub use broker::{AdvertisedListener, BrokerConfig, EtcdConfig, EtcdEndpoints, ListenerConfig};
 pub use cleaner::CleanerConfig;
+pub use connections::ConnectionLimits;
+pub(super) use connections::connection_overrides;
 pub use groups::{GroupConfig, Range};
 pub use quotas::QuotaConfig;
-pub(super) use quotas::connection_overrides;
 pub use replication::{Balancing, ReplicationConfig};
 pub use share::{DeliveryRules, OffsetReset, ShareConfig};
 pub use topic::{CompressionType, TopicConfig};
@@ -76,6 +78,7 @@ pub static BROKER_KEYS: LazyLock<Scope> = LazyLock::new(|| {
         &[
             BrokerConfig::KEYS,
             EtcdConfig::KEYS,
+            ConnectionLimits::KEYS,
             QuotaConfig::KEYS,
             ReplicationConfig::KEYS,
             Balancing::KEYS,

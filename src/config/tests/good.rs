@@ -92,7 +92,8 @@ idle.ms = "10m"
     let config = load_file(options(Mode::Broker), "ketcd.toml", text).unwrap();
     let broker = config.broker();
     assert_eq!(broker.log_dirs, [PathBuf::from("/a"), PathBuf::from("/b")]);
-    assert_eq!((broker.max_connections, broker.max_connections_per_ip), (9, 7));
+    let limits = config.connection_limits(&crate::config::Dynamic::default());
+    assert_eq!((limits.max, limits.per_ip_max), (9, 7));
     assert_eq!(broker.connections_max_idle, Some(Duration::from_secs(600)));
     assert_eq!(
         broker.etcd.endpoints,
@@ -524,7 +525,9 @@ fn stored_values_that_break_a_rule_do_not_block_other_changes() {
 #[test]
 fn log_cleaner_configuration_follows_dynamic_keys() {
     let defaults = load(&options(Mode::Dev)).unwrap().cleaner(&Dynamic::default());
-    assert_eq!(defaults, CleanerConfig::default());
+    // The memory limit counts as 1 GiB here. The map gets an eighth, without the write buffer.
+    let dedupe_buffer_bytes = (128 << 20) - (256 << 10);
+    assert_eq!(defaults, CleanerConfig { dedupe_buffer_bytes, ..CleanerConfig::default() });
     let config = with_set(Mode::Dev, &["log.cleaner.threads=2", "log.cleaner.dedupe.buffer.size=1000"]);
     let fixed = config.cleaner(&Dynamic::default());
     assert_eq!((fixed.threads, fixed.dedupe_buffer_bytes), (2, 2 << 20), "a MiB for each thread at least");

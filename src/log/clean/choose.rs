@@ -42,6 +42,8 @@ pub struct Verdict {
     pub cleanable_bytes: u64,
     /// `max.compaction.lag.ms` is exceeded.
     pub is_overdue: bool,
+    /// The disk is full: the dirty part cannot grow to `min.cleanable.dirty.ratio`.
+    pub is_disk_full: bool,
     /// The checkpoint is invalid and must be replaced by `first_dirty`.
     pub resets_checkpoint: bool,
     /// The decision is valid until this time, unless the log changes.
@@ -100,6 +102,7 @@ impl Verdict {
             clean_bytes: sum(segments.get(..until(segments, first_dirty)).unwrap_or_default()),
             cleanable_bytes: sum(cleanable),
             is_overdue,
+            is_disk_full: false,
             resets_checkpoint,
             holds_until,
         }
@@ -114,7 +117,8 @@ impl Verdict {
 
     /// Whether the log should be cleaned now.
     pub fn is_due(&self, config: &TopicConfig) -> bool {
-        self.cleanable_bytes > 0 && (self.is_overdue || self.ratio() > config.min_cleanable_dirty_ratio)
+        self.cleanable_bytes > 0
+            && (self.is_overdue || self.is_disk_full || self.ratio() > config.min_cleanable_dirty_ratio)
     }
 }
 

@@ -27,7 +27,7 @@ pub struct LastOfProducer {
 }
 
 /// The rules of one cleaning.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Filter<'a> {
     pub map: &'a OffsetMap,
     pub now: Millis,
@@ -37,6 +37,8 @@ pub struct Filter<'a> {
     /// The end of the part that may be cleaned: its last batch is kept, if necessary as an empty batch.
     pub upper: i64,
     pub transactions: CleanedTransactions,
+    /// Earlier segments may still have records that should be gone. Tombstones and markers are then kept, and get no delete horizon.
+    pub has_left_records: bool,
 }
 
 /// The result for one batch.
@@ -74,7 +76,7 @@ impl Filter<'_> {
         let plain = plain(header, bytes)?;
         let is_control = header.is_control();
         let discardable = if is_control {
-            self.transactions.marker(header, marker(header, &plain)?)
+            self.transactions.marker(header, marker(header, &plain)?) && !self.has_left_records
         } else {
             self.transactions.batch(header)
         };
@@ -82,18 +84,18 @@ impl Filter<'_> {
         let past_horizon = header.delete_horizon_ms().is_some_and(|horizon| horizon <= self.now);
         let discard = discardable && (!is_control || past_horizon);
 
-        let mut kept = Vec::new();
+        // One flag for each record: a list of the records themselves can be ten times as large as the batch.
+        let mut is_kept = Vec::new();
         let mut has_tombstone = false;
         if !discard {
             for record in records::walk(&plain, header.record_count) {
                 let record = record.map_err(|error| error.to_string())?;
-                if is_control || self.keeps_record(header, &record) {
-                    has_tombstone |= record.value.is_none();
-                    kept.push(record);
-                }
+                let keeps = is_control || self.keeps_record(header, &record);
+                has_tombstone |= keeps && record.value.is_none();
+                is_kept.push(keeps);
             }
         }
-        if kept.is_empty() {
+        if !is_kept.contains(&true) {
             let stays = self.is_last_of_producer(header) || header.next_offset() == self.upper;
             if !stays {
                 return Ok(Kept::Nothing);
@@ -103,14 +105,16 @@ impl Filter<'_> {
             }
             return Ok(empty(header));
         }
-        let starts_horizon =
-            (has_tombstone || (discardable && is_control)) && header.delete_horizon_ms().is_none();
-        let is_whole = kept.len() == usize::try_from(header.record_count).unwrap_or_default();
+        let starts_horizon = (has_tombstone || (discardable && is_control))
+            && header.delete_horizon_ms().is_none()
+            && !self.has_left_records;
+        let is_whole = !is_kept.contains(&false);
         if is_whole && !starts_horizon {
             return Ok(Kept::Whole);
         }
         let horizon = starts_horizon.then(|| self.now.saturating_add(self.delete_retention_ms));
-        rebuild(header, &kept, horizon)
+        let all = records::walk(&plain, header.record_count).map_while(Result::ok);
+        rebuild(header, all.zip(is_kept).filter_map(|(record, keeps)| keeps.then_some(record)), horizon)
     }
 
     /// `Cleaner.shouldRetainRecord`.
@@ -122,7 +126,8 @@ impl Filter<'_> {
         // A record without a key is older than the topic's compaction policy.
         let Some(key) = record.key else { return false };
         let is_newest = self.map.get(key).is_none_or(|newest| offset >= newest);
-        let is_kept_tombstone = || header.delete_horizon_ms().is_none_or(|horizon| self.now < horizon);
+        let is_kept_tombstone =
+            || self.has_left_records || header.delete_horizon_ms().is_none_or(|horizon| self.now < horizon);
         is_newest && (record.value.is_some() || is_kept_tombstone())
     }
 
@@ -150,17 +155,21 @@ fn empty(header: &BatchHeader) -> Kept {
 }
 
 /// Encodes the batch with the records `kept` only. `horizon` becomes its base timestamp, and the records' deltas are relative to it.
-fn rebuild(header: &BatchHeader, kept: &[RecordView<'_>], horizon: Option<Millis>) -> Result<Kept, String> {
+fn rebuild<'a>(
+    header: &BatchHeader,
+    kept: impl Iterator<Item = RecordView<'a>>,
+    horizon: Option<Millis>,
+) -> Result<Kept, String> {
     let base_timestamp = horizon.unwrap_or(header.base_timestamp);
     let shift = header.base_timestamp.wrapping_sub(base_timestamp);
-    let mut plain = Vec::with_capacity(kept.iter().map(|record| record.raw.len() + 5).sum());
-    let mut max_timestamp = -1;
+    let (mut plain, mut record_count, mut max_timestamp) = (Vec::new(), 0, -1);
     for record in kept {
+        record_count += 1;
         max_timestamp = max_timestamp.max(header.base_timestamp.wrapping_add(record.timestamp_delta));
         if shift == 0 {
             plain.extend_from_slice(record.raw);
         } else {
-            put_shifted(&mut plain, record, shift).ok_or("a record cannot be read")?;
+            put_shifted(&mut plain, &record, shift).ok_or("a record cannot be read")?;
         }
     }
     let attributes = header.attributes | if horizon.is_some() { ATTRIBUTE_DELETE_HORIZON } else { 0 };
@@ -168,7 +177,7 @@ fn rebuild(header: &BatchHeader, kept: &[RecordView<'_>], horizon: Option<Millis
         attributes,
         base_timestamp,
         max_timestamp: if header.has_log_append_time() { header.max_timestamp } else { max_timestamp },
-        record_count: i32::try_from(kept.len()).unwrap_or(i32::MAX),
+        record_count,
         ..*header
     };
     let codec = header.codec().ok_or("the codec is unknown")?;

@@ -1,7 +1,7 @@
 //! The log cleaner: compaction keeps the newest record of every key (KIP-58, KIP-354, KIP-534). Kafka's `LogCleaner`.
 //!
 //! This module decides when a log is cleaned and which records stay, and replaces segments by cleaned ones. Offsets never change. The
-//! active segment and records above the high watermark are never cleaned. The cleaner must not hold a log's slot while it reads or
+//! active segment and records above the high watermark are not cleaned. The cleaner must not hold a log's slot while it reads or
 //! writes records, so that appends, truncation, retention and closing continue. If its segments no longer exist when it wants to
 //! replace them, it stops.
 //!
@@ -13,6 +13,7 @@
 //! | `filter` | the records of a batch that are kept (pure) |
 //! | `source`, `target` | the segments that are read, and the segment that is written |
 //! | `run` | one cleaning of one log |
+//! | `space` | what changes on a full disk |
 //! | `swap` | replaces segments by cleaned ones, safe against crashes and concurrent changes (rule S11) |
 //! | `threads` | the threads, their I/O limit, the choice of the next log |
 //!
@@ -23,6 +24,7 @@ mod filter;
 mod offset_map;
 mod run;
 mod source;
+mod space;
 pub(in crate::log) mod swap;
 mod target;
 pub(in crate::log) mod threads;

@@ -22,7 +22,7 @@ pub struct OffsetMap {
     slots: Vec<Slot>,
     used: usize,
     used_max: usize,
-    /// The last offset of the newest batch that was added completely, -1 if none.
+    /// All records up to this offset were added; -1 if none.
     latest_offset: i64,
     hashers: [DefaultHasher; 2],
 }

@@ -2,6 +2,7 @@
 //! `Cleaner`).
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::log::names::SegmentFile;
 use crate::log::offsets::{Checkpoint, offset};
 use crate::log::segment::Segment;
 use crate::log::slot::WriterState;
+use crate::protocol::batch::BatchHeader;
 use crate::types::TopicPartition;
 
 use super::Stopped;
@@ -20,13 +22,11 @@ use super::choose::Verdict;
 use super::filter::{self, Filter, Kept, LastOfProducer};
 use super::offset_map::OffsetMap;
 use super::source::{Pace, Source, has_segment};
-use super::swap;
+use super::space::{self, Skipped};
+use super::swap::{self, Replaced};
 use super::target::Target;
 use super::threads::Control;
 use super::transactions::CleanedTransactions;
-
-/// Bounds of the write buffer's size.
-const BUFFER_BYTES: std::ops::Range<usize> = (64 << 10)..(8 << 20);
 
 /// The result of a cleaning.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,53 +81,119 @@ struct Run<'a> {
     pace: &'a Pace<'a>,
 }
 
+/// What was done with one map of keys.
+struct Pass {
+    /// The map has the keys below this offset.
+    end_offset: i64,
+    keys: usize,
+    /// The log is clean below `end_offset`.
+    is_complete: bool,
+}
+
 impl Run<'_> {
     fn clean(&self, verdict: &Verdict) -> Result<(i64, usize), Stopped> {
         let first_dirty = verdict.first_dirty;
         // The log may have been closed since the look at it, because it is idle.
         self.log.touch();
         self.control.with_log(self.log, |log, state| drop(log.writer(state)))?;
-        let all = self.log.segments().ok_or(Stopped::Aborted)?;
-        let sealed = all.split_last().map_or(&[][..], |(_, sealed)| sealed);
         // It is unknown whether the records of an open transaction count.
         let stable_end = self.log.last_stable_offset().get();
         let upper = if stable_end < verdict.first_uncleanable {
-            base_of(sealed, stable_end)
+            base_of(&self.sealed_before(i64::MAX)?, stable_end)
         } else {
             verdict.first_uncleanable
         };
-        let count = sealed.partition_point(|segment| segment.base_offset() < upper);
-        let sources = sealed.get(..count).unwrap_or_default();
-        if upper <= first_dirty || sources.is_empty() {
+        if upper <= first_dirty || self.sealed_before(upper)?.is_empty() {
             return Ok((first_dirty, 0));
         }
-        let aborted = self.aborted(first_dirty, upper)?;
-        let map = self.map(sources, first_dirty, upper, &aborted)?;
+        let mut pass = self.pass(first_dirty..upper, first_dirty)?;
+        if pass.is_complete {
+            self.store_checkpoint(pass.end_offset, false)?;
+            return Ok((pass.end_offset, pass.keys));
+        }
+        // The keys that did not fit into the map may free the space that the next cleaning needs.
+        while pass.end_offset < upper {
+            pass = self.pass(first_dirty..upper, pass.end_offset)?;
+        }
+        Err(Unusable::DiskFull { directory: self.log.home().path() }.into())
+    }
+
+    /// The sealed segments that begin before `offset`.
+    fn sealed_before(&self, offset: i64) -> Result<Vec<Arc<Segment>>, Stopped> {
+        let all = self.log.segments().ok_or(Stopped::Aborted)?;
+        let sealed = all.split_last().map_or(&[][..], |(_, sealed)| sealed);
+        Ok(sealed.iter().take_while(|segment| segment.base_offset() < offset).cloned().collect())
+    }
+
+    /// Fills one map with the keys from the offset `from` of the `dirty` part on, and removes the records that they replace.
+    fn pass(&self, dirty: Range<i64>, from: i64) -> Result<Pass, Stopped> {
+        let aborted = self.aborted(dirty.start, dirty.end)?;
+        let mut sources = self.sealed_before(dirty.end)?;
+        let map = self.map(&sources, from, dirty.end, &aborted)?;
         let end_offset = map.latest_offset() + 1;
+        sources.retain(|segment| segment.base_offset() < end_offset);
+        // Without a record in the map, the log was truncated meanwhile.
+        let newest = sources.last().filter(|_| end_offset > from).cloned().ok_or(Stopped::Aborted)?;
         if self.log.recovery_point().get() < end_offset {
             // ORDER: the newest records are on the disk before the older ones that they replace are removed.
             self.log.flush().wait_blocking()?;
         }
         // From here on the log may have gaps, even if this cleaning fails or cleanup.policy changes.
-        self.store_checkpoint(first_dirty, true)?;
+        self.store_checkpoint(dirty.start, true)?;
 
-        let producers = self.producers(upper)?;
+        let producers = self.producers(dirty.end)?;
         let mut filter = Filter {
             map: &map,
             now: self.log.home().clock.now_ms(),
             delete_retention_ms: self.topic.delete_retention_ms,
             producers: &producers,
-            upper,
+            upper: dirty.end,
             transactions: CleanedTransactions::new(&aborted),
+            has_left_records: from > dirty.start,
         };
-        let count = sources.partition_point(|segment| segment.base_offset() < end_offset);
-        let sources = sources.get(..count).unwrap_or_default();
-        let Some(newest) = sources.last() else { return Ok((first_dirty, 0)) };
+        let mut skipped = Skipped::new(&aborted);
+        let replaced = if self.log.home().is_full() { Replaced::RemovedNow } else { Replaced::RemovedLater };
+        // The loop owns the segments: the disk gets the space of a replaced one back only when its map is dropped.
         for group in self.groups(sources) {
-            self.clean_group(group, newest, &mut filter)?;
+            let bytes = group.iter().map(|segment| u64::from(segment.size_bytes())).sum();
+            if !filter.has_left_records && self.log.home().check_space(bytes).is_ok() {
+                self.clean_group(&group, &newest, &mut filter, replaced)?;
+                continue;
+            }
+            for segment in group {
+                self.clean_if_it_fits(segment, &newest, &mut filter, &mut skipped)?;
+            }
         }
-        self.store_checkpoint(end_offset, false)?;
-        Ok((end_offset, map.len()))
+        Ok(Pass { end_offset, keys: map.len(), is_complete: !filter.has_left_records })
+    }
+
+    /// Cleans one segment on a disk that is short of space. It is read twice: first to learn how much of it is kept.
+    fn clean_if_it_fits(
+        &self,
+        segment: Arc<Segment>,
+        newest: &Arc<Segment>,
+        filter: &mut Filter<'_>,
+        skipped: &mut Skipped<'_>,
+    ) -> Result<(), Stopped> {
+        let mut from_its_start = filter.clone();
+        let Some(kept_bytes) = self.kept_bytes(&segment, filter)? else { return Ok(()) };
+        let offsets = segment.base_offset()..segment.end_offset();
+        if !skipped.need_index_of(&offsets) && space::has_room(&self.log.home(), kept_bytes)? {
+            return self.clean_group(&[segment], newest, &mut from_its_start, Replaced::RemovedNow);
+        }
+        skipped.add(&offsets);
+        filter.has_left_records = true;
+        Ok(())
+    }
+
+    /// The size of a segment after its cleaning; `None` if everything is kept.
+    fn kept_bytes(&self, segment: &Arc<Segment>, filter: &mut Filter<'_>) -> Result<Option<u64>, Stopped> {
+        let mut size = 0;
+        let is_same = self.each_kept(segment, filter, |_, bytes| {
+            size += bytes.len() as u64;
+            Ok(())
+        })?;
+        Ok((!is_same).then_some(size))
     }
 
     /// The aborted transactions with records in the dirty part, in the order of their first offsets.
@@ -153,12 +219,12 @@ impl Run<'_> {
         upper: i64,
         aborted: &[AbortedTransaction],
     ) -> Result<OffsetMap, Stopped> {
-        let threads = u64::try_from(self.config.threads.max(1)).unwrap_or(1);
-        let memory = self.config.dedupe_buffer_bytes / threads;
         // No batch of the dirty part has more records than offsets.
         let records = u64::try_from(upper - first_dirty).unwrap_or_default();
-        let mut map = OffsetMap::new(records, memory, self.config.load_factor);
-        let mut transactions = CleanedTransactions::new(aborted);
+        let mut map = OffsetMap::new(records, self.config.map_bytes(), self.config.load_factor);
+        // The scan would not find the marker of a transaction that has ended in an earlier segment.
+        let aborted: Vec<_> = aborted.iter().filter(|one| one.last_offset >= first_dirty).copied().collect();
+        let mut transactions = CleanedTransactions::new(&aborted);
         let mut is_full = false;
         for segment in sources.iter().filter(|segment| segment.end_offset() > first_dirty) {
             self.pace.needs(segment);
@@ -175,6 +241,8 @@ impl Run<'_> {
                         if let Some(key) = record.key.filter(|_| offset >= first_dirty)
                             && !map.put(key, offset)
                         {
+                            // One batch can have more keys than the map holds: the next cleaning begins within it.
+                            map.advance_to(offset - 1);
                             is_full = true;
                             return Ok(false);
                         }
@@ -190,27 +258,18 @@ impl Run<'_> {
             }
             map.advance_to(segment.end_offset() - 1);
         }
-        if map.latest_offset() < first_dirty {
-            return Err(Stopped::Bad {
-                segment: sources.last().map_or(0, |segment| segment.base_offset()),
-                position: 0,
-                reason: format!(
-                    "a map of {memory} bytes does not hold the keys of one batch: log.cleaner.dedupe.buffer.size"
-                ),
-            });
-        }
         Ok(map)
     }
 
     /// Groups of adjacent segments that together fit into one segment (`groupSegmentsBySize`).
-    fn groups<'s>(&self, mut sources: &'s [Arc<Segment>]) -> Vec<&'s [Arc<Segment>]> {
+    fn groups(&self, all: Vec<Arc<Segment>>) -> Vec<Vec<Arc<Segment>>> {
         let index_bytes = |segment: &Segment, kind: SegmentFile| {
             let path = kind.path(&self.log.directory(), segment.base_offset());
             self.log.home().volume.file_size(&path).ok().flatten().unwrap_or_default()
         };
         let most = u64::from(self.topic.segment_bytes);
         let index_most = u64::from(self.topic.segment_index_bytes);
-        let mut groups = Vec::new();
+        let (mut groups, mut sources) = (Vec::new(), all.as_slice());
         while let Some(first) = sources.first() {
             let (mut size, mut index, mut times, mut count) = (0, 0, 0, 0);
             for segment in sources {
@@ -224,7 +283,7 @@ impl Run<'_> {
                 count += 1;
             }
             let Some((group, rest)) = sources.split_at_checked(count) else { break };
-            groups.push(group);
+            groups.push(group.to_vec());
             sources = rest;
         }
         groups
@@ -236,14 +295,13 @@ impl Run<'_> {
         group: &[Arc<Segment>],
         newest: &Arc<Segment>,
         filter: &mut Filter<'_>,
+        replaced: Replaced,
     ) -> Result<(), Stopped> {
         let Some(first) = group.first() else { return Ok(()) };
         self.pace.needs(first);
         self.pace.look()?;
         let base = first.base_offset();
-        let bytes: u64 = group.iter().map(|segment| u64::from(segment.size_bytes())).sum();
-        self.log.home().check_space(bytes)?;
-        let buffer = (self.config.io_buffer_bytes / 2).clamp(BUFFER_BYTES.start, BUFFER_BYTES.end);
+        let buffer = self.config.write_buffer_bytes();
         let target = self.with_log(move |log, _| Target::create(log, base, buffer))??;
         match self.fill(group, filter, target) {
             // Nothing was removed: keep the segment.
@@ -256,7 +314,11 @@ impl Run<'_> {
                         swap::discard(log, base);
                         return Err(Stopped::Aborted);
                     }
-                    swap::swap(log, state, &sources, &finished).map(drop)
+                    swap::swap(log, state, &sources, &finished)?;
+                    if replaced == Replaced::RemovedNow {
+                        swap::remove_replaced(log, &sources);
+                    }
+                    Ok(())
                 })?
             }
             Err(stopped) => {
@@ -276,21 +338,34 @@ impl Run<'_> {
     ) -> Result<Option<super::swap::Finished>, Stopped> {
         let mut is_same = group.len() == 1;
         for segment in group {
-            self.pace.needs(segment);
-            let source = Source::open(self.log, segment)?;
-            source.batches(self.pace, |position, header, bytes| {
-                match filter.keep(header, bytes).map_err(|reason| source.bad(position, reason))? {
-                    Kept::Nothing => is_same = false,
-                    Kept::Whole => target.add(self.log, self.pace, header, bytes)?,
-                    Kept::Part(header, bytes) => {
-                        is_same = false;
-                        target.add(self.log, self.pace, &header, &bytes)?;
-                    }
-                }
-                Ok(true)
-            })?;
+            is_same &= self
+                .each_kept(segment, filter, |header, bytes| target.add(self.log, self.pace, header, bytes))?;
         }
         if is_same { Ok(None) } else { target.finish(self.log, self.pace).map(Some) }
+    }
+
+    /// Calls `each` with what is kept of every batch of a segment. Returns whether everything is kept.
+    fn each_kept(
+        &self,
+        segment: &Arc<Segment>,
+        filter: &mut Filter<'_>,
+        mut each: impl FnMut(&BatchHeader, &[u8]) -> Result<(), Stopped>,
+    ) -> Result<bool, Stopped> {
+        let mut is_same = true;
+        self.pace.needs(segment);
+        let source = Source::open(self.log, segment)?;
+        source.batches(self.pace, |position, header, bytes| {
+            match filter.keep(header, bytes).map_err(|reason| source.bad(position, reason))? {
+                Kept::Nothing => is_same = false,
+                Kept::Whole => each(header, bytes)?,
+                Kept::Part(header, bytes) => {
+                    is_same = false;
+                    each(&header, &bytes)?;
+                }
+            }
+            Ok(true)
+        })?;
+        Ok(is_same)
     }
 
     /// The active producers whose last batch may be in the part to clean.
@@ -311,13 +386,13 @@ impl Run<'_> {
         self.with_log(move |log, state| {
             // Fails if the log was deleted: another log may have its name now.
             log.writer(state)?;
-            log.home().store(Checkpoint::Cleaner, |offsets| match if_absent {
-                true => {
-                    offsets.entry(log.partition().clone()).or_insert(offset);
-                }
-                false => {
-                    offsets.insert(log.partition().clone(), offset);
-                }
+            let is_there = log.home().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()).is_some();
+            if if_absent && is_there {
+                // A full disk may have no room for the file.
+                return Ok(());
+            }
+            log.home().store(Checkpoint::Cleaner, |offsets| {
+                offsets.insert(log.partition().clone(), offset);
             })
         })??;
         Ok(())

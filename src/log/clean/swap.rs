@@ -40,6 +40,15 @@ pub struct Finished {
     pub times: Vec<u8>,
 }
 
+/// When the files of replaced segments are removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Replaced {
+    /// After `file.delete.delay.ms`.
+    RemovedLater,
+    /// After the swap, because the disk is short of space.
+    RemovedNow,
+}
+
 /// Replaces `sources`, which are adjacent in the log, by `cleaned`. Runs with the log's slot in hand.
 pub fn swap(
     log: &Arc<Log>,
@@ -136,6 +145,16 @@ fn commit(
     log.note_first_timestamp();
     volume.sync_directory(&directory)?;
     Ok(segment)
+}
+
+/// Removes the records of segments whose swap is complete and synced. Runs with the log's slot in hand.
+pub fn remove_replaced(log: &Log, sources: &[Arc<Segment>]) {
+    for source in sources {
+        let path = SegmentFile::Log.path(&log.directory(), source.base_offset());
+        if let Err(error) = log.home().volume.remove_file(&format!("{path}{DELETED_SUFFIX}")) {
+            tracing::debug!(partition = %log.partition(), %error, "cannot remove a replaced segment before its delay ends");
+        }
+    }
 }
 
 /// Removes the files of a cleaning that are not used. Runs with the log's slot in hand.

@@ -26,6 +26,7 @@ use crate::types::{Millis, TopicId, TopicPartition};
 use super::Stopped;
 use super::choose::{self, Fact, Facts, Verdict};
 use super::run::{self, Cleaned};
+use super::space::ROLLED_BYTES_MIN;
 
 /// Shortest time until the next try for a log that could not be cleaned, e.g. because its disk was full.
 const RETRY_MS: Millis = 15_000;
@@ -208,7 +209,12 @@ impl Control {
             if !log.config_ref().cleanup_compact || !self.may_clean(&log) {
                 continue;
             }
+            let is_disk_full = log.home().is_full();
+            if is_disk_full {
+                self.roll_large_segment(&log);
+            }
             let Some(verdict) = self.verdict(&log, now) else { continue };
+            let verdict = Verdict { is_disk_full, ..verdict };
             ratio_max = ratio_max.max(verdict.ratio());
             let is_better = best.as_ref().is_none_or(|(_, best)| verdict.ratio() > best.ratio());
             if verdict.is_due(&log.config_ref()) && is_better {
@@ -220,6 +226,18 @@ impl Control {
         let (log, verdict) = best?;
         let is_mine = self.busy.lock().insert(log.partition().clone());
         is_mine.then(|| Job { log, verdict, control: Arc::clone(self) })
+    }
+
+    /// Rolls the active segment of a log on a full disk. It may be what has filled the disk, and no append will roll it.
+    fn roll_large_segment(&self, log: &Arc<Log>) {
+        if log.active_bytes().is_none_or(|bytes| bytes < ROLLED_BYTES_MIN) {
+            return;
+        }
+        // Without preallocation, the new segment needs a few pages of the reserve.
+        let topic = TopicConfig { preallocate: false, ..TopicConfig::clone(&log.config()) };
+        if let Ok(Err(error)) = self.with_log(log, move |log, state| log.writer(state)?.roll(log, &topic)) {
+            tracing::warn!(partition = %log.partition(), %error, "the active segment cannot be rolled for the cleaner");
+        }
     }
 
     /// Forgets deleted logs, and that a log cannot be cleaned if its bad segment was replaced.

@@ -7,7 +7,7 @@ use crate::protocol::batch::BatchHeader;
 use crate::protocol::marker::Marker;
 
 /// The state of transactions during a scan of whole batches from the start.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct CleanedTransactions {
     /// Aborted transactions that begin later in the scan.
     aborted: VecDeque<AbortedTransaction>,

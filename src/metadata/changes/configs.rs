@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::{Decision, Present};
 use crate::metadata::error::MetadataError;
-use crate::metadata::features::{Update, UpdateError, check_update};
+use crate::metadata::features::{Direction, Update, UpdateError, check_update};
 use crate::metadata::handle::Metadata;
 use crate::metadata::image::ConfigEntity;
 use crate::metadata::keys::{AclsValue, ClusterValue, ConfigValue, Key, Record};
@@ -74,13 +74,14 @@ impl Metadata {
             }
             let registrations = now.keys.family(&Key::BrokerLive(BrokerId(0)));
             let topics = now.keys.family(&Key::TopicById(TopicId::ZERO));
-            // The levels were checked against the brokers and topics in the image: fail if there are new ones.
-            Ok(Decision::Write(
-                GuardedTxn::new("update of features")
-                    .when(Guard::NoneCreatedAfter(registrations, now.image.revision))
-                    .when(Guard::NoneCreatedAfter(topics, now.image.revision))
-                    .put(now.bytes(&Key::Cluster), record.with(value).encode()),
-            ))
+            // The levels were checked against the brokers in the image: fail if there are new ones.
+            let mut txn = GuardedTxn::new("update of features")
+                .when(Guard::NoneCreatedAfter(registrations, now.image.revision));
+            // Only a downgrade depends on the topics. An upgrade must not fail because clients keep creating some.
+            if updates.iter().any(|update| update.direction != Direction::Upgrade) {
+                txn = txn.when(Guard::NoneCreatedAfter(topics, now.image.revision));
+            }
+            Ok(Decision::Write(txn.put(now.bytes(&Key::Cluster), record.with(value).encode())))
         })
         .await
     }

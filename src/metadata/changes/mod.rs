@@ -2,6 +2,9 @@
 //!
 //! Each change reads the value of one key, decides, and writes one transaction that requires this key as it was read
 //! ([`EtcdContext::change`]). The decisions are pure.
+//!
+//! Changes of the same key do not make each other fail. Those of one broker take turns. One that loses against another broker is decided
+//! again without a limit: each such conflict means that another change has succeeded.
 
 pub(super) mod audit;
 pub(super) mod brokers;
@@ -10,6 +13,7 @@ pub(super) mod partitions;
 pub(super) mod producer_ids;
 pub(super) mod sequence;
 pub(super) mod topics;
+pub(super) mod turns;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +31,7 @@ use crate::types::{BrokerId, random};
 
 /// How long a change waits until this broker's image contains it, unless an answer of etcd may take longer.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a change is tried if other changes conflict with it.
+/// How often a change is tried while its key stays the same, but something else that it relies on changes or is missing.
 const ATTEMPTS: u32 = 30;
 /// How often, and at which interval, a key is read after a lost answer.
 const LOOK_BACK: (u32, Duration) = (4, Duration::from_millis(150));
@@ -94,12 +98,16 @@ impl EtcdContext {
         E: From<MetadataError>,
     {
         let mut error = MetadataError::Conflict { what: key.to_string(), attempts: ATTEMPTS };
-        for attempt in 0..ATTEMPTS {
+        let _turn = self.turns.take(key).await;
+        let (mut attempt, mut read_before) = (0, None);
+        while attempt < ATTEMPTS {
             let stored = self.read(&self.keys.bytes(key)).await?.0;
             let record = stored.as_ref().map(Stored::decode).transpose()?;
             let read = stored.as_ref().map_or(0, |stored| stored.mod_revision);
+            let is_retry = read_before.is_some();
+            attempt = if read_before.replace(read) == Some(read) { attempt + 1 } else { 1 };
             let (keys, image) = (self.keys.clone(), self.cell.image());
-            let present = Present { keys, image, stored, record, is_retry: attempt > 0 };
+            let present = Present { keys, image, stored, record, is_retry };
             let (txn, is_reservation) = match decide(&present)? {
                 Decision::Stands => return Ok(self.visible(read).await?),
                 Decision::Write(txn) => (txn, false),
@@ -116,7 +124,10 @@ impl EtcdContext {
                 Outcome::Applied { revision } => return Ok(self.visible(revision).await?),
                 Outcome::Rejected { revision, .. } => {
                     self.visible(revision).await?;
-                    self.back_off(attempt).await;
+                    // After a pause, the broker that has won would always be ahead with its next change.
+                    if attempt > 1 {
+                        self.back_off(attempt).await;
+                    }
                 }
                 Outcome::Unknown { .. } if is_reservation => {}
                 Outcome::Unknown { why } => {

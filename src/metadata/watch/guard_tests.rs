@@ -62,6 +62,7 @@ impl Fixture {
             cell: Arc::new(ImageCell::new()),
             session: Arc::new(Session::new(options.clock.clone(), options.registration.clone(), false)),
             counters: Arc::default(),
+            turns: Arc::default(),
             clock: options.clock.clone(),
         };
         let registrar = Registrar::new(Arc::clone(&context.session), options.clone()).unwrap();

@@ -31,6 +31,7 @@ use crate::metadata::embedded::EmbeddedEtcd;
 use crate::metadata::image::BrokerImage;
 use crate::metadata::{Metadata, WaitReason};
 use crate::protocol::compression;
+use crate::types::memory::Share;
 use crate::types::{BrokerId, Clock};
 use health::Health;
 use options::state_dir;
@@ -44,8 +45,6 @@ const LEAVE_LIMIT: Duration = Duration::from_secs(5);
 const FIRST_RECONCILE: Duration = Duration::from_secs(60);
 /// `node.id` of a broker with embedded metadata, which is a cluster of one.
 const LONE_NODE_ID: BrokerId = BrokerId(0);
-/// Decompressed records may use 1/8 of the memory.
-const DECOMPRESSION_PART: usize = 8;
 /// Stray logs that the log line at the start lists by name; the count includes all.
 const STRAYS_NAMED: usize = 10;
 
@@ -66,7 +65,7 @@ impl Node {
         let keys = config.broker();
         let clock = Clock::system();
         let security = Arc::new(Security::load(keys).await?);
-        let bound = Bound::bind(options::server(keys, &security, &clock))?;
+        let bound = Bound::bind(options::server(&config, &security, &clock))?;
         let waits_for = WaitReason::default();
         let health = Health::new(waits_for.clone());
         let admin = match keys.admin_listen {
@@ -114,6 +113,7 @@ impl Node {
         tasks.spawn(Arc::clone(&security).follow_files(stop.clone()));
         tasks.spawn(security.tokens.clone().follow(Arc::clone(&broker), stop.clone()));
         warn_of_strays(&broker);
+        let bound = bound.with_connection_limits(broker.connection_limits());
         let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);
         health.serves(&broker, &server);
         tasks.spawn(outlast_hangs(Arc::clone(&broker), Arc::clone(&server), stop.clone()));
@@ -200,7 +200,7 @@ async fn open_log_dirs(
     let (config, clock) = (Arc::clone(config), clock.clone());
     tokio::task::spawn_blocking(move || {
         let keys = config.broker();
-        compression::set_memory(keys.memory_limit_bytes / DECOMPRESSION_PART);
+        compression::set_memory(Share::Decompression.of(keys.memory_limit_bytes));
         if let Some(pod) = keys.pod.as_ref().filter(|_| !keys.accept_moved) {
             LogDirs::check_pod(&keys.log_dirs, pod)?;
         }

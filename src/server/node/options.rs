@@ -28,11 +28,11 @@ const EMBEDDED_PASSWORD_FILE: &str = "metadata.password";
 /// Kafka's default of `max.connections`.
 const NO_CONNECTION_LIMIT: usize = i32::MAX as usize;
 
-pub fn server(keys: &BrokerConfig, security: &Security, clock: &Clock) -> ServerOptions {
-    let connections_max = connections_max(keys.max_connections, sys::host::limits());
-    let between_brokers = keys.replication.inter_broker_listener.as_deref();
+pub fn server(config: &Config, security: &Security, clock: &Clock) -> ServerOptions {
+    let keys = config.broker();
+    let configured = config.connection_limits(&Dynamic::default()).max;
     let listeners = keys.listeners.iter().map(|listener| ListenerOptions {
-        is_protected: keys.listeners.len() > 1 && between_brokers == Some(listener.name.as_str()),
+        is_protected: keys.protected_listener() == Some(listener.name.as_str()),
         name: listener.name.as_str().into(),
         host: listener.host.clone(),
         port: listener.port,
@@ -45,19 +45,15 @@ pub fn server(keys: &BrokerConfig, security: &Security, clock: &Clock) -> Server
         queued_bytes_max: keys.queued_max_request_bytes,
         unread_bytes_max: keys.queued_max_request_bytes / 2,
         idle_timeout: keys.connections_max_idle.unwrap_or(Duration::MAX),
-        connections_max,
-        // One address may be that of many clients, but not take all.
-        connections_per_ip_max: keys.max_connections_per_ip.min(connections_max - connections_max / 5),
-        connections_per_ip_overrides: keys.quotas.per_ip_overrides.clone(),
-        connections_per_second: keys.quotas.connections_per_second,
+        connections_max: connections_max(configured, sys::host::limits()),
         connections_burst: keys.quotas.burst(),
         clock: clock.clone(),
         ..defaults
     }
 }
 
-/// The connection limit if `max.connections` is `configured`. Half of the open files are reserved for logs and the process itself, so that
-/// clients cannot take logs offline.
+/// The most connections; warns if `max.connections` is `configured` higher. Half of the open files are reserved for logs and the process
+/// itself, so that clients cannot take logs offline.
 fn connections_max(configured: usize, limits: Limits) -> usize {
     let most = usize::try_from(limits.open_files / 2).unwrap_or(usize::MAX);
     if most < configured && configured < NO_CONNECTION_LIMIT {
@@ -68,7 +64,7 @@ fn connections_max(configured: usize, limits: Limits) -> usize {
             "max.connections is more than half of the files that this process may open: raise the limit (ulimit -n)"
         );
     }
-    configured.min(most)
+    most
 }
 
 pub fn log_dirs(config: &Config, node_id: BrokerId, clock: &Clock) -> LogDirsOptions {
@@ -80,7 +76,8 @@ pub fn log_dirs(config: &Config, node_id: BrokerId, clock: &Clock) -> LogDirsOpt
         clock: clock.clone(),
         storage: Storage::start(keys.storage_threads.unwrap_or(STORAGE_THREADS)),
         options: LogOptions {
-            producer_id_expiration_ms: keys.producer_id_expiration_ms,
+            producer_id_expiration_ms: Arc::new(keys.producer_id_expiration_ms.into()),
+            producer_id_expiration_check_interval_ms: keys.producer_id_expiration_check_interval_ms,
             retention_check_interval_ms: keys.log_retention_check_interval_ms,
             high_watermark_checkpoint_interval: keys.replication.high_watermark_checkpoint_interval,
             hang_limit: keys.etcd.session_ttl,
@@ -213,8 +210,6 @@ mod tests {
     fn connections_leave_half_of_the_open_files_for_logs() {
         let of = |configured, open_files| connections_max(configured, Limits { open_files, maps: 65_530 });
         assert_eq!(of(NO_CONNECTION_LIMIT, 4096), 2048);
-        assert_eq!(of(100, 4096), 100);
-        assert_eq!(of(50_000, 1 << 20), 50_000);
         assert_eq!(of(50_000, 4096), 2048);
     }
 }

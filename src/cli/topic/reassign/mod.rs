@@ -79,7 +79,7 @@ pub async fn run(args: ReassignArgs) -> Outcome {
         return args
             .common
             .output
-            .print(&moving, |_| format!("{topic}: cancelled the moves of {partitions}\n"));
+            .print(&moving, |_| Screen::line(format!("{topic}: cancelled the moves of {partitions}")));
     }
     if let Some(topic) = args.topic.as_deref().filter(|_| is_change) {
         let moves = moves(&mut cluster, topic, &args).await?;
@@ -136,7 +136,7 @@ async fn warn_without_spare(cluster: &mut Cluster, topic: &str, moves: &[Move]) 
     let values = configs::describe_one(&mut cluster.first, &resource, Some(&[MIN_IN_SYNC])).await;
     let min_in_sync = values.ok().and_then(|values| configs::number(&values, MIN_IN_SYNC));
     if let Some(warning) = min_in_sync.and_then(|min_in_sync| replicas::without_spare(fewest, min_in_sync)) {
-        eprintln!("warning: topic {topic}: {warning}");
+        message!("warning: topic {topic}: {warning}");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of compaction: logs are written, cleaned and read.
 
 mod crashing;
+mod full_disk;
 mod model;
 mod racing;
 mod rules;

@@ -16,6 +16,7 @@ enum Op {
     Commit,
     Roll,
     Clean,
+    CleanOnFullDisk { left_bytes: u64 },
     CrashWhileCleaning { steps: u64 },
     Wait { ms: u64 },
     Reopen,
@@ -30,6 +31,7 @@ fn op() -> impl Strategy<Value = Op> {
         4 => Just(Op::Commit),
         1 => Just(Op::Roll),
         4 => Just(Op::Clean),
+        3 => (0u64..700).prop_map(|left_bytes| Op::CleanOnFullDisk { left_bytes }),
         1 => (0u64..80).prop_map(|steps| Op::CrashWhileCleaning { steps }),
         2 => (1u64..9000).prop_map(|ms| Op::Wait { ms }),
         1 => Just(Op::Reopen),
@@ -73,6 +75,16 @@ impl Run {
             Op::Clean => {
                 self.note_active();
                 self.fixture.dirs().clean_dirtiest().unwrap();
+            }
+            Op::CleanOnFullDisk { left_bytes } => {
+                self.note_active();
+                self.fixture.faults(0).set_space_left(Some(*left_bytes));
+                if let Err(error) = self.fixture.dirs().clean_dirtiest() {
+                    assert!(error.contains("full"), "{error}");
+                    // The pause after a failed cleaning.
+                    self.fixture.clock.advance(Duration::from_secs(16));
+                }
+                self.fixture.faults(0).set_space_left(None);
             }
             Op::CrashWhileCleaning { steps } => {
                 self.note_active();

@@ -238,18 +238,16 @@ fn log_with_more_keys_than_offset_map_is_cleaned_in_rounds() {
 }
 
 #[test]
-fn batch_with_more_keys_than_offset_map_makes_log_uncleanable() {
+fn batch_with_more_keys_than_offset_map_is_cleaned_in_rounds() {
     let mut fixture = Fixture::new();
     fixture.options.cleaner =
         CleanerConfig { enable: false, dedupe_buffer_bytes: 48, ..CleanerConfig::default() };
     fixture.reopen_logs();
     let log = fixture.log(compacted());
-    put(&log, &[("a", Some("1")), ("b", Some("1")), ("c", Some("1"))]);
+    put(&log, &[("a", Some("1")), ("b", Some("1")), ("a", Some("2")), ("c", Some("1")), ("b", None)]);
     roll(&log);
-    let error = fixture.dirs().clean_dirtiest().unwrap_err();
-    assert!(error.contains("log.cleaner.dedupe.buffer.size"), "{error}");
-    assert_eq!(fixture.dirs().clean_dirtiest().unwrap(), None);
-    assert_eq!(texts(&log).len(), 3);
+    while fixture.dirs().clean_dirtiest().unwrap().is_some() {}
+    assert_eq!(texts(&log), ["2 a=2", "3 c=1", "4 b=-"]);
 }
 
 #[test]

@@ -1,0 +1,72 @@
+//! The changes of one key that this broker makes take turns: sent together, all but one of them would conflict.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::OwnedMutexGuard;
+
+use crate::metadata::keys::Key;
+
+/// The queue of each key. Bound: changes in progress.
+#[derive(Debug, Default)]
+pub(in crate::metadata) struct Turns(Mutex<HashMap<Key, Queue>>);
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// The change that has the turn, and those that wait for it.
+    changes: usize,
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// A place in the queue of a key. Dropping it lets the next change begin.
+pub(super) struct Turn<'a> {
+    turns: &'a Turns,
+    key: &'a Key,
+    held: Option<OwnedMutexGuard<()>>,
+}
+
+impl Turns {
+    /// Waits for the end of all earlier changes of `key`.
+    pub(super) async fn take<'a>(&'a self, key: &'a Key) -> Turn<'a> {
+        let turn = {
+            let mut queues = self.0.lock();
+            let queue = queues.entry(key.clone()).or_default();
+            queue.changes += 1;
+            Arc::clone(&queue.turn)
+        };
+        // It exists before the wait, so that a caller who stops waiting leaves the queue.
+        let mut place = Turn { turns: self, key, held: None };
+        place.held = Some(turn.lock_owned().await);
+        place
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let mut queues = self.turns.0.lock();
+        let Some(queue) = queues.get_mut(self.key) else { return };
+        queue.changes -= 1;
+        if queue.changes == 0 {
+            queues.remove(self.key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn only_changes_of_the_same_key_wait_and_no_queue_is_left() {
+        let (turns, key, other) = (Turns::default(), Key::Cluster, Key::ProducerIds);
+        let first = turns.take(&key).now_or_never().unwrap();
+        assert!(turns.take(&key).now_or_never().is_none());
+        assert!(turns.take(&other).now_or_never().is_some());
+        drop(first);
+        assert!(turns.take(&key).now_or_never().is_some());
+        assert!(turns.0.lock().is_empty());
+    }
+}
