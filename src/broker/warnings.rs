@@ -3,8 +3,8 @@
 //! `/readyz?verbose`, the metric `ketcd_warnings{kind=...}` and `ketcd cluster health` show them. They have an entry of their own in the
 //! broker's configuration, because earlier versions of that command count everything in the entry of the problems as one.
 //!
-//! To add a warning, add a [`Kind`] and a function that [`Broker::warnings`] calls. It must not use the network. A task
-//! that does reports its result with [`Broker::set_warning`].
+//! To add a warning, add a [`Kind`] and a function that [`Broker::warnings`] calls. It must not use the network: what a task finds,
+//! it keeps with [`Broker::set_warning`].
 
 use serde::Serialize;
 
@@ -28,6 +28,12 @@ enumeration! {
         EtcdStatusRefused => "etcd_status_refused",
         /// The keys that check the tokens of OAUTHBEARER cannot be read again.
         TokenKeysNotRead => "token_keys_not_read",
+        /// A certificate of this broker expires soon.
+        CertificateExpires => "certificate_expires",
+        /// Certificate files have changed and cannot be used, so the old certificates stay.
+        CertificateNotReloaded => "certificate_not_reloaded",
+        /// A TLS handshake of this broker with itself fails on the listener between brokers, but no other broker is known to suffer.
+        InterBrokerTls => "inter_broker_tls",
     }
 }
 
@@ -52,17 +58,15 @@ impl Broker {
             .collect()
     }
 
-    /// Sets or clears a warning that a task has found: its count and its text. It is logged when it begins.
+    /// Keeps a warning that a task has found, with its count and text, and logs it when it begins or changes. `None`: it has ended.
     pub fn set_warning(&self, kind: Kind, found: Option<(usize, String)>) {
+        let found = found.map(|(count, text)| Warning { kind, count, text });
         let mut warnings = self.found_warnings.lock();
-        let is_new = warnings.iter().all(|warning| warning.kind != kind);
-        warnings.retain(|warning| warning.kind != kind);
-        if let Some((count, text)) = found {
-            if is_new {
-                tracing::warn!(warning = kind.name(), "{text}");
-            }
-            warnings.push(Warning { kind, count, text });
+        if let Some(new) = found.as_ref().filter(|found| !warnings.contains(found)) {
+            tracing::warn!(warning = kind.name(), "{}", new.text);
         }
+        warnings.retain(|warning| warning.kind != kind);
+        warnings.extend(found);
     }
 
     fn shared_racks(&self) -> Option<Warning> {

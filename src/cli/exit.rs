@@ -218,7 +218,7 @@ impl From<PeerError> for CliError {
                 &["this listener requires TLS: -X security.protocol=SSL, or SASL_SSL with a user"]
             }
             PeerError::Tls { .. } => &[
-                "name the certificate that signed the broker's: -X ssl.truststore.location=FILE.pem",
+                "name the certificate that signed the broker's: -X ssl.truststore.location=FILE",
                 "the broker's name must be in its certificate; -X ssl.endpoint.identification.algorithm= skips that check",
             ],
             PeerError::Login { .. } => &[

@@ -12,6 +12,7 @@ use super::origin::{Entry, Origin, ReadText};
 use super::problem::{Problem, Severity};
 use super::registry::BROKER_KEYS;
 use crate::security::password_in;
+use crate::sys;
 
 /// Variables that start like keys but describe an installation of Kafka, or belong to ketcd's commands.
 const NOT_KEYS: &[&str] = &[
@@ -72,6 +73,13 @@ const OTHER_NAMES: &[(&str, &str)] = &[
     ("KAFKA_CLUSTER_ID", "cluster.id"),
     ("KAFKA_KRAFT_CLUSTER_ID", "cluster.id"),
     ("KAFKA_TLS_CLIENT_AUTH", "ssl.client.auth"),
+];
+
+/// Where the images of Apache and Confluent look for the files of [`SECRET_FILES`].
+const SECRETS: &str = "/etc/kafka/secrets";
+
+/// Variables that name a store, or a file with its password.
+const SECRET_FILES: &[(&str, &str)] = &[
     ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
     ("KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location"),
     ("KAFKA_SSL_KEY_CREDENTIALS", "ssl.key.password"),
@@ -82,6 +90,7 @@ const OTHER_NAMES: &[(&str, &str)] = &[
 /// Reads the variables that set keys: `KAFKA_*` first, then `KETCD_*`, so that the latter win.
 pub fn read(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<Problem>) -> Vec<Entry> {
     let mut entries = bitnami_users(env, problems);
+    entries.extend(secret_files(env, read, problems));
     for prefix in ["KAFKA_", "KETCD_"] {
         for (variable, value) in env {
             let other = OTHER_NAMES.iter().find(|(name, _)| name == variable).map(|(_, key)| *key);
@@ -96,6 +105,7 @@ pub fn read(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<
             if NOT_KEYS.contains(&variable.as_str())
                 || NOT_KEY_PREFIXES.iter().any(|prefix| variable.starts_with(prefix))
                 || BITNAMI_USERS.iter().any(|(names, passwords)| variable == names || variable == passwords)
+                || SECRET_FILES.iter().any(|(name, _)| name == variable)
                 || is_of_service(variable, value)
             {
                 continue;
@@ -137,6 +147,33 @@ pub fn in_file(text: &str) -> Option<BTreeMap<String, String>> {
         is_name.then(|| (name.to_owned(), quoted.unwrap_or(bare).to_owned()))
     });
     variables.collect()
+}
+
+/// The entries for [`SECRET_FILES`]. A password that cannot be read is only a warning, because the store may need none.
+fn secret_files(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<Problem>) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    for (variable, key) in SECRET_FILES {
+        let Some(file) = env.get(*variable).filter(|file| !file.is_empty()) else { continue };
+        let (path, origin) = (Path::new(SECRETS).join(file), Origin::Env { name: (*variable).to_owned() });
+        let value = if key.ends_with(".location") {
+            // A name may also be relative to the working directory.
+            let is_here = !sys::read::exists(&path) && sys::read::exists(Path::new(file));
+            Ok(if is_here { file.clone() } else { path.display().to_string() })
+        } else {
+            read(&path).map(|text| password_in(&text).to_owned())
+        };
+        match value {
+            Ok(value) => entries.push(Entry { name: (*key).to_owned(), value, origin }),
+            // The name is not shown: it could be the password itself.
+            Err(error) => problems.push(
+                Problem::warning(format!("the file of {variable} cannot be read"))
+                    .at(&origin)
+                    .detail(error.to_string())
+                    .help(format!("it names a file in {SECRETS} that holds the value of {key}")),
+            ),
+        }
+    }
+    entries
 }
 
 /// The users of Bitnami's image as `scram.initial.users`, and the login of its brokers as `sasl.jaas.config`.

@@ -48,7 +48,7 @@ impl Problem {
         Self { severity, unknown_key: Some(key.to_owned()), ..Self::error(headline) }
     }
 
-    pub(super) fn warning(headline: impl Into<String>) -> Self {
+    pub fn warning(headline: impl Into<String>) -> Self {
         Self { severity: Severity::Warning, ..Self::error(headline) }
     }
 

@@ -70,6 +70,18 @@ impl Keys<'_> {
         }
     }
 
+    /// `None` if the protocol has no TLS.
+    fn tls_of(&self, protocol: SecurityProtocol) -> Option<TlsKeys> {
+        let mut tls = protocol.has_tls().then(|| self.tls())?;
+        // As in Kafka (KIP-684): clients with a password need no certificate, unless this listener asks for one.
+        if protocol.has_sasl()
+            && self.settings.own_value_of_listener(self.listener, "ssl.client.auth").is_none()
+        {
+            tls.client_auth = ClientAuth::None;
+        }
+        Some(tls)
+    }
+
     fn sasl(&self, problems: &mut Vec<Problem>) -> SaslConfig {
         let key = "sasl.enabled.mechanisms";
         let mut mechanisms = Vec::new();
@@ -108,19 +120,12 @@ pub(super) fn of_listener(
     problems: &mut Vec<Problem>,
 ) -> ListenerSecurity {
     let keys = Keys { settings, listener: name };
-    let mut tls = protocol.has_tls().then(|| keys.tls());
-    // As in Kafka (KIP-684): clients with a password need no certificate, unless this listener asks for one.
-    if protocol.has_sasl()
-        && settings.own_value_of_listener(name, "ssl.client.auth").is_none()
-        && let Some(tls) = &mut tls
-    {
-        tls.client_auth = ClientAuth::None;
-    }
+    let tls = keys.tls_of(protocol);
     if tls.as_ref().is_some_and(|tls| tls.identity.is_none()) {
         let what = format!("listener {name} has no certificate");
         problems.push(
             keys.problem("ssl.keystore.location", what)
-                .help("ssl.keystore.location=FILE.pem: the private key and the certificate chain of this broker")
+                .help("ssl.keystore.location=FILE: the private key and the certificate chain of this broker, as PEM, PKCS12 or JKS")
                 .help("or a directory with tls.key and tls.crt, as Kubernetes mounts a secret"),
         );
     }
@@ -148,9 +153,8 @@ pub(super) fn between_brokers(
     problems: &mut Vec<Problem>,
 ) -> ClientKeys {
     let keys = Keys { settings, listener: name };
-    let tls = protocol.has_tls().then(|| keys.tls());
     ClientKeys {
-        tls,
+        tls: keys.tls_of(protocol),
         credentials: protocol.has_sasl().then(|| broker_credentials(&keys, problems)).flatten(),
     }
 }

@@ -28,7 +28,7 @@ pub struct Unconfirmed {
 impl Unconfirmed {
     pub(super) fn new(names: &Names, name: &str, answer: &Arc<[SocketAddr]>, ip: IpAddr) -> Self {
         let (names, name, answer) = (names.clone(), name.to_owned(), Arc::clone(answer));
-        Self { names, name, answer, ip, next_look_up: Instant::now() }
+        Self { names, name, answer, ip, next_look_up: tokio::time::Instant::now() }
     }
 
     /// Whether a later answer has confirmed the address. Without one, the name is looked up again. Never waits.
@@ -42,8 +42,8 @@ impl Unconfirmed {
                 has_it.then_some(true).ok_or_else(moved)
             }
             _ => {
-                if self.next_look_up <= Instant::now() {
-                    self.next_look_up = Instant::now() + LOOK_UP_INTERVAL;
+                if self.next_look_up <= tokio::time::Instant::now() {
+                    self.next_look_up = tokio::time::Instant::now() + LOOK_UP_INTERVAL;
                     drop(self.names.look_up(&self.name));
                 }
                 Ok(false)

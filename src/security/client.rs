@@ -4,12 +4,12 @@ use std::io;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::sasl::Credentials;
 use super::stream::{self, Stream};
+use super::tls::handshake::server_name;
 use super::tls::{Tls, TlsError, TlsKeys};
 
 /// The settings of connections to brokers.
@@ -44,16 +44,15 @@ impl ClientSecurity {
         self.credentials.as_ref()
     }
 
-    /// Reads certificates again that have changed.
-    pub fn reload(&self) -> Result<bool, TlsError> {
-        self.tls.as_ref().map_or(Ok(false), Tls::reload)
+    /// The certificates, if connections are encrypted.
+    pub const fn tls(&self) -> Option<&Tls<ClientConfig>> {
+        self.tls.as_ref()
     }
 
     /// Encrypts a connection to `host`, if TLS is set.
     pub async fn secure(&self, socket: TcpStream, host: &str) -> io::Result<Stream> {
         let Some(tls) = &self.tls else { return Ok(stream::Plain(socket)) };
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let name = ServerName::try_from(host).map_err(io::Error::other)?;
+        let name = server_name(host).map_err(io::Error::other)?;
         let stream = TlsConnector::from(Arc::clone(&tls.config())).connect(name, socket).await?;
         Ok(stream::Tls(Box::new(stream.into())))
     }

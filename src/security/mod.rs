@@ -1,9 +1,9 @@
 //! TLS, SASL and access control: who a client is, and what it may do.
 //!
-//! Everything here works without a broker: SASL exchanges and access rules are pure, TLS settings are built from PEM files. The server
+//! Everything here works without a broker: SASL exchanges and access rules are pure, TLS settings are built from key stores. The server
 //! accepts connections with them, and the client for other brokers opens connections with them.
 //!
-//! - [`tls`]: certificates and keys from PEM files, which are read again when they change
+//! - [`tls`]: certificates and keys from PEM, PKCS12 and JKS files, which are read again when they change
 //! - [`sasl`]: the exchanges of PLAIN and SCRAM, for both sides; [`scram`] has the messages and credentials
 //! - [`oauth`]: signed tokens of OAUTHBEARER, and the keys that check them; [`http`] fetches those
 //! - [`login`]: how far a connection is authenticated

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use rustls::pki_types::CertificateDer;
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::certificate::{CertificateInner, Raw};
+use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::der::{Decode, Encode, Tag, Tagged};
 
 /// The attributes that have a name; others are printed as numbers, with their value in hexadecimal.
@@ -31,6 +32,19 @@ pub fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
     let mut names: Vec<String> = names.collect();
     names.reverse();
     Some(names.join(","))
+}
+
+/// The most specific common name in the subject of a certificate.
+pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    let certificate = CertificateInner::<Raw>::from_der(certificate).ok()?;
+    text(
+        certificate
+            .tbs_certificate()
+            .subject()
+            .iter()
+            .filter(|attribute| attribute.oid == COMMON_NAME)
+            .last()?,
+    )
 }
 
 fn attribute(attribute: &AttributeTypeAndValue) -> String {

@@ -85,9 +85,10 @@ fn handshake_failed(error: &io::Error) -> Ending {
             "the client refuses this broker's certificate: check its trusted certificates, and the host name"
         }
         Some(rustls::Error::NoCertificatesPresented) => {
-            "give the client a certificate, or change ssl.client.auth"
+            "give the client a certificate, or change ssl.client.auth; a client does not send one whose key or signature the broker \
+             cannot verify (P-521, ECDSA with SHA-512), and a Java client none from an authority outside ssl.truststore.location"
         }
-        Some(rustls::Error::InvalidCertificate(_)) => {
+        Some(rustls::Error::InvalidCertificate(_) | rustls::Error::Other(_)) => {
             "check the client's certificate and ssl.truststore.location"
         }
         _ => "check the TLS settings of that client",

@@ -15,7 +15,9 @@ tests:
       - {series: 'ketcd_log_directory_free_bytes{namespace="a", pod="ketcd-0"}', values: 50x60}
       - {series: 'ketcd_log_size_bytes{namespace="a", pod="ketcd-0"}', values: 50x60}
       - {series: 'ketcd_group_lag{namespace="a", pod="ketcd-0", group="g", topic="t", partition="0"}', values: 20000x60}
+      - {series: 'ketcd_certificate_days_left{namespace="a", pod="ketcd-0", used_by="listener SSL"}', values: 30x60}
     alert_rule_test:
+      - {eval_time: 50m, alertname: KetcdCertificateExpires}
       - {eval_time: 50m, alertname: KetcdPartitionsOffline}
       - {eval_time: 50m, alertname: KetcdTooFewInSync}
       - {eval_time: 50m, alertname: KetcdUnderReplicated}
@@ -36,6 +38,8 @@ tests:
       - {series: 'ketcd_problems{namespace="a", pod="ketcd-0", kind="etcd_members"}', values: 1x60}
       - {series: 'ketcd_problems{namespace="a", pod="ketcd-1", kind="etcd_members"}', values: 1x60}
       - {series: 'ketcd_problems{namespace="a", pod="ketcd-0", kind="etcd_corrupt"}', values: 1x60}
+      - {series: 'ketcd_certificate_days_left{namespace="a", pod="ketcd-0", used_by="listener SSL"}', values: 13x60}
+      - {series: 'ketcd_certificate_days_left{namespace="a", pod="ketcd-0", used_by="admin port"}', values: 12x60}
     promql_expr_test:
       - expr: sort_desc(count by (alertname) (ALERTS{alertstate="firing"}))
         eval_time: 50m
@@ -45,5 +49,6 @@ tests:
           - {labels: '{alertname="KetcdWithoutEtcd"}', value: 1}
           - {labels: '{alertname="KetcdEtcdMemberWeak"}', value: 1}
           - {labels: '{alertname="KetcdEtcdAlarm"}', value: 1}
+          - {labels: '{alertname="KetcdCertificateExpires"}', value: 1}
           - {labels: '{alertname="KetcdDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="KetcdGroupFallsBehind"}', value: 1}

@@ -52,7 +52,16 @@ async fn exported() -> Option<BTreeSet<String>> {
             return None;
         }
     };
-    let broker = Broker::start_dev(&[]);
+    let data = harness::directory();
+    let mut broker = Broker::dev(data.path(), &[]);
+    broker.add_settings(&[
+        format!("listeners=PLAINTEXT://{},SSL://127.0.0.1:0", broker.bootstrap()),
+        format!(
+            "ssl.keystore.location={}",
+            harness::repository("tests/fixtures/certificates/self-signed.pem").display()
+        ),
+    ]);
+    broker.start();
     // Some samples exist only after an event: a request, an error, a committed offset.
     broker.run(&["topic", "create", "orders"]).ok();
     assert_ne!(broker.run(&["topic", "create", "orders"]).code, 0, "it exists");

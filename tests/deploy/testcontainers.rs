@@ -61,6 +61,18 @@ fn copy_files_of_image(root: &Path) {
     }
 }
 
+/// Copies key stores, and files with their passwords, to where Testcontainers and Compose files put them.
+fn copy_secrets(root: &Path) {
+    let secrets = root.join("etc/kafka/secrets");
+    std::fs::create_dir_all(&secrets).unwrap();
+    for name in ["keytool.p12", "trust.p12", "keytool-key-password.jks", "trust.jks"] {
+        std::fs::copy(Path::new("tests/fixtures/certificates/stores").join(name), secrets.join(name))
+            .unwrap();
+    }
+    std::fs::write(secrets.join("store-password"), "store-secret\n").unwrap();
+    std::fs::write(secrets.join("key-password"), "key-secret\n").unwrap();
+}
+
 /// Runs a start script. Each step is a command and the line to wait for after it. In the end, a group must get a record.
 fn assert_serves(shell: &str, variables: &[&str], script: &[&str], steps: &[(&str, &str)]) {
     let mut namespaces = match namespaces::command() {
@@ -69,6 +81,7 @@ fn assert_serves(shell: &str, variables: &[&str], script: &[&str], steps: &[(&st
     };
     let root = harness::directory();
     copy_files_of_image(root.path());
+    copy_secrets(root.path());
     std::fs::write(root.path().join("start"), script.join("\n")).unwrap();
     let variables =
         [COMMON].iter().chain(variables).flat_map(|all| all.split(' ')).filter_map(|one| one.split_once('='));
@@ -132,6 +145,57 @@ fn java_and_node_start_cp_kafka_without_zookeeper() {
     let id = "CLUSTER_ID=4L6g3nShT-eMCtK--X86sw";
     assert_serves("bash", &[KRAFT, id], &[ADVERTISE, NO_CHECKS, FORMAT, RUN_CONFLUENT], &[("", RUNNING)]);
     assert_serves("bash", &[KRAFT, id], &[ADVERTISE, RUN_CONFLUENT], &[("", RUNNING)]);
+}
+
+/// What `withSaslSslListener` sets, besides the listeners.
+const SASL_SSL: &str = "KAFKA_SSL_PROTOCOL=TLSv1.2 KAFKA_SASL_ENABLED_MECHANISMS=SCRAM-SHA-512 \
+    KAFKA_SSL_KEYSTORE_LOCATION=/etc/kafka/secrets/keytool.p12 KAFKA_SSL_KEYSTORE_PASSWORD=store-secret KAFKA_SSL_KEYSTORE_TYPE=PKCS12 \
+    KAFKA_SSL_TRUSTSTORE_LOCATION=/etc/kafka/secrets/trust.p12 KAFKA_SSL_TRUSTSTORE_PASSWORD=store-secret KAFKA_SSL_TRUSTSTORE_TYPE=PKCS12";
+const SECURE_LISTENERS: &str =
+    "KAFKA_LISTENERS=SECURE://0.0.0.0:9096,PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092";
+
+/// A command that writes a record to the listener SECURE, and then prints `secure`.
+fn produce_securely(settings: &str) -> String {
+    format!(
+        "echo a | ketcd topic produce s -b localhost:9096 --timeout {}s -X ssl.truststore.location=/etc/kafka/secrets/trust.jks \
+         {settings} && echo it is secure || exit",
+        TIMEOUT.as_secs()
+    )
+}
+
+#[test]
+fn node_adds_a_listener_with_sasl_ssl_and_its_user_with_and_without_zookeeper() {
+    let map = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SECURE:SASL_SSL";
+    let advertise = format!("{ADVERTISE},SECURE://localhost:9096");
+    let produce = produce_securely(
+        "-X security.protocol=SASL_SSL -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=app-user -X sasl.password=app-secret",
+    );
+    let add_user = "kafka-configs --alter --zookeeper localhost:2181 --entity-type users --entity-name app-user \
+        --add-config 'SCRAM-SHA-512=[password=app-secret]' || exit";
+    assert_serves(
+        "bash",
+        &[ZOOKEEPER, SASL_SSL, SECURE_LISTENERS, map],
+        &[&advertise, NO_CHECKS, START_ZOOKEEPER, RUN_CONFLUENT],
+        &[("", ID_STARTED), (add_user, ""), (&produce, "it is secure")],
+    );
+
+    let format = r#"echo 'kafka-storage format --ignore-formatted -t "4L6g3nShT-eMCtK--X86sw" -c /etc/kafka/kafka.properties \
+        --add-scram "SCRAM-SHA-512=[name=app-user,password=app-secret]"' >>/etc/confluent/docker/configure"#;
+    let controller = format!("{SECURE_LISTENERS},CONTROLLER://0.0.0.0:9094 {map},CONTROLLER:PLAINTEXT");
+    let steps = [("", RUNNING), (&*produce, "it is secure")];
+    assert_serves("bash", &[KRAFT, SASL_SSL, &controller], &[&advertise, format, RUN_CONFLUENT], &steps);
+}
+
+#[test]
+fn stores_and_their_passwords_are_found_by_the_names_of_their_files() {
+    let stores = "KAFKA_SSL_KEYSTORE_FILENAME=keytool-key-password.jks KAFKA_SSL_KEYSTORE_CREDENTIALS=store-password \
+        KAFKA_SSL_KEY_CREDENTIALS=key-password KAFKA_SSL_TRUSTSTORE_FILENAME=trust.p12 KAFKA_SSL_TRUSTSTORE_CREDENTIALS=store-password \
+        KAFKA_SSL_CLIENT_AUTH=required KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SECURE:SSL";
+    let produce = produce_securely(
+        "-X security.protocol=SSL -X ssl.keystore.location=/etc/kafka/secrets/keytool.p12 -X ssl.keystore.password=store-secret",
+    );
+    let script = [&format!("{ADVERTISE},SECURE://localhost:9096"), "/etc/kafka/docker/run"];
+    assert_serves("bash", &[SECURE_LISTENERS, stores], &script, &[("", RUNNING), (&produce, "it is secure")]);
 }
 
 #[test]

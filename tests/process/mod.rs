@@ -1,6 +1,7 @@
 //! Tests of the `ketcd` binary as a process: etcd outages, SIGKILL under load, full disks, system calls, failed starts and stops.
 
 mod admin_port;
+mod certificates;
 mod crash;
 mod data_commands;
 mod doctor;

@@ -90,6 +90,10 @@ enumeration! {
         ReplicasNotReplaced => "replicas_not_replaced",
         /// An advertised address refuses connections.
         AddressRefused => "address_refused",
+        /// A certificate of this broker has expired, or is not valid yet.
+        CertificateInvalid => "certificate_invalid",
+        /// There are other brokers, and a TLS handshake of this broker with itself fails on the listener between them.
+        InterBrokerTls => "inter_broker_tls",
         /// The controller cannot apply the files in `resources.path`.
         ResourcesNotApplied => "resources_not_applied",
         /// Topics of `create.topics` cannot be created.

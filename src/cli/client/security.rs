@@ -34,6 +34,15 @@ const KNOWN: &[&str] = &[
     "ssl.endpoint.identification.algorithm",
 ];
 
+/// Settings of stores. A name that is similar to one of them is no error, because a store that lacks its password says so.
+const OF_STORES: &[&str] = &[
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.key.password",
+];
+
 /// A setting of librdkafka without an effect here: it is not `ssl.ca.location` with a typing error.
 const SIMILAR: &str = "ssl.crl.location";
 
@@ -53,9 +62,10 @@ impl ClientSecurityArgs {
     pub fn load(&self) -> Outcome<ClientSecurity> {
         let mut settings = self.command_config.as_deref().map(read_file).transpose()?.unwrap_or_default();
         for (key, value) in &self.settings {
-            if !KNOWN.contains(&key.as_str()) {
+            let accepted = [KNOWN, OF_STORES].concat();
+            if !accepted.contains(&key.as_str()) {
                 return Err(CliError::usage(format!("-X {key}: this setting has no effect here"))
-                    .help(format!("settings are {}", KNOWN.join(", "))));
+                    .help(format!("settings are {}", accepted.join(", "))));
             }
             settings.insert(key.clone(), value.clone());
         }

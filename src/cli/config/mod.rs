@@ -321,8 +321,12 @@ async fn check(args: CheckArgs) -> Outcome {
     let options = load_options(Mode::Broker, Some(args.file.clone()), Vec::new());
     let (mut problems, without_effect, unusable) = match config::load(&options) {
         Ok(config) => {
-            let unusable = Security::of_files(config.broker()).err();
-            (config.warnings().to_vec(), config.without_effect(), unusable)
+            let security = Security::of_files(config.broker());
+            let of_certificates =
+                security.iter().flat_map(|loaded| loaded.certificate_warnings(config.broker()));
+            let warnings =
+                config.warnings().iter().cloned().chain(of_certificates.map(Problem::warning)).collect();
+            (warnings, config.without_effect(), security.err())
         }
         Err(errors) => (errors.problems, BTreeMap::new(), None),
     };

@@ -15,6 +15,14 @@ const DIFFERENCES: &[(&str, &str, &str, &str)] = &[
     ("broker", "num.replica.fetchers", "update", "a partition cannot move between running fetchers"),
     ("broker", "num.recovery.threads.per.data.dir", "update", "read at start"),
     ("broker", "ssl.keystore.location", "update", "read at start; changed certificate files are read again"),
+    ("broker", "ssl.keystore.password", "update", "read at start; changed certificate files are read again"),
+    ("broker", "ssl.key.password", "update", "read at start; changed certificate files are read again"),
+    (
+        "broker",
+        "ssl.truststore.password",
+        "update",
+        "read at start; changed certificate files are read again",
+    ),
     ("broker", "ssl.keystore.key", "update", "read at start; changed certificate files are read again"),
     (
         "broker",

@@ -471,7 +471,7 @@ fn only_dynamic_broker_keys_change_at_run_time() {
         change(Owner::AllBrokers, set("cordoned.log.dirs", "/a")).unwrap_err(),
         "configuration cordoned.log.dirs cannot be set for all brokers: set it for each"
     );
-    assert!(change(Owner::Broker, set("ssl.key.password", "x")).unwrap_err().contains("is refused"));
+    assert!(change(Owner::Broker, set("ssl.engine.factory.class", "x")).unwrap_err().contains("is refused"));
     assert!(change(Owner::AllBrokers, set("log.cleaner.threads", "0")).is_err(), "compaction would stop");
 }
 

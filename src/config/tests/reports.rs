@@ -69,11 +69,11 @@ fn incomplete_and_unsupported_security_is_rejected() {
         "server.properties",
         "listeners=SASL_SSL://:9093\nsecurity.inter.broker.protocol=SASL_SSL\nsuper.users=admin\n\
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-         ssl.keystore.password=x\nremote.log.storage.system.enable=true\nlistener.name.sasl_ssl.sasl.enabled.mechanisms=PLAIN,GSSAPI\n\
+         ssl.engine.factory.class=x\nremote.log.storage.system.enable=true\nlistener.name.sasl_ssl.sasl.enabled.mechanisms=PLAIN,GSSAPI\n\
          ssl.principal.mapping.rules=CN\nscram.initial.users=admin\n",
     );
     for headline in [
-        "error: ssl.keystore.password = (hidden) is refused\n  --> server.properties:5\nhelp: ketcd reads private keys that are not encrypted",
+        "error: ssl.engine.factory.class = \"x\" is refused\n  --> server.properties:5\nhelp: ketcd runs no Java classes",
         "error: remote.log.storage.system.enable = \"true\" is refused\n  --> server.properties:6\n",
         "error: listener SASL_SSL has no certificate\n",
         "error: ssl.principal.mapping.rules is malformed: \"CN\" begins neither with RULE: nor with DEFAULT\n  --> server.properties:8\n",

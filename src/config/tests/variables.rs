@@ -48,6 +48,13 @@ fn listener_names_of_variables_are_read_as_in_kafkas_images() {
 }
 
 #[test]
+fn password_file_that_is_missing_is_a_warning_without_its_name() {
+    let report = warnings(&with_variables(&[("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "hunter2")]).unwrap());
+    assert!(report.contains("the file of KAFKA_SSL_TRUSTSTORE_CREDENTIALS cannot be read"), "{report}");
+    assert!(!report.contains("hunter2"), "{report}");
+}
+
+#[test]
 fn misspelt_security_setting_of_a_listener_is_an_error() {
     for (variable, nearest) in [
         ("KAFKA_LISTENER_NAME_OUT__SSL_SSL_CLIENT_AUHT", "ssl.client.auth"),
@@ -212,8 +219,7 @@ fn values_without_effect_in_earlier_versions_are_no_errors() {
 
 #[test]
 fn refused_settings_and_users_without_passwords_are_errors_only_where_they_have_an_effect() {
-    let settings =
-        "ssl.keystore.password=x\nssl.key.password=x\nsasl.server.callback.handler.class=my.Handler\n";
+    let settings = "ssl.engine.factory.class=my.Factory\nsasl.server.callback.handler.class=my.Handler\n";
     let users = [("KAFKA_CLIENT_USERS", "ann,ben"), ("KAFKA_CLIENT_PASSWORDS", "one")];
     let of = |listeners: &str| {
         let mut options = options(Mode::Dev);
@@ -222,7 +228,7 @@ fn refused_settings_and_users_without_passwords_are_errors_only_where_they_have_
     };
     let config = of("").unwrap();
     let report = warnings(&config);
-    for name in ["ssl.keystore.password", "ssl.key.password", "sasl.server.callback.handler.class"] {
+    for name in ["ssl.engine.factory.class", "sasl.server.callback.handler.class"] {
         assert!(report.contains(&format!("  {name} (server.properties:")), "{report}");
     }
     assert!(report.contains("scram.initial.users has an entry that is not NAME=PASSWORD"), "{report}");
@@ -236,8 +242,7 @@ fn refused_settings_and_users_without_passwords_are_errors_only_where_they_have_
         .map(|problem| problem.headline.clone())
         .collect();
     for headline in [
-        "ssl.keystore.password = (hidden) is refused",
-        "ssl.key.password = (hidden) is refused",
+        "ssl.engine.factory.class = \"my.Factory\" is refused",
         "sasl.server.callback.handler.class = \"my.Handler\" is refused",
         "scram.initial.users has an entry that is not NAME=PASSWORD",
     ] {

@@ -43,12 +43,12 @@ impl Peer {
 
     /// The time until the connection has to log in again; `None`: never.
     pub(in crate::protocol) fn until_next_login(&self) -> Option<Duration> {
-        self.next_login.as_ref().map(|next| next.due.saturating_duration_since(Instant::now()))
+        self.next_login.as_ref().map(|next| next.due.saturating_duration_since(tokio::time::Instant::now()))
     }
 
     /// No request may be in flight. A broker also accepts a login after the session has expired, so an idle connection needs none.
     pub(in crate::protocol) async fn log_in_again_if_due(&mut self) -> Result<(), PeerError> {
-        match self.next_login.take_if(|next| next.due <= Instant::now()) {
+        match self.next_login.take_if(|next| next.due <= tokio::time::Instant::now()) {
             // Boxed, so that the future of every call does not grow by that of a login.
             Some(next) => Box::pin(self.log_in_with(&next.credentials)).await,
             None => Ok(()),
@@ -56,7 +56,7 @@ impl Peer {
     }
 
     async fn log_in_with(&mut self, credentials: &Credentials) -> Result<(), PeerError> {
-        let begun = Instant::now();
+        let begun = tokio::time::Instant::now();
         self.choose(credentials.mechanism).await?;
         let lifetime_ms = self.authenticate(credentials).await?.session_lifetime_ms;
         self.next_login = NextLogin::of_session(credentials, begun, lifetime_ms).map(Box::new);

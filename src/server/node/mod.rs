@@ -1,6 +1,7 @@
 //! A whole broker in this process: starts the modules in order and stops them in reverse order.
 
 mod addresses;
+mod certificates;
 mod health;
 mod last_error;
 mod metrics;
@@ -110,7 +111,7 @@ impl Node {
         if !initial_topics::create(&broker).await {
             tasks.spawn(initial_topics::keep_trying(Arc::clone(&broker), stop.clone()));
         }
-        tasks.spawn(Arc::clone(&security).follow_files(stop.clone()));
+        tasks.spawn(certificates::follow(Arc::clone(&security), Arc::clone(&broker), stop.clone()));
         tasks.spawn(security.tokens.clone().follow(Arc::clone(&broker), stop.clone()));
         warn_of_strays(&broker);
         let bound = bound.with_connection_limits(broker.connection_limits());

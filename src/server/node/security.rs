@@ -2,33 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use rustls::ServerConfig;
-use tokio_util::sync::CancellationToken;
-use tracing::info;
 
-use super::last_error::LastError;
 use super::token_keys::TokenKeys;
 use crate::config::{BrokerConfig, ListenerConfig};
 use crate::security::client::ClientSecurity;
-use crate::security::tls::{Tls, TlsError};
+use crate::security::tls::Tls;
 use crate::server::Identification;
 use crate::server::admin_access::AdminAccess;
 use crate::sys;
 
-/// Interval between two reads of the certificate files.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
-
 /// The certificates that a broker uses.
 pub struct Security {
     /// By the name of the listener.
-    listeners: BTreeMap<String, Arc<Tls<ServerConfig>>>,
+    pub(super) listeners: BTreeMap<String, Arc<Tls<ServerConfig>>>,
     /// The keys that check tokens.
     pub(super) tokens: TokenKeys,
     /// The certificate of the admin port.
-    admin_tls: Option<Arc<Tls<ServerConfig>>>,
+    pub(super) admin_tls: Option<Arc<Tls<ServerConfig>>>,
     /// How this broker connects to others.
     pub to_brokers: Arc<ClientSecurity>,
 }
@@ -82,30 +75,5 @@ impl Security {
             needs_sasl: listener.security.sasl.is_some(),
             tokens: self.tokens.verifier(&listener.name),
         }
-    }
-
-    /// Reads certificate files again that have changed, until `stop`. Open connections continue; an invalid file changes nothing.
-    pub async fn follow_files(self: Arc<Self>, stop: CancellationToken) {
-        if self.listeners.is_empty() && self.admin_tls.is_none() {
-            return;
-        }
-        let mut last_error = LastError::default();
-        while stop.run_until_cancelled(tokio::time::sleep(LOOK_AGAIN)).await.is_some() {
-            let security = Arc::clone(&self);
-            let Ok(reloaded) = tokio::task::spawn_blocking(move || security.reload()).await else { return };
-            if reloaded.as_ref().is_ok_and(|has_changed| *has_changed) {
-                info!("new certificates are in use");
-            }
-            let effect = "the changed certificates cannot be used: the old ones stay";
-            last_error.note(reloaded.map(drop).map_err(Into::into), effect);
-        }
-    }
-
-    fn reload(&self) -> Result<bool, TlsError> {
-        let mut has_changed = self.to_brokers.reload()?;
-        for tls in self.listeners.values().chain(&self.admin_tls) {
-            has_changed |= tls.reload()?;
-        }
-        Ok(has_changed)
     }
 }

@@ -25,10 +25,16 @@ impl Authority {
     /// Creates `NAME.pem`, the key and the certificate of `CN=NAME` for this machine, and `NAME.key` and `NAME.crt` with one of them
     /// each. Returns the path of the first.
     pub fn identity(&self, name: &str) -> PathBuf {
+        self.identity_with(name, |_| {})
+    }
+
+    /// As [`Authority::identity`], after `change`.
+    pub fn identity_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> PathBuf {
         let key = KeyPair::generate().unwrap();
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let mut params = CertificateParams::new(names).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
+        change(&mut params);
         let certificate = params.signed_by(&key, &self.issuer).unwrap().pem();
         let path = |ending: &str| self.folder.join(format!("{name}.{ending}"));
         std::fs::write(path("key"), key.serialize_pem()).unwrap();

@@ -84,6 +84,14 @@ spec:
           annotations:
             summary: "{{ $labels.pod }} has a problem that needs an operator: {{ $labels.kind }}"
             description: "`ketcd cluster health` says what is wrong and what to do."
+        - alert: KetcdCertificateExpires
+          expr: min by (namespace, pod) (ketcd_certificate_days_left) < 14
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "A certificate of {{ $labels.pod }} has {{ $value | humanize }} days left"
+            description: "Renew it. `ketcd cluster health` names it, and says if a renewed one cannot be used."
         - alert: KetcdDiskNearlyFull
           expr: |
             sum by (namespace, pod) (ketcd_log_directory_free_bytes)

@@ -1,7 +1,12 @@
+mod kinds;
+mod reloading;
+mod stores;
+
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod,
     KeyPair, RevokedCertParams, SerialNumber, date_time_ymd,
 };
+use rustls::{ClientConfig, ServerConfig};
 
 use super::*;
 
@@ -27,12 +32,16 @@ impl Authority {
 
     /// As [`Authority::identity`], valid until the end of `year`.
     fn identity_until(&self, name: &str, year: i32) -> String {
+        self.identity_with(name, |params| params.not_after = date_time_ymd(year, 12, 31))
+    }
+
+    fn identity_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> String {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.distinguished_name.push(DnType::OrganizationName, "a, b");
-        params.not_after = date_time_ymd(year, 12, 31);
         params.serial_number = Some(SerialNumber::from_slice(name.as_bytes()));
+        change(&mut params);
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         format!("{}{}", key.serialize_pem(), certificate.pem())
     }
@@ -80,104 +89,24 @@ fn server_without_a_usable_certificate_is_an_error() {
         KeyPair::generate().unwrap().serialize_pem(),
         identity.split_once("-----BEGIN C").map(|(_, rest)| format!("-----BEGIN C{rest}")).unwrap()
     );
-    assert!(error(TlsKeys { identity: text(&other_key), ..TlsKeys::default() }).contains("KeyMismatch"));
+    assert!(error(TlsKeys { identity: text(&other_key), ..TlsKeys::default() }).contains("does not belong"));
     let old = TlsKeys { identity: text(&identity), versions: vec!["TLSv1.1".into()], ..TlsKeys::default() };
     assert!(error(old).contains("TLSv1.2, TLSv1.3"));
 }
 
-#[test]
-fn stores_of_java_name_the_command_that_converts_them() {
-    let folder = harness::directory();
-    for (bytes, part) in
-        [(&[0xfe, 0xed, 0xfe, 0xed, 0][..], "keytool -importkeystore"), (&[0x30, 0x82, 1], "openssl pkcs12")]
-    {
-        let path = folder.path().join("store");
-        std::fs::write(&path, bytes).unwrap();
-        let keys = TlsKeys { identity: Some(Pem::File(path)), ..TlsKeys::default() };
-        let error = Tls::<ServerConfig>::load(keys).unwrap_err().to_string();
-        assert!(error.contains(part), "{error}");
-    }
+/// A file of `tests/fixtures/certificates`, which `openssl` or `keytool` wrote.
+fn fixture_path(name: &str) -> PathBuf {
+    Path::new("tests/fixtures/certificates").join(name)
 }
 
-#[test]
-fn changed_files_are_read_again_and_invalid_ones_keep_the_old_settings() {
-    let folder = harness::directory();
-    let authority = Authority::new();
-    let write = |identity: &str| {
-        let at = identity.find("-----BEGIN C").unwrap_or(0);
-        std::fs::write(folder.path().join("tls.key"), &identity[..at]).unwrap();
-        std::fs::write(folder.path().join("tls.crt"), &identity[at..]).unwrap();
-    };
-    write(&authority.identity("a"));
-    let tls = Tls::<ServerConfig>::load(TlsKeys {
-        identity: Some(Pem::File(folder.path().to_owned())),
-        ..TlsKeys::default()
-    })
-    .unwrap();
-    let first = tls.config();
-    assert_eq!(tls.reload(), Ok(false));
-    write("nothing");
-    assert!(tls.reload().is_err());
-    assert!(Arc::ptr_eq(&first, &tls.config()));
-    write(&authority.identity("b"));
-    assert_eq!(tls.reload(), Ok(true));
-    assert!(!Arc::ptr_eq(&first, &tls.config()));
-}
-
-#[test]
-fn handshakes_succeed_while_certificates_are_replaced() {
-    let folder = harness::directory();
-    let authority = Authority::new();
-    let path = folder.path().join("broker.pem");
-    std::fs::write(&path, authority.identity("0")).unwrap();
-    let keys = TlsKeys { identity: Some(Pem::File(path.clone())), ..TlsKeys::default() };
-    let server = Tls::<ServerConfig>::load(keys).unwrap();
-    let client = Tls::<ClientConfig>::load(TlsKeys { trust: text(&authority.pem), ..TlsKeys::default() });
-    let client = client.unwrap().config();
-    std::thread::scope(|scope| {
-        let replacing = scope.spawn(|| {
-            for number in 1..=100 {
-                std::fs::write(&path, authority.identity(&number.to_string())).unwrap();
-                assert_eq!(server.reload(), Ok(true));
-            }
-        });
-        while !replacing.is_finished() {
-            shake_hands(server.config(), Arc::clone(&client), "localhost").unwrap();
-        }
-    });
+fn fixture(name: &str) -> Option<Pem> {
+    Some(Pem::File(fixture_path(name)))
 }
 
 /// Whether a client accepts the server, and the server the client.
-fn handshake(server: TlsKeys, client: TlsKeys, name: &'static str) -> Result<(), String> {
-    let server = Tls::<ServerConfig>::load(server).unwrap().config();
-    shake_hands(server, Tls::<ClientConfig>::load(client).unwrap().config(), name)
-}
-
-fn shake_hands(
-    server: Arc<ServerConfig>,
-    client: Arc<ClientConfig>,
-    name: &'static str,
-) -> Result<(), String> {
-    let server = rustls::ServerConnection::new(server).unwrap();
-    let client = rustls::ClientConnection::new(client, ServerName::try_from(name).unwrap()).unwrap();
-    let pass = |from: &mut rustls::Connection, to: &mut rustls::Connection| {
-        let mut bytes = Vec::new();
-        while from.wants_write() {
-            from.write_tls(&mut bytes).unwrap();
-        }
-        let mut rest = &bytes[..];
-        while !rest.is_empty() {
-            to.read_tls(&mut rest).unwrap();
-            to.process_new_packets().map_err(|error| error.to_string())?;
-        }
-        Ok::<(), String>(())
-    };
-    let (mut server, mut client) = (rustls::Connection::Server(server), rustls::Connection::Client(client));
-    for _ in 0..4 {
-        pass(&mut client, &mut server)?;
-        pass(&mut server, &mut client)?;
-    }
-    Ok(())
+fn handshake(server: TlsKeys, client: TlsKeys, name: &str) -> Result<(), String> {
+    let (server, client) = (Tls::load(server).unwrap().config(), Tls::load(client).unwrap().config());
+    handshake::attempt(&server, &client, name).map_err(|failure| failure.to_string())
 }
 
 #[test]

@@ -1,0 +1,105 @@
+//! Keeps the settings of one side, and replaces them when their files change. What does not work never replaces what works.
+
+use std::fmt;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+
+use super::certificate::{Purpose, Summary};
+use super::config::Side;
+use super::identity::Identity;
+use super::store::Store;
+use super::{ClientAuth, TlsError, TlsKeys};
+use crate::types::Millis;
+
+/// The settings of one side, with the newest valid certificates.
+pub struct Tls<S> {
+    keys: TlsKeys,
+    current: ArcSwap<Loaded<S>>,
+}
+
+#[derive(PartialEq, Eq)]
+struct Stores {
+    identity: Option<Store>,
+    trust: Option<Store>,
+}
+
+struct Loaded<S> {
+    stores: Stores,
+    config: Arc<S>,
+    certificate: Option<Summary>,
+}
+
+impl Stores {
+    fn read(keys: &TlsKeys) -> Result<Self, TlsError> {
+        let read = |source: Option<_>, names| source.map(|source| Store::read(source, names)).transpose();
+        Ok(Self {
+            identity: read(keys.identity.as_ref(), &["tls.key", "tls.crt"])?,
+            trust: read(keys.trust.as_ref(), &["ca.crt"])?,
+        })
+    }
+}
+
+impl<S: Side> Loaded<S> {
+    fn new(keys: &TlsKeys, stores: Stores) -> Result<Self, TlsError> {
+        let identity = stores.identity.as_ref().map(|store| Identity::of(store, &keys.passwords, S::PURPOSE));
+        let (key, certificate) =
+            identity.transpose()?.map(|identity| (identity.key, identity.summary)).unzip();
+        let config = Arc::new(S::build(keys, key, stores.trust.as_ref())?);
+        Ok(Self { stores, config, certificate: certificate.flatten() })
+    }
+
+    /// Why the other side would refuse the certificate, whatever it trusts.
+    fn fault(&self, keys: &TlsKeys, now_ms: Millis) -> Option<TlsError> {
+        let certificate = self.certificate.as_ref()?;
+        let wrong_usage = match S::PURPOSE {
+            _ if certificate.fits_purpose => None,
+            Purpose::Server => Some("is not for servers (its extendedKeyUsage lacks serverAuth)"),
+            Purpose::Client if keys.client_auth == ClientAuth::None => None,
+            Purpose::Client => Some("is not for clients (its extendedKeyUsage lacks clientAuth)"),
+        };
+        let why = certificate.why_invalid(now_ms).or_else(|| wrong_usage.map(str::to_owned))?;
+        let error = TlsError(format!("the certificate of {} {why}", certificate.subject));
+        Some(self.stores.identity.as_ref()?.named_in(error))
+    }
+}
+
+impl<S: Side> Tls<S> {
+    /// Reads the files. A certificate that is not valid now is accepted, because there is no better one.
+    pub fn load(keys: TlsKeys) -> Result<Self, TlsError> {
+        let loaded = Loaded::new(&keys, Stores::read(&keys)?)?;
+        Ok(Self { keys, current: ArcSwap::from_pointee(loaded) })
+    }
+
+    /// The settings for a new connection.
+    pub fn config(&self) -> Arc<S> {
+        Arc::clone(&self.current.load().config)
+    }
+
+    /// The certificate that this side presents.
+    pub fn certificate(&self) -> Option<Summary> {
+        self.current.load().certificate.clone()
+    }
+
+    /// Reads the files again. Returns whether they changed. Open connections are not affected, and after an error nothing is.
+    pub fn reload(&self, now_ms: Millis) -> Result<bool, TlsError> {
+        let (current, stores) = (self.current.load_full(), Stores::read(&self.keys)?);
+        if stores == current.stores {
+            return Ok(false);
+        }
+        let new = Loaded::<S>::new(&self.keys, stores)?;
+        if let Some(fault) = new.fault(&self.keys, now_ms)
+            && current.fault(&self.keys, now_ms).is_none()
+        {
+            return Err(fault);
+        }
+        self.current.store(Arc::new(new));
+        Ok(true)
+    }
+}
+
+impl<S> fmt::Debug for Tls<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tls").field("keys", &self.keys).finish_non_exhaustive()
+    }
+}
