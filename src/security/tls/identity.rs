@@ -1,10 +1,10 @@
 //! The certificate that one side presents, and its private key.
 
 use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
-use x509_cert::der::Any;
+use x509_cert::der::{Any, AnyRef, Decode as _, Encode as _, Tag, TagNumber};
 
 use super::certificate::{self, Purpose, Summary};
 use super::normalized::Normalized;
@@ -31,7 +31,9 @@ impl Identity {
 
     fn new(KeyAndChain { key, chain }: KeyAndChain, purpose: Purpose) -> Result<Self, TlsError> {
         let first = chain.first().ok_or_else(|| TlsError::missing("certificate"))?;
-        let key = any_supported_type(&key).map_err(|_| unusable_key(first))?;
+        let key =
+            any_supported_type(&key).ok().or_else(|| any_supported_type(&with_public_key(&key, first)?).ok());
+        let key = key.ok_or_else(|| unusable_key(first))?;
         let normalized = Normalized::of(first);
         let public_key = ParsedCertificate::try_from(normalized.certificate())
             .map_err(|error| TlsError(format!("the certificate cannot be used: {error}")))?
@@ -43,13 +45,29 @@ impl Identity {
     }
 }
 
+/// Java writes an EC key without its public key, which ring needs. This adds that of the certificate, and ring checks that both match.
+fn with_public_key(
+    key: &PrivateKeyDer<'_>,
+    certificate: &CertificateDer<'_>,
+) -> Option<PrivateKeyDer<'static>> {
+    const PUBLIC_KEY_TAG: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber(1) };
+    // PKCS #8 has a version, an algorithm and the key. That has a version and the secret number (RFC 5915).
+    let ec_key = Vec::<AnyRef<'_>>::from_der(key.secret_der()).ok()?.get(2)?.value();
+    let fields = Vec::<AnyRef<'_>>::from_der(ec_key).ok()?;
+    let certificate = certificate::parse(certificate)?;
+    let public_key =
+        certificate.tbs_certificate().subject_public_key_info().subject_public_key.to_der().ok()?;
+    let fields = vec![*fields.first()?, *fields.get(1)?, AnyRef::new(PUBLIC_KEY_TAG, &public_key).ok()?];
+    Some(PrivateKeyDer::Sec1(fields.to_der().ok()?.into()))
+}
+
 fn unusable_key(certificate: &CertificateDer<'_>) -> TlsError {
     let algorithm = certificate::parse(certificate).and_then(|certificate| {
         Any::encode_from(&certificate.tbs_certificate().subject_public_key_info().algorithm).ok()
     });
     let name = algorithms::name(algorithm.as_ref().map_or(&[], Any::value));
     TlsError(format!(
-        "the private key ({name}) is not supported, or it is damaged; {}",
+        "the private key ({name}) is not supported, is damaged or is not the certificate's; {}",
         algorithms::SUPPORTED
     ))
 }
