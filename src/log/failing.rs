@@ -2,6 +2,7 @@
 //!
 //! No list of error numbers decides whether a log works. It keeps the operation that failed, and works again when that succeeds.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use tracing::{info, warn};
 
 use super::error::Unusable;
 use super::handle::Log;
+use super::names::SegmentFile;
 use super::slot::WriterState;
 use crate::protocol::batch::BatchHeader;
 use crate::types::{MaybeFuture, Millis, Offset, TopicPartition};
@@ -49,6 +51,8 @@ pub(super) enum Attempt {
     /// Of a batch with this header and size.
     Append(BatchHeader, usize),
     Sync,
+    /// The search for the file of the active segment.
+    Find,
 }
 
 /// The last operation that failed.
@@ -84,7 +88,7 @@ impl Log {
         self.failure.lock().is_some()
     }
 
-    /// Repeats the operation that failed, without records. `is_replaceable`: another replica has all committed records. A log whose directory was
+    /// Repeats the operation that failed, without records. `is_replaceable`: another replica has all committed records. A log whose files were
     /// removed is then closed and found damaged. Otherwise it keeps its open files, which are the last that have the records.
     ///
     /// Returns whether the log works again.
@@ -113,13 +117,14 @@ impl Log {
 
     fn repeat(self: &Arc<Self>, state: &mut WriterState, is_replaceable: bool) -> Result<(), Unusable> {
         let Some(failure) = self.failure.lock().clone() else { return Ok(()) };
-        if is_replaceable && matches!(self.home().volume.file_size(&self.directory()), Ok(None)) {
+        if is_replaceable && self.look_for_active_file().is_err() {
             self.reopen_unfinished(state);
             return self.writer(state).map(drop);
         }
         let writer = self.writer(state)?;
         match failure.attempt {
             Attempt::Open => Ok(()),
+            Attempt::Find => self.look_for_active_file(),
             Attempt::Sync => self.sync_now().map(drop),
             // Other batches were appended since.
             Attempt::Append(..) if self.log_end_offset() > failure.end => Ok(()),
@@ -132,6 +137,22 @@ impl Log {
                 written.inspect_err(|error| self.note_not_written(failure.attempt, error))
             }
         }
+    }
+
+    /// Fails if the file of the active segment was removed. Appends to it still succeed, but no restart would find them. Waits for the disk.
+    pub(super) fn look_for_active_file(&self) -> Result<(), Unusable> {
+        let Some(base) = self.segments().and_then(|all| Some(all.last()?.base_offset())) else {
+            return Ok(());
+        };
+        let path = SegmentFile::Log.path(&self.directory(), base);
+        if !matches!(self.home().volume.file_size(&path), Ok(None)) {
+            return Ok(());
+        }
+        let cause =
+            format!("{path} was removed, so a restart loses the records unless another replica has them");
+        let error = Unusable::Io(Arc::new(io::Error::new(io::ErrorKind::NotFound, cause)));
+        self.note_not_written(Attempt::Find, &error);
+        Err(error)
     }
 
     pub(super) fn note_opened(&self) {

@@ -26,6 +26,8 @@ use super::storage::join;
 const ROUND: Duration = Duration::from_secs(1);
 /// Kafka's checkpoints can only be written whole. Those that may lag wait a round for so many lines, so that their cost has a limit.
 const LINES_PER_ROUND: usize = 5_000;
+/// A log counts as in use for so many seconds after an append or a read.
+const IN_USE_S: u64 = 2;
 /// Rounds between two checks whether too many bytes of files are mapped. Mapping them again costs a third of reading them.
 const UNMAP_ROUNDS: u64 = 10;
 /// If more bytes of files are mapped, the pages of all logs are unmapped.
@@ -204,12 +206,16 @@ fn unmap_pages(logs: &[Arc<Log>]) {
     }
 }
 
-/// Syncs a log when its flush interval is over, and closes it when it is idle.
+/// Checks that a log in use still has its file, syncs it when its flush interval is over, and closes it when it is idle.
 fn tend(log: &Arc<Log>) {
     if !log.is_open() {
         return;
     }
     let idle_s = log.home().clock.elapsed().as_secs().saturating_sub(log.last_used_s());
+    if idle_s <= IN_USE_S && !log.has_failed() {
+        // The log keeps the failure. One that is only due to a rename at this moment ends when the log looks again, in its queue.
+        let _ = log.look_for_active_file();
+    }
     let is_synced = log.recovery_point() >= log.log_end_offset();
     let flush_ms = log.config_ref().flush_ms;
     if !is_synced && flush_ms.is_some_and(|flush_ms| log.unsynced_for(flush_ms)) {

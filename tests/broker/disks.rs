@@ -132,7 +132,7 @@ async fn leader_that_cannot_create_its_next_segment_hands_over_until_it_can() {
 
 #[tokio::test]
 async fn leader_whose_folder_was_removed_hands_over_and_copies_its_log_again() {
-    let trio = Trio::start_with(&[SMALL_SEGMENTS]).await;
+    let trio = Trio::start().await;
     let (mut peer, mut failing) = (trio.peer(0).await, trio.peer(1).await);
     let (name, _) = create(&mut peer, &[&[1, 0, 2]]).await;
     in_sync(&mut peer, &name, 3).await;
@@ -140,7 +140,11 @@ async fn leader_whose_folder_was_removed_hands_over_and_copies_its_log_again() {
     produce_values(&mut failing, &name, 0, &["before"]).await;
     let folder = folder_of(trio.brokers[1].as_ref().unwrap(), &name);
     std::fs::remove_dir_all(&folder).unwrap();
-    until_refused(&mut failing, &name).await;
+    // The open file would take these records for a long time.
+    eventually("a small record is refused", async || {
+        produce(&mut failing, &name, 0, batch(&["small"])).await.error_code != 0
+    })
+    .await;
     let first = folder.join("00000000000000000000.log");
     eventually("the first record is copied", async || {
         std::fs::read(&first).is_ok_and(|bytes| bytes.windows(6).any(|bytes| bytes == b"before"))
