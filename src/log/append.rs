@@ -125,6 +125,9 @@ impl Log {
         producer: Producer,
         epoch: LeaderEpoch,
     ) -> MaybeFuture<Result<Option<VerificationGuard>, Unusable>> {
+        if let Err(hangs) = self.check_answers() {
+            return MaybeFuture::Ready(Err(hangs));
+        }
         let needed = move |writer: &mut Writer| writer.producers.verification_guard(producer, epoch);
         match self.with_open_writer(needed) {
             Some(guard) => MaybeFuture::Ready(Ok(guard)),

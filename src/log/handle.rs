@@ -395,13 +395,16 @@ impl Log {
         Ok(home)
     }
 
-    /// The home of the log for an append. It also fails while the disk hangs: appends that wait would use up the memory for requests.
+    /// The home of the log for an append.
     pub(super) fn home_to_write(&self) -> Result<arc_swap::Guard<Arc<Home>>, Unusable> {
         let home = self.home_in_use()?;
-        if home.is_slow() && home.hang().is_some_and(|hang| hang.is_pending()) {
-            return Err(Unusable::Hangs { directory: home.path() });
-        }
+        home.check_answers()?;
         Ok(home)
+    }
+
+    /// Fails while the disk hangs. Appends must not wait then: they would hold up their connections, and use up the memory for requests.
+    pub fn check_answers(&self) -> Result<(), Unusable> {
+        self.home().check_answers()
     }
 
     pub(super) fn last_used_s(&self) -> u64 {

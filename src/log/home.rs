@@ -312,6 +312,14 @@ impl Home {
         *self.hang.lock()
     }
 
+    /// Fails while a call has been pending for too long. Costs one atomic load otherwise.
+    pub fn check_answers(&self) -> Result<(), Unusable> {
+        if self.is_slow() && self.hang().is_some_and(Hang::is_pending) {
+            return Err(Unusable::Hangs { directory: self.path() });
+        }
+        Ok(())
+    }
+
     /// Returns the state before.
     pub fn set_hang(&self, is_slow: bool, hang: Option<Hang>) -> Option<Hang> {
         self.slow.store(is_slow, Ordering::Relaxed);

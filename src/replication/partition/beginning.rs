@@ -67,6 +67,10 @@ impl Partition {
         acks: Acks,
         confirm: impl Fn() -> BoxFuture<'static, Result<AppendOptions, E>> + Send + Sync + 'static,
     ) -> MaybeFuture<Result<AppendInfo, E>> {
+        // The batches of the producer that wait already may do so until the disk answers.
+        if let Err(hangs) = self.log.check_answers() {
+            return MaybeFuture::Ready(Err(PartitionError::from(hangs).into()));
+        }
         let mut turn = self.waiting_appends.join(producer_of(&batch));
         let (this, arrived) = (Arc::clone(self), self.clock.elapsed());
         // A separate task, because later appends wait for this one even if the caller does not poll the result yet.

@@ -116,7 +116,15 @@ impl Partition {
         // The caller may poll the results of several partitions one after the other: their time runs at once.
         let since = self.clock.elapsed();
         MaybeFuture::Pending(Box::pin(async move {
-            let info = appended.await?;
+            let info = match appended {
+                MaybeFuture::Ready(appended) => appended?,
+                MaybeFuture::Pending(appended) => tokio::select! {
+                    biased;
+                    appended = appended => appended?,
+                    // An append to a disk that hangs does not end, but the new leader can take the records.
+                    error = this.once(|| this.check_leader(Some(epoch)).err()) => return Err(this.for_a_producer(error)),
+                },
+            };
             let committed = this.wait_committed(info.last_offset.advance(1), epoch, true);
             let left = within.saturating_sub(this.clock.elapsed().saturating_sub(since));
             match tokio::time::timeout(left, committed).await {

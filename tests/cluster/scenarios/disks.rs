@@ -6,11 +6,14 @@ use harness::client::{self, View, batch, produce_request};
 use harness::cluster::Options;
 use harness::disk::{Disk, MemoryDisk};
 use harness::{Cluster, directory, eventually, program, scenario, skip};
-use ketcd::protocol::peer::messages::BrokerId;
+use ketcd::protocol::batch::ATTRIBUTE_TRANSACTIONAL;
 use ketcd::protocol::peer::messages::create_topics_request::CreatableReplicaAssignment;
+use ketcd::protocol::peer::messages::{BrokerId, TransactionalId};
+use ketcd::protocol::records::BatchBuilder;
 
 use super::cluster;
 
+const KAFKA_STORAGE_ERROR: i16 = 56;
 /// Long enough that no session ends on a busy machine: the test shows that broker 1 keeps the leaderships of its other directory.
 const HANG_LIMIT: Duration = Duration::from_secs(9);
 /// A write to a frozen disk gets no answer.
@@ -38,6 +41,15 @@ async fn write(cluster: &Cluster, topic: &str, value: &str) -> Option<i16> {
         Some(answer.responses[0].partition_responses[0].error_code)
     };
     tokio::time::timeout(WRITE_LIMIT, written).await.ok().flatten()
+}
+
+/// Sends the first batch of a transaction to this broker, and returns the error code.
+async fn write_in_transaction(broker: &str, topic: &str) -> i16 {
+    let builder = BatchBuilder::new().producer(7, 0, 0).attributes(ATTRIBUTE_TRANSACTIONAL);
+    let request = produce_request(topic, 0, -1, Some(client::build(builder, &[(client::now_ms(), "v")])));
+    let request = request.with_transactional_id(Some(TransactionalId(client::text("id"))));
+    let answer = client::connect(broker).await.call_at(&request, 12).await.unwrap();
+    answer.responses[0].partition_responses[0].error_code
 }
 
 async fn until_written(cluster: &Cluster, topic: &str, value: &str) {
@@ -96,6 +108,8 @@ fn frozen_disk_loses_its_replicas_until_it_thaws_and_the_other_directory_goes_on
             let view = cluster.view(topic).await;
             assert!(view.is_in_sync() && view.partitions[&0].leader == leader, "{topic}: {view:?}");
         }
+        let refused = write_in_transaction(&cluster.brokers[&1].bootstrap(), "led-a").await;
+        assert_eq!(refused, KAFKA_STORAGE_ERROR, "it does not wait for the log");
         assert_eq!(cluster.brokers[&1].admin("/livez").0, 200);
         drop(frozen);
         until_health_says(&cluster, "").await;
@@ -118,7 +132,7 @@ fn leader_without_inodes_hands_over_until_it_has_some() {
         eventually("broker 1 refuses a record", async || {
             // The broker's own temporary files may have left an inode.
             names.find(|name| std::fs::write(disk.path().join(format!("other-{name}")), "").is_err());
-            write(&cluster, "t", &large).await == Some(56)
+            write(&cluster, "t", &large).await == Some(KAFKA_STORAGE_ERROR)
         })
         .await;
         cluster.until("t", "the partition goes on without broker 1", is_without_broker_1).await;
