@@ -477,8 +477,9 @@ async fn leadership_moves_while_deletion_of_many_partitions_is_blocked() {
 
 /// Flips one bit in a sealed segment of the leader. The other replicas have the record, from which the leader restores it.
 #[tokio::test]
-async fn damaged_records_are_not_served_and_are_restored_from_another_replica() {
-    let keys = ["log.segment.bytes=1048576", "auto.leader.rebalance.enable=false"];
+async fn damaged_records_that_were_found_are_not_served_and_are_restored_from_another_replica() {
+    let keys =
+        ["log.segment.bytes=1048576", "auto.leader.rebalance.enable=false", "log.scrub.interval.ms=100"];
     let trio = Trio::start_with(&keys).await;
     let mut peer = trio.peer(0).await;
     let (name, code) = create(&mut peer, &[&[0, 1, 2]]).await;
@@ -492,6 +493,11 @@ async fn damaged_records_are_not_served_and_are_restored_from_another_replica() 
     let good = std::fs::read(&path).unwrap();
     let file = std::fs::File::options().write(true).open(&path).unwrap();
     file.write_all_at(&[good[300_000] ^ 1], 300_000).unwrap();
+    // Only the first read of a sealed segment checks it, and a follower may have made that one. The scrub finds the damage in either case.
+    eventually("the damaged broker gives up the leadership", async || {
+        partition(&mut peer, &name).await.leader_id.0 != 0
+    })
+    .await;
     // A consumer reads from the current leader, and gets either the correct value or an error.
     let mut next = 0;
     eventually("all records are read", async || {
@@ -508,7 +514,6 @@ async fn damaged_records_are_not_served_and_are_restored_from_another_replica() 
         (next == 12).then_some(())
     })
     .await;
-    assert_ne!(partition(&mut peer, &name).await.leader_id.0, 0, "the damaged broker gave up the leadership");
     in_sync(&mut peer, &name, 3).await;
     assert_eq!(trio.brokers[0].as_ref().unwrap().node().broker().log_dirs().damaged().len(), 0);
     assert_eq!(std::fs::read(&path).unwrap(), good, "fetched again");
