@@ -111,7 +111,7 @@ pub fn json_line<T: Serialize>(value: &T, out: &mut impl Write) -> Outcome {
     Ok(writeln!(out, "{}", printable_json(&serde_json::to_string(value)?))?)
 }
 
-/// Prints lines on stderr. If it is closed, there is nobody to tell.
+/// Prints lines on stderr. An error is ignored, because it could only be reported there.
 pub fn messages(screen: &Screen) {
     let _ = io::stderr().write_all(screen.as_bytes());
 }

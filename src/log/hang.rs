@@ -14,7 +14,7 @@ use super::signal::Stop;
 
 /// Interval of the looks at the pending calls.
 const TICK: Duration = Duration::from_millis(250);
-/// While a call is pending for so many ticks, only storage threads write to the directory.
+/// Once a call has been pending for this number of ticks, only storage threads write to the directory.
 const SLOW_TICKS: u32 = 3;
 /// The longest probation, as a multiple of the limit.
 const PROBATION_MAX: u32 = 32;

@@ -26,7 +26,7 @@ use super::storage::join;
 const ROUND: Duration = Duration::from_secs(1);
 /// Kafka's checkpoints can only be written whole. Those that may lag wait a round for so many lines, so that their cost has a limit.
 const LINES_PER_ROUND: usize = 5_000;
-/// A log counts as in use for so many seconds after an append or a read.
+/// Housekeeping checks that a log still has its active file until this number of seconds after its last append or read.
 const IN_USE_S: u64 = 2;
 /// Rounds between two checks whether too many bytes of files are mapped. Mapping them again costs a third of reading them.
 const UNMAP_ROUNDS: u64 = 10;

@@ -72,7 +72,7 @@ pub(super) enum Verdict<'o> {
     Delete,
     /// The owner has not made it.
     NotMade,
-    /// Somebody has made it again or given it another value.
+    /// It was created again or given another value since this owner applied it.
     Replaced,
     ListedBy(&'o str),
 }
