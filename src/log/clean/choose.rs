@@ -27,6 +27,7 @@ pub struct Facts<'a> {
     pub stable_end: i64,
     /// The offset in `cleaner-offset-checkpoint`.
     pub checkpoint: Option<i64>,
+    pub is_disk_full: bool,
 }
 
 /// The decision.
@@ -34,7 +35,7 @@ pub struct Facts<'a> {
 pub struct Verdict {
     /// The first offset that was never cleaned.
     pub first_dirty: i64,
-    /// Base offset of the first segment that must not be cleaned yet.
+    /// The first offset that must not be cleaned yet. It is the base offset of a segment, unless the disk is full.
     pub first_uncleanable: i64,
     /// Bytes before the dirty part.
     pub clean_bytes: u64,
@@ -63,7 +64,7 @@ pub const fn first_dirty(checkpoint: Option<i64>, log_start: i64, log_end: i64) 
 impl Verdict {
     /// `LogCleanerManager.cleanableOffsets`, `maxCompactionDelay` and `LogToClean`.
     pub fn of(facts: Facts<'_>, config: &TopicConfig, now: Millis) -> Self {
-        let Facts { segments, log_start, log_end, stable_end, checkpoint } = facts;
+        let Facts { segments, log_start, log_end, stable_end, checkpoint, is_disk_full } = facts;
         let (first_dirty, resets_checkpoint) = first_dirty(checkpoint, log_start, log_end);
         let active_base = segments.last().map_or(0, |active| active.base_offset);
         let sealed = segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
@@ -79,10 +80,12 @@ impl Verdict {
             }
         }
         let limit = limit.max(first_dirty);
+        // A follower with a full disk does not fetch, so its high watermark would never reach the end of the segment.
+        let may_split = is_disk_full && limit > first_dirty;
         let first_uncleanable = from_floor(sealed, limit)
             .first()
             .filter(|_| limit < active_base)
-            .map_or(active_base, |s| s.base_offset);
+            .map_or(active_base, |segment| if may_split { limit } else { segment.base_offset });
 
         let oldest = dirty.iter().map(|segment| segment.first_timestamp).filter(|first| *first > 0).min();
         let lag = config.max_compaction_lag_ms.max(0);
@@ -102,7 +105,7 @@ impl Verdict {
             clean_bytes: sum(segments.get(..until(segments, first_dirty)).unwrap_or_default()),
             cleanable_bytes: sum(cleanable),
             is_overdue,
-            is_disk_full: false,
+            is_disk_full,
             resets_checkpoint,
             holds_until,
         }
@@ -149,7 +152,14 @@ mod tests {
     fn verdict(stable_end: i64, checkpoint: Option<i64>, config: &TopicConfig) -> Verdict {
         let segments = segments();
         Verdict::of(
-            Facts { segments: &segments, log_start: 0, log_end: 45, stable_end, checkpoint },
+            Facts {
+                segments: &segments,
+                log_start: 0,
+                log_end: 45,
+                stable_end,
+                checkpoint,
+                is_disk_full: false,
+            },
             config,
             NOW,
         )

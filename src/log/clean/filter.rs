@@ -34,7 +34,7 @@ pub struct Filter<'a> {
     pub delete_retention_ms: Millis,
     /// Active producers: the batch with the last sequence of each is kept, if necessary as an empty batch.
     pub producers: &'a HashMap<i64, LastOfProducer>,
-    /// The end of the part that may be cleaned: its last batch is kept, if necessary as an empty batch.
+    /// The end of the part that may be cleaned: its last batch is kept, if necessary as an empty batch, and later ones do not change.
     pub upper: i64,
     pub transactions: CleanedTransactions,
     /// Earlier segments may still have records that should be gone. Tombstones and markers are then kept, and get no delete horizon.
@@ -73,6 +73,9 @@ pub fn marker(header: &BatchHeader, plain: &[u8]) -> Result<Option<Marker>, Stri
 impl Filter<'_> {
     /// Decides what to keep of the next batch of the log. `bytes` is the whole batch; its CRC was checked.
     pub fn keep(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<Kept, String> {
+        if header.last_offset() >= self.upper {
+            return Ok(Kept::Whole);
+        }
         let plain = plain(header, bytes)?;
         let is_control = header.is_control();
         let discardable = if is_control {

@@ -96,15 +96,10 @@ impl Run<'_> {
         // The log may have been closed since the look at it, because it is idle.
         self.log.touch();
         self.control.with_log(self.log, |log, state| drop(log.writer(state)))?;
-        // It is unknown whether the records of an open transaction count.
-        let stable_end = self.log.last_stable_offset().get();
-        let upper = if stable_end < verdict.first_uncleanable {
-            base_of(&self.sealed_before(i64::MAX)?, stable_end)
-        } else {
-            verdict.first_uncleanable
-        };
+        let upper = self.upper(verdict)?;
         if upper <= first_dirty || self.sealed_before(upper)?.is_empty() {
-            return Ok((first_dirty, 0));
+            // On a full disk the log would be due again at once.
+            return if verdict.is_disk_full { Err(self.disk_full()) } else { Ok((first_dirty, 0)) };
         }
         let mut pass = self.pass(first_dirty..upper, first_dirty)?;
         if pass.is_complete {
@@ -115,7 +110,25 @@ impl Run<'_> {
         while pass.end_offset < upper {
             pass = self.pass(first_dirty..upper, pass.end_offset)?;
         }
-        Err(Unusable::DiskFull { directory: self.log.home().path() }.into())
+        Err(self.disk_full())
+    }
+
+    fn disk_full(&self) -> Stopped {
+        Unusable::DiskFull { directory: self.log.home().path() }.into()
+    }
+
+    /// The end of the part to clean.
+    fn upper(&self, verdict: &Verdict) -> Result<i64, Stopped> {
+        // It is unknown whether the records of an open transaction count.
+        let upper = verdict.first_uncleanable.min(self.log.last_stable_offset().get());
+        let Some(split) = self.sealed_before(upper)?.pop().filter(|last| last.end_offset() > upper) else {
+            return Ok(upper);
+        };
+        // A cleaned segment has no `.txnindex`, so its uncleaned rest must not end an aborted transaction.
+        let rest = upper..split.end_offset();
+        let may_split = verdict.is_disk_full
+            && !self.aborted(rest.start, rest.end)?.iter().any(|one| rest.contains(&one.last_offset));
+        Ok(if may_split { upper } else { split.base_offset() })
     }
 
     /// The sealed segments that begin before `offset`.
@@ -225,11 +238,16 @@ impl Run<'_> {
         // The scan would not find the marker of a transaction that has ended in an earlier segment.
         let aborted: Vec<_> = aborted.iter().filter(|one| one.last_offset >= first_dirty).copied().collect();
         let mut transactions = CleanedTransactions::new(&aborted);
-        let mut is_full = false;
+        let mut has_ended = false;
         for segment in sources.iter().filter(|segment| segment.end_offset() > first_dirty) {
             self.pace.needs(segment);
             let source = Source::open(self.log, segment)?;
             source.batches(self.pace, |position, header, bytes| {
+                if header.last_offset() >= upper {
+                    map.advance_to(header.base_offset.min(upper) - 1);
+                    has_ended = true;
+                    return Ok(false);
+                }
                 let bad = |reason: String| source.bad(position, reason);
                 let plain = filter::plain(header, bytes).map_err(bad)?;
                 if header.is_control() {
@@ -243,7 +261,7 @@ impl Run<'_> {
                         {
                             // One batch can have more keys than the map holds: the next cleaning begins within it.
                             map.advance_to(offset - 1);
-                            is_full = true;
+                            has_ended = true;
                             return Ok(false);
                         }
                     }
@@ -253,10 +271,10 @@ impl Run<'_> {
                 }
                 Ok(true)
             })?;
-            if is_full {
+            if has_ended {
                 break;
             }
-            map.advance_to(segment.end_offset() - 1);
+            map.advance_to(segment.end_offset().min(upper) - 1);
         }
         Ok(map)
     }
@@ -404,10 +422,4 @@ impl Run<'_> {
     ) -> Result<T, Stopped> {
         self.control.with_log(self.log, work)
     }
-}
-
-/// Base offset of the segment that contains `offset`.
-fn base_of(segments: &[Arc<Segment>], offset: i64) -> i64 {
-    let after = segments.partition_point(|segment| segment.base_offset() <= offset);
-    after.checked_sub(1).and_then(|at| segments.get(at)).map_or(0, |segment| segment.base_offset())
 }

@@ -213,8 +213,7 @@ impl Control {
             if is_disk_full {
                 self.roll_large_segment(&log);
             }
-            let Some(verdict) = self.verdict(&log, now) else { continue };
-            let verdict = Verdict { is_disk_full, ..verdict };
+            let Some(verdict) = self.verdict(&log, is_disk_full, now) else { continue };
             ratio_max = ratio_max.max(verdict.ratio());
             let is_better = best.as_ref().is_none_or(|(_, best)| verdict.ratio() > best.ratio());
             if verdict.is_due(&log.config_ref()) && is_better {
@@ -296,7 +295,7 @@ impl Control {
     }
 
     /// Decides whether a log needs cleaning. Opens a closed log only if the verdict may have changed.
-    fn verdict(&self, log: &Arc<Log>, now: Millis) -> Option<Verdict> {
+    fn verdict(&self, log: &Arc<Log>, is_disk_full: bool, now: Millis) -> Option<Verdict> {
         let topic = log.config();
         let (log_start, log_end) = (log.log_start_offset().get(), log.log_end_offset().get());
         let stable_end = log.last_stable_offset().get();
@@ -312,6 +311,7 @@ impl Control {
                 Arc::ptr_eq(&looked.topic, &topic)
                     && (looked.first_dirty, looked.active_base, looked.stable_end)
                         == (first_dirty, active_base, stable_end)
+                    && looked.verdict.is_disk_full == is_disk_full
                     && now <= looked.verdict.holds_until
                     && !looked.verdict.is_due(&topic)
             });
@@ -322,7 +322,7 @@ impl Control {
         }
         let segments: Vec<Fact> =
             log.segments()?.iter().map(|segment| fact(log, segment, first_dirty, &topic)).collect();
-        let facts = Facts { segments: &segments, log_start, log_end, stable_end, checkpoint };
+        let facts = Facts { segments: &segments, log_start, log_end, stable_end, checkpoint, is_disk_full };
         let verdict = Verdict::of(facts, &topic, now);
         if verdict.resets_checkpoint {
             if !topic.cleanup_delete || checkpoint > Some(log_end) {

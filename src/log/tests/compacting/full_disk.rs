@@ -69,6 +69,48 @@ fn cleaning_uses_the_reserve_and_rolls_the_active_segment_whatever_the_dirty_rat
     assert_eq!(offsets(&log), [19]);
 }
 
+/// A log in one segment on a disk that is full.
+fn on_full_disk(fill: impl FnOnce(&Arc<Log>)) -> (Fixture, Arc<Log>) {
+    let fixture = Fixture::new();
+    let log = fixture.log(TopicConfig { segment_bytes: 1 << 30, ..compacted() });
+    fill(&log);
+    seal(&log);
+    fixture.faults(0).set_space_left(Some(100_000));
+    fixture.dirs().housekeep();
+    (fixture, log)
+}
+
+#[test]
+fn segment_is_cleaned_up_to_the_high_watermark_and_later_records_replace_nothing() {
+    let (fixture, log) = on_full_disk(|log| {
+        for value in [Some("0"), Some("1"), Some("2"), None, Some("4")] {
+            put(log, &[("k", value)]);
+        }
+        log.update_high_watermark(at(3));
+    });
+    assert_eq!(clean(&fixture).end_offset, 3);
+    assert_eq!(offsets(&log), [2, 3, 4]);
+    assert!(batches(&log).iter().all(|(header, _)| header.delete_horizon_ms().is_none()));
+    assert_eq!(fixture.dirs().clean_dirtiest(), Ok(None));
+    log.update_high_watermark(at(5));
+    clean(&fixture);
+    assert_eq!(offsets(&log), [4]);
+}
+
+#[test]
+fn segment_whose_uncommitted_part_aborts_a_transaction_is_not_cleaned() {
+    let (fixture, log) = on_full_disk(|log| {
+        put(log, &[("k", Some("0"))]);
+        put(log, &[("k", Some("1"))]);
+        data(log, 5, 0, &[("k", Some("aborted"))]);
+        marker(log, 5, false);
+        log.update_high_watermark(at(2));
+    });
+    assert!(fixture.dirs().clean_dirtiest().unwrap_err().contains("full"));
+    assert_eq!(offsets(&log), [0, 1, 2]);
+    assert_eq!(log.aborted_transactions(at(0), at(4)).wait_blocking().unwrap().len(), 1);
+}
+
 #[test]
 fn segment_that_does_not_fit_is_skipped_and_tombstones_of_its_keys_stay() {
     let fixture = Fixture::new();
