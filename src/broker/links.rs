@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use tokio::runtime::{self, Handle};
 
 use super::Broker;
 use crate::protocol::peer::{Peer, PeerError, Request};
@@ -16,15 +17,17 @@ const IDLE_MAX: usize = 64;
 /// One registration of a broker. The next one may have another address.
 type Registered = (BrokerId, BrokerEpoch);
 
-/// Idle connections by broker.
+/// Idle connections by broker. Each is used only on the runtime that polls its socket: the thread of another one may be blocked by a disk.
 #[derive(Default)]
 pub(super) struct Links {
-    idle: Mutex<BTreeMap<Registered, Vec<Peer>>>,
+    idle: Mutex<BTreeMap<Registered, Vec<(runtime::Id, Peer)>>>,
 }
 
 impl Links {
     fn take(&self, to: Registered) -> Option<Peer> {
-        self.idle.lock().get_mut(&to)?.pop()
+        let (mut idle, here) = (self.idle.lock(), Handle::current().id());
+        let idle = idle.get_mut(&to)?;
+        Some(idle.remove(idle.iter().rposition(|(runtime, _)| *runtime == here)?).1)
     }
 
     /// Sends the request on idle connections until one of them works. `Ok(None)`: all were closed.
@@ -53,9 +56,10 @@ impl Links {
         let mut idle = self.idle.lock();
         idle.retain(|(id, epoch), _| *id != to.0 || *epoch >= to.1);
         let idle = idle.entry(to).or_default();
-        if idle.len() < IDLE_MAX {
-            idle.push(peer);
+        if idle.len() == IDLE_MAX {
+            idle.remove(0);
         }
+        idle.push((Handle::current().id(), peer));
     }
 }
 
@@ -121,6 +125,20 @@ mod tests {
             self.attempts.fetch_add(1, Ordering::Relaxed);
             Err((self.error)())
         }
+    }
+
+    #[test]
+    fn idle_connection_is_used_only_on_its_own_runtime() {
+        let [own, other] =
+            [(); 2].map(|()| runtime::Builder::new_current_thread().enable_all().build().unwrap());
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (links, address) = (Links::default(), listener.local_addr().unwrap().to_string());
+        own.block_on(async {
+            let peer = Peer::connect_bare(&ClientSecurity::default(), &address, "test", TIMEOUT).await;
+            links.put_back(TO, peer.unwrap());
+        });
+        assert!(other.block_on(async { links.take(TO).is_none() }));
+        assert!(own.block_on(async { links.take(TO).is_some() }));
     }
 
     #[tokio::test]

@@ -56,6 +56,11 @@ impl Partition {
         self.waiting_appends.has(producer)
     }
 
+    /// Fails the appends that wait, also those whose task cannot run. Their producers send them again.
+    pub fn cancel_waiting_appends(&self) {
+        self.waiting_appends.cancel();
+    }
+
     /// Appends `batch` as [`Partition::append_as_leader`] does, in its turn: after the batches of its producer that wait already. First the
     /// role must have begun, and `confirm` has returned the options for the append.
     ///
@@ -76,7 +81,13 @@ impl Partition {
         // A separate task, because later appends wait for this one even if the caller does not poll the result yet.
         let appended = tokio::spawn(async move {
             turn.comes().await;
-            let appended = this.append_now(&turn, arrived, batch, acks, confirm).await;
+            let appended = tokio::select! {
+                biased;
+                () = turn.cancelled() => Err(this.not_begun().into()),
+                // The log may never answer, but the new leader can take the records.
+                error = this.once(|| this.check_leader(None).err()) => Err(error.into()),
+                appended = this.append_now(&turn, arrived, batch, acks, confirm) => appended,
+            };
             let appended = appended.inspect_err(|_| turn.fail());
             drop(turn);
             Ok(appended?.await?)

@@ -251,7 +251,7 @@ impl Partition {
     }
 
     /// Repeats `check` after each change of the high watermark, the role or a follower's log start, until it returns a value.
-    async fn once<T>(&self, check: impl Fn() -> Option<T>) -> T {
+    pub(super) async fn once<T>(&self, check: impl Fn() -> Option<T>) -> T {
         loop {
             let mut changed = std::pin::pin!(self.committed.notified());
             // Register first, then check: else a change in between would be missed.

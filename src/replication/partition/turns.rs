@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 
 use crate::protocol::batch::ProducedBatch;
 use crate::types::ProducerId;
@@ -25,6 +26,7 @@ struct Line {
     last: Option<oneshot::Receiver<()>>,
     /// How many appends have failed while they waited.
     failed: usize,
+    cancelled: CancellationToken,
 }
 
 impl WaitingAppends {
@@ -41,7 +43,15 @@ impl WaitingAppends {
         let line = lines.entry(producer).or_default();
         line.count += 1;
         let before = line.last.replace(next);
-        Turn { appends: Arc::clone(self), producer, before, failed_before: line.failed, _done: done }
+        let (appends, cancelled) = (Arc::clone(self), line.cancelled.clone());
+        Turn { appends, producer, before, failed_before: line.failed, cancelled, _done: done }
+    }
+
+    /// Fails all appends that wait. Later ones do not wait for them.
+    pub fn cancel(&self) {
+        let mut lines = self.lines.lock();
+        lines.drain().for_each(|(_, line)| line.cancelled.cancel());
+        self.count.store(0, Ordering::Release);
     }
 }
 
@@ -53,6 +63,8 @@ pub(super) struct Turn {
     before: Option<oneshot::Receiver<()>>,
     /// The number of failed appends when this one joined.
     failed_before: usize,
+    /// Once this is cancelled, the line of the producer belongs to later appends.
+    cancelled: CancellationToken,
     /// Dropping it resolves the receiver of the next append.
     _done: oneshot::Sender<()>,
 }
@@ -62,13 +74,20 @@ impl Turn {
     pub async fn comes(&mut self) {
         if let Some(before) = self.before.take() {
             // The earlier append drops its sender, so this always returns an error.
-            let _ = before.await;
+            let _ = self.cancelled.run_until_cancelled(before).await;
         }
+    }
+
+    /// Resolves when the append is cancelled.
+    pub async fn cancelled(&self) {
+        self.cancelled.cancelled().await;
     }
 
     /// Notes that this append failed: those that wait behind it now must not be stored without it.
     pub fn fail(&self) {
-        if let Some(line) = self.appends.lines.lock().get_mut(&self.producer) {
+        if let Some(line) =
+            self.appends.lines.lock().get_mut(&self.producer).filter(|_| !self.cancelled.is_cancelled())
+        {
             line.failed += 1;
         }
     }
@@ -82,6 +101,9 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         let mut lines = self.appends.lines.lock();
+        if self.cancelled.is_cancelled() {
+            return;
+        }
         if let Some(line) = lines.get_mut(&self.producer) {
             line.count -= 1;
             if line.count == 0 {

@@ -284,10 +284,44 @@ async fn requests_that_wait_for_recovery_leave_one_job_in_the_queue() {
 async fn marker_does_not_wait_for_the_next_batch_of_its_producer() {
     let replica = Replica::leading(&[1]);
     let producer = Producer { id: ProducerId(7), epoch: ProducerEpoch(0) };
-    let confirmed = || Box::pin(std::future::pending()) as BoxFuture<'static, Result<_, PartitionError>>;
-    let _next = replica.partition.append_in_turn(idempotent(7, 0, 0, 1).into(), Acks::LEADER, confirmed);
+    let _next = append_without_confirmation(&replica);
     let marker = EndMarker { commits: true, coordinator_epoch: 0 }.batch(producer, NOW);
     let options =
         AppendOptions { origin: Origin::Marker { has_new_epoch: false }, ..AppendOptions::default() };
     replica.partition.append_as_leader(marker, Acks::LEADER, options).await.unwrap();
+}
+
+/// An append of producer 7 whose confirmation never comes.
+fn append_without_confirmation(replica: &Replica) -> MaybeFuture<Appended> {
+    let confirmed = || Box::pin(std::future::pending()) as BoxFuture<'static, Result<_, PartitionError>>;
+    replica.partition.append_in_turn(idempotent(7, 0, 0, 1).into(), Acks::LEADER, confirmed)
+}
+
+#[tokio::test]
+async fn appends_that_wait_end_with_the_leadership() {
+    let mut replica = Replica::leading(&[1, 2]);
+    let waiting = [append_without_confirmation(&replica), append_without_confirmation(&replica)];
+    tokio::task::yield_now().await;
+    replica.next_epoch(2);
+    for append in waiting {
+        let refused = append.await;
+        assert!(matches!(refused, Err(PartitionError::NotLeader { .. })), "{refused:?}");
+    }
+}
+
+#[test]
+fn producer_does_not_wait_for_a_cancelled_append_on_a_blocked_thread_which_is_never_stored() {
+    let replica = Replica::leading(&[1]);
+    let blocked = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    let confirmed = || Box::pin(async { Ok(AppendOptions::default()) }) as BoxFuture<'static, _>;
+    let first: MaybeFuture<Appended> = {
+        let _inside = blocked.enter();
+        replica.partition.append_in_turn(idempotent(7, 0, 0, 1).into(), Acks::LEADER, confirmed)
+    };
+    replica.partition.cancel_waiting_appends();
+    let again =
+        replica.partition.append_as_leader(idempotent(7, 0, 0, 1), Acks::LEADER, AppendOptions::default());
+    assert_eq!(again.wait_blocking().unwrap().first_offset, at(1));
+    let refused = blocked.block_on(first.into_future());
+    assert!(matches!(refused, Err(PartitionError::NotBegun { .. })), "{refused:?}");
 }

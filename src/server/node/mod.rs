@@ -264,6 +264,7 @@ async fn outlast_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: Cancellat
     while stop.run_until_cancelled(broker.log_dirs().hang_began()).await.is_some() {
         broker.restart_fetchers();
         server.leave_blocked_threads().await;
+        broker.cancel_waiting_appends();
     }
 }
 
