@@ -14,9 +14,8 @@ use uuid::Uuid;
 use super::Broker;
 use crate::log::LogHealth;
 use crate::metadata::Directories;
-use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry, TopicImage};
+use crate::metadata::image::{ClusterImage, ReplicaEntry, TopicImage};
 use crate::replication::Partition;
-use crate::replication::election;
 use crate::replication::withdrawal::{self, Decision, Stage, Withdrawal};
 
 /// Interval of the checks while replicas fail: other replicas may be able to take over by then, and logs may work again.
@@ -127,7 +126,8 @@ fn serves_better_without(
         LogHealth::Works => false,
         // Without etcd no other replica can take over, and clients could no longer read.
         LogHealth::NotWritten | LogHealth::Hangs => {
-            broker.metadata().session().reachable && is_served_by_another(image, state, me)
+            broker.metadata().session().reachable
+                && withdrawal::is_served_by_another(image, state, me.id, reason_for(health))
         }
         LogHealth::NotOpened | LogHealth::Offline => {
             let rules = broker.election_rules(image, topic);
@@ -138,15 +138,14 @@ fn serves_better_without(
     }
 }
 
-/// Whether another replica leads, or could lead at once.
-fn is_served_by_another(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> bool {
-    election::leader_now(image, state).is_some_and(|leader| leader != me.id)
-        || election::successor(image, state, me.id).is_some()
-}
-
 impl Broker {
     /// Continues all fetches of followers on new threads.
     pub fn restart_fetchers(&self) {
         self.fetchers.restart();
+    }
+
+    /// Fails all appends that wait, so that no producer has to wait for a task on a blocked thread.
+    pub fn cancel_waiting_appends(&self) {
+        self.partitions().all().iter().for_each(|partition| partition.cancel_waiting_appends());
     }
 }

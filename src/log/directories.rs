@@ -233,9 +233,13 @@ impl LogDirs {
         self.shared.health_changed.notified().await;
     }
 
-    /// Ids of the directories that take no records: they failed, hang, are full or cannot be written.
+    /// Ids of the directories that take no records: they failed, hang or are about to, are full, or cannot be written.
     pub fn offline(&self) -> Vec<Uuid> {
-        let offline = self.shared.homes.iter().filter(|home| !home.takes_records());
+        let offline = self
+            .shared
+            .homes
+            .iter()
+            .filter(|home| !home.takes_records() || home.responsiveness.is_near_limit());
         offline.map(|home| home.directory_id).collect()
     }
 
@@ -273,7 +277,8 @@ impl LogDirs {
     /// The directories and their space. Blocks on the disks, except those that are known to be slow.
     pub fn directories(&self) -> Vec<DirectoryInfo> {
         let open = self.shared.homes.iter().map(|home| {
-            let space = if home.is_slow() { Some(home.space()) } else { home.volume.space().ok() };
+            let space =
+                if home.responsiveness.is_slow() { Some(home.space()) } else { home.volume.space().ok() };
             DirectoryInfo {
                 id: Some(home.directory_id),
                 path: home.path(),
@@ -282,7 +287,7 @@ impl LogDirs {
                 failed: home.failure(),
                 full: home.is_full(),
                 unwritable: home.unwritable(),
-                hang: home.hang(),
+                hang: home.responsiveness.hang(),
             }
         });
         let broken = self.shared.broken.iter().map(|(path, why)| DirectoryInfo {
@@ -413,7 +418,7 @@ impl LogDirs {
 
     /// Whether a call on one of the directories has been pending for some time: another one would probably wait too.
     pub fn is_any_slow(&self) -> bool {
-        self.shared.homes.iter().any(|home| home.is_slow())
+        self.shared.homes.iter().any(|home| home.responsiveness.is_slow())
     }
 
     /// Waits until a disk begins to hang. Threads that wrote to it before that was noticed are blocked. Only one task may wait.

@@ -5,6 +5,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tracing::{info, warn};
 
@@ -77,7 +78,7 @@ impl Log {
         match own {
             _ if home.check().is_err() => LogHealth::Offline,
             LogHealth::NotOpened => own,
-            _ if home.hang().is_some() => LogHealth::Hangs,
+            _ if home.responsiveness.hang().is_some() => LogHealth::Hangs,
             _ if !home.takes_records() => LogHealth::NotWritten,
             own => own,
         }
@@ -139,20 +140,25 @@ impl Log {
         }
     }
 
-    /// Fails if the file of the active segment was removed. Appends to it still succeed, but no restart would find them. Waits for the disk.
+    /// Fails if the file of the active segment was removed. Waits for the disk.
     pub(super) fn look_for_active_file(&self) -> Result<(), Unusable> {
-        let Some(base) = self.segments().and_then(|all| Some(all.last()?.base_offset())) else {
-            return Ok(());
-        };
-        let path = SegmentFile::Log.path(&self.directory(), base);
-        if !matches!(self.home().volume.file_size(&path), Ok(None)) {
+        if !self.active_file().is_some_and(|path| matches!(self.home().volume.file_size(&path), Ok(None))) {
             return Ok(());
         }
-        let cause =
-            format!("{path} was removed, so a restart loses the records unless another replica has them");
-        let error = Unusable::Io(Arc::new(io::Error::new(io::ErrorKind::NotFound, cause)));
+        let error = self.active_file_removed();
         self.note_not_written(Attempt::Find, &error);
         Err(error)
+    }
+
+    fn active_file(&self) -> Option<String> {
+        Some(SegmentFile::Log.path(&self.directory(), self.segments()?.last()?.base_offset()))
+    }
+
+    pub(super) fn active_file_removed(&self) -> Unusable {
+        let path = self.active_file().unwrap_or_default();
+        let cause =
+            format!("{path} was removed, so a restart loses the records unless another replica has them");
+        Unusable::Io(Arc::new(io::Error::new(io::ErrorKind::NotFound, cause)))
     }
 
     pub(super) fn note_opened(&self) {
@@ -192,6 +198,8 @@ impl Log {
         let health = health_after(now_ms - since_ms);
         *failure =
             Some(Box::new(Failure { attempt, cause: cause.clone(), end, since_ms, health, is_queued }));
+        let lacks_file = matches!(attempt, Attempt::Find) && health == LogHealth::NotWritten;
+        self.lacks_active_file.store(lacks_file, Ordering::Relaxed);
         drop(failure);
         if before == Some(health) {
             return;
@@ -206,7 +214,10 @@ impl Log {
     }
 
     fn end_failure(&self, has_ended: impl FnOnce(&Failure) -> bool) {
-        let Some(ended) = self.failure.lock().take_if(|failure| has_ended(failure)) else { return };
+        let mut failure = self.failure.lock();
+        let Some(ended) = failure.take_if(|failure| has_ended(failure)) else { return };
+        self.lacks_active_file.store(false, Ordering::Relaxed);
+        drop(failure);
         if ended.health != LogHealth::Works {
             info!(partition = %self.partition(), cause = ended.cause, "the failure of a log has ended");
             self.home().health_changed();

@@ -52,6 +52,8 @@ pub struct Log {
     latest_epoch: AtomicI32,
     /// Why the last attempt to open or write the log's files failed.
     pub(super) failure: Mutex<Option<Box<Failure>>>,
+    /// Whether that failure is the lasting lack of the active segment's file.
+    pub(super) lacks_active_file: AtomicBool,
     /// Whether housekeeping looks at the log each second: see [`Log::activate`].
     pub(super) is_active: AtomicBool,
     /// This log, for [`Log::activate`].
@@ -113,6 +115,7 @@ impl Log {
             undecided: Mutex::new(Undecided::new(end.first_undecided)),
             epochs: Mutex::new(epochs),
             failure: Mutex::new(None),
+            lacks_active_file: AtomicBool::new(false),
             open_number: AtomicU64::new(0),
             epochs_dirty: AtomicBool::new(false),
             directory_dirty: AtomicBool::new(false),
@@ -399,6 +402,10 @@ impl Log {
     pub(super) fn home_to_write(&self) -> Result<arc_swap::Guard<Arc<Home>>, Unusable> {
         let home = self.home_in_use()?;
         home.check_answers()?;
+        // The open file would take the records, but no restart would find them.
+        if self.lacks_active_file.load(Ordering::Relaxed) {
+            return Err(self.active_file_removed());
+        }
         Ok(home)
     }
 

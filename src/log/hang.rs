@@ -4,8 +4,10 @@
 //! touches a disk, looks at the pending calls of all directories.
 
 use std::sync::Weak;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tracing::{error, info};
 
 use super::directories::LogDirsInner;
@@ -16,6 +18,9 @@ use super::signal::Stop;
 const TICK: Duration = Duration::from_millis(250);
 /// Once a call has been pending for this number of ticks, only storage threads write to the directory.
 const SLOW_TICKS: u32 = 3;
+/// Other brokers learn of a hang this number of ticks before the limit. Disks that stop at the same time reach the limit up to a second apart,
+/// and their leaderships must not move from one to the other.
+const NOTICE_TICKS: u32 = 6;
 /// The longest probation, as a multiple of the limit.
 const PROBATION_MAX: u32 = 32;
 
@@ -34,6 +39,30 @@ impl Hang {
     }
 }
 
+/// How the disk of a directory answers.
+#[derive(Debug, Default)]
+pub(super) struct Responsiveness {
+    is_slow: AtomicBool,
+    is_near_limit: AtomicBool,
+    hang: Mutex<Option<Hang>>,
+}
+
+impl Responsiveness {
+    /// Whether a write would probably wait for the disk. Costs one atomic load.
+    pub fn is_slow(&self) -> bool {
+        self.is_slow.load(Ordering::Relaxed)
+    }
+
+    /// Whether a call has been pending for so long that the directory is about to go out of service.
+    pub fn is_near_limit(&self) -> bool {
+        self.is_near_limit.load(Ordering::Relaxed)
+    }
+
+    pub fn hang(&self) -> Option<Hang> {
+        *self.hang.lock()
+    }
+}
+
 /// Decides when a directory is out of service. Pure; all times are ticks.
 ///
 /// After a single hang it is back within a second. The probation grows with each hang that follows soon, so that a disk that is too slow
@@ -43,21 +72,21 @@ struct Detector {
     limit: u32,
     /// The probation after the last hang; 0 if that is long ago.
     probation: u32,
-    /// The time since a call was last pending for half of the limit; `None`: never.
-    quiet: Option<u32>,
+    /// The time since a call was last pending for half of the limit.
+    quiet: u32,
     is_out: bool,
 }
 
 impl Detector {
     const fn new(limit: u32) -> Self {
-        Self { limit, probation: 0, quiet: None, is_out: false }
+        Self { limit, probation: 0, quiet: 0, is_out: false }
     }
 
     /// Takes the age of the oldest pending call. Returns the probation that is left, if the directory is out of service.
     fn tick(&mut self, pending: u32) -> Option<u32> {
         let is_quiet = pending <= self.limit / 2;
-        self.quiet = if is_quiet { self.quiet.map(|quiet| quiet.saturating_add(1)) } else { Some(0) };
-        let (quiet, longest) = (self.quiet.unwrap_or_default(), self.limit.saturating_mul(PROBATION_MAX));
+        self.quiet = if is_quiet { self.quiet.saturating_add(1) } else { 0 };
+        let (quiet, longest) = (self.quiet, self.limit.saturating_mul(PROBATION_MAX));
         if pending >= self.limit && !self.is_out {
             self.is_out = true;
             self.probation = match self.probation {
@@ -96,7 +125,14 @@ fn begins_to_hang(home: &Home, detector: &mut Detector) -> bool {
         true => Hang::Pending(call, TICK * ticks),
         false => Hang::Probation(TICK * left),
     });
-    let before = home.set_hang(ticks >= SLOW_TICKS, hang);
+    let is_near_limit = ticks >= detector.limit.saturating_sub(NOTICE_TICKS).max(detector.limit / 2);
+    let state = &home.responsiveness;
+    state.is_slow.store(ticks >= SLOW_TICKS, Ordering::Relaxed);
+    let was_near_limit = state.is_near_limit.swap(is_near_limit, Ordering::Relaxed);
+    let before = std::mem::replace(&mut *state.hang.lock(), hang);
+    if before.is_some() != hang.is_some() || was_near_limit != is_near_limit {
+        home.health_changed();
+    }
     let begins = hang.is_some_and(Hang::is_pending) && !before.is_some_and(Hang::is_pending);
     if begins {
         error!(directory = %home.path().display(), call, seconds = (TICK * ticks).as_secs(), "the disk of a log directory does not answer");

@@ -19,7 +19,7 @@ use crate::types::{BrokerId, Clock, Millis, Offset, TopicId, TopicPartition};
 use super::deleting::Removals;
 use super::error::{FileError, Unusable};
 use super::handle::Log;
-use super::hang::Hang;
+use super::hang::{Hang, Responsiveness};
 use super::identity::Lost;
 use super::listener::Listener;
 use super::names::CANARY;
@@ -145,9 +145,7 @@ pub(super) struct Home {
     space: Mutex<Space>,
     /// Why the last attempt to create a file in the directory failed, if the disk was not full.
     unwritable: Mutex<Option<String>>,
-    /// Whether a call on the directory has been pending for some time.
-    slow: AtomicBool,
-    hang: Mutex<Option<Hang>>,
+    pub responsiveness: Responsiveness,
     /// Whether the directory gets no new logs (KIP-1066).
     cordoned: AtomicBool,
     /// Why the directory is offline.
@@ -202,8 +200,7 @@ impl Home {
             full: AtomicBool::new(false),
             space: Mutex::default(),
             unwritable: Mutex::default(),
-            slow: AtomicBool::new(false),
-            hang: Mutex::default(),
+            responsiveness: Responsiveness::default(),
             cordoned: AtomicBool::new(false),
             failure: OnceLock::new(),
             on_change: Listener::default(),
@@ -300,34 +297,18 @@ impl Home {
 
     /// Whether the directory accepts records.
     pub fn takes_records(&self) -> bool {
-        self.check().is_ok() && !self.is_full() && self.hang().is_none() && self.unwritable.lock().is_none()
-    }
-
-    /// Whether a write would probably wait for the disk. Costs one atomic load.
-    pub fn is_slow(&self) -> bool {
-        self.slow.load(Ordering::Relaxed)
-    }
-
-    pub fn hang(&self) -> Option<Hang> {
-        *self.hang.lock()
+        self.check().is_ok()
+            && !self.is_full()
+            && self.responsiveness.hang().is_none()
+            && self.unwritable.lock().is_none()
     }
 
     /// Fails while a call has been pending for too long. Costs one atomic load otherwise.
     pub fn check_answers(&self) -> Result<(), Unusable> {
-        if self.is_slow() && self.hang().is_some_and(Hang::is_pending) {
+        if self.responsiveness.is_slow() && self.responsiveness.hang().is_some_and(Hang::is_pending) {
             return Err(Unusable::Hangs { directory: self.path() });
         }
         Ok(())
-    }
-
-    /// Returns the state before.
-    pub fn set_hang(&self, is_slow: bool, hang: Option<Hang>) -> Option<Hang> {
-        self.slow.store(is_slow, Ordering::Relaxed);
-        let before = std::mem::replace(&mut *self.hang.lock(), hang);
-        if before.is_some() != hang.is_some() {
-            self.health_changed();
-        }
-        before
     }
 
     /// Why the directory cannot be written although its disk works.
@@ -387,8 +368,10 @@ impl Home {
 
     /// Checks the free space of the disk, for [`Home::is_full`]. Waits for the disk.
     pub fn look_at_space(&self) {
-        // A disk that was full needs more: otherwise leaderships move with every small file that comes and goes.
-        let more = if self.is_full() { self.options.reserve_bytes } else { 0 };
+        // A disk that was full needs more: otherwise leaderships move with every small file that comes and goes. A small disk
+        // must be able to have that much.
+        let more =
+            if self.is_full() { self.options.reserve_bytes.min(self.space().total_bytes / 8) } else { 0 };
         let full = matches!(self.check_space(LARGE_BATCH_BYTES + more), Err(Unusable::DiskFull { .. }));
         if self.full.swap(full, Ordering::Relaxed) != full {
             self.health_changed();

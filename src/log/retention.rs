@@ -27,6 +27,9 @@ impl Log {
     ///
     /// Errors: [`ReadError::OffsetOutOfRange`] if `before` is above the high watermark.
     pub fn delete_records_before(self: &Arc<Self>, before: Offset) -> MaybeFuture<Result<Offset, ReadError>> {
+        if let Err(hangs) = self.check_answers() {
+            return MaybeFuture::Ready(Err(hangs.into()));
+        }
         self.submit(move |log, state| {
             log.writer(state)?;
             if before > log.high_watermark() {

@@ -28,6 +28,14 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Work on a log that may wait for a disk.
 type Job = Box<dyn FnOnce(&Arc<Log>, &mut WriterState) + Send + 'static>;
 
+/// A job that runs `work`, and its result.
+fn job_with_result<T: Send + 'static, E: From<Unusable> + Send + 'static>(
+    work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
+) -> (impl FnOnce(&Arc<Log>, &mut WriterState) + Send + 'static, MaybeFuture<Result<T, E>>) {
+    let (sender, result) = MaybeFuture::promise(|| Err(Unusable::Closed.into()));
+    (move |log: &Arc<Log>, state: &mut WriterState| drop(sender.send(work(log, state))), result)
+}
+
 /// The state of a log's writer, and the queued jobs.
 pub(super) struct Slot {
     pub state: WriterState,
@@ -98,9 +106,8 @@ impl QuickWriter<'_> {
         self,
         work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
     ) -> MaybeFuture<Result<T, E>> {
-        let (sender, step) = MaybeFuture::promise(|| Err(Unusable::Closed.into()));
-        let job: Job = Box::new(move |log, state| drop(sender.send(work(log, state))));
-        self.log.slot.lock().waiting.push_front((Work::Append, job));
+        let (job, step) = job_with_result(work);
+        self.log.slot.lock().waiting.push_front((Work::Append, Box::new(job)));
         step
     }
 }
@@ -176,8 +183,8 @@ impl Log {
         kind: Work,
         work: impl FnOnce(&Arc<Self>, &mut WriterState) -> Result<T, E> + Send + 'static,
     ) -> MaybeFuture<Result<T, E>> {
-        let (sender, step) = MaybeFuture::promise(|| Err(Unusable::Closed.into()));
-        self.enqueue(kind, move |log, state| drop(sender.send(work(log, state))));
+        let (job, step) = job_with_result(work);
+        self.enqueue(kind, job);
         step
     }
 

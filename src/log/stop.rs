@@ -42,6 +42,9 @@ impl LogDirs {
         for home in &self.shared.homes {
             home.stopped.store(true, Ordering::Release);
             home.resume_removals();
+            if home.check_answers().is_err() {
+                tracing::warn!(directory = %home.path().display(), "the broker cannot stop before this disk answers");
+            }
         }
         if seeded(Bug::B1MarkerFirst) {
             self.shared.finish(&[], &[], -1); // what rule B1 forbids

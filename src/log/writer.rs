@@ -115,7 +115,7 @@ impl Writer {
     /// Whether a write would probably wait for the disk: the file is being extended, which locks it, or Linux delays writes, or
     /// other calls have waited for some time.
     pub fn may_wait(&self, log: &Log) -> bool {
-        self.segment.is_extending() || log.are_writes_delayed() || log.home().is_slow()
+        self.segment.is_extending() || log.are_writes_delayed() || log.home().responsiveness.is_slow()
     }
 
     /// Writes a batch whose header has its final offsets, and publishes it.

@@ -76,6 +76,29 @@ pub fn has_other_in_sync(At { image, topic, partition }: At<'_>, me: BrokerId) -
     })
 }
 
+/// Whether another replica leads or could lead at once, so that a replica which can still be read may be withdrawn for `reason`.
+pub fn is_served_by_another(
+    image: &ClusterImage,
+    state: &PartitionImage,
+    me: BrokerId,
+    reason: Withdrawal,
+) -> bool {
+    let hangs = reason == Withdrawal::Hangs;
+    let broker = |id| image.brokers.get(&id).filter(|_| id != me);
+    // If all disks hang at once, the ISR stays whole: then any replica whose disk answers again can lead.
+    let other_leads = election::leader_now(image, state)
+        .and_then(broker)
+        .is_some_and(|leader| !hangs || leader.takes_records());
+    // Other followers rejoin the ISR by fetching, which a disk that hangs may not allow.
+    let is_eligible = |entry: &ReplicaEntry| {
+        image.replica_data(*entry) == ReplicaData::Intact
+            && broker(entry.id).is_some_and(|live| live.is_willing())
+    };
+    other_leads
+        || election::successor(image, state, me).is_some()
+        || (hangs && state.elr.iter().any(is_eligible))
+}
+
 /// Computes the change that removes the replica of `me` from the record, for `reason`. `last_role` is the newest leader epoch in
 /// which the replica led or followed. A damaged log will be truncated, but the leader of that epoch may still count the old position,
 /// for example from a delayed fetch, and add the replica to the ISR: so the record needs a newer leader epoch.

@@ -155,6 +155,23 @@ async fn leader_whose_folder_was_removed_hands_over_and_copies_its_log_again() {
 }
 
 #[tokio::test]
+async fn only_replica_whose_folder_was_removed_is_read_and_refuses_records() {
+    let data = harness::directory();
+    let broker = OwnBroker::start(data.path(), &[]).await;
+    let mut peer = connect(&broker.address).await;
+    let name = topic(&mut peer, "removed").await.name;
+    produce_values(&mut peer, &name, 0, &["before"]).await;
+    std::fs::remove_dir_all(folder_of(&broker, &name)).unwrap();
+    eventually("a small record is refused", async || {
+        produce(&mut peer, &name, 0, batch(&["small"])).await.error_code != 0
+    })
+    .await;
+    problems::until(&mut peer, &[("logs_not_written", 1)]).await;
+    assert_eq!(values_of(fetch(&mut peer, &name, 0, 0).await.records.as_ref())[0], "before");
+    broker.stop().await;
+}
+
+#[tokio::test]
 async fn only_replica_that_cannot_be_written_is_read_applies_retention_and_is_a_problem() {
     let data = harness::directory();
     let broker =

@@ -203,7 +203,7 @@ impl LogDirs {
             let is_broken = self.has_directory(directory);
             return Err(if is_broken { MoveError::Offline(path) } else { MoveError::UnknownDirectory(path) });
         };
-        if to.check().is_err() {
+        if to.check().and(to.check_answers()).is_err() {
             return Err(MoveError::Offline(to.path()));
         }
         if to.is_cordoned() {
@@ -214,7 +214,7 @@ impl LogDirs {
             self.shared.moves.prefer(partition, to.directory_id);
             return Err(MoveError::NoLog);
         };
-        if log.home().check().is_err() {
+        if log.home().check().and(log.check_answers()).is_err() {
             return Err(MoveError::Offline(log.home().path()));
         }
         Ok(self.shared.moves.ask(log, to))

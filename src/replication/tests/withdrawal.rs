@@ -1,5 +1,7 @@
+use std::sync::Arc;
+
 use super::super::election::Grounds;
-use super::super::world::{World, guarded, ids, topic};
+use super::super::world::{World, guarded, id, ids, topic};
 use super::*;
 use crate::metadata::PartitionOutcome;
 
@@ -162,4 +164,37 @@ fn withdrawal_is_rejected_if_a_remaining_replica_lost_data() {
     let Decision::Write(change) = decide_of(&world, 1, Withdrawal::Damaged, 1) else { panic!() };
     assert!(!world.takes_after(&change, |world| world.restarts(2, false)));
     assert!(!world.takes_after(&change, |world| world.restarts(1, true)), "the broker has registered again");
+}
+
+/// Registers whether the only log directory of a broker takes records.
+fn set_disk(world: &mut World, raw: i32, works: bool) {
+    let (broker, directory) = (Arc::make_mut(&mut world.image.brokers[&id(raw)]), uuid::Uuid::from_u128(1));
+    broker.directories = vec![directory];
+    broker.offline_directories = if works { Vec::new() } else { vec![directory] };
+}
+
+fn may_withdraw(world: &World, raw: i32, reason: Withdrawal) -> bool {
+    is_served_by_another(&world.image, world.state(), id(raw), reason)
+}
+
+#[test]
+fn nothing_moves_while_all_disks_hang() {
+    let mut world = World::new(&[1, 2, 3]);
+    (1..=3).for_each(|raw| set_disk(&mut world, raw, false));
+    assert!((1..=3).all(|raw| !may_withdraw(&world, raw, Withdrawal::Hangs)));
+    set_disk(&mut world, 3, true);
+    assert!(may_withdraw(&world, 1, Withdrawal::Hangs));
+}
+
+#[test]
+fn last_in_sync_replica_whose_disk_hangs_hands_over_to_an_eligible_one_whose_disk_works() {
+    let mut world = World::new(&[1, 2]);
+    withdraws(&mut world, 2, Withdrawal::Hangs, 2);
+    (1..=2).for_each(|raw| set_disk(&mut world, raw, false));
+    assert!(!may_withdraw(&world, 1, Withdrawal::Hangs));
+    set_disk(&mut world, 2, true);
+    assert!(!may_withdraw(&world, 1, Withdrawal::NotWritten), "its follower can fetch and join the ISR");
+    assert!(may_withdraw(&world, 1, Withdrawal::Hangs));
+    withdraws(&mut world, 1, Withdrawal::Hangs, 2);
+    assert_eq!(world.ballot(2, 2).unwrap().grounds, Grounds::Eligible);
 }

@@ -119,6 +119,37 @@ fn frozen_disk_loses_its_replicas_until_it_thaws_and_the_other_directory_goes_on
 }
 
 #[test]
+fn nothing_moves_while_all_disks_are_frozen_and_those_that_thaw_take_over() {
+    scenario::run(async {
+        let folder = directory();
+        let disks = [1, 2, 3].map(|id| Disk::mount(&folder.path().join(id.to_string()), "128M"));
+        let disks: Result<Vec<_>, _> = disks.into_iter().collect();
+        let Ok(disks) = disks.inspect_err(|why| skip(why)) else { return };
+        let settings = vec![format!("log.dirs={}/{{id}}/logs", folder.path().display())];
+        let Some(mut cluster) =
+            cluster(Options { session_ttl: HANG_LIMIT, settings, ..Options::default() }).await
+        else {
+            return;
+        };
+        create(&cluster, "t", &[1, 2, 3], &[]).await;
+        let mut frozen: Vec<_> = disks.iter().map(Disk::freeze).collect();
+        write(&cluster, "t", "blocks").await;
+        for id in 1..=3 {
+            until_health_says(&cluster, &format!("{}/{id}/logs does not answer", folder.path().display()))
+                .await;
+        }
+        let view = cluster.view("t").await;
+        assert!(view.is_in_sync() && view.partitions[&0].leader == 1, "{view:?}");
+        frozen.truncate(1);
+        cluster.until("t", "the partition goes on without broker 1", is_without_broker_1).await;
+        until_written(&cluster, "t", "meanwhile").await;
+        drop(frozen);
+        until_health_says(&cluster, "").await;
+        cluster.assert_all_well();
+    });
+}
+
+#[test]
 fn leader_without_inodes_hands_over_until_it_has_some() {
     scenario::run(async {
         let Ok(disk) = MemoryDisk::mount("200m").inspect_err(|why| skip(why)) else { return };
