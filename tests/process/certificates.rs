@@ -182,3 +182,18 @@ fn config_check_warns_of_what_keeps_brokers_from_connecting() {
         assert!(warnings.contains(warning.unwrap_or_default()), "{key_store}: {warnings}");
     }
 }
+
+#[test]
+fn certificate_of_another_authority_is_used_between_brokers_only_when_that_is_trusted() {
+    let (data, ssl) = (directory(), Ports::reserve());
+    let (own, trust) = (Authority::new(data.path(), "ca").identity("broker"), data.path().join("ca.pem"));
+    let broker = Broker::dev(&data.path().join("log"), &[]);
+    let broker = with_tls(broker, &ssl, own.to_str().unwrap(), trust.to_str().unwrap()).started();
+    replace(&own, &Authority::new(data.path(), "next").identity("foreign"));
+    let (report, text) = reported(&broker, "broker_warnings", "certificate_not_reloaded");
+    assert!(text.contains("with itself would fail") && report["warnings"].as_array().unwrap().len() == 1);
+    replace(&trust, &data.path().join("next.pem"));
+    eventually_blocking("the warning ends", || health(&broker)["warnings"] == serde_json::json!([]));
+    let client = [("truststore", &trust), ("keystore", &own)];
+    list_topics(&ssl, &client.map(|(store, path)| format!("ssl.{store}.location={}", path.display()))).ok();
+}

@@ -9,7 +9,7 @@ use super::certificate::{Purpose, Summary};
 use super::config::Side;
 use super::identity::Identity;
 use super::store::Store;
-use super::{ClientAuth, TlsError, TlsKeys};
+use super::{ClientAuth, TlsError, TlsKeys, handshake};
 use crate::types::Millis;
 
 /// The settings of one side, with the newest valid certificates.
@@ -83,6 +83,15 @@ impl<S: Side> Tls<S> {
 
     /// Reads the files again. Returns whether they changed. Open connections are not affected, and after an error nothing is.
     pub fn reload(&self, now_ms: Millis) -> Result<bool, TlsError> {
+        self.reload_if(now_ms, |_| Ok(()))
+    }
+
+    /// As [`Tls::reload`], but new settings must also pass `check`.
+    pub fn reload_if(
+        &self,
+        now_ms: Millis,
+        check: impl FnOnce(&S) -> Result<(), TlsError>,
+    ) -> Result<bool, TlsError> {
         let (current, stores) = (self.current.load_full(), Stores::read(&self.keys)?);
         if stores == current.stores {
             return Ok(false);
@@ -93,8 +102,15 @@ impl<S: Side> Tls<S> {
         {
             return Err(fault);
         }
+        check(&new.config)?;
         self.current.store(Arc::new(new));
         Ok(true)
+    }
+}
+
+impl From<handshake::Failure> for TlsError {
+    fn from(failure: handshake::Failure) -> Self {
+        Self(format!("a TLS handshake of the broker with itself would fail ({failure})"))
     }
 }
 

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::ClientConfig;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::security::Security;
 use crate::broker::{Broker, problems, warnings};
 use crate::config::BrokerConfig;
+use crate::metadata::image::Endpoint;
 use crate::security::tls::handshake;
 use crate::security::tls::{Summary, TlsError};
 use crate::telemetry::metrics::{Scrape, on_scrape, report};
@@ -57,11 +59,31 @@ impl Security {
     }
 
     /// Reads the files of each user of certificates again, whatever happens to the others. Returns the errors.
-    fn reload(&self, now_ms: Millis) -> Vec<(String, TlsError)> {
-        let listeners =
-            self.listeners.iter().map(|(name, tls)| (format!("listener {name}"), tls.reload(now_ms)));
+    ///
+    /// While the broker can connect to itself at `own`, its endpoint for other brokers, it takes no files with which it could not.
+    fn reload(&self, own: Option<&Endpoint>, now_ms: Millis) -> Vec<(String, TlsError)> {
+        let client = self.to_brokers.tls();
+        let own = own.filter(|own| self.connect_to_itself(&own.listener, &own.host).is_none());
+        let listeners = self.listeners.iter().map(|(name, tls)| {
+            let reloaded = match own.filter(|own| own.listener == *name).zip(client) {
+                Some((own, client)) => tls.reload_if(now_ms, |server| {
+                    // Both sides usually have the same files, so a new authority works only with both.
+                    let connects = |client: &ClientConfig| Ok(handshake::attempt(server, client, &own.host)?);
+                    client.reload_if(now_ms, connects).and_then(|_| connects(&client.config()))
+                }),
+                None => tls.reload(now_ms),
+            };
+            (format!("listener {name}"), reloaded)
+        });
         let admin = self.admin_tls.iter().map(|tls| (ADMIN_PORT.to_owned(), tls.reload(now_ms)));
-        let client = self.to_brokers.tls().map(|tls| (TO_BROKERS.to_owned(), tls.reload(now_ms)));
+        let client = client.into_iter().map(|tls| {
+            let reloaded = match own.and_then(|own| Some((own, self.listeners.get(&own.listener)?))) {
+                Some((own, server)) => tls
+                    .reload_if(now_ms, |client| Ok(handshake::attempt(&server.config(), client, &own.host)?)),
+                None => tls.reload(now_ms),
+            };
+            (TO_BROKERS.to_owned(), reloaded)
+        });
         let mut errors = Vec::new();
         for (user, reloaded) in listeners.chain(admin).chain(client) {
             match reloaded {
@@ -102,7 +124,7 @@ pub fn follow(
         while stop.run_until_cancelled(tokio::time::sleep(LOOK_AGAIN)).await.is_some() {
             let (security, broker) = (Arc::clone(&security), Arc::clone(&broker));
             let looked = tokio::task::spawn_blocking(move || {
-                let errors = security.reload(broker.clock().now_ms());
+                let errors = security.reload(own_endpoint(&broker).as_ref(), broker.clock().now_ms());
                 broker.set_warning(warnings::Kind::CertificateNotReloaded, not_reloaded(errors));
                 report_state(&security, &broker);
             });
@@ -111,6 +133,12 @@ pub fn follow(
             }
         }
     }
+}
+
+/// Where other brokers connect to this one.
+fn own_endpoint(broker: &Broker) -> Option<Endpoint> {
+    let listener = broker.broker_config().replication.inter_broker_listener.as_deref();
+    broker.image().brokers.get(&broker.id())?.inter_broker_endpoint(listener).cloned()
 }
 
 fn write_metrics(scrape: &mut Scrape<'_>, in_use: &[InUse], now_ms: Millis) {
@@ -128,14 +156,13 @@ fn report_state(security: &Security, broker: &Broker) {
     broker.set_problem(problems::Kind::CertificateInvalid, invalid(&in_use, now_ms));
     broker.set_warning(warnings::Kind::CertificateExpires, expiring(&in_use, now_ms));
 
-    let (image, listener) =
-        (broker.image(), broker.broker_config().replication.inter_broker_listener.as_deref());
-    let endpoint = image.brokers.get(&broker.id()).and_then(|own| own.inter_broker_endpoint(listener));
     let unreachable =
-        endpoint.and_then(|endpoint| security.connect_to_itself(&endpoint.listener, &endpoint.host));
+        own_endpoint(broker).and_then(|own| security.connect_to_itself(&own.listener, &own.host));
     // A single broker serves its clients without this handshake.
     let (failure, risk) = match unreachable {
-        Some(one) if image.brokers.len() > 1 && !one.may_work_for_others => (Some((1, one.text)), None),
+        Some(one) if broker.image().brokers.len() > 1 && !one.may_work_for_others => {
+            (Some((1, one.text)), None)
+        }
         other => (None, other.map(|one| (1, one.text))),
     };
     broker.set_problem(problems::Kind::InterBrokerTls, failure);

@@ -181,6 +181,9 @@ impl Content {
             let convert =
                 "keytool -importkeystore -srckeystore FILE -destkeystore FILE.p12 -deststoretype PKCS12";
             Err(TlsError(format!("JCEKS stores are not supported. Convert it: {convert}")))
+        } else if certificate::parse(&bytes.as_slice().into()).is_some() {
+            let convert = "openssl x509 -inform DER -in FILE -out FILE.pem";
+            Err(TlsError(format!("a certificate in DER encoding is not a store. Convert it: {convert}")))
         } else if bytes.starts_with(&[0x30]) && !bytes.windows(BEGIN.len()).any(|part| part == BEGIN) {
             // The tag of a DER sequence is also the digit 0, with which a comment in a PEM file may start.
             Ok(Self::Pkcs12(bytes.into()))

@@ -25,6 +25,11 @@ pub fn key_and_chain(text: &str, password: Password<'_>) -> Result<KeyAndChain, 
 
 /// Every certificate of a PEM file may sign others, also without `CA:TRUE`: authorities without it are in use.
 pub fn trusted(text: &str) -> Result<Trusted, TlsError> {
+    // Such a certificate comes with uses that OpenSSL allows or rejects, which would be ignored here.
+    if text.contains("BEGIN TRUSTED CERTIFICATE") {
+        let convert = "openssl x509 -in FILE -out FILE.pem";
+        return Err(TlsError(format!("TRUSTED CERTIFICATE is not supported. Convert each: {convert}")));
+    }
     let plain = Sections::of(text).plain;
     let lists = CertificateRevocationListDer::pem_slice_iter(plain.reveal().as_bytes());
     let revocation_lists = lists

@@ -1,5 +1,8 @@
 //! Key stores and trust stores that `keytool` and `openssl` wrote.
 
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+
 use super::*;
 use crate::security::tls::store::Store;
 
@@ -122,6 +125,19 @@ fn error_names_the_file_and_the_password_that_is_wrong_or_missing() {
     ] {
         let error = error(with_trust_store(name, password));
         assert!(error.contains(&format!("{name}: {why}")), "{error}");
+    }
+}
+
+#[test]
+fn certificate_in_a_format_that_is_no_trust_store_is_refused_with_the_command_that_converts_it() {
+    let folder = harness::directory();
+    let pem = std::fs::read_to_string(harness::repository("tests/fixtures/certificates/ca.crt")).unwrap();
+    let der = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap().to_vec();
+    for content in [der, pem.replace(" CERTIFICATE", " TRUSTED CERTIFICATE").into_bytes()] {
+        let path = folder.path().join("trust");
+        std::fs::write(&path, content).unwrap();
+        let error = error(TlsKeys { trust: Some(Pem::File(path)), ..with_trust_store("trust.jks", STORE) });
+        assert!(error.contains(": openssl x509 -in"), "{error}");
     }
 }
 
