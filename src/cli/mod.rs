@@ -50,15 +50,17 @@ pub use args::{Cli, Command};
 pub use exit::{CliError, Exit, Outcome};
 
 use crate::config::environment::is_of_service;
+use crate::types::text::printable;
 use runtime::block_on;
 
 /// Entry point: parses the arguments of the process, runs the command, prints errors, returns the exit code.
 pub fn main() -> ExitCode {
-    let cli = match parse(help_as_option(std::env::args_os().collect())) {
+    let arguments = help_as_option(std::env::args_os().collect());
+    let cli = match parse(arguments.clone()) {
         Ok(cli) => cli,
         Err(error) => {
             // --help and --version also end here, with exit code 0.
-            let _ = error.print();
+            print_usage_error(&error, &arguments);
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(Exit::Usage.code()));
         }
     };
@@ -73,6 +75,15 @@ pub fn main() -> ExitCode {
             }
             error.exit.into()
         }
+    }
+}
+
+/// clap repeats arguments as they are, so this prints its error for the escaped ones.
+fn print_usage_error(error: &clap::Error, arguments: &[OsString]) {
+    let escape = |argument: &OsString| printable(&argument.to_string_lossy()).as_ref().into();
+    match parse(arguments.iter().map(escape).collect()) {
+        Err(escaped) => drop(escaped.print()),
+        Ok(_) => output::messages(&screen::Screen::lines(&error.to_string())),
     }
 }
 

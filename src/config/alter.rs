@@ -207,9 +207,13 @@ fn check_connection_limits(
         let rule = format!("can be 0 only while {OVERRIDES} admits an address");
         return Err(AlterError::invalid(PER_IP, "0", &rule));
     }
-    if limits.max == 0 && changes("max.connections") && config.broker().protected_listener().is_none() {
+    let totals =
+        [("max.connections", limits.max == 0), ("max.connection.creation.rate", limits.per_second == 0)];
+    if let Some((name, _)) = totals.into_iter().find(|(name, is_zero)| *is_zero && changes(name))
+        && config.broker().protected_listener().is_none()
+    {
         let rule = "must be at least 1, unless brokers have a listener of their own";
-        return Err(AlterError::invalid("max.connections", "0", rule));
+        return Err(AlterError::invalid(name, "0", rule));
     }
     Ok(())
 }

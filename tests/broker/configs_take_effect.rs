@@ -119,8 +119,15 @@ async fn is_admitted(address: &str) -> bool {
 #[tokio::test]
 async fn limits_of_connections_apply_to_the_next_connection() {
     let data = harness::directory();
-    // The rate then allows one connection in ten minutes.
-    let broker = OwnBroker::start(data.path(), &["dev.ephemeral=true", "quota.window.num=600"]).await;
+    let keys = [
+        "dev.ephemeral=true",
+        // A rate of 0 then allows one connection in ten minutes.
+        "quota.window.num=600",
+        "listeners=PLAINTEXT://127.0.0.1:0,BROKERS://127.0.0.1:0",
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,BROKERS:PLAINTEXT",
+        "inter.broker.listener.name=BROKERS",
+    ];
+    let broker = OwnBroker::start(data.path(), &keys).await;
     let mut peer = connect(&broker.address).await;
     for (name, key, value) in [
         ("", "max.connections", "1"),
@@ -149,6 +156,7 @@ async fn limits_of_connections_that_lock_out_all_clients_or_cannot_be_read_are_r
     let mut peer = connect(&broker.address).await;
     for (key, value) in [
         ("max.connections", "0"),
+        ("max.connection.creation.rate", "0"),
         ("max.connections.per.ip", "0"),
         ("max.connections.per.ip.overrides", "127.0.0.1"),
     ] {

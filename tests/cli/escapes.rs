@@ -55,3 +55,9 @@ fn text_of_files_is_escaped_in_errors_and_health() {
     std::fs::write(&properties, "num.partitions=x\\u001b\\nFORGED\n").unwrap();
     assert_escaped(&run(&["config", "check", properties.to_str().unwrap()]).stderr);
 }
+
+#[test]
+fn arguments_are_escaped_in_usage_errors() {
+    assert_escaped(&run(&["topic", ODD]).stderr);
+    assert_escaped(&run(&["topic", "list", &format!("--output={ODD}")]).stderr);
+}
