@@ -31,9 +31,9 @@ type Job = Box<dyn FnOnce(&Arc<Log>, &mut WriterState) + Send + 'static>;
 /// A job that runs `work`, and its result.
 fn job_with_result<T: Send + 'static, E: From<Unusable> + Send + 'static>(
     work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
-) -> (impl FnOnce(&Arc<Log>, &mut WriterState) + Send + 'static, MaybeFuture<Result<T, E>>) {
+) -> (Job, MaybeFuture<Result<T, E>>) {
     let (sender, result) = MaybeFuture::promise(|| Err(Unusable::Closed.into()));
-    (move |log: &Arc<Log>, state: &mut WriterState| drop(sender.send(work(log, state))), result)
+    (Box::new(move |log, state| drop(sender.send(work(log, state)))), result)
 }
 
 /// The state of a log's writer, and the queued jobs.
@@ -107,7 +107,7 @@ impl QuickWriter<'_> {
         work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
     ) -> MaybeFuture<Result<T, E>> {
         let (job, step) = job_with_result(work);
-        self.log.slot.lock().waiting.push_front((Work::Append, Box::new(job)));
+        self.log.slot.lock().waiting.push_front((Work::Append, job));
         step
     }
 }
@@ -184,7 +184,7 @@ impl Log {
         work: impl FnOnce(&Arc<Self>, &mut WriterState) -> Result<T, E> + Send + 'static,
     ) -> MaybeFuture<Result<T, E>> {
         let (job, step) = job_with_result(work);
-        self.enqueue(kind, job);
+        self.push(kind, job);
         step
     }
 
@@ -219,8 +219,12 @@ impl Log {
         kind: Work,
         job: impl FnOnce(&Arc<Self>, &mut WriterState) + Send + 'static,
     ) {
+        self.push(kind, Box::new(job));
+    }
+
+    fn push(self: &Arc<Self>, kind: Work, job: Job) {
         let mut slot = self.slot.lock();
-        slot.waiting.push_back((kind, Box::new(job)));
+        slot.waiting.push_back((kind, job));
         if matches!(slot.state, WriterState::Busy) {
             return;
         }
