@@ -81,8 +81,12 @@ pub fn main() -> ExitCode {
 /// clap repeats arguments as they are, so this prints its error for the escaped ones.
 fn print_usage_error(error: &clap::Error, arguments: &[OsString]) {
     let escape = |argument: &OsString| printable(&argument.to_string_lossy()).as_ref().into();
-    match parse(arguments.iter().map(escape).collect()) {
-        Err(escaped) => drop(escaped.print()),
+    let escaped: Vec<OsString> = arguments.iter().map(escape).collect();
+    if escaped == arguments {
+        return drop(error.print());
+    }
+    match parse(escaped) {
+        Err(error) => drop(error.print()),
         Ok(_) => output::messages(&screen::Screen::lines(&error.to_string())),
     }
 }

@@ -1,5 +1,6 @@
 //! Watches the certificates of a running broker: reads changed files again, and reports those that expire or do not work.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,25 +64,28 @@ impl Security {
     /// While the broker can connect to itself at `own`, its endpoint for other brokers, it takes no files with which it could not.
     fn reload(&self, own: Option<&Endpoint>, now_ms: Millis) -> Vec<(String, TlsError)> {
         let client = self.to_brokers.tls();
-        let own = own.filter(|own| self.connect_to_itself(&own.listener, &own.host).is_none());
+        // The handshake is needed only when a file has changed.
+        let working =
+            LazyCell::new(|| own.filter(|own| self.connect_to_itself(&own.listener, &own.host).is_none()));
         let listeners = self.listeners.iter().map(|(name, tls)| {
-            let reloaded = match own.filter(|own| own.listener == *name).zip(client) {
-                Some((own, client)) => tls.reload_if(now_ms, |server| {
-                    // Both sides usually have the same files, so a new authority works only with both.
-                    let connects = |client: &ClientConfig| Ok(handshake::attempt(server, client, &own.host)?);
-                    client.reload_if(now_ms, connects).and_then(|_| connects(&client.config()))
-                }),
-                None => tls.reload(now_ms),
-            };
+            let reloaded = tls.reload_if(now_ms, |server| {
+                let Some((own, client)) = working.filter(|own| own.listener == *name).zip(client) else {
+                    return Ok(());
+                };
+                // Both sides usually have the same files, so a new authority works only with both.
+                let connects = |client: &ClientConfig| Ok(handshake::attempt(server, client, &own.host)?);
+                client.reload_if(now_ms, connects).and_then(|_| connects(&client.config()))
+            });
             (format!("listener {name}"), reloaded)
         });
         let admin = self.admin_tls.iter().map(|tls| (ADMIN_PORT.to_owned(), tls.reload(now_ms)));
         let client = client.into_iter().map(|tls| {
-            let reloaded = match own.and_then(|own| Some((own, self.listeners.get(&own.listener)?))) {
-                Some((own, server)) => tls
-                    .reload_if(now_ms, |client| Ok(handshake::attempt(&server.config(), client, &own.host)?)),
-                None => tls.reload(now_ms),
-            };
+            let reloaded = tls.reload_if(now_ms, |client| {
+                match working.and_then(|own| Some((own, self.listeners.get(&own.listener)?))) {
+                    Some((own, server)) => Ok(handshake::attempt(&server.config(), client, &own.host)?),
+                    None => Ok(()),
+                }
+            });
             (TO_BROKERS.to_owned(), reloaded)
         });
         let mut errors = Vec::new();
