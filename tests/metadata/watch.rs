@@ -1,7 +1,7 @@
 //! Watch: history, order, progress, compaction.
 
 use etcd_client::{
-    EventType, GetOptions, Txn, TxnOp, WatchFilterType, WatchOptions, WatchResponse, WatchStream,
+    DeleteOptions, EventType, Txn, TxnOp, WatchFilterType, WatchOptions, WatchResponse, WatchStream,
 };
 use harness::in_time;
 
@@ -199,24 +199,21 @@ pub async fn open_watch_survives_compaction(backend: &mut Backend) {
 }
 
 pub async fn large_messages_are_split_when_allowed(backend: &mut Backend) {
-    let start = backend.revision().await + 1;
-    let size = 900 << 10;
     for number in 0..4 {
-        backend.client.put(format!("f/{number}"), vec![b'x'; size], None).await.unwrap();
+        backend.client.put(format!("f/{number}"), vec![b'x'; 900 << 10], None).await.unwrap();
     }
-    let client = backend.client.watch_client().max_decoding_message_size(16 << 20);
-    let options = WatchOptions::new().with_prefix().with_start_revision(start).with_fragment();
-    let mut stream = { client }.watch("f/", Some(options)).await.unwrap();
+    let mut client = backend.client.watch_client().max_decoding_message_size(16 << 20);
+    let options = WatchOptions::new().with_prefix().with_prev_key().with_fragment();
+    let mut stream = client.watch("f/", Some(options)).await.unwrap();
+    // etcd does not split events that are ready before it has confirmed the watch.
+    assert!(next(&mut stream).await.created());
+    backend.client.delete("f/", Some(DeleteOptions::new().with_prefix())).await.unwrap();
     let mut keys = Vec::new();
     while keys.len() < 4 {
         let message = next_change(&mut stream).await;
         assert!(message.events().len() <= 2, "{} events in one message", message.events().len());
         keys.extend(message.events().iter().map(|event| event.kv().unwrap().key_str().unwrap().to_owned()));
-        let is_last = keys.len() == 4;
-        assert!(!(is_last && message.0.fragment), "nothing follows the last part");
+        assert_eq!(message.0.fragment, keys.len() < 4, "every part but the last announces another");
     }
     assert_eq!(keys, ["f/0", "f/1", "f/2", "f/3"]);
-    let found =
-        backend.client.get("f/", Some(GetOptions::new().with_prefix().with_count_only())).await.unwrap();
-    assert_eq!(found.count(), 4);
 }

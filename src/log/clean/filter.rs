@@ -37,7 +37,7 @@ pub struct Filter<'a> {
     /// The end of the part that may be cleaned: its last batch is kept, if necessary as an empty batch, and later ones do not change.
     pub upper: i64,
     pub transactions: CleanedTransactions,
-    /// Earlier segments may still have records that should be gone. Tombstones and markers are then kept, and get no delete horizon.
+    /// Records that should be gone may stay in the log. Tombstones and markers are then kept, and get no delete horizon.
     pub has_left_records: bool,
 }
 

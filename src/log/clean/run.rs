@@ -22,7 +22,7 @@ use super::choose::Verdict;
 use super::filter::{self, Filter, Kept, LastOfProducer};
 use super::offset_map::OffsetMap;
 use super::source::{Pace, Source, has_segment};
-use super::space::{self, Skipped};
+use super::space;
 use super::swap::{self, Replaced};
 use super::target::Target;
 use super::threads::Control;
@@ -121,14 +121,15 @@ impl Run<'_> {
     fn upper(&self, verdict: &Verdict) -> Result<i64, Stopped> {
         // It is unknown whether the records of an open transaction count.
         let upper = verdict.first_uncleanable.min(self.log.last_stable_offset().get());
-        let Some(split) = self.sealed_before(upper)?.pop().filter(|last| last.end_offset() > upper) else {
-            return Ok(upper);
-        };
-        // A cleaned segment has no `.txnindex`, so its uncleaned rest must not end an aborted transaction.
-        let rest = upper..split.end_offset();
-        let may_split = verdict.is_disk_full
-            && !self.aborted(rest.start, rest.end)?.iter().any(|one| rest.contains(&one.last_offset));
-        Ok(if may_split { upper } else { split.base_offset() })
+        let split = self.sealed_before(upper)?.pop().filter(|last| last.end_offset() > upper);
+        Ok(split.filter(|_| !verdict.is_disk_full).map_or(upper, |split| split.base_offset()))
+    }
+
+    /// Whether the segment that `upper` splits has an abort marker in the part that is not cleaned.
+    fn aborts_after(&self, upper: i64) -> Result<bool, Stopped> {
+        let rest = upper..self.sealed_before(upper)?.last().map_or(upper, |last| last.end_offset());
+        Ok(!rest.is_empty()
+            && self.aborted(rest.start, rest.end)?.iter().any(|one| rest.contains(&one.last_offset)))
     }
 
     /// The sealed segments that begin before `offset`.
@@ -162,9 +163,8 @@ impl Run<'_> {
             producers: &producers,
             upper: dirty.end,
             transactions: CleanedTransactions::new(&aborted),
-            has_left_records: from > dirty.start,
+            has_left_records: from > dirty.start || self.aborts_after(dirty.end)?,
         };
-        let mut skipped = Skipped::new(&aborted);
         let replaced = if self.log.home().is_full() { Replaced::RemovedNow } else { Replaced::RemovedLater };
         // The loop owns the segments: the disk gets the space of a replaced one back only when its map is dropped.
         for group in self.groups(sources) {
@@ -174,7 +174,7 @@ impl Run<'_> {
                 continue;
             }
             for segment in group {
-                self.clean_if_it_fits(segment, &newest, &mut filter, &mut skipped)?;
+                self.clean_if_it_fits(segment, &newest, &mut filter)?;
             }
         }
         Ok(Pass { end_offset, keys: map.len(), is_complete: !filter.has_left_records })
@@ -186,15 +186,12 @@ impl Run<'_> {
         segment: Arc<Segment>,
         newest: &Arc<Segment>,
         filter: &mut Filter<'_>,
-        skipped: &mut Skipped<'_>,
     ) -> Result<(), Stopped> {
         let mut from_its_start = filter.clone();
         let Some(kept_bytes) = self.kept_bytes(&segment, filter)? else { return Ok(()) };
-        let offsets = segment.base_offset()..segment.end_offset();
-        if !skipped.need_index_of(&offsets) && space::has_room(&self.log.home(), kept_bytes)? {
+        if space::has_room(&self.log.home(), kept_bytes)? {
             return self.clean_group(&[segment], newest, &mut from_its_start, Replaced::RemovedNow);
         }
-        skipped.add(&offsets);
         filter.has_left_records = true;
         Ok(())
     }
@@ -324,8 +321,10 @@ impl Run<'_> {
         match self.fill(group, filter, target) {
             // Nothing was removed: keep the segment.
             Ok(None) => self.with_log(move |log, _| swap::discard(log, base)),
-            Ok(Some(finished)) => {
+            Ok(Some(mut finished)) => {
                 let (sources, newest) = (group.to_vec(), Arc::clone(newest));
+                // Such a pass cleans each segment alone and keeps every marker.
+                finished.keeps_txn_index = filter.has_left_records;
                 self.with_log(move |log, state| {
                     if !has_segment(log, &newest) {
                         // The log was truncated: the older records are the newest ones again.

@@ -4,12 +4,9 @@
 //! because the old file is removed right after the swap. A segment that does not fit is skipped: later ones may free the space for it.
 //!
 //! A skipped segment keeps records that should be gone. So the later segments keep what hides those records from consumers: tombstones,
-//! markers ([`super::filter::Filter::has_left_records`]) and the indexes of aborted transactions ([`Skipped`]). The cleaner's checkpoint
+//! markers ([`super::filter::Filter::has_left_records`]) and the indexes of aborted transactions. The cleaner's checkpoint
 //! does not move, so the next cleaning repeats the work, also after a crash.
 
-use std::ops::Range;
-
-use crate::log::AbortedTransaction;
 use crate::log::error::Unusable;
 use crate::log::home::Home;
 
@@ -25,31 +22,4 @@ pub fn has_room(home: &Home, bytes: u64) -> Result<bool, Unusable> {
     let space = home.volume.space().map_err(|error| home.write_error("statvfs", error))?;
     Ok(bytes + bytes / INDEX_PART
         <= space.usable_bytes.saturating_sub(home.options.reserve_bytes / RESERVE_PART))
-}
-
-/// The segments that a pass has skipped.
-#[derive(Debug)]
-pub struct Skipped<'a> {
-    aborted: &'a [AbortedTransaction],
-    /// The end of the last one.
-    end_offset: Option<i64>,
-}
-
-impl<'a> Skipped<'a> {
-    pub const fn new(aborted: &'a [AbortedTransaction]) -> Self {
-        Self { aborted, end_offset: None }
-    }
-
-    /// Adds the segment with these offsets.
-    pub const fn add(&mut self, offsets: &Range<i64>) {
-        self.end_offset = Some(offsets.end);
-    }
-
-    /// Whether they may have records of an aborted transaction whose marker is in the segment with these offsets. Only that segment's
-    /// `.txnindex` says that the records are aborted, and a cleaned segment has none.
-    pub fn need_index_of(&self, offsets: &Range<i64>) -> bool {
-        self.end_offset.is_some_and(|end| {
-            self.aborted.iter().any(|one| one.first_offset < end && offsets.contains(&one.last_offset))
-        })
-    }
 }

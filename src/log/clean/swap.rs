@@ -12,6 +12,7 @@
 //! After a crash between 3 and 4, an old segment may remain that lies after the last record of the new one. Its records are back until the
 //! next cleaning removes them, as in Kafka's `LogLoader`. Readers keep the maps of the old files (rule S3).
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -21,6 +22,8 @@ use crate::log::open::remove_files;
 use crate::log::scan::{ScanOptions, scan};
 use crate::log::segment::Segment;
 use crate::log::slot::WriterState;
+use crate::log::transactions::decode_index;
+use crate::protocol::batch::BatchHeader;
 use crate::sys::small_file::if_present;
 
 use super::Stopped;
@@ -38,6 +41,8 @@ pub struct Finished {
     pub index: Vec<u8>,
     /// The bytes of its `.timeindex`.
     pub times: Vec<u8>,
+    /// It replaces one segment and has all its markers. The `.txnindex` then stays, because aborted records may be left.
+    pub keeps_txn_index: bool,
 }
 
 /// When the files of replaced segments are removed.
@@ -119,16 +124,21 @@ fn commit(
     let end_offset = sources.last().map_or(cleaned.base_offset, |last| last.end_offset());
     let segment = Arc::new(Segment::sealed(cleaned.base_offset, cleaned.size_bytes, end_offset));
     segment.set_largest_timestamp(cleaned.largest_timestamp);
+    if cleaned.keeps_txn_index {
+        segment.set_aborted(None);
+    }
     {
         // The lock keeps other threads from opening files by these names: they would read another segment's bytes.
         let _alone = log.swapping.write();
         for source in sources {
             source.set_replaced();
-            // The producer snapshot at the first segment's base offset is still valid. A cleaned segment has no aborted records.
-            let kinds = if source.base_offset() == cleaned.base_offset {
-                &[SegmentFile::TxnIndex, SegmentFile::Index, SegmentFile::TimeIndex, SegmentFile::Log][..]
-            } else {
+            // The producer snapshot at the first segment's base offset is still valid.
+            let kinds = if source.base_offset() != cleaned.base_offset {
                 &SegmentFile::ALL[..]
+            } else if cleaned.keeps_txn_index {
+                &FILES[..]
+            } else {
+                &[SegmentFile::TxnIndex, SegmentFile::Index, SegmentFile::TimeIndex, SegmentFile::Log][..]
             };
             remove_files(log, source.base_offset(), kinds)?;
         }
@@ -211,10 +221,20 @@ fn finish_swap(log: &Log, base: i64, names: &[String]) -> std::io::Result<()> {
     let path = format!("{}{SWAP_SUFFIX}", SegmentFile::Log.path(&directory, base));
     let file = volume.open_file(&path)?;
     let map = file.map(usize::try_from(file.size()?).unwrap_or(usize::MAX))?;
-    let end = scan(&map, ScanOptions::known(base), |_, _| {})?.end.offset;
+    let mut markers = HashSet::new();
+    let note_marker = |header: &BatchHeader, _: &[u8]| {
+        if header.is_control() && header.record_count > 0 {
+            markers.insert(header.base_offset);
+        }
+    };
+    let end = scan(&map, ScanOptions::known(base), note_marker)?.end.offset;
+    // An entry without its marker would make consumers skip the producer's later records.
+    let index = volume.read(&SegmentFile::TxnIndex.path(&directory, base))?.unwrap_or_default();
+    let keeps_txn_index = decode_index(&index, base, end)
+        .is_some_and(|aborted| aborted.iter().all(|one| markers.contains(&one.last_offset)));
     for name in names.iter().filter(|name| !name.ends_with(DELETED_SUFFIX)) {
         let within = SegmentFile::ALL.iter().find_map(|kind| kind.base_offset(name));
-        let is_stale_index = SegmentFile::TxnIndex.base_offset(name) == Some(base);
+        let is_stale_index = !keeps_txn_index && SegmentFile::TxnIndex.base_offset(name) == Some(base);
         if is_stale_index || within.is_some_and(|at| at > base && at < end) {
             volume.remove_file(&format!("{directory}/{name}"))?;
         }

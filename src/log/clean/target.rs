@@ -95,6 +95,7 @@ impl Target {
             largest_timestamp: self.scan.end.largest.0,
             index: OffsetIndex::Memory(self.scan.index).encode(),
             times: index::encode_times(&self.scan.times),
+            keeps_txn_index: false,
         })
     }
 }

@@ -98,17 +98,36 @@ fn segment_is_cleaned_up_to_the_high_watermark_and_later_records_replace_nothing
 }
 
 #[test]
-fn segment_whose_uncommitted_part_aborts_a_transaction_is_not_cleaned() {
-    let (fixture, log) = on_full_disk(|log| {
-        put(log, &[("k", Some("0"))]);
-        put(log, &[("k", Some("1"))]);
-        data(log, 5, 0, &[("k", Some("aborted"))]);
-        marker(log, 5, false);
+fn transaction_that_is_aborted_after_the_cleaned_part_stays_aborted_through_a_crash_at_any_step() {
+    let aborted = |log: &Arc<Log>| log.aborted_transactions(at(2), at(4)).wait_blocking().unwrap().len();
+    for steps in 0.. {
+        let mut fixture = Fixture::in_memory();
+        let log = fixture.log(TopicConfig { segment_bytes: 1 << 30, ..compacted() });
+        put(&log, &[("k", Some("0"))]);
+        put(&log, &[("k", Some("1"))]);
+        data(&log, 5, 0, &[("k", Some("aborted"))]);
+        marker(&log, 5, false);
         log.update_high_watermark(at(2));
-    });
-    assert!(fixture.dirs().clean_dirtiest().unwrap_err().contains("full"));
-    assert_eq!(offsets(&log), [0, 1, 2]);
-    assert_eq!(log.aborted_transactions(at(0), at(4)).wait_blocking().unwrap().len(), 1);
+        seal(&log);
+        log.flush().wait_blocking().unwrap();
+        fixture.faults(0).set_space_left(Some(100_000));
+        fixture.dirs().housekeep();
+        fixture.faults(0).set_steps_left(Some(steps));
+        fixture.dirs().clean_dirtiest().unwrap_err();
+        let is_done = fixture.faults(0).steps_left() > 0;
+        if is_done {
+            assert_eq!((offsets(&log), aborted(&log)), (vec![1, 2], 1));
+        }
+        drop(log);
+        fixture.reopen_logs();
+        let log = fixture.log(compacted());
+        log.ready().wait_blocking().unwrap();
+        assert_eq!(aborted(&log), 1, "after {steps} steps");
+        if is_done {
+            assert!(steps > 10, "{steps} steps");
+            return;
+        }
+    }
 }
 
 #[test]
@@ -155,7 +174,7 @@ fn aborted_records_of_a_skipped_segment_stay_aborted() {
     roll(&log);
     fixture.faults(0).set_space_left(Some(LEFT_BYTES));
     assert!(clean_later(&fixture).unwrap_err().contains("full"));
-    assert_eq!(offsets(&log), [0, 1, 3, 5]);
+    assert_eq!(offsets(&log), [0, 1, 5]);
     assert_eq!(log.aborted_transactions(at(0), at(6)).wait_blocking().unwrap().len(), 1);
     fixture.faults(0).set_space_left(None);
     clean_later(&fixture).unwrap();
