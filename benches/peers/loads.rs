@@ -74,7 +74,7 @@ impl Load {
         members: usize,
         records: i32,
     ) -> Self {
-        let client = Client::Share(fill, Queue { topic: name, members, records });
+        let client = Client::Share(fill, Queue { topic: name, members, records, idle: 0 });
         Self { name, title, client, output: Output::Bytes, seconds }
     }
 
@@ -194,6 +194,16 @@ impl Load {
                 1,
                 1,
             ),
+            Self {
+                name: "share-idle",
+                title: "the same beside 999 idle partitions",
+                client: Client::Share(
+                    "--batch-bytes 1024",
+                    Queue { topic: "share-idle", members: 1, records: 1, idle: 999 },
+                ),
+                output: Output::Bytes,
+                seconds,
+            },
         ]
     }
 

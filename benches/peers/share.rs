@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use harness::client::share_member::{ACCEPT, ShareMember, acquired, from_earliest};
+use harness::client::try_create_topic;
 use ketcd::protocol::share_fetch::RECORD_LIMIT;
 
 use crate::cpu;
@@ -15,12 +16,16 @@ use crate::table::Figure;
 /// Enough for 500 records. With the default of its client, 50 MiB, each fetch from a long log takes Apache Kafka tens of milliseconds.
 const FETCH_BYTES: i32 = 80 << 10;
 
+const IDLE_TOPIC: &str = "share-without-records";
+
 #[derive(Debug, Clone, Copy)]
 pub struct Queue {
     pub topic: &'static str,
     pub members: usize,
     /// Records in a fetch: exactly one, or this many and the rest of their batch.
     pub records: i32,
+    /// Partitions of another topic that each member fetches too. They have no records.
+    pub idle: i32,
 }
 
 impl Queue {
@@ -67,6 +72,13 @@ impl Queue {
         from_earliest(address, &group).await;
         let join = async |number| ShareMember::join(address, &group, &format!("m{number}"), self.topic).await;
         let mut members = join_all((0..self.members).map(join)).await;
+        if self.idle > 0 {
+            try_create_topic(address, IDLE_TOPIC, self.idle, &[]).await.ok();
+            let topic = ShareMember::join(address, &group, "idle", IDLE_TOPIC).await.topic;
+            for member in &mut members {
+                member.add_partitions(topic, self.idle).await;
+            }
+        }
         // Opens the sessions, and waits until the leader has loaded the share partition.
         for member in &mut members {
             let mut got = Vec::new();

@@ -11,7 +11,8 @@ use super::Broker;
 use super::balance::{LEAVING, check_leaving, is_leaving};
 use super::errors::Refusal;
 use crate::config::{
-    AlterError, AlterOp, CORDONED_LOG_DIRS, Change, Config, Dynamic, Owner, TopicConfig, validate_change,
+    AlterError, AlterOp, CORDONED_LOG_DIRS, Change, Config, DEAD_LETTER_TOPIC, DeadLetterTopic, Dynamic,
+    Owner, TopicConfig, validate_change,
 };
 use crate::metadata::MetadataError;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
@@ -168,6 +169,13 @@ impl Broker {
             && altered.get(LEAVING).is_some_and(|value| value == "true")
         {
             check_leaving(&image, *id)?;
+        }
+        if altered.get(DEAD_LETTER_TOPIC) != current.get(DEAD_LETTER_TOPIC)
+            && DeadLetterTopic::of(Some(&altered)).is_some()
+            && !image.has_dead_letters()
+        {
+            let why = "dead-letter topics need share.version 2: when all brokers run this version, run ketcd cluster features share.version=2";
+            return Err(Refusal::new(ErrorCode::InvalidConfig, why));
         }
         if validate_only || altered == *current {
             return Ok(());

@@ -38,6 +38,12 @@ impl Refusal {
     }
 }
 
+impl From<ErrorCode> for Refusal {
+    fn from(code: ErrorCode) -> Self {
+        Self::new(code, code.message())
+    }
+}
+
 macro_rules! refusals {
     ($($code:path: $error:ty;)*) => {
         $(impl From<$error> for Refusal {

@@ -9,12 +9,15 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use super::Broker;
+use super::partitions::PartitionId;
 use super::peers::ANSWER_LIMIT;
 use crate::coordinator::group::command::{GroupKind, GroupState, Name};
+use crate::coordinator::share::ShareKey;
+use crate::coordinator::share::progress::Progress;
 use crate::protocol::peer::PeerError;
 use crate::protocol::peer::questions::{Partitions, Range};
 use crate::replication::election;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, LeaderEpoch};
 
 /// Most committed offsets that one scrape reports: it must stay small however many groups there are.
 pub const OFFSETS_MAX: usize = 10_000;
@@ -33,16 +36,19 @@ pub struct Committed {
     pub partition: i32,
     /// The next offset to consume.
     pub offset: i64,
-    /// Records from there on that a share group has finished.
-    pub finished: i64,
+    /// What a share group has finished from there on.
+    pub progress: Option<Progress>,
     /// Log start offset and high watermark of the partition; `None` until its leader has returned them.
     pub range: Option<Range>,
 }
 
 impl Committed {
-    /// Number of unfinished records between the committed offset and the high watermark.
+    /// Number of unfinished records between the committed offset and the high watermark. A share group skips deleted ones.
     pub fn lag(&self) -> Option<i64> {
-        self.range.map(|range| range.end.saturating_sub(self.offset).saturating_sub(self.finished).max(0))
+        self.range.map(|Range { start, end }| match &self.progress {
+            Some(progress) => progress.unfinished(start..end),
+            None => end.saturating_sub(self.offset).max(0),
+        })
     }
 }
 
@@ -77,15 +83,15 @@ impl Broker {
                 topic: topic.clone(),
                 partition,
                 offset,
-                finished: 0,
+                progress: None,
                 range: None,
             }));
         });
         self.shares().look(|shard| {
             numbers.add(shard.progress().filter_map(|(key, progress)| {
                 let (group, topic) = (key.group.clone(), image.topic_by_id(key.topic)?.name.as_str().into());
-                let (offset, finished) = (progress.start(), progress.finished());
-                Some(Committed { group, topic, partition: key.index, offset, finished, range: None })
+                let (offset, progress) = (progress.start(), Some(progress.clone()));
+                Some(Committed { group, topic, partition: key.index, offset, progress, range: None })
             }));
         });
         // After the locks of the shards are released.
@@ -102,6 +108,20 @@ impl Broker {
         let committed = self.group_numbers().committed;
         let wanted = committed.iter().map(|one| (one.topic.to_string(), one.partition)).collect();
         let answered = self.ranges(&wanted).await;
+        let image = self.image();
+        let beyond_the_log = committed.iter().filter_map(|one| {
+            let (range, topic) =
+                (answered.get(&(one.topic.to_string(), one.partition))?, image.topic(&one.topic)?.id);
+            (one.progress.as_ref()?.start() > range.end).then(|| ShareKey {
+                group: one.group.clone(),
+                topic,
+                index: one.partition,
+            })
+        });
+        for key in beyond_the_log.collect::<Vec<_>>() {
+            // Its lag would stay 0 until a member fetches, which may wait for a lag. The next scrape tries again.
+            let _ = tokio::time::timeout(ANSWER_LIMIT, self.stored_progress(&key, true)).await;
+        }
         let mut ranges = self.remote_ranges.0.lock();
         // Keep the earlier ranges of leaders that did not respond: those leaders have at least these records.
         ranges.retain(|partition, _| wanted.contains(partition));
@@ -136,6 +156,27 @@ impl Broker {
             Some(mut peer) => peer.ranges(partitions).await,
             None => Ok(BTreeMap::new()),
         }
+    }
+
+    /// Where the records of a leader epoch end in the log of a later leader; `None` if there is none, or it does not respond.
+    pub(super) async fn end_of_past_epoch(
+        &self,
+        (topic, index): PartitionId,
+        epoch: LeaderEpoch,
+    ) -> Option<i64> {
+        let image = self.image();
+        let state =
+            image.partition(topic, index).filter(|now| (0..now.leader_epoch.get()).contains(&epoch.get()))?;
+        let (name, leader) = (image.topic_by_id(topic)?.name.as_str(), election::leader_now(&image, state)?);
+        if leader == self.id() {
+            let partition = self
+                .replica(name, index)
+                .ok()
+                .filter(|it| it.check_leader(Some(state.leader_epoch)).is_ok())?;
+            return Some(partition.log().end_offset_for_epoch(epoch)?.1.get());
+        }
+        let mut peer = self.connect(leader, CLIENT_ID).await.ok()??;
+        peer.end_of_epoch(name, index, state.leader_epoch.get(), epoch.get()).await.ok()?
     }
 
     /// `None` unless this broker leads the partition.

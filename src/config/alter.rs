@@ -9,9 +9,11 @@ use super::dynamic::Dynamic;
 use super::key::{Key, Kind, Tier, Update};
 use super::load::Config;
 use super::merge::{family_of, key_of_listener};
-use super::registry::{BROKER_KEYS, GROUP_KEYS, Scope, TOPIC_KEYS, connection_overrides};
+use super::registry::{
+    BROKER_KEYS, DEAD_LETTER_TOPIC, DeadLetterTopic, GROUP_KEYS, Scope, TOPIC_KEYS, connection_overrides,
+};
 use super::value::{self, Value};
-use crate::types::enumeration;
+use crate::types::{TopicName, enumeration};
 
 enumeration! {
     /// What to do with a key, with the numbers of `AlterConfigOp.OpType`.
@@ -363,6 +365,16 @@ fn check_group(
         } else if wanted > max {
             return Err(AlterError::contradiction(name, wanted, most, max));
         }
+    }
+    if let Some(DeadLetterTopic { name, .. }) = DeadLetterTopic::of(Some(after))
+        && changes(DEAD_LETTER_TOPIC)
+        && (name.starts_with("__") || TopicName::new(name).is_err())
+    {
+        return Err(AlterError::invalid(
+            DEAD_LETTER_TOPIC,
+            name,
+            "must be the name of a topic, without __ at its start",
+        ));
     }
     for (session, heartbeat) in [
         ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::key::{Key, Synonym};
 use super::load::Config;
 use super::registry::{
-    BROKER_KEYS, Balancing, CleanerConfig, ConnectionLimits, GroupConfig, TOPIC_KEYS, TopicConfig,
-    TransactionConfig,
+    BROKER_KEYS, Balancing, CleanerConfig, ConnectionLimits, DeadLetterConfig, GroupConfig, TOPIC_KEYS,
+    TopicConfig, TransactionConfig,
 };
 use super::value::{self, Value};
 use crate::types::memory::Share;
@@ -104,6 +104,11 @@ impl Config {
     /// The limits for new connections.
     pub fn connection_limits(&self, dynamic: &Dynamic<'_>) -> ConnectionLimits {
         ConnectionLimits::new(&|name| self.effective(name, dynamic))
+    }
+
+    /// Which topics share groups may use for dead letters.
+    pub fn dead_letters(&self, dynamic: &Dynamic<'_>) -> DeadLetterConfig {
+        DeadLetterConfig::new(&|name| self.effective(name, dynamic))
     }
 
     /// `producer.id.expiration.ms`.

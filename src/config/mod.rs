@@ -43,6 +43,7 @@ pub use origin::{Entry, Mode, Origin, ReadText};
 pub use problem::{ConfigErrors, Problem};
 pub use registry::{
     AdvertisedListener, Balancing, BrokerConfig, CleanerConfig, CompressionType, ConnectionLimits,
-    DeliveryRules, EtcdConfig, EtcdEndpoints, GroupConfig, ListenerConfig, OffsetReset, Range,
-    ReplicationConfig, ShareConfig, TopicConfig, TransactionConfig,
+    DEAD_LETTER_TOPIC, DeadLetterConfig, DeadLetterTopic, DeliveryRules, EtcdConfig, EtcdEndpoints,
+    GroupConfig, ListenerConfig, OffsetReset, Range, ReplicationConfig, ShareConfig, TopicConfig,
+    TransactionConfig,
 };

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::endpoint::RequestContext;
 use crate::broker::access::Rights;
-use crate::broker::errors::Refusal;
 use crate::protocol::error::ErrorCode;
 use crate::types::TopicId;
 
@@ -102,13 +101,6 @@ const fn refused(kind: ResourceType) -> ErrorCode {
         ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
         ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
         ResourceType::DelegationToken | ResourceType::User => ErrorCode::DelegationTokenAuthorizationFailed,
-    }
-}
-
-/// With Kafka's message: a denial needs no other.
-impl From<ErrorCode> for Refusal {
-    fn from(code: ErrorCode) -> Self {
-        Self::new(code, code.message())
     }
 }
 

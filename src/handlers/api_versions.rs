@@ -1,68 +1,72 @@
-//! ApiVersions (key 18), v0-4. Lists the APIs that this broker serves, from the registry.
+//! ApiVersions (key 18), v0-5. Lists the APIs that this broker serves, from the registry.
 //!
 //! - v3+ has the client's software name and version (KIP-511); an invalid one gets INVALID_REQUEST.
 //! - v3+ lists the features (KIP-584) of [`crate::metadata::features`]. Supported features with a minimum level of 0 are only listed from
 //!   v4 on: older clients cannot read them (KAFKA-17011).
+//! - v5 names the cluster and the broker that the client means to reach; another one answers REBOOTSTRAP_REQUIRED (KIP-1242).
 //! - An unknown version gets a v0 body with UNSUPPORTED_VERSION and the versions of ApiVersions (KIP-511); responses always have header v0.
 
-use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
-use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::Request;
 
 use super::access::Access;
 use super::endpoint::{Api, RequestContext, Versions, encode};
 use super::reply::{Reply, Response};
-use super::wire::text;
 use super::{REGISTRY, find};
-use crate::metadata::features::{FEATURES, Levels};
+use crate::metadata::features::{FEATURES, Feature, Levels};
+use crate::protocol::api_versions::{ApiVersions, ApiVersionsResponse, FeatureLevels, ServedApi};
 use crate::protocol::error::ErrorCode;
 use crate::types::MaybeFuture;
 
-pub const KEY: i16 = ApiKey::ApiVersions as i16;
+pub const KEY: i16 = <ApiVersions as Request>::KEY;
 
-impl Api for ApiVersionsRequest {
-    const VERSIONS: Versions = 0..=4;
+impl Api for ApiVersions {
+    const VERSIONS: Versions = 0..=5;
 
     fn handle(self, context: RequestContext, _: Access) -> MaybeFuture<Self::Response> {
-        if context.version >= 3 {
-            let name = self.client_software_name.as_str();
-            let version = self.client_software_version.as_str();
-            if !is_software_word(name) || !is_software_word(version) {
-                return MaybeFuture::Ready(
-                    ApiVersionsResponse::default().with_error_code(ErrorCode::InvalidRequest.code()),
-                );
-            }
-        }
-        let versions = REGISTRY.iter().map(|endpoint| {
-            ApiVersion::default()
-                .with_api_key(endpoint.key)
-                .with_min_version(endpoint.advertised_min)
-                .with_max_version(endpoint.max)
-        });
-        let response = ApiVersionsResponse::default().with_api_keys(versions.collect());
-        MaybeFuture::Ready(if context.version >= 3 { with_features(&context, response) } else { response })
+        MaybeFuture::Ready(
+            check(&context, &self).map_or_else(ApiVersionsResponse::with_error, |()| describe(&context)),
+        )
     }
 }
 
-fn with_features(context: &RequestContext, response: ApiVersionsResponse) -> ApiVersionsResponse {
+fn check(context: &RequestContext, request: &ApiVersions) -> Result<(), ErrorCode> {
+    if context.version >= 3
+        && !(is_software_word(&request.software_name) && is_software_word(&request.software_version))
+    {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let broker = &context.broker;
+    match (request.cluster_id.as_deref(), request.node_id) {
+        (None, -1) => Ok(()),
+        (None, _) | (Some(_), -1) => Err(ErrorCode::InvalidRequest),
+        (Some(cluster), node) if *cluster == *broker.image().cluster_id && node == broker.id().get() => {
+            Ok(())
+        }
+        (Some(_), _) => Err(ErrorCode::RebootstrapRequired),
+    }
+}
+
+fn describe(context: &RequestContext) -> ApiVersionsResponse {
     let image = context.broker.image();
     // Clients can read a minimum level of 0 from v4 on.
     let supported = FEATURES.iter().filter(|feature| context.version >= 4 || feature.supported.0 > 0);
-    let supported = supported.map(|feature| {
-        let Levels(least, most) = feature.supported;
-        let key = SupportedFeatureKey::default().with_name(text(feature.name));
-        key.with_min_version(least).with_max_version(most)
-    });
-    let finalized = FEATURES.iter().map(|feature| (feature.name, image.level(feature)));
-    let finalized = finalized.filter(|(_, level)| *level > 0).map(|(name, level)| {
-        let key = FinalizedFeatureKey::default().with_name(text(name));
-        key.with_max_version_level(level).with_min_version_level(level)
-    });
-    response
-        .with_supported_features(supported.collect())
-        .with_finalized_features(finalized.collect())
+    let finalized =
+        FEATURES.iter().map(|feature| levels(feature, Levels(image.level(feature), image.level(feature))));
+    ApiVersionsResponse {
+        apis: REGISTRY
+            .iter()
+            .map(|it| ServedApi { key: it.key, min: it.advertised_min, max: it.max })
+            .collect(),
+        supported_features: supported.map(|feature| levels(feature, feature.supported)).collect(),
         // Grows with every change of the cluster's metadata, like Kafka's metadata offset.
-        .with_finalized_features_epoch(image.revision)
+        finalized_features_epoch: image.revision,
+        finalized_features: finalized.filter(|levels| levels.max > 0).collect(),
+        ..ApiVersionsResponse::default()
+    }
+}
+
+fn levels(feature: &Feature, Levels(min, max): Levels) -> FeatureLevels {
+    FeatureLevels { name: feature.name.into(), min, max }
 }
 
 /// Kafka's rule for software names and versions (`ApiVersionsRequest.isValid`): letters, digits, `-` and `.`, both ends alphanumeric.
@@ -74,17 +78,11 @@ fn is_software_word(word: &str) -> bool {
 
 /// The response to an unsupported version: a v0 body with the error. It lists only ApiVersions, as Kafka does.
 pub fn unsupported_version(context: &RequestContext) -> Reply {
-    let own = find(KEY).map(|endpoint| {
-        ApiVersion::default().with_api_key(KEY).with_min_version(endpoint.min).with_max_version(endpoint.max)
-    });
-    let body = ApiVersionsResponse::default()
-        .with_error_code(ErrorCode::UnsupportedVersion.code())
-        .with_api_keys(own.into_iter().collect());
+    let apis = find(KEY).map(|it| ServedApi { key: KEY, min: it.min, max: it.max }).into_iter().collect();
+    let body = ApiVersionsResponse { apis, ..ApiVersionsResponse::with_error(ErrorCode::UnsupportedVersion) };
     let context = RequestContext { version: 0, ..context.clone() };
-    Reply::Ready(encode::<ApiVersionsRequest>(&context, &body).map(Response::from))
+    Reply::Ready(encode::<ApiVersions>(&context, &body).map(Response::from))
 }
-
-const _: () = assert!(KEY == <ApiVersionsRequest as Request>::KEY);
 
 #[cfg(test)]
 mod tests {

@@ -1,32 +1,32 @@
-//! DeleteGroups (key 42), v0-2. Deletes groups without members, and their offsets. A group that is named twice is deleted once.
-
-use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
-use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
+//! DeleteGroups (key 42), v0-3. Deletes groups without members, and their offsets. A group that is named twice is deleted once.
+//!
+//! v3 has a message for each error.
 
 use super::access::{Access, Operation};
 use super::endpoint::{Api, RequestContext, Versions};
 use super::wire::keep_first;
 use super::wire_groups::{each, in_turn};
 use crate::coordinator::group::command::DeleteGroup;
+use crate::protocol::classic_group::{DeleteGroups, DeleteGroupsResponse, DeletedGroup};
 use crate::types::MaybeFuture;
 
-impl Api for DeleteGroupsRequest {
-    const VERSIONS: Versions = 0..=2;
+impl Api for DeleteGroups {
+    const VERSIONS: Versions = 0..=3;
 
     fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         let broker = context.broker.clone();
-        keep_first(&mut self.groups_names, Clone::clone);
-        let results = each(self.groups_names, move |group| {
+        keep_first(&mut self.groups, Clone::clone);
+        let results = each(self.groups, move |group| {
             let (broker, access) = (broker.clone(), access.clone());
             async move {
                 let deleted = async {
                     access.group(Operation::Delete, &group)?;
-                    broker.groups().ask(&group, DeleteGroup(group.as_str().into())).await
+                    broker.groups().ask(&group, DeleteGroup(group.clone())).await
                 };
                 let error = deleted.await.unwrap_or_else(|code| code);
-                DeletableGroupResult::default().with_group_id(group).with_error_code(error.code())
+                DeletedGroup { group, error, message: (!error.is_none()).then(|| error.message().to_owned()) }
             }
         });
-        in_turn(async move { DeleteGroupsResponse::default().with_results(results.await) })
+        in_turn(async move { DeleteGroupsResponse { results: results.await, throttle_time_ms: 0 } })
     }
 }

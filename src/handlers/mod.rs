@@ -72,7 +72,10 @@ pub use reply::{CloseReason, Concurrency, Connection, Reply, Response, Service};
 pub use service::BrokerService;
 
 use crate::broker::errors;
-use crate::protocol::classic_group::{DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup};
+use crate::protocol::api_versions::ApiVersions;
+use crate::protocol::classic_group::{
+    DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup,
+};
 use crate::protocol::consumer_group::{ConsumerGroupDescribe, ConsumerGroupHeartbeat};
 use crate::protocol::fetch_request::FetchRequest;
 use crate::protocol::list_offsets::ListOffsetsRequest;
@@ -110,7 +113,7 @@ pub static REGISTRY: &[Endpoint] = &[
     endpoint::<DescribeGroups>(),
     endpoint::<ListGroupsRequest>(),
     endpoint::<SaslHandshakeRequest>(),
-    endpoint::<ApiVersionsRequest>(),
+    endpoint::<ApiVersions>(),
     endpoint::<CreateTopicsRequest>(),
     endpoint::<DeleteTopicsRequest>(),
     endpoint::<DeleteRecordsRequest>(),
@@ -134,7 +137,7 @@ pub static REGISTRY: &[Endpoint] = &[
     endpoint::<RenewDelegationTokenRequest>(),
     endpoint::<ExpireDelegationTokenRequest>(),
     endpoint::<DescribeDelegationTokenRequest>(),
-    endpoint::<DeleteGroupsRequest>(),
+    endpoint::<DeleteGroups>(),
     endpoint::<ElectLeadersRequest>(),
     endpoint::<IncrementalAlterConfigsRequest>(),
     endpoint::<AlterPartitionReassignmentsRequest>(),

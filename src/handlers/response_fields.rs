@@ -51,13 +51,11 @@ response_fields! {
     AlterPartitionReassignmentsResponse { error_code, responses[partitions[error_code]] }
     AlterReplicaLogDirsResponse { results[partitions[error_code]] }
     AlterUserScramCredentialsResponse { results[error_code] }
-    ApiVersionsResponse { error_code }
     CreateAclsResponse { results[error_code] }
     CreateDelegationTokenResponse { error_code }
     CreatePartitionsResponse { results[error_code] }
     CreateTopicsResponse { topics[error_code] }
     DeleteAclsResponse { filter_results[error_code] }
-    DeleteGroupsResponse { results[error_code] }
     DeleteRecordsResponse { topics[partitions[error_code]] }
     DeleteTopicsResponse { responses[error_code] }
     DescribeAclsResponse { error_code }

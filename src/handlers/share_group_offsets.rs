@@ -15,6 +15,7 @@ use crate::broker::errors::Refusal;
 use crate::coordinator::group::command::{
     AlterStartOffsets, DeleteStartOffsets, InitializedPartitions, Name, Partitions, StartOffsets,
 };
+use crate::coordinator::share::ShareKey;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::share_group::{
@@ -133,11 +134,19 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
     }
     let summaries = broker.ask_share_coordinators(group, &questions).await;
     let ranges = broker.ranges(&partitions).await;
-    for ((partition, place), summary) in places.into_iter().zip(summaries) {
+    for (((partition, place), summary), (topic, _)) in places.into_iter().zip(summaries).zip(questions) {
         (place.offset, place.leader_epoch, place.error) =
             (summary.start_offset, summary.leader_epoch, summary.error);
         if let Some(range) = ranges.get(&partition).filter(|_| summary.start_offset != NO_START) {
             place.lag = (range.end - summary.start_offset).saturating_sub(summary.finished.into()).max(0);
+            // The summary does not say which of the finished records the log still has.
+            if !(range.start..=range.end).contains(&summary.start_offset) {
+                let key = ShareKey { group: group.clone(), topic, index: place.index };
+                if let Ok(progress) = broker.stored_progress(&key, summary.start_offset > range.end).await {
+                    (place.offset, place.lag) =
+                        (progress.start(), progress.unfinished(range.start..range.end));
+                }
+            }
         }
     }
 }

@@ -1,7 +1,8 @@
-//! TxnOffsetCommit (key 28), v0-5. Commits the offsets of a group as part of a transaction: they count when it is committed.
+//! TxnOffsetCommit (key 28), v0-6. Commits the offsets of a group as part of a transaction: they count when it is committed.
 //!
 //! - v3+: member and generation are checked (KIP-447).
 //! - v5+: the request adds the group to the transaction, without AddOffsetsToTxn before it (KIP-890).
+//! - v6: topic ids, and the errors of OffsetCommit for an unknown group and a stale member epoch (KIP-1319).
 
 use super::access::Access;
 use super::endpoint::{Api, RequestContext, Versions};
@@ -15,15 +16,16 @@ use crate::coordinator::group::command::{
 };
 use crate::coordinator::transaction::command::AddToTransaction;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::offsets::OffsetCommitResponse;
-use crate::protocol::transactions::{TxnOffsetCommit, TxnOffsetCommitResponse};
+use crate::protocol::offsets::{CommittedTopic, OffsetCommitResponse};
+use crate::protocol::transactions::{TxnCommittedTopic, TxnOffsetCommit, TxnOffsetCommitResponse};
 use crate::types::MaybeFuture;
 
 const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 4;
 const FIRST_VERSION_THAT_ADDS_THE_GROUP: i16 = 5;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
 
 impl Api for TxnOffsetCommit {
-    const VERSIONS: Versions = 0..=5;
+    const VERSIONS: Versions = 0..=6;
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         let adds_group = context.version >= FIRST_VERSION_THAT_ADDS_THE_GROUP;
@@ -34,9 +36,10 @@ impl Api for TxnOffsetCommit {
             verify_only: !adds_group,
         };
         let allowed = check(&access, &self.id, &self.group);
-        let mut commit = ordinary(self);
-        let (image, unknown) = (context.broker.image(), ErrorCode::UnknownTopicOrPartition);
-        let mut response = take_refused(&image, &access, allowed, &mut commit, unknown);
+        let has_ids = context.version >= FIRST_VERSION_WITH_TOPIC_IDS;
+        let mut commit = OffsetCommit { knows_stale_epoch: has_ids, ..ordinary(self) };
+        let unknown = if has_ids { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
+        let mut response = take_refused(&context.broker.image(), &access, allowed, &mut commit, unknown);
         if commit.topics.is_empty() {
             return MaybeFuture::Ready(transactional(response));
         }
@@ -96,7 +99,7 @@ fn ordinary(request: TxnOffsetCommit) -> OffsetCommit {
             leader_epoch: partition.leader_epoch,
             metadata: partition.metadata,
         });
-        CommitTopic { name: topic.name, partitions: partitions.collect(), ..CommitTopic::default() }
+        CommitTopic { name: topic.name, id: topic.id, partitions: partitions.collect() }
     });
     OffsetCommit {
         group: request.group,
@@ -109,6 +112,9 @@ fn ordinary(request: TxnOffsetCommit) -> OffsetCommit {
 }
 
 fn transactional(response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
-    let topics = response.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    let topics = response
+        .topics
+        .into_iter()
+        .map(|CommittedTopic { name, id, partitions }| TxnCommittedTopic { name, id, partitions });
     TxnOffsetCommitResponse { topics: topics.collect(), ..TxnOffsetCommitResponse::default() }
 }

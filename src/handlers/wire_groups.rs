@@ -87,7 +87,7 @@ pub fn check_share_groups(context: &RequestContext) -> Result<(), Refusal> {
     if context.broker.image().has_share_groups() {
         return Ok(());
     }
-    let why = "share groups are off: when all brokers run this version, finalize them with `ketcd cluster features share.version=1`";
+    let why = "share groups are off: when all brokers run this version, finalize them with `ketcd cluster features share.version=2`";
     Err(Refusal::new(ErrorCode::UnsupportedVersion, why))
 }
 

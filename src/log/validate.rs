@@ -16,8 +16,6 @@ use super::error::{AppendError, RecordRefusal, RefusedRecord};
 
 /// The bits of a batch's attributes that contain its codec.
 const ATTRIBUTE_CODEC: i16 = 0x07;
-/// The largest decompressed size of any batch, independent of the topic's configuration (rule X4).
-pub(super) const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 /// The decompressed records of a batch may be this many times `max.message.bytes`.
 const PLAIN_FACTOR: usize = 100;
 /// Larger compressed batches are checked on a storage thread, because a data runtime has other connections to serve.
@@ -128,7 +126,7 @@ fn checks_records(header: &BatchHeader, codec: Codec, config: &TopicConfig) -> b
 
 /// The largest allowed size of a batch's decompressed records, in bytes.
 pub(super) fn plain_bytes_max(config: &TopicConfig) -> usize {
-    (config.max_message_bytes as usize).saturating_mul(PLAIN_FACTOR).min(DECOMPRESSED_BYTES_MAX)
+    (config.max_message_bytes as usize).saturating_mul(PLAIN_FACTOR).min(compression::DECOMPRESSED_BYTES_MAX)
 }
 
 /// Checks the batch with `header`, and applies the topic's configuration: timestamps, codec.

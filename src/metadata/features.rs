@@ -12,9 +12,10 @@
 use std::collections::BTreeMap;
 
 use super::error::MetadataError;
-use super::image::ClusterImage;
+use super::image::{ClusterImage, ConfigEntity};
 use super::keys::ClusterValue;
 pub use super::keys::Levels;
+use crate::config::DeadLetterTopic;
 use crate::types::BrokerId;
 
 /// The feature for the forms of ketcd itself, like Kafka's `metadata.version`. Its level is the layout in the key `cluster`, which versions
@@ -29,6 +30,9 @@ pub const SHARE_VERSION: &str = "share.version";
 /// From this level of [`KETCD_VERSION`] on, logs without a topic can be adopted and deleted: brokers list them to each other
 /// (`ketcd.strays`), and a topic's value contains the first leader epoch of its partitions.
 pub const STRAY_LOGS: i16 = 2;
+
+/// From this level of [`SHARE_VERSION`] on, share groups have dead-letter topics, and the stored state of a record can be "archiving".
+pub const DEAD_LETTERS: i16 = 2;
 
 /// A feature that this version supports.
 #[derive(Debug)]
@@ -68,10 +72,10 @@ pub static FEATURES: &[Feature] = &[
     },
     Feature {
         name: SHARE_VERSION,
-        supported: Levels(0, 1),
+        supported: Levels(0, DEAD_LETTERS),
         supported_before: Levels(0, 0),
         level_before: 0,
-        objection: |_, _| None,
+        objection: |image, level| if level < DEAD_LETTERS { dead_letters(image) } else { None },
     },
     // Clients read it: from level 2 on, each transaction has its own epoch (KIP-890).
     Feature {
@@ -182,6 +186,17 @@ fn transactions(image: &ClusterImage) -> Option<Objection> {
     Some(Objection::Loss(why.to_owned()))
 }
 
+/// Finds a group with a dead-letter topic.
+fn dead_letters(image: &ClusterImage) -> Option<Objection> {
+    let group = image.configs.iter().find_map(|(entity, own)| match entity {
+        ConfigEntity::Group(group) => DeadLetterTopic::of(Some(own)).map(|_| group),
+        _ => None,
+    })?;
+    let why =
+        format!("Group {group:?} has a dead-letter topic: its failed records would be given up instead.");
+    Some(Objection::Loss(why))
+}
+
 /// The allowed direction of a level change (`FeatureUpdate.UpgradeType`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
@@ -267,6 +282,11 @@ impl ClusterImage {
     /// Whether [`SHARE_VERSION`] is finalized.
     pub fn has_share_groups(&self) -> bool {
         find(SHARE_VERSION).is_some_and(|feature| self.level(feature) > 0)
+    }
+
+    /// Whether [`SHARE_VERSION`] is at [`DEAD_LETTERS`].
+    pub fn has_dead_letters(&self) -> bool {
+        find(SHARE_VERSION).is_some_and(|feature| self.level(feature) >= DEAD_LETTERS)
     }
 
     /// A broker of a version that does not know the feature.

@@ -1,14 +1,15 @@
 //! The APIs that clients of a Kafka 4 broker use, and the versions that this broker can decode, with the fields of their
 //! requests.
 //!
-//! Everything is from the message definitions of Apache Kafka 4.3.1 (`tests/fixtures/requests.py` prints the entry of an
+//! Everything is from the message definitions of Apache Kafka 4.4.0 (`tests/fixtures/requests.py` prints the entry of an
 //! API); the last version of each API is that of the crate `kafka-protocol` 0.18, or Kafka's if the request is a
 //! [`super::message`]. Tests compare the table with requests that Kafka wrote (`tests/golden.rs`), and with the crate
 //! (`tests/guard`): each version of each request is encoded to the same bytes.
 //!
 //! `handlers/` defines which APIs are served. The crate knows the fields only as code, and the guard needs them as data.
 
-use super::classic_group::{DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup};
+use super::api_versions::ApiVersions;
+use super::classic_group::{DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup};
 use super::consumer_group::{ConsumerGroupDescribe, ConsumerGroupHeartbeat};
 use super::fetch_request::FetchRequest;
 use super::fields::{Field, Kind, kind};
@@ -140,9 +141,7 @@ pub static APIS: &[Api] = apis! {
     15 DescribeGroups (0-6, flexible 5+) (DescribeGroups)
     16 ListGroups (0-5, flexible 3+) { states_filter[4+]: [string], types_filter[5+]: [string] }
     17 SaslHandshake (0-1) { mechanism: string }
-    18 ApiVersions (0-4, flexible 3+) {
-        client_software_name[3+]: string, client_software_version[3+]: string,
-    }
+    18 ApiVersions (0-5, flexible 3+) (ApiVersions)
     19 CreateTopics (2-7, flexible 5+) {
         topics: [{
             name: string, num_partitions: int32, replication_factor: int16,
@@ -170,7 +169,7 @@ pub static APIS: &[Api] = apis! {
     25 AddOffsetsToTxn (0-4, flexible 3+) (AddOffsetsToTxn)
     26 EndTxn (0-5, flexible 3+) (EndTxn)
     27 WriteTxnMarkers (1-2, flexible 1+) (WriteTxnMarkers)
-    28 TxnOffsetCommit (0-5, flexible 3+) (TxnOffsetCommit)
+    28 TxnOffsetCommit (0-6, flexible 3+) (TxnOffsetCommit)
     29 DescribeAcls (1-3, flexible 2+) {
         resource_type_filter: int8, resource_name_filter: string?, pattern_type_filter: int8,
         principal_filter: string?, host_filter: string?, operation: int8, permission_type: int8,
@@ -215,7 +214,7 @@ pub static APIS: &[Api] = apis! {
     41 DescribeDelegationToken (1-3, flexible 2+) {
         owners: [{ principal_type: string, principal_name: string }]?,
     }
-    42 DeleteGroups (0-2, flexible 2+) { groups_names: [string] }
+    42 DeleteGroups (0-3, flexible 2+) (DeleteGroups)
     43 ElectLeaders (0-2, flexible 2+) {
         election_type[1+]: int8, topic_partitions: [{ topic: string, partitions: [int32] }]?,
         timeout_ms: int32,

@@ -134,6 +134,22 @@ message! {
         pub error: ErrorCode,
     }
 
+    /// Deletes groups of any type.
+    pub struct DeleteGroups {
+        pub groups: Vec<Arc<str>>,
+    }
+
+    pub struct DeleteGroupsResponse {
+        pub throttle_time_ms: i32,
+        pub results: Vec<DeletedGroup>,
+    }
+
+    pub struct DeletedGroup {
+        pub group: Arc<str>,
+        pub error: ErrorCode,
+        pub message: Option<String> [3+],
+    }
+
     pub struct DescribeGroups {
         pub groups: Vec<Arc<str>>,
         pub include_authorized_operations: bool [3+],
@@ -173,6 +189,7 @@ api!(11: JoinGroup -> JoinGroupResponse);
 api!(12: Heartbeat -> HeartbeatResponse);
 api!(13: LeaveGroup -> LeaveGroupResponse);
 api!(14: SyncGroup -> SyncGroupResponse);
+api!(42: DeleteGroups -> DeleteGroupsResponse);
 api!(15: DescribeGroups -> DescribeGroupsResponse);
 with_error! { HeartbeatResponse JoinGroupResponse LeaveGroupResponse SyncGroupResponse }
 

@@ -21,6 +21,9 @@ use super::{lz4, snappy};
 use crate::types::enumeration;
 use crate::types::memory::{HeldMemory, MemoryBudget};
 
+/// The largest decompressed size of any batch, independent of the topic's configuration (rule X4).
+pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
+
 /// Maximum ratio of output to input, once the output is larger than [`RATIO_FREE_BYTES`]. Records of zeros stay far
 /// below it unless a batch contains tens of megabytes of them.
 pub const RATIO_MAX: usize = 1024;

@@ -283,7 +283,9 @@ macro_rules! codec {
 
             impl HeaderVersion for $message {
                 fn header_version(version: i16) -> i16 {
-                    $header + i16::from(apis::is_flexible($key, version))
+                    // A client reads the response to ApiVersions before it knows the broker's versions.
+                    let is_fixed = ($key, $header) == ($crate::protocol::header::API_VERSIONS_KEY, 0);
+                    $header + i16::from(!is_fixed && apis::is_flexible($key, version))
                 }
             }
 

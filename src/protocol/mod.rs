@@ -9,6 +9,7 @@
 //!
 //! Read first: [`batch`], then [`guard`].
 
+pub mod api_versions;
 pub mod apis;
 pub mod batch;
 mod batch_builder;

@@ -23,7 +23,7 @@ message! {
         pub retention_ms: i64 [2-4] = -1,
         /// The topics. The coordinator gets only those that exist.
         pub topics: Vec<CommitTopic>,
-        /// Whether the version is 9 or higher, which has an error code for stale member epochs.
+        /// Whether the version has error codes for a stale member epoch and an unknown group.
         pub knows_stale_epoch: bool [none],
     }
 

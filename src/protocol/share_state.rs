@@ -12,6 +12,9 @@ use crate::types::TopicId;
 /// The start offset of a partition that the group has not read yet.
 pub const NO_START: i64 = -1;
 
+/// The `checked_epoch` of a leader that has not compared the state with its log.
+pub const NOT_CHECKED: i32 = i32::MIN;
+
 message! {
     /// The group begins in this partition, or begins again.
     pub struct InitializeState {
@@ -26,6 +29,10 @@ message! {
     pub struct ReadState {
         pub index: i32,
         pub leader_epoch: i32,
+        /// The stored leader epoch for which the leader has computed `valid_end`. Only ketcd has these two fields.
+        pub checked_epoch: i32 [0+, tag 10000] = NOT_CHECKED,
+        /// From this offset on, the log does not have the records that were delivered in that epoch.
+        pub valid_end: i64 [0+, tag 10001] = i64::MAX,
     }
 
     pub struct WriteState {
@@ -53,7 +60,7 @@ message! {
     pub struct StateBatch {
         pub first_offset: i64,
         pub last_offset: i64,
-        /// 0 available, 2 acknowledged, 4 archived.
+        /// 0 available, 2 acknowledged, 3 archiving, 4 archived.
         pub state: i8,
         pub deliveries: i16,
     }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use super::error::ErrorCode;
 use super::fields::Kind;
 use super::message::{Wire, api, message, with_error};
-use super::partition_errors::PartitionErrors;
+use super::partition_errors::{PartitionError, PartitionErrors};
 use super::reader::{DecodeError, Reader};
 use super::writer::Writer;
-use crate::types::{Producer, ProducerEpoch, ProducerId};
+use crate::types::{Producer, ProducerEpoch, ProducerId, TopicId};
 
 /// The value of a field without a producer.
 pub const NO_PRODUCER: Producer = Producer { id: ProducerId(-1), epoch: ProducerEpoch(-1) };
@@ -129,7 +129,8 @@ message! {
     }
 
     pub struct TxnCommitTopic {
-        pub name: Arc<str>,
+        pub name: Arc<str> [0-5],
+        pub id: TopicId [6+],
         pub partitions: Vec<TxnCommitPartition>,
     }
 
@@ -144,7 +145,13 @@ message! {
 
     pub struct TxnOffsetCommitResponse {
         pub throttle_time_ms: i32,
-        pub topics: PartitionErrors,
+        pub topics: Vec<TxnCommittedTopic>,
+    }
+
+    pub struct TxnCommittedTopic {
+        pub name: Arc<str> [0-5],
+        pub id: TopicId [6+],
+        pub partitions: Vec<PartitionError>,
     }
 
     pub struct DescribeTransactions {

@@ -4,7 +4,7 @@
 //! while it waits. Every change adds the partition to the watch's list, as epoll does for files, so that the cost of a fetch depends on the
 //! number of changed partitions only. The waiting task is woken once, when enough bytes are readable.
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -57,7 +57,7 @@ pub struct FetchWatch {
 
 #[derive(Debug, Default)]
 struct Changes {
-    order: Vec<PartitionKey>,
+    order: VecDeque<PartitionKey>,
     queued: HashSet<PartitionKey>,
 }
 
@@ -72,8 +72,34 @@ impl FetchWatch {
         let mut changes = self.changes.lock();
         if !changes.queued.contains(partition) {
             changes.queued.insert(partition.clone());
-            changes.order.push(partition.clone());
+            changes.order.push_back(partition.clone());
         }
+    }
+
+    /// As [`FetchWatch::mark`], but before all others.
+    pub fn mark_first(&self, partition: &PartitionKey) {
+        let mut changes = self.changes.lock();
+        if !changes.queued.insert(partition.clone()) {
+            changes.order.retain(|other| other != partition);
+        }
+        changes.order.push_front(partition.clone());
+    }
+
+    /// The changed partitions, which stay so.
+    pub fn peek(&self) -> Vec<PartitionKey> {
+        self.changes.lock().order.iter().cloned().collect()
+    }
+
+    /// The number of changed partitions.
+    pub fn marked(&self) -> usize {
+        self.changes.lock().order.len()
+    }
+
+    /// As [`FetchWatch::take`], but only the first partition.
+    pub fn take_first(&self) -> Option<PartitionKey> {
+        let mut changes = self.changes.lock();
+        let first = changes.order.pop_front()?;
+        changes.queued.take(&first)
     }
 
     /// `bytes` more are readable: wakes the task if these are enough.
@@ -85,7 +111,7 @@ impl FetchWatch {
 
     /// Takes the changed partitions. Later changes are returned by the next call: call this first, then read the partitions.
     pub fn take(&self) -> Vec<PartitionKey> {
-        std::mem::take(&mut *self.changes.lock()).order
+        std::mem::take(&mut *self.changes.lock()).order.into()
     }
 
     /// Sets how many bytes must become readable before the task is woken; 0 for any change. Set 0 before reading the partitions, so that

@@ -92,6 +92,10 @@ metrics! {
     SHARE_RECORDS_RELEASED = counter ketcd_share_records_released;
     /// Records that members of share groups have rejected, or found missing in a compacted batch
     SHARE_RECORDS_REJECTED = counter ketcd_share_records_rejected;
+    /// Records that were rejected or reached the limit of deliveries, in share groups without a dead-letter topic
+    SHARE_RECORDS_GIVEN_UP = counter ketcd_share_records_given_up;
+    /// Records that share groups have written to their dead-letter topics
+    SHARE_RECORDS_DEAD_LETTERED = counter ketcd_share_records_dead_lettered;
     /// Records whose lock has expired (kafka.server:type=SharePartitionMetrics,name=AcquisitionLockTimeoutPerSec)
     SHARE_RECORDS_EXPIRED = counter ketcd_share_records_expired;
     /// Share partitions that lost their locks because the share coordinator did not store their state

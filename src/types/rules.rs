@@ -128,7 +128,8 @@
 //! - **G3** A committed offset goes back only if a client requests it. A partition has one owner in a generation.
 //! - **G4** A share group's acknowledgement is answered when the share coordinator has stored it. The coordinator takes writes only from the
 //!   leader that loaded the state last, and never moves a record back to an earlier state. So a record that was accepted with success is
-//!   not delivered by a later leader, and every other one is delivered until it is rejected or reaches the limit of deliveries.
+//!   not delivered by a later leader, and every other one is delivered until it is rejected or reaches the limit of deliveries. If the group
+//!   has a dead-letter topic, such a record is finished only when all in-sync replicas of that topic have its dead letter.
 //!
 //! - **S1** A full disk causes an error of the append. Records stored through a map are no exception: the signal ends only that store.
 //! - **S2** SIGBUS ends the process, with one line that contains the reason.

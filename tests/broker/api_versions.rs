@@ -3,6 +3,9 @@
 use bytes::{Buf, Bytes};
 use harness::client::text;
 use ketcd::handlers::REGISTRY;
+use ketcd::protocol::api_versions::ApiVersions;
+use ketcd::protocol::error::ErrorCode;
+use ketcd::protocol::peer::messages::MetadataRequest;
 use ketcd::protocol::peer::messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseHeader};
 use ketcd::protocol::peer::{Decodable, encode_frame};
 
@@ -51,7 +54,7 @@ async fn produce_version_0_is_advertised_but_not_served() {
 
 #[tokio::test]
 async fn unsupported_version_gets_error_and_ranges_in_version_0() {
-    for version in [5, 99, i16::MAX, -1] {
+    for version in [6, 99, i16::MAX, -1] {
         let mut socket = wire::open(shared()).await;
         // From version 3 on the header ends with tagged fields.
         let tags: &[u8] = if version >= 3 { &[0] } else { &[] };
@@ -60,7 +63,7 @@ async fn unsupported_version_gets_error_and_ranges_in_version_0() {
         assert_eq!(answer.error_code, UNSUPPORTED_VERSION, "v{version}");
         let range: Vec<_> =
             answer.api_keys.iter().map(|it| (it.api_key, it.min_version, it.max_version)).collect();
-        assert_eq!(range, [(18, 0, 4)]);
+        assert_eq!(range, [(18, 0, 5)]);
         // The client retries on the same connection.
         let again = wire::exchange(&mut socket, &wire::request(18, 0, 9, &[])).await.answer();
         assert_eq!(read(again, 0).error_code, 0);
@@ -78,4 +81,23 @@ async fn invalid_software_name_is_refused() {
         }
     }
     assert_eq!(read(ask(4, "apache-kafka-java", "4.3.1").await, 4).error_code, 0);
+}
+
+#[tokio::test]
+async fn client_that_means_another_cluster_or_broker_must_bootstrap_again() {
+    let mut peer = peer().await;
+    let cluster = peer.call(&MetadataRequest::default()).await.unwrap().cluster_id.unwrap();
+    for (cluster_id, node_id, expected) in [
+        (None, -1, ErrorCode::None),
+        (Some(cluster.as_str()), 0, ErrorCode::None),
+        (Some(cluster.as_str()), 1, ErrorCode::RebootstrapRequired),
+        (Some("other"), 0, ErrorCode::RebootstrapRequired),
+        (Some(cluster.as_str()), -1, ErrorCode::InvalidRequest),
+        (None, 0, ErrorCode::InvalidRequest),
+    ] {
+        let (software_name, software_version) = ("tests".into(), "1".into());
+        let request =
+            ApiVersions { software_name, software_version, cluster_id: cluster_id.map(Into::into), node_id };
+        assert_eq!(peer.call_at(&request, 5).await.unwrap().error, expected, "{request:?}");
+    }
 }

@@ -48,6 +48,7 @@ mod request_order;
 mod restart;
 mod security;
 mod share;
+mod share_dead_letters;
 mod throttles;
 mod topics;
 mod transactions;

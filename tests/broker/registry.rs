@@ -3,15 +3,17 @@
 use bytes::{Buf, Bytes};
 use harness::client::{build, now_ms, produce, values_of};
 use ketcd::handlers::REGISTRY;
+use ketcd::protocol::api_versions::ApiVersions;
 use ketcd::protocol::apis;
+use ketcd::protocol::classic_group::DeleteGroups;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::list_offsets::ListOffsetsRequest;
 use ketcd::protocol::log_dirs::DescribeLogDirsRequest;
 use ketcd::protocol::offsets::{OffsetCommit, OffsetFetchRequest};
 use ketcd::protocol::peer::messages::{
-    AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, ApiVersionsRequest,
+    AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreatePartitionsRequest,
-    CreateTopicsRequest, DeleteGroupsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest,
+    CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest,
     DescribeClusterRequest, DescribeConfigsRequest, DescribeGroupsRequest, DescribeProducersRequest,
     DescribeTopicPartitionsRequest, ElectLeadersRequest, FetchRequest, FindCoordinatorRequest,
     HeartbeatRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest, JoinGroupRequest,
@@ -137,6 +139,7 @@ async fn every_api_returns_its_error_code_for_missing_topic_at_every_version() {
                 0 | 1 if version >= 13 => &[100],
                 3 | 19 => &[17],
                 17 | 30 | 31 | 36 | 38..=41 | 48..=51 => &[registry_security::expected(endpoint.key)],
+                28 if version >= 6 => &[100],
                 24..=28 | 65 | 66 => &[registry_transactions::expected(endpoint.key, false)],
                 76..=92 => &[registry_share::expected(endpoint.key, false).code()],
                 29 => &[54],
@@ -170,7 +173,7 @@ pub fn error_code(key: i16, version: i16, answer: Bytes) -> i16 {
         14 => body::<SyncGroupRequest>(v, 5, answer).error_code,
         15 => body::<DescribeGroupsRequest>(v, 5, answer).groups[0].error_code,
         16 => body::<ListGroupsRequest>(v, 5, answer).error_code,
-        18 => body::<ApiVersionsRequest>(v, 5, answer).error_code,
+        18 => body::<ApiVersions>(v, 5, answer).error.code(),
         19 => body::<CreateTopicsRequest>(v, 5, answer).topics[0].error_code,
         20 => body::<DeleteTopicsRequest>(v, 5, answer).responses[0].error_code,
         21 => body::<DeleteRecordsRequest>(v, 5, answer).topics[0].partitions[0].error_code,
@@ -184,7 +187,7 @@ pub fn error_code(key: i16, version: i16, answer: Bytes) -> i16 {
         34 => body::<AlterReplicaLogDirsRequest>(v, 5, answer).results[0].partitions[0].error_code,
         35 => body::<DescribeLogDirsRequest>(v, 5, answer).results[0].error.code(),
         37 => body::<CreatePartitionsRequest>(v, 5, answer).results[0].error_code,
-        42 => body::<DeleteGroupsRequest>(v, 5, answer).results[0].error_code,
+        42 => body::<DeleteGroups>(v, 5, answer).results[0].error.code(),
         43 => {
             let answer = body::<ElectLeadersRequest>(v, 5, answer);
             answer.replica_election_results[0].partition_result[0].error_code
@@ -246,8 +249,8 @@ fn check(key: i16, v: i16, id: i32, answer: Bytes, subject: &Subject) {
         }
         3 => check_metadata(v, &body::<MetadataRequest>(v, id, answer), subject),
         18 => {
-            let answer = body::<ApiVersionsRequest>(v, id, answer);
-            assert_eq!((answer.error_code, answer.api_keys.len()), (0, REGISTRY.len()));
+            let answer = body::<ApiVersions>(v, id, answer);
+            assert_eq!((answer.error.code(), answer.apis.len()), (0, REGISTRY.len()));
         }
         19 => {
             let answer = body::<CreateTopicsRequest>(v, id, answer);
@@ -461,9 +464,10 @@ fn check_groups(key: i16, v: i16, id: i32, answer: Bytes, subject: &Subject) {
         }
         16 => assert_eq!(body::<ListGroupsRequest>(v, id, answer).error_code, 0),
         42 => {
-            let answer = body::<DeleteGroupsRequest>(v, id, answer);
+            let answer = body::<DeleteGroups>(v, id, answer);
+            assert_eq!(answer.results[0].message.is_some(), v >= 3);
             assert_eq!(
-                (answer.results[0].group_id.as_str(), answer.results[0].error_code),
+                (&*answer.results[0].group, answer.results[0].error.code()),
                 (name, GROUP_ID_NOT_FOUND)
             );
         }

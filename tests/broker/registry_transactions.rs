@@ -5,6 +5,7 @@ use ketcd::protocol::peer::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest,
     ListTransactionsRequest, TxnOffsetCommitRequest,
 };
+use ketcd::protocol::transactions::TxnOffsetCommit;
 use ketcd::protocol::transactions::WriteTxnMarkers;
 
 use crate::broker::registry::body;
@@ -27,6 +28,7 @@ pub fn error_code(key: i16, v: i16, id: i32, answer: Bytes) -> i16 {
         25 => body::<AddOffsetsToTxnRequest>(v, id, answer).error_code,
         26 => body::<EndTxnRequest>(v, id, answer).error_code,
         27 => body::<WriteTxnMarkers>(v, id, answer).markers[0].1[0].1[0].error.code(),
+        28 if v >= 6 => body::<TxnOffsetCommit>(v, id, answer).topics[0].partitions[0].error.code(),
         28 => body::<TxnOffsetCommitRequest>(v, id, answer).topics[0].partitions[0].error_code,
         65 => body::<DescribeTransactionsRequest>(v, id, answer).transaction_states[0].error_code,
         _ => body::<ListTransactionsRequest>(v, id, answer).error_code,

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use harness::client::{batch, named, text};
+use ketcd::protocol::api_versions::ApiVersions;
+use ketcd::protocol::classic_group::DeleteGroups;
 use ketcd::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use ketcd::protocol::log_dirs::DescribeLogDirsRequest;
 use ketcd::protocol::offsets::{
@@ -40,9 +42,9 @@ use ketcd::protocol::peer::messages::offset_for_leader_epoch_request::{
 use ketcd::protocol::peer::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ketcd::protocol::peer::messages::sync_group_request::SyncGroupRequestAssignment;
 use ketcd::protocol::peer::messages::{
-    AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, ApiVersionsRequest,
+    AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreatePartitionsRequest,
-    CreateTopicsRequest, DeleteGroupsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest,
+    CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest,
     DescribeClusterRequest, DescribeConfigsRequest, DescribeGroupsRequest, DescribeProducersRequest,
     DescribeTopicPartitionsRequest, ElectLeadersRequest, FetchRequest, FindCoordinatorRequest, GroupId,
     HeartbeatRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest, JoinGroupRequest,
@@ -188,12 +190,12 @@ impl Maker<'_> {
         request.with_include_cluster_authorized_operations((8..=10).contains(&self.version))
     }
 
-    fn api_versions(&self) -> ApiVersionsRequest {
-        let request = ApiVersionsRequest::default();
-        if self.version < 3 {
-            return request;
+    fn api_versions(&self) -> ApiVersions {
+        ApiVersions {
+            software_name: "sample".into(),
+            software_version: "1.0".into(),
+            ..ApiVersions::default()
         }
-        request.with_client_software_name(text("sample")).with_client_software_version(text("1.0"))
     }
 
     fn create_topics(&self) -> CreateTopicsRequest {
@@ -475,8 +477,8 @@ impl Maker<'_> {
         if self.version >= 5 { request.with_types_filter(vec![text("classic")]) } else { request }
     }
 
-    fn delete_groups(&self) -> DeleteGroupsRequest {
-        DeleteGroupsRequest::default().with_groups_names(vec![self.group()])
+    fn delete_groups(&self) -> DeleteGroups {
+        DeleteGroups { groups: vec![self.group().as_str().into()] }
     }
 
     fn offset_delete(&self) -> OffsetDeleteRequest {

@@ -16,7 +16,9 @@ use ketcd::protocol::peer::messages::{
 };
 use ketcd::protocol::peer::{Request, encode_frame};
 use ketcd::protocol::transactions::{Partitions, TxnMarker, WriteTxnMarkers};
+use ketcd::protocol::transactions::{TxnCommitPartition, TxnCommitTopic, TxnOffsetCommit};
 use ketcd::types;
+use ketcd::types::TopicId;
 
 use crate::broker::sample::Subject;
 
@@ -76,6 +78,18 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
                 ..TxnMarker::default()
             };
             encoded(&WriteTxnMarkers { markers: vec![marker] }, version, correlation_id)
+        }
+        28 if version >= 6 => {
+            let topic = TxnCommitTopic {
+                id: TopicId::new(subject.topic.id).unwrap_or(TopicId::ZERO),
+                partitions: vec![TxnCommitPartition { offset: 2, ..TxnCommitPartition::default() }],
+                ..TxnCommitTopic::default()
+            };
+            let mut request =
+                TxnOffsetCommit { id: id.as_str().into(), group: name.into(), ..TxnOffsetCommit::default() };
+            (request.producer.id.0, request.producer.epoch.0, request.topics) =
+                (PRODUCER.0, EPOCH, vec![topic]);
+            encoded(&request, version, correlation_id)
         }
         28 => {
             let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(2);

@@ -1,19 +1,22 @@
 //! Share groups: what `tests/clients/share.rs` cannot compare with Apache Kafka, because it needs waiting, restarts or limits.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use harness::client::share_member::{ACCEPT, RELEASE, ShareMember, acquired, configure, from_earliest};
-use harness::client::{batch_at, connect, now_ms, produce, produce_values, text, values_of};
+use harness::client::share_member::{ACCEPT, RELEASE, ShareMember, acquired, configure, from_earliest, lags};
+use harness::client::{batch_at, connect, named, now_ms, produce, produce_values, text, values_of};
 use harness::eventually;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::{DeleteGroupsRequest, GroupId};
-use ketcd::protocol::share_fetch::{OPENS, ShareFetch};
+use ketcd::protocol::peer::messages::create_partitions_request::CreatePartitionsTopic;
+use ketcd::protocol::peer::messages::{CreatePartitionsRequest, DeleteGroupsRequest, GroupId};
+use ketcd::protocol::share_fetch::{OPENS, ShareFetch, ShareFetchResponse};
 use ketcd::protocol::share_group::AlterShareGroupOffsets;
 use ketcd::types::TopicId;
 
-use crate::broker::fixture::{LONG_MS, OwnBroker, options, peer, shared, topic};
+use crate::broker::delete_records::delete;
+use crate::broker::fixture::{LONG_MS, OwnBroker, is_served, options, peer, shared, topic, topic_with};
 
 /// A topic with one batch of `values`, and a group of the same name that begins with it.
 pub async fn queue(address: &str, values: &[&str]) -> (Peer, String) {
@@ -113,6 +116,128 @@ async fn altered_offsets_and_a_group_that_is_created_again_begin_anew_although_a
     assert_eq!(peer.call(&alter).await.unwrap().error, ErrorCode::None);
     assert_eq!(next.acknowledge(0..3, ACCEPT).await, ErrorCode::NotLeaderOrFollower);
     assert_eq!(member(shared(), &name, "last").await.fetch().await, [(1..3, 1)]);
+}
+
+#[tokio::test]
+async fn session_that_stays_open_gets_the_records_again_after_a_seek() {
+    let (mut peer, name) = queue(shared(), &["a", "b"]).await;
+    let mut member = member(shared(), &name, "m").await;
+    member.fetch().await;
+    member.acknowledge(0..2, ACCEPT).await;
+    member.leave().await;
+    let alter = AlterShareGroupOffsets {
+        group: name.as_str().into(),
+        topics: vec![(name.as_str().into(), vec![(0, 0)])],
+    };
+    assert_eq!(peer.call(&alter).await.unwrap().error, ErrorCode::None);
+    assert_eq!(member.wait().await, [(0..2, 1)]);
+}
+
+/// A member that fetches both partitions of a new topic.
+async fn member_of_two_partitions(word: &str) -> (Peer, String, ShareMember) {
+    let mut peer = peer().await;
+    let name = topic_with(&mut peer, word, 2, &[]).await.name;
+    let mut member = member(shared(), &name, "m").await;
+    member.add_partitions(member.topic, 2).await;
+    (peer, name, member)
+}
+
+/// The partitions of a response with their acquired offsets.
+fn by_partition(answer: &ShareFetchResponse) -> Vec<(i32, Range<i64>)> {
+    let partitions = answer.topics.iter().flat_map(|(_, partitions)| partitions);
+    partitions
+        .flat_map(|it| it.acquired.iter().map(|got| (it.index, got.first_offset..got.last_offset + 1)))
+        .collect()
+}
+
+#[tokio::test]
+async fn partitions_take_turns_although_each_fetch_is_followed_by_an_acknowledgement() {
+    let (mut peer, name, mut member) = member_of_two_partitions("turns").await;
+    for index in [0, 0, 0, 1, 1, 1] {
+        produce_values(&mut peer, &name, index, &["job"]).await;
+    }
+    let mut order = Vec::new();
+    for _ in 0..6 {
+        let (index, offsets) =
+            by_partition(&member.fetch_with(|request| request.max_records = 1).await).remove(0);
+        member.index = index;
+        assert_eq!(member.acknowledge(offsets, ACCEPT).await, ErrorCode::None);
+        order.push(index);
+    }
+    assert!(order.windows(2).all(|pair| pair[0] != pair[1]), "{order:?}");
+}
+
+#[tokio::test]
+async fn record_that_fails_every_fetch_takes_none_of_another_partition_with_it() {
+    let (mut peer, name, mut member) = member_of_two_partitions("poison").await;
+    for index in 0..2 {
+        produce_values(&mut peer, &name, index, &["job"; 4]).await;
+    }
+    let mut accepted = 0;
+    while let got @ [_, ..] = &by_partition(&member.fetch_with(|_| ()).await)[..] {
+        let fails = got.iter().any(|(index, offsets)| *index == 0 && offsets.contains(&0));
+        for (index, offsets) in got {
+            accepted += if fails { 0 } else { offsets.end - offsets.start };
+            member.index = *index;
+            member.acknowledge(offsets.clone(), if fails { RELEASE } else { ACCEPT }).await;
+        }
+    }
+    assert_eq!(accepted, 7);
+}
+
+#[tokio::test]
+async fn fetch_of_no_bytes_acquires_nothing() {
+    let (mut peer, name, mut member) = member_of_two_partitions("no-bytes").await;
+    produce_values(&mut peer, &name, 0, &["job"]).await;
+    assert_eq!(acquired(&member.fetch_with(|request| request.max_bytes = 0).await), []);
+    assert_eq!(acquired(&member.fetch_with(|request| request.max_bytes = 1).await), [(0..1, 1)]);
+}
+
+#[tokio::test]
+async fn added_partition_has_a_lag_without_a_member_and_is_read_from_its_start() {
+    let (mut peer, name, mut member) = member_of_two_partitions("added").await;
+    member.leave().await;
+    let grown = CreatePartitionsTopic::default().with_name(named(&name)).with_count(3).with_assignments(None);
+    let request = CreatePartitionsRequest::default().with_topics(vec![grown]).with_timeout_ms(LONG_MS);
+    assert_eq!(peer.call(&request).await.unwrap().results[0].error_code, 0);
+    is_served(&mut peer, &name, 2).await;
+    produce_values(&mut peer, &name, 2, &["a", "b"]).await;
+    eventually("the lag counts them", async || lags(&mut peer, &name).await == [(0, 0), (0, 0), (0, 2)])
+        .await;
+    member.index = 2;
+    assert_eq!(member.wait().await, [(0..2, 1)]);
+}
+
+#[tokio::test]
+async fn lag_does_not_count_deleted_records() {
+    let (mut peer, name) = queue(shared(), &["job"; 6]).await;
+    let mut member = member(shared(), &name, "m").await;
+    member.fetch().await;
+    for offset in [1, 4] {
+        member.acknowledge(offset..offset + 1, ACCEPT).await;
+    }
+    member.close().await;
+    for (before, lag) in [(0, 4), (3, 2), (6, 0)] {
+        assert_eq!(delete(&mut peer, &name, 0, before).await.0, 0);
+        assert_eq!(lags(&mut peer, &name).await, [(0, lag)]);
+    }
+}
+
+#[tokio::test]
+async fn pause_of_a_record_outlasts_the_only_session_and_wakes_a_waiting_fetch() {
+    let (mut peer, name) = queue(shared(), &["a"]).await;
+    let pause =
+        async |ms| assert!(configure(shared(), &name, "share.record.retry.backoff.ms", ms).await.is_none());
+    pause("3600000").await;
+    let mut failing = member(shared(), &name, "failing").await;
+    assert_eq!(failing.fetch().await, [(0..1, 1)]);
+    failing.close().await;
+    produce_values(&mut peer, &name, 0, &["b"]).await;
+    let mut next = member(shared(), &name, "next").await;
+    assert_eq!(next.fetch().await, [(1..2, 1)]);
+    pause("50").await;
+    next.acknowledge(1..2, RELEASE).await;
+    assert_eq!(next.wait().await, [(1..2, 2)]);
 }
 
 #[tokio::test]

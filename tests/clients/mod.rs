@@ -27,6 +27,7 @@ mod connect;
 mod everyday;
 mod franz_go;
 mod java;
+mod java_4_4;
 mod kafka_python;
 mod kafka_tools;
 mod kafka_tools_all;

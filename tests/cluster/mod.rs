@@ -6,4 +6,5 @@
 mod bank;
 mod checker_tests;
 mod operators;
+mod queues;
 mod scenarios;

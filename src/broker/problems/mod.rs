@@ -98,6 +98,10 @@ enumeration! {
         ResourcesNotApplied => "resources_not_applied",
         /// Topics of `create.topics` cannot be created.
         TopicsNotCreated => "topics_not_created",
+        /// The state of share partitions that this broker leads cannot be loaded or stored.
+        ShareStateUnavailable => "share_state_unavailable",
+        /// Records of share groups wait for dead-letter topics that cannot be written.
+        DeadLettersNotWritten => "dead_letters_not_written",
     }
 }
 
@@ -113,7 +117,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    fn new(kind: Kind, count: usize, text: String) -> Self {
+    pub(super) fn new(kind: Kind, count: usize, text: String) -> Self {
         Self { kind, count: count as u64, text }
     }
 }
@@ -139,6 +143,7 @@ impl Broker {
         problems.extend(self.not_compacted());
         problems.extend(self.lost());
         problems.extend(self.drained());
+        problems.extend(self.share_problems());
         problems.extend(self.found_problems.lock().iter().cloned());
         problems
     }

@@ -1,154 +1,173 @@
 //! The fetch of a share session: it acquires records in its partitions, and waits if there are none.
+//!
+//! It looks only at the partitions in the session's watch, in their order there. One that had records goes to the end, so none starves; one
+//! that had none leaves the watch until it changes, so idle partitions cost nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
-use super::loaded::Steps;
-use super::read::{Source, Taking};
-use super::request::{Answered, Limits, ShareRequest};
+use super::loaded::{NO_STATE, Source, Steps};
+use super::read::Taking;
+use super::request::{Answered, GRACE, Limits, ShareRequest, Time};
 use super::sessions::{Held, Session};
 use crate::broker::Broker;
 use crate::broker::fetch::FetchError;
 use crate::coordinator::share::partition::{Acquisition, SharePartition};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::share_fetch::RECORD_LIMIT;
-use crate::replication::watch::{FetchWatch, Readable, TopicKey};
 use crate::telemetry::metrics::{self, Flow};
 
 pub(super) struct Fetch<'a> {
-    broker: &'a Broker,
-    asked: &'a ShareRequest<'a>,
-    session: &'a Session,
-    /// In the order in which they are read.
-    held: Vec<&'a Held>,
-    max_bytes: usize,
-    deadline: Instant,
+    pub broker: &'a Arc<Broker>,
+    pub asked: &'a ShareRequest<'a>,
+    pub session: &'a Session,
+    pub limits: Limits,
+    pub time: Time,
 }
 
-/// One for each of [`Fetch::held`].
-type Sources = [Result<Source, FetchError>];
+/// What one look at the partitions has found.
+#[derive(Default)]
+struct Found {
+    records: Vec<(Arc<Held>, Source, Taking)>,
+    errors: Vec<(Arc<Held>, FetchError)>,
+    /// Their state is being loaded, or its write is late.
+    not_ready: Vec<Arc<Held>>,
+}
 
-impl<'a> Fetch<'a> {
-    pub fn new(
-        broker: &'a Broker,
-        asked: &'a ShareRequest<'a>,
-        limits: Limits,
-        session: &'a Session,
-    ) -> Self {
-        let mut held: Vec<&Held> =
-            session.partitions.values().map(Arc::as_ref).filter(|held| held.is_fetched).collect();
-        // Each request begins with another partition, so that none waits for a busy one.
-        let first = usize::try_from(asked.request.session_epoch).unwrap_or(0).checked_rem(held.len());
-        held.rotate_left(first.unwrap_or(0));
-        let deadline = tokio::time::Instant::now() + limits.max_wait;
-        Self { broker, asked, session, held, max_bytes: limits.max_bytes, deadline }
-    }
-
+impl Fetch<'_> {
     /// Ends with the first records, or with an error that is new to the member: it would fetch again at once after an old one.
     pub async fn run(self, answered: &mut Answered) {
-        // Only a request that has to wait watches its partitions.
-        let mut watch = None;
         while !self.session.ended.is_cancelled() {
-            let is_over =
-                tokio::time::Instant::now() >= self.deadline || self.broker.fetches_end.is_cancelled();
-            let mut sources = self.broker.sources(self.asked, &self.held).await;
-            watch.iter().for_each(|watch| self.watch(watch, &sources));
+            let now = tokio::time::Instant::now();
+            let has_passed = |deadline| now >= deadline || self.broker.fetches_end.is_cancelled();
             let mut steps = self.broker.steps_of(self.session);
-            let is_due = is_over || self.has_min_bytes(&sources, &mut steps).await;
-            let taken = if is_due { self.acquire(&mut sources, &mut steps).await } else { Vec::new() };
-            let failed = self.broker.store_steps(steps).await;
-            for ((held, source), taking) in self.held.iter().zip(&sources).zip(taken) {
-                if let Ok(source) = source
-                    && taking.size_bytes > 0
-                    && !failed.contains(&held.id())
-                {
-                    deliver(held, source, taking, answered);
-                }
+            self.session.mark_due(steps.step.now_ms);
+            let is_due = has_passed(self.time.deadline) || self.has_min_bytes(&mut steps).await;
+            let found = if is_due { self.acquire(&mut steps).await } else { Found::default() };
+            for (held, source, taking) in found.records {
+                deliver(&held, &source, taking, answered);
             }
-            if self.has_new_error(&sources) || is_over || answered.records > 0 {
-                return self.report_errors(&sources, answered);
+            let new_errors = found.errors.iter().filter(|(held, error)| held.note(error.code)).count();
+            let deadline = self.time.until(!found.not_ready.iter().any(|held| self.is_in_first_load(held)));
+            if new_errors > 0 || has_passed(deadline) || answered.records > 0 {
+                // Beside records, a partition that is not ready is only silent: after an error the client asks for metadata.
+                let not_ready = found.not_ready.into_iter().filter(|_| answered.records == 0);
+                let errors: Vec<_> =
+                    not_ready.map(|held| (held, NO_STATE.into())).chain(found.errors).collect();
+                return errors
+                    .into_iter()
+                    .for_each(|(held, error)| answered.failed(held.id(), error).error = error.code);
             }
-            match &watch {
-                Some(watch) => self.wait(watch, &sources).await,
-                None => watch = Some(FetchWatch::new(Readable::Committed)),
-            }
+            self.wait(if has_passed(self.time.deadline) { deadline } else { self.time.deadline }).await;
         }
     }
 
-    async fn has_min_bytes(&self, sources: &Sources, steps: &mut Steps) -> bool {
-        let mut lacking = usize::try_from(self.asked.request.min_bytes).unwrap_or(0).min(self.max_bytes);
+    /// Whether a partition that is not ready has just joined the session, and nothing has failed yet.
+    fn is_in_first_load(&self, held: &Held) -> bool {
+        self.broker.clock.elapsed() < held.since + GRACE && !held.slot.state_failures.are_any()
+    }
+
+    /// The source of a partition, if it is ready. The session watches it from now on.
+    fn source(&self, held: &Held) -> Result<Option<Source>, FetchError> {
+        let (watch, key) = (&self.session.watch, held.watch_key());
+        held.slot.watches.add(watch, &key);
+        let source = self.broker.readable_source(self.asked, held)?;
+        Ok(source
+            .filter(|source| !source.loaded.is_late())
+            .inspect(|source| source.partition.watch(watch, &key)))
+    }
+
+    /// Notes when a record of this partition becomes available without a change that the watch would see.
+    fn watch_expiry(&self, held: &Held, source: &Source) {
+        self.session.set_expiry(held.id(), source.loaded.look(SharePartition::next_expiry_ms));
+    }
+
+    async fn has_min_bytes(&self, steps: &mut Steps<'_>) -> bool {
+        let mut lacking =
+            usize::try_from(self.asked.request.min_bytes).unwrap_or(0).min(self.limits.max_bytes);
         if lacking <= 1 {
             return true;
         }
-        for source in sources.iter().flatten() {
-            if lacking > 0 {
-                // After an error, the acquisition finds it again.
-                lacking = source
-                    .available_bytes(steps, lacking)
-                    .await
-                    .map_or(0, |bytes| lacking.saturating_sub(bytes));
+        for held in self.session.marked() {
+            match self.source(&held) {
+                Ok(Some(source)) => {
+                    // After an error, the acquisition finds it again.
+                    let available = source.available_bytes(steps, lacking).await.unwrap_or(lacking);
+                    lacking = lacking.saturating_sub(available);
+                    self.watch_expiry(&held, &source);
+                }
+                Err(error) if held.is_new(error.code) => return true,
+                _ => {}
+            }
+            if lacking == 0 {
+                return true;
             }
         }
-        lacking == 0
+        false
     }
 
-    /// What it gets from each source. One that fails is replaced by its error.
-    async fn acquire(&self, sources: &mut Sources, steps: &mut Steps) -> Vec<Taking> {
-        let request = self.asked.request;
-        let (mut taken, mut wanted, mut bytes) = (Vec::new(), i64::from(request.max_records), 0);
-        for place in sources {
-            let acquisition =
-                Acquisition::new(wanted, request.acquire_mode != RECORD_LIMIT, request.batch_size.into());
-            let mut taking = Taking::new(acquisition, self.max_bytes.saturating_sub(bytes), bytes == 0);
+    async fn acquire(&self, steps: &mut Steps<'_>) -> Found {
+        let (request, watch, mut found) = (self.asked.request, &self.session.watch, Found::default());
+        let completes_batches = request.acquire_mode != RECORD_LIMIT;
+        let acquisition =
+            Acquisition::new(request.max_records.into(), completes_batches, request.batch_size.into());
+        let mut taking = Taking::new(acquisition, self.limits.max_bytes);
+        for _ in 0..watch.marked() {
+            let Some(held) = watch.take_first().and_then(|key| self.session.fetched(&key)) else { continue };
+            let source = match self.take(&held, steps, &mut taking).await {
+                Ok(Some(source)) => source,
+                failed => {
+                    watch.mark(&held.watch_key());
+                    match failed {
+                        Err(error) => found.errors.push((held, error)),
+                        Ok(_) => found.not_ready.push(held),
+                    }
+                    continue;
+                }
+            };
+            let (next, is_complete) = (taking.of_next_partition(), taking.is_complete());
+            if taking.size_bytes > 0 {
+                watch.mark(&held.watch_key());
+                found.records.push((held, source, taking));
+            } else if is_complete {
+                // Its next record is too large for the rest of the response, or must come alone.
+                watch.mark_first(&held.watch_key());
+            }
+            if is_complete {
+                break;
+            }
+            taking = next;
+        }
+        found
+    }
+
+    /// Acquires records of one partition, if it is ready.
+    async fn take(
+        &self,
+        held: &Held,
+        steps: &mut Steps<'_>,
+        taking: &mut Taking,
+    ) -> Result<Option<Source>, FetchError> {
+        let Some(source) = self.source(held)? else { return Ok(None) };
+        match source.take(steps, taking).await {
+            Err(error) if taking.size_bytes == 0 => {
+                *taking = taking.of_next_partition();
+                return Err(error);
+            }
             // What is acquired is delivered, also after an error: the next fetch finds that again.
-            if let Ok(source) = place
-                && let Err(error) = source.take(steps, &mut taking).await
-                && taking.size_bytes == 0
-            {
-                *place = Err(error);
-            }
-            (wanted, bytes) = (wanted - taking.acquisition.count(), bytes + taking.size_bytes);
-            taken.push(taking);
-        }
-        taken
+            _ => held.note(ErrorCode::None),
+        };
+        self.watch_expiry(held, &source);
+        Ok(Some(source))
     }
 
-    fn has_new_error(&self, sources: &Sources) -> bool {
-        let errors =
-            sources.iter().map(|source| source.as_ref().map_or_else(|error| error.code, |_| ErrorCode::None));
-        self.held.iter().zip(errors).filter(|(held, error)| held.note(*error) && !error.is_none()).count() > 0
-    }
-
-    fn report_errors(&self, sources: &Sources, answered: &mut Answered) {
-        for (held, source) in self.held.iter().zip(sources) {
-            if let Err(error) = source {
-                answered.failed(held.id(), *error).error = error.code;
-            }
-        }
-    }
-
-    /// Lets `watch` wake up for new records, and for those that become available again.
-    fn watch(&self, watch: &Arc<FetchWatch>, sources: &Sources) {
-        for (held, source) in self.held.iter().zip(sources) {
-            if let Ok(Source { partition, loaded }) = source {
-                let key = (TopicKey::Id(held.key.topic), held.key.index);
-                partition.watch(watch, &key);
-                loaded.watches.add(watch, &key);
-            }
-        }
-    }
-
-    async fn wait(&self, watch: &FetchWatch, sources: &Sources) {
-        let expiries =
-            sources.iter().flatten().filter_map(|source| source.loaded.look(SharePartition::next_expiry_ms));
-        let until_expiry =
-            expiries.min().map(|at_ms| u64::try_from(at_ms - self.broker.clock.elapsed_ms()).unwrap_or(0));
-        let expiry = until_expiry.map(|ms| tokio::time::Instant::now() + Duration::from_millis(ms));
+    async fn wait(&self, deadline: tokio::time::Instant) {
+        let until_due =
+            u64::try_from(self.session.next_due_ms() - self.broker.clock.elapsed_ms()).unwrap_or(0);
+        let due = tokio::time::Instant::now() + Duration::from_millis(until_due);
         tokio::select! {
-            () = watch.woken() => {}
-            () = tokio::time::sleep_until(expiry.map_or(self.deadline, |expiry| expiry.min(self.deadline))) => {}
+            () = self.session.watch.woken() => {}
+            () = tokio::time::sleep_until(due.min(deadline)) => {}
             () = self.session.ended.cancelled() => {}
             () = self.broker.fetches_end.cancelled() => {}
         }

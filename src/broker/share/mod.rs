@@ -1,16 +1,22 @@
 //! Delivers records to share groups. The decisions are those of [`SharePartition`](crate::coordinator::share::partition::SharePartition).
 //!
-//! A request enters its session ([`sessions`]), which names the partitions. Their state is loaded from the share coordinators, and stored
-//! there again before a changed state is answered (`loaded`, [`state`]). [`request`] applies the acknowledgements; `fetch` waits for records,
-//! which `read` takes from the log.
+//! A request enters its session ([`sessions`]), which names the partitions. [`request`] applies the acknowledgements; `fetch` waits for
+//! records, which `read` takes from the log.
 //!
-//! Nothing runs between requests: a lock expires when the next request looks at its partition, and a waiting fetch wakes up for that.
+//! Requests never talk to a share coordinator. Tasks in the background load the state of a partition (`slot`), store it (`loaded`) and write
+//! its dead letters (`dead_letters`); their questions travel in batches (`channel`). A request serves the partitions that are ready.
+//!
+//! A lock expires when the next request looks at its partition, and a waiting fetch wakes up for that.
 //!
 //! Read first: [`request`].
 
+mod channel;
+mod dead_letters;
+mod failures;
 mod fetch;
 mod loaded;
 mod read;
 pub mod request;
 pub mod sessions;
+mod slot;
 pub mod state;

@@ -1,10 +1,8 @@
 //! Reads the log for a share partition, and acquires what it finds. The records are not copied.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
-use super::loaded::{Loaded, Steps};
+use super::loaded::{Source, Steps};
 use crate::broker::fetch::{FetchError, read_with_aborted};
 use crate::coordinator::share::partition::{Acquisition, LogBatch, SharePartition, Step};
 use crate::log::{AbortedTransaction, Read, ReadError, ReadOptions};
@@ -17,12 +15,6 @@ use crate::types::Offset;
 /// How much is read at a time. Most fetches have their number of records long before their number of bytes.
 const READ_BYTES: usize = 128 << 10;
 
-/// A partition that this broker leads, with its share partition.
-pub(super) struct Source {
-    pub partition: Arc<Partition>,
-    pub loaded: Arc<Loaded>,
-}
-
 /// What one fetch takes from one partition.
 pub(super) struct Taking {
     pub acquisition: Acquisition,
@@ -33,11 +25,33 @@ pub(super) struct Taking {
     bytes_max: usize,
     /// The response has no records yet: the first batch may exceed the limit.
     needs_one_batch: bool,
+    /// The next batch does not fit.
+    is_cut: bool,
 }
 
 impl Taking {
-    pub fn new(acquisition: Acquisition, bytes_max: usize, needs_one_batch: bool) -> Self {
-        Self { acquisition, records: Chunks::new(), size_bytes: 0, bytes_max, needs_one_batch }
+    /// For the first partition of a fetch.
+    pub fn new(acquisition: Acquisition, bytes_max: usize) -> Self {
+        Self {
+            acquisition,
+            records: Chunks::new(),
+            size_bytes: 0,
+            bytes_max,
+            needs_one_batch: true,
+            is_cut: false,
+        }
+    }
+
+    /// What is left for the next partition.
+    pub fn of_next_partition(&self) -> Self {
+        let next =
+            Self::new(self.acquisition.of_next_partition(), self.bytes_max.saturating_sub(self.size_bytes));
+        Self { needs_one_batch: self.needs_one_batch && self.size_bytes == 0, ..next }
+    }
+
+    /// Whether the fetch has reached one of its limits.
+    pub const fn is_complete(&self) -> bool {
+        self.is_cut || self.acquisition.is_complete()
     }
 
     fn has_room_for(&self, batch: &BatchHeader) -> bool {
@@ -59,6 +73,7 @@ impl Taking {
         for batch in batch::split(chunk) {
             let (header, _) = batch.map_err(|_| ErrorCode::CorruptMessage)?;
             if !self.has_room_for(&header) {
+                self.is_cut = true;
                 return Ok(None);
             }
             if core.acquire(step, &mut self.acquisition, from, &log_batch(&header, aborted)) {
@@ -79,16 +94,22 @@ impl Taking {
 
 impl Source {
     /// Acquires records until `taking` has enough, or no more are available.
-    pub async fn take(&self, steps: &mut Steps, taking: &mut Taking) -> Result<(), FetchError> {
+    pub async fn take(&self, steps: &mut Steps<'_>, taking: &mut Taking) -> Result<(), FetchError> {
+        let taken = self.read_and_take(steps, taking).await;
+        if taking.size_bytes == 0 {
+            steps.take(self, |core, _| core.end_acquisition(&taking.acquisition));
+        }
+        taken
+    }
+
+    async fn read_and_take(&self, steps: &mut Steps<'_>, taking: &mut Taking) -> Result<(), FetchError> {
         while let Some(mut from) = self.next_to_read(steps, &taking.acquisition) {
             let (read, aborted) = read(&self.partition, &steps.step, from, READ_BYTES).await?;
             if read.size_bytes == 0 {
                 break;
             }
             for chunk in &read.chunks {
-                match steps
-                    .take(&self.loaded, |core, step| taking.take_chunk(core, step, from, chunk, &aborted))?
-                {
+                match steps.take(self, |core, step| taking.take_chunk(core, step, from, chunk, &aborted))? {
                     Some(next) => from = next,
                     None => return Ok(()),
                 }
@@ -100,7 +121,7 @@ impl Source {
     }
 
     /// The size of the log from the first available record on, or `enough` if it has more.
-    pub async fn available_bytes(&self, steps: &mut Steps, enough: usize) -> Result<usize, FetchError> {
+    pub async fn available_bytes(&self, steps: &mut Steps<'_>, enough: usize) -> Result<usize, FetchError> {
         let Some(from) = self.next_to_read(steps, &Acquisition::ANY_RECORD) else { return Ok(0) };
         let end = end(&self.partition, &steps.step);
         let (read, _) = read(&self.partition, &steps.step, from, enough).await?;
@@ -108,9 +129,9 @@ impl Source {
         Ok(if is_cut { enough } else { read.size_bytes })
     }
 
-    fn next_to_read(&self, steps: &mut Steps, acquisition: &Acquisition) -> Option<i64> {
+    fn next_to_read(&self, steps: &mut Steps<'_>, acquisition: &Acquisition) -> Option<i64> {
         let log_start = self.partition.log().log_start_offset().get();
-        steps.take(&self.loaded, |core, step| {
+        steps.take(self, |core, step| {
             core.skip_to(log_start);
             core.next_to_read(step, acquisition)
         })

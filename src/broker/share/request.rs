@@ -4,24 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use super::fetch::Fetch;
-use super::loaded::NO_STATE;
-use super::read::Source;
+use super::loaded::{NO_STATE, Source};
 use super::sessions::{Held, Session, ShareConnection};
 use crate::broker::Broker;
 use crate::broker::access::Rights;
 use crate::broker::fetch::FetchError;
 use crate::broker::partitions::PartitionId;
 use crate::coordinator::group::command::Name;
-use crate::coordinator::share::partition::Acknowledgements;
-use crate::coordinator::share::progress::Outcome;
+use crate::coordinator::share::partition::{Acknowledgements, Verdict};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::fetch_body::CurrentLeader;
 use crate::protocol::share_fetch::{CLOSES, ShareFetch, SharedRecords};
 use crate::security::access::Operation;
 use crate::telemetry::events;
+
+/// The time that the first attempt of a load or a write may take, however short the wait of its request is.
+pub(super) const GRACE: Duration = Duration::from_secs(2);
 
 /// A checked request. A ShareAcknowledge has the form of a fetch without [`ShareRequest::limits`].
 pub struct ShareRequest<'a> {
@@ -67,24 +68,44 @@ impl Answered {
     }
 }
 
+/// When a request began, and until when it may wait.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Time {
+    pub began: Instant,
+    pub deadline: Instant,
+}
+
+impl Time {
+    /// The end of a wait for a load or a write. Unless that `has_failed`, a request that may hardly wait still gets [`GRACE`].
+    pub fn until(self, has_failed: bool) -> Instant {
+        if has_failed { self.deadline } else { self.deadline.max(self.began + GRACE) }
+    }
+}
+
 impl Broker {
     /// Errors: those of the session.
     pub async fn share(self: &Arc<Self>, asked: ShareRequest<'_>) -> Result<Answered, ErrorCode> {
+        let (began, write_timeout) =
+            (tokio::time::Instant::now(), self.broker_config().groups.share.write_timeout);
+        let max_wait = asked.limits.map_or(write_timeout, |limits| limits.max_wait);
+        let for_writes = Time { began, deadline: began + max_wait.min(write_timeout) };
         let mut ended = Vec::new();
         let entered = self.enter_share_session(&asked, &mut ended);
         let mut answered =
             Answered { lock_ms: self.delivery_rules(&asked.id.0).lock_ms, ..Answered::default() };
         if let Ok(session) = &entered {
-            self.acknowledge(&asked, session, &mut answered).await;
+            self.acknowledge(&asked, session, for_writes, &mut answered).await;
         }
         // ORDER: the last request of a session may acknowledge its records.
         for session in &ended {
-            self.release_records(session).await;
+            // If the write fails, their deliveries are not counted.
+            self.release_records(session).not_stored(for_writes).await;
         }
-        let wants_records = asked.request.session_epoch != CLOSES && asked.request.max_records > 0;
+        let ShareFetch { session_epoch, max_records, max_bytes, .. } = *asked.request;
         match (&entered, asked.limits) {
-            (Ok(session), Some(limits)) if wants_records => {
-                Fetch::new(self, &asked, limits, session).run(&mut answered).await
+            (Ok(session), Some(limits)) if session_epoch != CLOSES && max_records > 0 && max_bytes > 0 => {
+                let time = Time { began, deadline: began + max_wait };
+                Fetch { broker: self, asked: &asked, session, limits, time }.run(&mut answered).await
             }
             // Clients try again at once.
             (Err(ErrorCode::ShareSessionLimitReached), Some(limits)) => {
@@ -95,64 +116,61 @@ impl Broker {
         entered.map(|_| answered)
     }
 
-    /// Loads the share partitions that the client may read, concurrently.
-    pub(super) async fn sources(
-        &self,
+    /// As [`Broker::share_source`], if the client may read the topic.
+    pub(super) fn readable_source(
+        self: &Arc<Self>,
         asked: &ShareRequest<'_>,
-        held: &[&Held],
-    ) -> Vec<Result<Source, FetchError>> {
-        let source = async |held: &Held| {
-            if asked.rights.is_some_and(|rights| !rights.topic_by_id(Operation::Read, held.key.topic)) {
-                return Err(ErrorCode::TopicAuthorizationFailed.into());
-            }
-            self.share_source(held).await
-        };
-        let mut sources = Vec::with_capacity(held.len());
-        for held in held {
-            sources.push(source(held));
+        held: &Held,
+    ) -> Result<Option<Source>, FetchError> {
+        if asked.rights.is_some_and(|rights| !rights.topic_by_id(Operation::Read, held.slot.key.topic)) {
+            return Err(ErrorCode::TopicAuthorizationFailed.into());
         }
-        join_all(sources).await
+        self.share_source(held)
     }
 
-    async fn acknowledge(&self, asked: &ShareRequest<'_>, session: &Session, answered: &mut Answered) {
-        let (mut held, mut batches) = (Vec::new(), Vec::new());
+    async fn acknowledge(
+        self: &Arc<Self>,
+        asked: &ShareRequest<'_>,
+        session: &Session,
+        time: Time,
+        answered: &mut Answered,
+    ) {
+        let mut steps = self.steps_of(session);
         for (topic, partitions) in &asked.request.topics {
             // A fetch also names partitions that only join its session.
             for partition in partitions.iter().filter(|one| asked.limits.is_none() || !one.batches.is_empty())
             {
-                if let Some(one) = session.partitions.get(&(*topic, partition.index)) {
-                    held.push(one.as_ref());
-                    batches.push(&partition.batches);
+                let Some(held) = session.held((*topic, partition.index)) else { continue };
+                let source = || self.readable_source(asked, &held).transpose();
+                let has_failed = || held.slot.state_failures.are_any();
+                let source =
+                    match held.slot.until(time, source, has_failed).await.unwrap_or(Err(NO_STATE.into())) {
+                        Ok(source) => source,
+                        Err(error) => {
+                            answered.failed(held.id(), error).acknowledge_error = error.code;
+                            continue;
+                        }
+                    };
+                let applied =
+                    Acknowledgements::read(&partition.batches, asked.request.renews).and_then(|all| {
+                        steps.take(&source, |core, step| core.acknowledge(step, &all)).map(|()| count(&all))
+                    });
+                let answer = answered.partition(held.id());
+                if let Err((error, message)) = applied {
+                    (answer.acknowledge_error, answer.acknowledge_message) =
+                        (error, Some(message.to_owned()));
                 }
             }
         }
-        let sources = self.sources(asked, &held).await;
-        let mut steps = self.steps_of(session);
-        for ((held, batches), source) in held.iter().zip(batches).zip(sources) {
-            let source = match source {
-                Ok(source) => source,
-                Err(error) => {
-                    answered.failed(held.id(), error).acknowledge_error = error.code;
-                    continue;
-                }
-            };
-            let applied = Acknowledgements::read(batches, asked.request.renews).and_then(|all| {
-                steps.take(&source.loaded, |core, step| core.acknowledge(step, &all)).map(|()| count(&all))
-            });
-            let partition = answered.partition(held.id());
-            if let Err((error, message)) = applied {
-                (partition.acknowledge_error, partition.acknowledge_message) =
-                    (error, Some(message.to_owned()));
-            }
-        }
-        for id in self.store_steps(steps).await {
+        for id in steps.not_stored(time).await {
             answered.partition(id).acknowledge_error = NO_STATE;
         }
     }
 }
 
 fn count(acknowledgements: &Acknowledgements) {
-    events::SHARE_RECORDS_ACCEPTED.add(acknowledgements.count(Outcome::Acknowledged) as f64);
-    events::SHARE_RECORDS_RELEASED.add(acknowledgements.count(Outcome::Unfinished) as f64);
-    events::SHARE_RECORDS_REJECTED.add(acknowledgements.count(Outcome::Archived) as f64);
+    let count = |verdict| acknowledgements.count(verdict) as f64;
+    events::SHARE_RECORDS_ACCEPTED.add(count(Verdict::Accept));
+    events::SHARE_RECORDS_RELEASED.add(count(Verdict::Release));
+    events::SHARE_RECORDS_REJECTED.add(count(Verdict::Reject) + count(Verdict::Gap));
 }

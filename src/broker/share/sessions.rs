@@ -3,26 +3,33 @@
 //! It ends with its last request or its connection, or when the member opens another one. Its records are then released. A share partition
 //! stays in memory as long as a session holds it.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI16, AtomicU64, Ordering};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicI16, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::loaded::Slot;
+use super::channel::Channels;
+use super::loaded::{Source, Steps};
 use super::request::ShareRequest;
+use super::slot::{CHECK_INTERVAL, Slot};
 use crate::broker::Broker;
+use crate::broker::fetch::find;
 use crate::broker::partitions::PartitionId;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
 use crate::coordinator::share::partition::{Holder, SharePartition};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::share_fetch::{CLOSES, OPENS, ShareFetch};
+use crate::replication::watch::{FetchWatch, PartitionKey, TopicKey};
 use crate::telemetry::line_limit::LineLimit;
+use crate::types::Millis;
 
 /// The memory of a partition in a session, with its share of an idle share partition.
-const HELD_BYTES: usize = 512;
+const HELD_BYTES: usize = 768;
 
 /// The share sessions of a broker.
 pub struct ShareSessions {
@@ -31,62 +38,119 @@ pub struct ShareSessions {
     bytes_max: usize,
     /// The next number of a connection or a holder.
     numbers: AtomicU64,
-    /// Limits log lines about share partitions that cannot be loaded.
-    pub(super) refusals: LineLimit<()>,
+    /// Limits each kind of log line.
+    pub(super) lines: LineLimit<&'static str>,
+    pub(super) channels: Channels,
+    /// The control runtime, for the tasks of share partitions: a data thread may be blocked by a disk.
+    pub(super) runtime: Handle,
 }
 
 #[derive(Default)]
 struct Table {
     /// By group and member.
-    sessions: BTreeMap<(Name, Name), Session>,
+    sessions: BTreeMap<(Name, Name), Arc<Session>>,
     slots: BTreeMap<ShareKey, Weak<Slot>>,
+    /// Their number after unused ones were last removed.
+    slots_in_use: usize,
     /// The memory of all sessions.
     bytes: usize,
 }
 
-#[derive(Clone)]
+#[derive(Default)]
 pub(super) struct Session {
     pub group: Name,
     pub holder: Holder,
-    pub partitions: BTreeMap<PartitionId, Arc<Held>>,
     /// Cancelled when it ends.
     pub ended: CancellationToken,
+    /// The partitions that may have records, in the order in which they are fetched.
+    pub watch: Arc<FetchWatch>,
+    connection: u64,
+    /// Lock order: the table, then this.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
     /// That of the next request.
     epoch: i32,
-    connection: u64,
+    partitions: BTreeMap<PartitionId, Arc<Held>>,
+    /// These are not fetched, and stay as long as the session has locks in them.
+    forgotten: BTreeSet<PartitionId>,
+    /// When the next lock or pause of a partition ends.
+    expiries: BTreeMap<PartitionId, Millis>,
+    /// When all partitions are looked at again, for what no watch reports: retention, settings, and an operator's change of the state.
+    all_due_ms: Millis,
 }
 
 impl Session {
     fn bytes(&self) -> usize {
-        self.group.len() + self.partitions.len() * HELD_BYTES
+        self.group.len() + self.state.lock().partitions.len() * HELD_BYTES
+    }
+
+    pub fn held(&self, id: PartitionId) -> Option<Arc<Held>> {
+        self.state.lock().partitions.get(&id).cloned()
+    }
+
+    /// The partition of a key of the watch, if the member fetches it.
+    pub fn fetched(&self, key: &PartitionKey) -> Option<Arc<Held>> {
+        let ((TopicKey::Id(topic), index), state) = (key, self.state.lock()) else { return None };
+        state.partitions.get(&(*topic, *index)).filter(|held| !state.forgotten.contains(&held.id())).cloned()
+    }
+
+    /// The fetched partitions in the watch.
+    pub fn marked(&self) -> Vec<Arc<Held>> {
+        self.watch.peek().iter().filter_map(|key| self.fetched(key)).collect()
+    }
+
+    pub fn set_expiry(&self, id: PartitionId, at_ms: Option<Millis>) {
+        let expiries = &mut self.state.lock().expiries;
+        match at_ms {
+            Some(at_ms) => expiries.insert(id, at_ms),
+            None => expiries.remove(&id),
+        };
+    }
+
+    /// Adds the partitions to the watch whose time has come.
+    pub fn mark_due(&self, now_ms: Millis) {
+        let mut state = self.state.lock();
+        let mut due: Vec<_> =
+            state.expiries.extract_if(.., |_, at_ms| *at_ms <= now_ms).map(|(id, _)| id).collect();
+        if state.all_due_ms <= now_ms {
+            state.all_due_ms = now_ms + CHECK_INTERVAL.as_millis() as Millis;
+            due.extend(state.partitions.keys());
+        }
+        due.into_iter().for_each(|(topic, index)| self.watch.mark(&(TopicKey::Id(topic), index)));
+    }
+
+    pub fn next_due_ms(&self) -> Millis {
+        let state = self.state.lock();
+        state.expiries.values().copied().fold(state.all_due_ms, Millis::min)
     }
 }
 
 /// A partition in a session.
 pub(super) struct Held {
-    pub key: ShareKey,
     pub slot: Arc<Slot>,
-    /// If not, it stays as long as the session has locks in it.
-    pub is_fetched: bool,
-    /// The share partition was compared with the stored one after the member began to fetch it.
-    is_checked: AtomicBool,
+    /// When the member began to fetch it. The share partition must have been compared with the stored one since.
+    pub since: Duration,
     last_error: AtomicI16,
 }
 
 impl Held {
-    pub const fn id(&self) -> PartitionId {
-        (self.key.topic, self.key.index)
+    pub fn id(&self) -> PartitionId {
+        (self.slot.key.topic, self.slot.key.index)
     }
 
-    pub fn is_checked(&self) -> bool {
-        self.is_checked.load(Ordering::Relaxed)
+    pub fn watch_key(&self) -> PartitionKey {
+        (TopicKey::Id(self.slot.key.topic), self.slot.key.index)
     }
 
-    pub fn set_checked(&self) {
-        self.is_checked.store(true, Ordering::Relaxed);
+    /// Whether the outcome of a read differs from that of the previous one.
+    pub fn is_new(&self, error: ErrorCode) -> bool {
+        self.last_error.load(Ordering::Relaxed) != error.code()
     }
 
-    /// Notes the outcome of a read, and returns whether it differs from that of the previous one.
+    /// As [`Held::is_new`], and notes the outcome.
     pub fn note(&self, error: ErrorCode) -> bool {
         self.last_error.swap(error.code(), Ordering::Relaxed) != error.code()
     }
@@ -103,26 +167,29 @@ pub struct ShareConnection(OnceLock<(Weak<Broker>, u64)>);
 impl Drop for ShareConnection {
     fn drop(&mut self) {
         let Some((broker, number)) = self.0.get() else { return };
-        if let (Some(broker), Ok(runtime)) = (broker.upgrade(), tokio::runtime::Handle::try_current()) {
-            let ended =
-                broker.share_sessions.table.lock().remove_where(|session| session.connection == *number);
-            for session in ended {
-                let broker = Arc::clone(&broker);
-                runtime.spawn(async move { broker.release_records(&session).await });
-            }
-        }
+        let Some(broker) = broker.upgrade() else { return };
+        let ended = broker.share_sessions.table.lock().remove_where(|session| session.connection == *number);
+        ended.iter().for_each(|session| drop(broker.release_records(session)));
     }
 }
 
 impl ShareSessions {
+    /// Must be called on the control runtime.
     pub fn new(sessions_max: usize, bytes_max: usize) -> Self {
         Self {
             table: Mutex::default(),
             sessions_max,
             bytes_max,
             numbers: AtomicU64::new(0),
-            refusals: LineLimit::default(),
+            lines: LineLimit::default(),
+            channels: Channels::default(),
+            runtime: Handle::current(),
         }
+    }
+
+    /// All share partitions in memory.
+    pub(super) fn slots(&self) -> Vec<Arc<Slot>> {
+        self.table.lock().slots.values().filter_map(Weak::upgrade).collect()
     }
 
     fn next_number(&self) -> u64 {
@@ -131,60 +198,60 @@ impl ShareSessions {
 }
 
 impl Table {
-    fn remove_where(&mut self, ends: impl Fn(&Session) -> bool) -> Vec<Session> {
+    fn remove_where(&mut self, ends: impl Fn(&Session) -> bool) -> Vec<Arc<Session>> {
         let ended = self.sessions.extract_if(.., |_, session| ends(session));
-        let ended: Vec<Session> = ended.map(|(_, session)| session).collect();
-        self.bytes -= ended.iter().map(Session::bytes).sum::<usize>();
+        let ended: Vec<_> = ended.map(|(_, session)| session).collect();
+        self.bytes -= ended.iter().map(|session| session.bytes()).sum::<usize>();
         ended
     }
 
-    fn remove(&mut self, id: &(Name, Name)) -> Option<Session> {
+    fn remove(&mut self, id: &(Name, Name)) -> Option<Arc<Session>> {
         self.sessions.remove(id).inspect(|session| self.bytes -= session.bytes())
     }
 
-    fn insert(&mut self, id: (Name, Name), session: Session) {
+    fn insert(&mut self, id: (Name, Name), session: Arc<Session>) {
         self.bytes += session.bytes();
         self.sessions.insert(id, session);
-        if self.slots.len() > 2 * self.bytes / HELD_BYTES {
+        if self.slots.len() > 2 * self.slots_in_use {
             self.slots.retain(|_, slot| slot.strong_count() > 0);
+            self.slots_in_use = self.slots.len();
         }
     }
 
-    /// Adds the partitions that a request names to a session, and lets it forget others. With `fetches`, the added ones are
-    /// fetched from now on.
-    fn change(&mut self, session: &mut Session, request: &ShareFetch, fetches: bool) {
-        session.partitions.retain(|_, held| held.is_fetched || held.has_locks(session.holder));
-        for (topic, partitions) in &request.topics {
-            for partition in partitions {
-                let known = session.partitions.get(&(*topic, partition.index));
-                if known.is_none_or(|known| fetches && !known.is_fetched) {
-                    self.hold(session, (*topic, partition.index), fetches);
-                }
+    /// Adds the partitions that a request names to a session, and lets it forget others. If the request `fetches` at a time, the added ones
+    /// are fetched from then on.
+    fn change(&mut self, session: &Session, request: &ShareFetch, fetches: Option<Duration>) {
+        let State { epoch, partitions, forgotten, .. } = &mut *session.state.lock();
+        *epoch = epoch.checked_add(1).unwrap_or(1);
+        forgotten.retain(|id| {
+            let stays = partitions.get(id).is_some_and(|held| held.has_locks(session.holder));
+            stays || partitions.remove(id).is_none()
+        });
+        for id in named(request) {
+            if !partitions.contains_key(&id) || (fetches.is_some() && forgotten.remove(&id)) {
+                let held = self.hold(&session.group, id, fetches.unwrap_or_default());
+                forgotten.extend(fetches.is_none().then_some(id));
+                session.watch.mark(&held.watch_key());
+                partitions.insert(id, Arc::new(held));
             }
         }
-        for (topic, indexes) in &request.forgotten {
-            for index in indexes {
-                if session.partitions.contains_key(&(*topic, *index)) {
-                    self.hold(session, (*topic, *index), false);
-                }
-            }
-        }
+        let dropped =
+            request.forgotten.iter().flat_map(|(topic, of)| of.iter().map(|index| (*topic, *index)));
+        forgotten.extend(dropped.filter(|id| partitions.contains_key(id)));
     }
 
-    fn hold(&mut self, session: &mut Session, (topic, index): PartitionId, is_fetched: bool) {
-        let key = ShareKey { group: session.group.clone(), topic, index };
+    fn hold(&mut self, group: &Name, (topic, index): PartitionId, since: Duration) -> Held {
+        let key = ShareKey { group: group.clone(), topic, index };
         let known = self.slots.entry(key.clone()).or_default();
-        let slot = known.upgrade().unwrap_or_default();
+        let slot = known.upgrade().unwrap_or_else(|| Arc::new(Slot::new(key)));
         *known = Arc::downgrade(&slot);
-        let held = Held {
-            key,
-            slot,
-            is_fetched,
-            is_checked: AtomicBool::new(!is_fetched),
-            last_error: AtomicI16::new(0),
-        };
-        session.partitions.insert((topic, index), Arc::new(held));
+        Held { slot, since, last_error: AtomicI16::new(0) }
     }
+}
+
+/// The partitions that a request adds or acknowledges.
+fn named(request: &ShareFetch) -> impl Iterator<Item = PartitionId> {
+    request.topics.iter().flat_map(|(topic, of)| of.iter().map(|one| (*topic, one.index)))
 }
 
 impl Broker {
@@ -192,62 +259,64 @@ impl Broker {
         self.share_sessions.table.lock().sessions.len()
     }
 
-    /// Enters a request into its session, and returns a copy of that. Sessions that end are added to `ended`: the caller releases their
+    /// Enters a request into its session, and returns that. Sessions that end are added to `ended`: the caller releases their
     /// records.
     pub(super) fn enter_share_session(
         self: &Arc<Self>,
         asked: &ShareRequest<'_>,
-        ended: &mut Vec<Session>,
-    ) -> Result<Session, ErrorCode> {
+        ended: &mut Vec<Arc<Session>>,
+    ) -> Result<Arc<Session>, ErrorCode> {
         let ShareRequest { id, request, connection, .. } = asked;
         let sessions = &self.share_sessions;
         let mut table = sessions.table.lock();
-        let is_next = |session: &Session| [session.epoch, OPENS, CLOSES].contains(&request.session_epoch);
+        let is_next =
+            |session: &Session| [session.state.lock().epoch, OPENS, CLOSES].contains(&request.session_epoch);
         if table.sessions.get(id).is_some_and(|session| !is_next(session)) {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
         let known = table.remove(id);
-        let mut session = if request.session_epoch == OPENS {
+        let session = if request.session_epoch == OPENS {
             ended.extend(known);
-            Session {
+            Arc::new(Session {
                 group: id.0.clone(),
                 holder: Holder(sessions.next_number()),
-                partitions: BTreeMap::new(),
-                ended: CancellationToken::new(),
-                epoch: OPENS,
                 connection: connection.0.get_or_init(|| (Arc::downgrade(self), sessions.next_number())).1,
-            }
+                ..Session::default()
+            })
         } else {
             known.ok_or(ErrorCode::ShareSessionNotFound)?
         };
-        let named = request.topics.iter().flat_map(|(topic, of)| of.iter().map(|one| (*topic, one.index)));
-        let new = named.filter(|partition| !session.partitions.contains_key(partition)).count();
+        let new = named(request).filter(|partition| session.held(*partition).is_none()).count();
         if table.sessions.len() >= sessions.sessions_max
             || table.bytes + session.bytes() + new * HELD_BYTES > sessions.bytes_max
         {
             ended.push(session);
             return Err(ErrorCode::ShareSessionLimitReached);
         }
-        table.change(&mut session, request, asked.limits.is_some());
-        session.epoch = session.epoch.checked_add(1).unwrap_or(1);
+        table.change(&session, request, asked.limits.map(|_| self.clock.elapsed()));
         if request.session_epoch == CLOSES {
-            ended.push(session.clone());
+            ended.push(Arc::clone(&session));
         } else {
-            table.insert(id.clone(), session.clone());
+            table.insert(id.clone(), Arc::clone(&session));
         }
         Ok(session)
     }
 
     /// Releases the records of a session that has ended.
-    pub(super) async fn release_records(&self, session: &Session) {
+    pub(super) fn release_records<'a>(self: &'a Arc<Self>, session: &Session) -> Steps<'a> {
         session.ended.cancel();
         let mut steps = self.steps_of(session);
-        for held in session.partitions.values() {
-            if let Some(loaded) = &held.slot.loaded.load_full() {
-                steps.take(loaded, SharePartition::release_all);
+        let all: Vec<_> = session.state.lock().partitions.values().cloned().collect();
+        for held in all {
+            if let (Some(loaded), Ok(partition)) =
+                (held.slot.loaded.load_full(), find(self, &held.watch_key()))
+            {
+                steps.take(
+                    &Source { partition, slot: Arc::clone(&held.slot), loaded },
+                    SharePartition::release_all,
+                );
             }
         }
-        // If that fails, their deliveries are not counted.
-        self.store_steps(steps).await;
+        steps
     }
 }

@@ -1,23 +1,22 @@
 //! Asks the share coordinators, here and on other brokers.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tracing::warn;
 
+use super::channel::Channel;
 use crate::broker::Broker;
-use crate::broker::links::Newest;
 use crate::coordinator::group::command::{Command, Name, StateChange};
 use crate::coordinator::runtime::{AnyCoordinator, Ask};
 use crate::coordinator::share::progress::Progress;
 use crate::coordinator::share::shard::ShareShard;
 use crate::coordinator::share::{ShareCoordinator, ShareKey};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_state::{DeleteState, InitializeState, Question, ReadState, by_topic};
+use crate::protocol::share_state::{DeleteState, InitializeState, Question, ReadState, SummarizeState};
 use crate::replication::Partition;
-use crate::types::{BrokerId, TopicId};
+use crate::types::{LeaderEpoch, TopicId};
 
 /// How long a question is repeated: long enough for a failover of the coordinator, and shorter than clients wait.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(15);
@@ -55,76 +54,90 @@ where
 }
 
 impl Broker {
-    /// Asks each question at its coordinator, with one request for each broker, and again while there is none. The answers are in the
-    /// order of the questions.
-    pub async fn ask_share_coordinators<Q: StateQuestion>(
+    /// Asks the coordinator of a share partition, if it has one.
+    pub(super) async fn ask_once<Q: StateQuestion>(
         &self,
-        group: &Name,
-        questions: &[(TopicId, Q)],
-    ) -> Vec<Q::Answer> {
+        key: &ShareKey,
+        question: Q,
+        is_retry: bool,
+    ) -> Q::Answer {
         let coordinator: Arc<dyn AnyCoordinator> = self.shares.clone();
-        let mut answers: Vec<_> =
-            questions.iter().map(|(_, one)| one.refused(ErrorCode::CoordinatorNotAvailable)).collect();
+        let unanswered = question.refused(ErrorCode::CoordinatorNotAvailable);
+        match self.coordinator_now(&coordinator, &key.to_string()).map(|at| at.id) {
+            Ok(to) if to == self.id() => question.ask(&self.shares, &key.group, key.topic).await,
+            Ok(to) => self
+                .ask_over(Channel { to, is_for_retries: is_retry }, key, question)
+                .await
+                .unwrap_or(unanswered),
+            Err(_) => unanswered,
+        }
+    }
+
+    /// As [`Broker::ask_once`], and again while no coordinator answers.
+    async fn ask_patiently<Q: StateQuestion>(&self, key: &ShareKey, question: Q) -> Q::Answer {
         let (deadline, mut pause) = (tokio::time::Instant::now() + ANSWERED_WITHIN, PAUSE);
         loop {
-            let mut by_broker: BTreeMap<BrokerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
-            for (asked @ (topic, question), answer) in questions.iter().zip(&mut answers) {
-                let key = ShareKey { group: group.clone(), topic: *topic, index: question.index() };
-                if is_open::<Q>(answer)
-                    && let Ok(at) = self.coordinator_now(&coordinator, &key.to_string())
-                {
-                    by_broker.entry(at.id).or_default().extend([(asked, answer)]);
-                }
-            }
-            let requests = by_broker.into_iter().map(|(at, (asked, places))| async move {
-                for (place, answer) in places.into_iter().zip(self.ask_on(at, group, asked).await) {
-                    *place = answer;
-                }
-            });
-            join_all(requests.collect::<Vec<_>>()).await;
-            if !answers.iter().any(is_open::<Q>)
-                || tokio::time::Instant::now() >= deadline
-                || self.fetches_end.is_cancelled()
-            {
-                return answers;
+            let answer = self.ask_once(key, question.clone(), pause > PAUSE).await;
+            let is_over = tokio::time::Instant::now() >= deadline || self.fetches_end.is_cancelled();
+            if is_over || !is_unanswered(Q::error(&answer)) {
+                return answer;
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
-    /// The offset after the last record that `group` has a state for, in a partition that this broker leads. `None` if that is not known.
+    /// Asks each question at its coordinator, and again while there is none. The answers are in the order of the questions.
+    pub async fn ask_share_coordinators<Q: StateQuestion>(
+        &self,
+        group: &Name,
+        questions: &[(TopicId, Q)],
+    ) -> Vec<Q::Answer> {
+        let ask = async |topic, question: Q| {
+            let key = ShareKey { group: group.clone(), topic, index: question.index() };
+            self.ask_patiently(&key, question).await
+        };
+        let mut answers = Vec::new();
+        for (topic, question) in questions {
+            answers.push(ask(*topic, question.clone()));
+        }
+        join_all(answers).await
+    }
+
+    /// The stored progress, read without fencing a leader. With `truncates`, it first loses what is about records that the log lacks.
+    ///
+    /// Errors: INVALID_REQUEST if the group has no state in the partition.
+    pub async fn stored_progress(&self, key: &ShareKey, truncates: bool) -> Result<Progress, ErrorCode> {
+        let index = key.index;
+        let summary = self.ask_patiently(key, SummarizeState { index, leader_epoch: 0 }).await;
+        let leader_epoch = checked::<SummarizeState>(summary)?.leader_epoch;
+        let end = if truncates {
+            self.end_of_past_epoch((key.topic, index), LeaderEpoch(leader_epoch)).await
+        } else {
+            None
+        };
+        let read = ReadState {
+            index,
+            leader_epoch,
+            checked_epoch: leader_epoch,
+            valid_end: end.unwrap_or(i64::MAX),
+        };
+        let state = checked::<ReadState>(self.ask_patiently(key, read).await)?;
+        Ok(Progress::of(state.start_offset, &state.batches))
+    }
+
+    /// The offset after the last record that `group` has a state for. `None` if that is not known.
     pub(in crate::broker) async fn share_progress_end(
         &self,
         group: &Name,
         partition: &Partition,
     ) -> Option<i64> {
-        let read =
-            ReadState { index: partition.name().partition, leader_epoch: partition.role().epoch().get() };
-        let state = self.ask_share_coordinators(group, &[(partition.topic_id(), read)]).await.pop()?;
-        match state.error {
-            ErrorCode::None => Some(Progress::of(state.start_offset, &state.batches).end()),
-            // The group does not read the partition.
-            ErrorCode::InvalidRequest => Some(0),
-            _ => None,
+        let key =
+            ShareKey { group: group.clone(), topic: partition.topic_id(), index: partition.name().partition };
+        match self.stored_progress(&key, false).await {
+            Ok(progress) => Some(progress.end()),
+            Err(error) => (error == ErrorCode::InvalidRequest).then_some(0),
         }
-    }
-
-    /// No answers if the broker cannot be reached.
-    async fn ask_on<Q: StateQuestion>(
-        &self,
-        at: BrokerId,
-        group: &Name,
-        questions: Vec<&(TopicId, Q)>,
-    ) -> Vec<Q::Answer> {
-        if at == self.id() {
-            let answers: Vec<_> =
-                questions.iter().map(|(topic, one)| one.ask(&self.shares, group, *topic)).collect();
-            return join_all(answers).await;
-        }
-        let request = Q::request(group.clone(), by_topic(questions.into_iter().cloned()));
-        let topics = self.ask_broker(at, &Newest(request)).await.map(Q::answers).unwrap_or_default();
-        topics.into_iter().flat_map(|(_, answers)| answers).collect()
     }
 
     async fn change_states(self: &Arc<Self>, group: &Name, change: StateChange) -> Result<(), ErrorCode> {
@@ -150,10 +163,15 @@ impl Broker {
     }
 }
 
-/// Whether no coordinator has answered yet.
-fn is_open<Q: Question>(answer: &Q::Answer) -> bool {
+/// Whether an error means that no coordinator has answered.
+pub(super) const fn is_unanswered(error: ErrorCode) -> bool {
     use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
-    matches!(Q::error(answer), CoordinatorNotAvailable | NotCoordinator | CoordinatorLoadInProgress)
+    matches!(error, CoordinatorNotAvailable | NotCoordinator | CoordinatorLoadInProgress)
+}
+
+/// The answer, or its error.
+pub(super) fn checked<Q: Question>(answer: Q::Answer) -> Result<Q::Answer, ErrorCode> {
+    if Q::error(&answer).is_none() { Ok(answer) } else { Err(Q::error(&answer)) }
 }
 
 /// Runs the task of a share group. Whatever fails, the client that waits for it may try again.

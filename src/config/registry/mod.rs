@@ -26,7 +26,9 @@ pub(super) use connections::connection_overrides;
 pub use groups::{GroupConfig, Range};
 pub use quotas::QuotaConfig;
 pub use replication::{Balancing, ReplicationConfig};
-pub use share::{DeliveryRules, OffsetReset, ShareConfig};
+pub use share::{
+    DEAD_LETTER_TOPIC, DeadLetterConfig, DeadLetterTopic, DeliveryRules, OffsetReset, ShareConfig,
+};
 pub use topic::{CompressionType, TopicConfig};
 pub use transactions::TransactionConfig;
 
@@ -85,6 +87,7 @@ pub static BROKER_KEYS: LazyLock<Scope> = LazyLock::new(|| {
             CleanerConfig::KEYS,
             GroupConfig::KEYS,
             ShareConfig::KEYS,
+            DeadLetterConfig::KEYS,
             TransactionConfig::KEYS,
             include_str!("broker.txt"),
         ],

@@ -9,6 +9,9 @@ use super::groups::Range;
 use super::table::keys;
 use crate::types::Millis;
 
+/// The default of `share.record.retry.backoff.max.ms`.
+const BACKOFF_MAX_MS: Millis = 300_000;
+
 keys! {
     /// Configuration of share groups and of the share coordinator.
     #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +50,42 @@ keys! {
     }
 }
 
+keys! {
+    /// Which topics share groups may use for dead letters (KIP-1191).
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct DeadLetterConfig {
+        ["Share groups"]
+        /// Create the dead-letter topic of a share group if it does not exist.
+        creates_topics: bool = "errors.deadletterqueue.auto.create.topics.enable = false (boolean cluster-wide)";
+        /// The names of dead-letter topics must begin with this.
+        name_prefix: String = "errors.deadletterqueue.topic.name.prefix = dlq. (string cluster-wide)";
+    }
+}
+
+/// The key of a group that names its dead-letter topic.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
+/// The dead-letter topic of a group.
+#[derive(Debug, Clone, Copy)]
+pub struct DeadLetterTopic<'a> {
+    pub name: &'a str,
+    /// It gets key and value of each record, not only the headers that name it.
+    pub has_copies: bool,
+}
+
+impl<'a> DeadLetterTopic<'a> {
+    /// Of a group with this configuration of its own.
+    pub fn of(group: Option<&'a BTreeMap<String, String>>) -> Option<Self> {
+        let has_copies = own(group, "errors.deadletterqueue.copy.record.enable").eq_ignore_ascii_case("true");
+        Some(Self { name: own(group, DEAD_LETTER_TOPIC), has_copies }).filter(|topic| !topic.name.is_empty())
+    }
+}
+
+/// A group's own value of a key; empty if it has none.
+fn own<'a>(group: Option<&'a BTreeMap<String, String>>, key: &str) -> &'a str {
+    group.and_then(|group| group.get(key)).map_or("", |value| value.trim())
+}
+
 /// How the records of one share group are delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeliveryRules {
@@ -59,12 +98,24 @@ pub struct DeliveryRules {
     pub deliveries_max: i16,
     /// New records are acquired only up to this distance from the start offset.
     pub locks_max: i64,
+    /// The pause after the first delivery of a record, and the longest one.
+    pub backoff_ms: Millis,
+    pub backoff_max_ms: Millis,
+    pub has_dead_letter_topic: bool,
+}
+
+impl DeliveryRules {
+    /// The pause of a record after this many deliveries.
+    pub fn pause_ms(&self, deliveries: i16) -> Millis {
+        let doubled = self.backoff_ms.saturating_mul(1 << (deliveries - 1).clamp(0, 62));
+        doubled.min(self.backoff_max_ms.max(self.backoff_ms))
+    }
 }
 
 impl ShareConfig {
     /// The rules of a group with this configuration of its own.
     pub fn delivery_rules(&self, group: Option<&BTreeMap<String, String>>) -> DeliveryRules {
-        let text = |key: &str| group.and_then(|group| group.get(key)).map_or("", |value| value.trim());
+        let text = |key| own(group, key);
         DeliveryRules {
             offset_reset: OffsetReset::parse(text("share.auto.offset.reset")).unwrap_or(OffsetReset::Latest),
             read_committed: text("share.isolation.level") == "read_committed",
@@ -72,6 +123,9 @@ impl ShareConfig {
             may_renew: !text("share.renew.acknowledge.enable").eq_ignore_ascii_case("false"),
             deliveries_max: i16::try_from(self.deliveries_max.in_group(group)).unwrap_or(i16::MAX),
             locks_max: self.locks_max.in_group(group).into(),
+            backoff_ms: text("share.record.retry.backoff.ms").parse().unwrap_or(0),
+            backoff_max_ms: text("share.record.retry.backoff.max.ms").parse().unwrap_or(BACKOFF_MAX_MS),
+            has_dead_letter_topic: DeadLetterTopic::of(group).is_some(),
         }
     }
 }

@@ -159,7 +159,10 @@ fn every_kafka_key_has_the_same_type_default_rule_and_update_mode() {
 #[test]
 fn keys_outside_of_kafka_are_either_ketcds_or_retired() {
     let kafka = kafka_keys();
-    let known = |scope: &str, name: &str| kafka.iter().any(|key| key.scope == scope && key.name == name);
+    let is_new_in_4_4 = |name: &str| name.starts_with("errors.deadletterqueue.");
+    let known = |scope: &str, name: &str| {
+        is_new_in_4_4(name) || kafka.iter().any(|key| key.scope == scope && key.name == name)
+    };
     // Kafka keys that are not in its broker definitions: dynamic quotas, and those of its own authorizer.
     let elsewhere = [
         "leader.replication.throttled.rate",

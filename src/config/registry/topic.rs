@@ -26,6 +26,8 @@ keys! {
         compression_zstd_level: i32 = "compression.zstd.level = 3 (int -131072..22 from=compression.zstd.level)";
         /// Minimum time that tombstones (records without a value) remain in a compacted log.
         delete_retention_ms: Millis = "delete.retention.ms = 86400000 (long >=0 from=log.cleaner.delete.retention.ms)";
+        /// Allow share groups to use this topic for dead letters.
+        takes_dead_letters: bool = "errors.deadletterqueue.group.enable = false (boolean)";
         /// Delay before the files of a deleted segment are removed.
         file_delete_delay_ms: Millis = "file.delete.delay.ms = 60000 (long >=0 from=log.segment.delete.delay.ms)";
         /// Number of records after which a log is synced to disk. By default, the operating system decides.

@@ -285,6 +285,7 @@ impl Shard for GroupShard {
                     if has_lost_topics {
                         group.forget_deleted_topics(context);
                     }
+                    group.initialize_added_partitions(context);
                 }
             }
         }

@@ -16,8 +16,6 @@ use crate::types::Millis;
 const RECORD_OVERHEAD_BYTES: usize = 40;
 /// Upper estimate for the overhead of a batch.
 const BATCH_OVERHEAD_BYTES: usize = 128;
-/// A batch that decompresses to more counts as broken.
-const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
 /// The batches of one turn: one, so that the turn is atomic in the log; several only if one would not fit into a
 /// segment.
@@ -101,8 +99,9 @@ fn replay_batch<S: Shard>(
     shard: &mut S,
 ) -> bool {
     let body = bytes.get(batch::BATCH_HEADER_BYTES..).unwrap_or_default();
-    let plain =
-        header.codec().and_then(|codec| compression::decompress(codec, body, DECOMPRESSED_BYTES_MAX).ok());
+    let plain = header
+        .codec()
+        .and_then(|codec| compression::decompress(codec, body, compression::DECOMPRESSED_BYTES_MAX).ok());
     let Some(plain) = plain else { return false };
     let producer = header.producer();
     if header.is_control() {

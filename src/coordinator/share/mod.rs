@@ -4,11 +4,13 @@
 //! locks in `__share_group_state` ([`shard`]), so that the next leader can go on. The members of a group and their assignments are in the
 //! group coordinator.
 //!
-//! What is stored only grows ([`progress`]): so a write may be repeated, or arrive after a later one (rule G4).
+//! What is stored only grows ([`progress`]): so a write may be repeated, or arrive after a later one (rule G4). The
+//! exception is a leader whose log lacks delivered records: it truncates the state when it loads it.
 //!
 //! Read first: [`progress`], then [`partition`].
 
 mod coordinator;
+pub mod dead_letters;
 pub mod partition;
 pub mod progress;
 mod records;

@@ -1,7 +1,8 @@
 //! A share partition: the records of one partition in one share group, on the leader of the partition.
 //!
 //! A record is *available* until a member acquires it, and then locked for that member. The member accepts, rejects or releases it; a
-//! lock that expires is a release. A released record is available again, unless it has reached the limit of deliveries.
+//! lock that expires is a release. A released record is available again, perhaps after a pause, unless it has reached the limit of deliveries.
+//! Such a record, or a rejected one, is *archiving* until it is in the group's dead-letter topic, if there is one.
 //!
 //! There is no I/O and no clock here. A step changes the memory at once; if it has raised [`SharePartition::version`], the caller stores
 //! [`SharePartition::progress`] before it answers (rule G4).
@@ -11,17 +12,22 @@ mod acquisition;
 
 use std::ops::Range;
 
-use rangemap::RangeMap;
+use rangemap::{RangeMap, RangeSet};
 
-pub use self::acknowledgement::{Acknowledgements, Refused};
+pub use self::acknowledgement::{Acknowledgements, Refused, Verdict};
 pub use self::acquisition::{Acquisition, LogBatch};
 use super::progress::{Delivery, Outcome, Progress};
 use crate::config::DeliveryRules;
 use crate::types::Millis;
 
 /// The holder of locks: one share session.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Holder(pub u64);
+
+impl Holder {
+    /// For steps of the broker itself.
+    pub const NONE: Self = Self(u64::MAX);
+}
 
 /// Who takes a step, when, and by which rules.
 #[derive(Debug, Clone, Copy)]
@@ -44,18 +50,34 @@ struct Lock {
     until_ms: Millis,
 }
 
+/// A record that waits for the dead-letter topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeadLetter {
+    pub offset: i64,
+    pub deliveries: i16,
+    /// Otherwise it has reached the limit of deliveries.
+    pub is_rejected: bool,
+}
+
 #[derive(Debug, Clone)]
 pub struct SharePartition {
     progress: Progress,
     /// The acquired records. None of them is finished.
     locks: RangeMap<i64, Lock>,
+    /// Released records that are not available before a time.
+    pauses: RangeMap<i64, Millis>,
+    /// The archiving records that were rejected at this leader. Of others, only the number of deliveries tells.
+    rejected: RangeSet<i64>,
+    /// See [`SharePartition::take_given_up`].
+    given_up: Vec<Range<i64>>,
     version: u64,
 }
 
 impl SharePartition {
     /// With the stored progress. Its version is 0.
     pub fn new(progress: Progress) -> Self {
-        Self { progress, locks: RangeMap::new(), version: 0 }
+        let (locks, pauses, rejected) = Default::default();
+        Self { progress, locks, pauses, rejected, given_up: Vec::new(), version: 0 }
     }
 
     pub const fn progress(&self) -> &Progress {
@@ -67,52 +89,112 @@ impl SharePartition {
         self.version
     }
 
-    /// When the next lock expires.
+    /// When the next lock or pause ends.
     pub fn next_expiry_ms(&self) -> Option<Millis> {
-        self.locks.iter().map(|(_, lock)| lock.until_ms).min()
+        let pauses = self.pauses.iter().map(|(_, until_ms)| *until_ms);
+        self.locks.iter().map(|(_, lock)| lock.until_ms).chain(pauses).min()
+    }
+
+    /// When the last pause ends.
+    pub fn paused_until_ms(&self) -> Option<Millis> {
+        self.pauses.iter().map(|(_, until_ms)| *until_ms).max()
     }
 
     pub fn has_locks(&self, holder: Holder) -> bool {
         self.locks.iter().any(|(_, lock)| lock.holder == holder)
     }
 
-    /// Gives up the records below `offset`: the log does not have them any more, or the group begins there.
+    /// Finishes the records below `offset`, which the log does not have any more. Archiving ones still get their dead letters.
     pub fn skip_to(&mut self, offset: i64) {
-        if offset > self.progress.start() {
-            self.progress.skip_to(offset);
+        let later = |it: Delivery| if it.outcome == Outcome::Archiving { it } else { Delivery::FINISHED };
+        if offset > self.progress.start() && self.progress.advance(0..offset, later) {
             self.locks.remove(-1..offset);
+            self.pauses.remove(-1..offset);
             self.version += 1;
         }
     }
 
-    /// Releases the records whose locks have expired, and returns their number.
+    /// Ends the pauses that are over, and releases the records whose locks have expired. Returns the number of these.
     pub fn expire(&mut self, step: &Step) -> i64 {
-        self.release_where(&step.rules, |lock| lock.until_ms <= step.now_ms)
+        let over = self.pauses.iter().filter(|(_, until_ms)| **until_ms <= step.now_ms);
+        for offsets in over.map(|(offsets, _)| offsets.clone()).collect::<Vec<_>>() {
+            self.pauses.remove(offsets);
+        }
+        self.release_where(step, |lock| lock.until_ms <= step.now_ms)
     }
 
     /// Releases all records of a session that has ended.
     pub fn release_all(&mut self, step: &Step) {
-        self.release_where(&step.rules, |lock| lock.holder == step.holder);
+        self.release_where(step, |lock| lock.holder == step.holder);
     }
 
-    fn release_where(&mut self, rules: &DeliveryRules, ends: impl Fn(&Lock) -> bool) -> i64 {
+    pub fn has_dead_letters(&self) -> bool {
+        self.progress.states(0..self.progress.end()).any(|(_, it)| it.outcome == Outcome::Archiving)
+    }
+
+    /// The archiving records, in order.
+    pub fn dead_letters(&self, rules: &DeliveryRules) -> impl Iterator<Item = DeadLetter> {
+        let all = self.progress.states(0..self.progress.end());
+        all.filter(|(_, it)| it.outcome == Outcome::Archiving).flat_map(move |(offsets, it)| {
+            offsets.map(move |offset| {
+                let is_rejected = it.count < rules.deliveries_max || self.rejected.contains(&offset);
+                DeadLetter { offset, deliveries: it.count, is_rejected }
+            })
+        })
+    }
+
+    /// Finishes archiving records: the dead-letter topic has them, or the group has no such topic any more.
+    pub fn finish_dead_letters(&mut self, letters: &[DeadLetter], are_written: bool) {
+        for offsets in letters.iter().map(|letter| letter.offset..letter.offset + 1) {
+            self.progress.advance(offsets.clone(), |_| Delivery::FINISHED);
+            self.rejected.remove(offsets.clone());
+            self.given_up.extend((!are_written).then_some(offsets));
+        }
+        self.version += 1;
+    }
+
+    /// The records that were finished since the last call, although neither a member has accepted them nor a dead-letter topic has them.
+    pub fn take_given_up(&mut self) -> Vec<Range<i64>> {
+        std::mem::take(&mut self.given_up)
+    }
+
+    fn release_where(&mut self, step: &Step, ends: impl Fn(&Lock) -> bool) -> i64 {
         let ended = self.locks.iter().filter(|(_, lock)| ends(lock));
         let ended: Vec<Range<i64>> = ended.map(|(offsets, _)| offsets.clone()).collect();
         let count = ended.iter().map(|offsets| offsets.end - offsets.start).sum();
         for offsets in ended {
-            self.end_delivery(offsets, Outcome::Unfinished, rules);
+            self.apply(step, offsets, Verdict::Release);
         }
         count
     }
 
-    /// Ends the delivery of acquired records.
-    fn end_delivery(&mut self, offsets: Range<i64>, outcome: Outcome, rules: &DeliveryRules) {
+    /// Applies a verdict on acquired records.
+    fn apply(&mut self, step: &Step, offsets: Range<i64>, verdict: Verdict) {
+        if verdict == Verdict::Renew {
+            return self.locks.insert(offsets, step.lock());
+        }
         self.locks.remove(offsets.clone());
-        self.progress.advance(offsets, |before| {
+        for (offsets, before) in self.progress.states(offsets).collect::<Vec<_>>() {
             let count = before.count.saturating_add(1);
-            let is_given_up = outcome == Outcome::Unfinished && count >= rules.deliveries_max;
-            Delivery { outcome: if is_given_up { Outcome::Archived } else { outcome }, count }
-        });
+            let after = match verdict {
+                Verdict::Accept | Verdict::Gap => Delivery::FINISHED,
+                Verdict::Release if count < step.rules.deliveries_max => {
+                    if let pause_ms @ 1.. = step.rules.pause_ms(count) {
+                        self.pauses.insert(offsets.clone(), step.now_ms.saturating_add(pause_ms));
+                    }
+                    Delivery { outcome: Outcome::Unfinished, count }
+                }
+                _ if step.rules.has_dead_letter_topic => {
+                    self.rejected.extend((verdict == Verdict::Reject).then(|| offsets.clone()));
+                    Delivery { outcome: Outcome::Archiving, count }
+                }
+                _ => {
+                    self.given_up.push(offsets.clone());
+                    Delivery::FINISHED
+                }
+            };
+            self.progress.advance(offsets, |_| after);
+        }
         self.version += 1;
     }
 

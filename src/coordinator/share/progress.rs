@@ -12,10 +12,10 @@ pub enum Outcome {
     /// It is delivered again.
     #[default]
     Unfinished = 0,
-    /// A member has accepted it.
-    Acknowledged = 2,
-    /// It was rejected, has reached the limit of deliveries, or is nothing to deliver.
-    Archived = 4,
+    /// It was rejected or has reached the limit of deliveries, and is not in the dead-letter topic yet.
+    Archiving = 3,
+    /// It is not delivered again, for whatever reason.
+    Finished = 4,
 }
 
 /// The state of a record. Of two states of one record, the greater is the later.
@@ -27,8 +27,11 @@ pub struct Delivery {
 }
 
 impl Delivery {
+    /// The state of all finished records, so that neighbours are one range.
+    pub const FINISHED: Self = Self { outcome: Outcome::Finished, count: 0 };
+
     pub fn is_finished(self) -> bool {
-        self.outcome != Outcome::Unfinished
+        self.outcome == Outcome::Finished
     }
 }
 
@@ -67,6 +70,12 @@ impl Progress {
         finished.map(|(offsets, _)| offsets.end - offsets.start).sum()
     }
 
+    /// The number of these offsets that are not finished.
+    pub fn unfinished(&self, offsets: Range<i64>) -> i64 {
+        let unfinished = self.states(offsets).filter(|(_, delivery)| !delivery.is_finished());
+        unfinished.map(|(offsets, _)| offsets.end - offsets.start).sum()
+    }
+
     /// The states of these records from the start offset on, in order and without a gap.
     pub fn states(&self, offsets: Range<i64>) -> impl Iterator<Item = (Range<i64>, Delivery)> + '_ {
         let mut next = offsets.start.max(self.start).max(0);
@@ -82,17 +91,28 @@ impl Progress {
         })
     }
 
-    /// Gives these records the state that `later` returns, where that is a later one.
-    pub fn advance(&mut self, offsets: Range<i64>, later: impl Fn(Delivery) -> Delivery) {
+    /// Gives these records the state that `later` returns, where that is a later one. Returns whether it is for any.
+    pub fn advance(&mut self, offsets: Range<i64>, later: impl Fn(Delivery) -> Delivery) -> bool {
+        let mut has_changed = false;
         for (offsets, delivery) in self.states(offsets).collect::<Vec<_>>() {
             if later(delivery) > delivery {
                 self.records.insert(offsets, later(delivery));
+                has_changed = true;
             }
         }
         self.skip_to(self.start);
+        has_changed
     }
 
-    /// Moves the start offset to the first unfinished record from `offset` on. It never goes back.
+    /// Forgets everything from `end` on: the log has lost those records, and others get their offsets.
+    pub fn truncate(&mut self, end: i64) {
+        if end < self.end() {
+            self.records.remove(end..i64::MAX);
+            self.start = self.start.min(end.max(0));
+        }
+    }
+
+    /// Moves the start offset to the first unfinished record from `offset` on, unless it is further already.
     pub fn skip_to(&mut self, offset: i64) {
         self.start = self.start.max(offset);
         while let Some((offsets, _)) =
@@ -109,12 +129,11 @@ impl Progress {
     pub fn merge(&mut self, start: i64, batches: &[StateBatch]) {
         self.skip_to(start);
         for batch in batches {
-            let outcome = match batch.state {
-                2 => Outcome::Acknowledged,
-                4 => Outcome::Archived,
-                _ => Outcome::Unfinished,
+            let delivery = match batch.state {
+                2 | 4 => Delivery::FINISHED,
+                3 => Delivery { outcome: Outcome::Archiving, count: batch.deliveries },
+                _ => Delivery { outcome: Outcome::Unfinished, count: batch.deliveries },
             };
-            let delivery = Delivery { outcome, count: batch.deliveries };
             self.advance(batch.first_offset..batch.last_offset.saturating_add(1), |_| delivery);
         }
     }

@@ -11,8 +11,8 @@ use crate::protocol::error::ErrorCode;
 use crate::protocol::marker::EndMarker;
 use crate::protocol::share_group::PartitionOutcome;
 use crate::protocol::share_state::{
-    DeleteState, InitializeState, LoadedState, NO_START, Question, ReadState, StateSummary, SummarizeState,
-    WriteState,
+    DeleteState, InitializeState, LoadedState, NO_START, NOT_CHECKED, Question, ReadState, StateSummary,
+    SummarizeState, WriteState,
 };
 use crate::types::{Millis, Producer, ProducerId};
 
@@ -178,9 +178,18 @@ impl ShareShard {
         key: &ShareKey,
         asked: &ReadState,
     ) -> Result<LoadedState, ErrorCode> {
-        let state = self.state_for(key, asked.leader_epoch)?;
-        if state.leader_epoch < asked.leader_epoch {
+        let state = self.states.get_mut(key).ok_or(ErrorCode::InvalidRequest)?;
+        // A leader that has checked the stored epoch may have a lower one: epochs can go back with a restore of etcd.
+        let is_fenced = match asked.checked_epoch {
+            NOT_CHECKED => asked.leader_epoch < state.leader_epoch,
+            checked => checked != state.leader_epoch,
+        };
+        if is_fenced {
+            return Err(ErrorCode::FencedLeaderEpoch);
+        }
+        if state.leader_epoch != asked.leader_epoch || asked.valid_end < state.progress.end() {
             state.leader_epoch = asked.leader_epoch;
+            state.progress.truncate(asked.valid_end);
             state.write(context, key);
         }
         Ok(LoadedState {
@@ -198,7 +207,10 @@ impl ShareShard {
         key: &ShareKey,
         asked: &WriteState,
     ) -> Result<(), ErrorCode> {
-        let state = self.state_for(key, asked.leader_epoch)?;
+        let state = self.states.get_mut(key).ok_or(ErrorCode::InvalidRequest)?;
+        if asked.leader_epoch < state.leader_epoch {
+            return Err(ErrorCode::FencedLeaderEpoch);
+        }
         // A group that was deleted and created again may use a state epoch twice. But then this leader has not loaded the state.
         if (state.state_epoch, state.leader_epoch) != (asked.state_epoch, asked.leader_epoch) {
             return Err(ErrorCode::FencedStateEpoch);
@@ -206,12 +218,6 @@ impl ShareShard {
         state.progress.merge(asked.start_offset, &asked.batches);
         state.write(context, key);
         Ok(())
-    }
-
-    /// The state, for a leader that no later one has fenced.
-    fn state_for(&mut self, key: &ShareKey, leader_epoch: i32) -> Result<&mut State, ErrorCode> {
-        let state = self.states.get_mut(key).ok_or(ErrorCode::InvalidRequest)?;
-        if leader_epoch < state.leader_epoch { Err(ErrorCode::FencedLeaderEpoch) } else { Ok(state) }
     }
 
     fn summary(&self, key: &ShareKey) -> StateSummary {

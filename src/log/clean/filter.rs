@@ -4,7 +4,6 @@
 
 use std::collections::HashMap;
 
-use crate::log::validate::DECOMPRESSED_BYTES_MAX;
 use crate::protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::protocol::compression::{self, Codec, Decompressed};
 use crate::protocol::marker::Marker;
@@ -58,7 +57,8 @@ pub fn plain<'a>(header: &BatchHeader, bytes: &'a [u8]) -> Result<Decompressed<'
     let body = bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
     // An emptied batch has no compressed data.
     let codec = if header.record_count == 0 { Codec::None } else { codec };
-    compression::decompress(codec, body, DECOMPRESSED_BYTES_MAX).map_err(|error| error.to_string())
+    compression::decompress(codec, body, compression::DECOMPRESSED_BYTES_MAX)
+        .map_err(|error| error.to_string())
 }
 
 /// Reads the marker of a control batch; `None` if its record was removed.

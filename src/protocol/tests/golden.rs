@@ -1,11 +1,14 @@
-//! Frames and batches written by Apache Kafka 4.3.1's own serialisers (`tests/fixtures/golden/kafka-4.3.1/Golden.java`).
+//! Frames and batches written by Apache Kafka's own serialisers (`tests/fixtures/golden/kafka-4.3.1/Golden.java`).
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
+use crate::protocol::api_versions::ApiVersions;
 use crate::protocol::apis::{APIS, api};
 use crate::protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, verify_crc};
-use crate::protocol::classic_group::{DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup};
+use crate::protocol::classic_group::{
+    DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup,
+};
 use crate::protocol::compression::{Codec, decompress};
 use crate::protocol::consumer_group::{ConsumerGroupDescribe, ConsumerGroupHeartbeat};
 use crate::protocol::guard::{self, DecodeError};
@@ -18,7 +21,10 @@ use crate::protocol::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, TxnOffsetCommit, WriteTxnMarkers,
 };
 
-const REQUESTS: &str = include_str!("../../../tests/fixtures/golden/kafka-4.3.1/requests.txt");
+const REQUESTS: &str = concat!(
+    include_str!("../../../tests/fixtures/golden/kafka-4.3.1/requests.txt"),
+    include_str!("../../../tests/fixtures/golden/kafka-4.4.0/requests.txt"),
+);
 const BATCHES: &str = include_str!("../../../tests/fixtures/golden/kafka-4.3.1/batches.txt");
 
 fn lines(text: &str) -> impl Iterator<Item = Vec<&str>> {
@@ -86,12 +92,14 @@ fn declared_requests_are_encoded_as_by_kafka() {
             13 => same::<LeaveGroup>(header.api_version, &body),
             14 => same::<SyncGroup>(header.api_version, &body),
             15 => same::<DescribeGroups>(header.api_version, &body),
+            18 => same::<ApiVersions>(header.api_version, &body),
             24 => equal::<AddPartitionsToTxn>(header.api_version, &body),
             25 => same::<AddOffsetsToTxn>(header.api_version, &body),
             26 => same::<EndTxn>(header.api_version, &body),
             27 => equal::<WriteTxnMarkers>(header.api_version, &body),
             28 => same::<TxnOffsetCommit>(header.api_version, &body),
             35 => same::<DescribeLogDirsRequest>(header.api_version, &body),
+            42 => same::<DeleteGroups>(header.api_version, &body),
             47 => same::<OffsetDelete>(header.api_version, &body),
             65 => same::<DescribeTransactions>(header.api_version, &body),
             68 => equal::<ConsumerGroupHeartbeat>(header.api_version, &body),

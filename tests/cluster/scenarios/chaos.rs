@@ -16,14 +16,15 @@ use harness::{Cluster, Random, disk, scenario};
 
 use super::{cluster, name_servers};
 use crate::cluster::bank::{self, Bank};
+use crate::cluster::queues::{self, Queues};
 
 /// Small segments, so that they are sealed soon, and a frequent scrub that finds damage in segments that clients no longer read.
-const SETTINGS: [&str; 2] = ["log.segment.bytes=1048576", "log.scrub.interval.ms=1000"];
+const SETTINGS: [&str; 3] = ["log.segment.bytes=1048576", "log.scrub.interval.ms=1000", queues::SETTING];
 
 /// 1,000,000 records in a few minutes, without faults.
 const TRANSACTIONS: bank::Work = bank::Work { producers: 6, per_second: 1000 };
 
-/// The records of the short run. A run with more is at full pace all the time.
+/// The records of the short run. A run with more is at full pace all the time, and has share groups.
 const FEW_RECORDS: u64 = 5_000;
 
 /// The amounts of a run.
@@ -128,8 +129,9 @@ async fn run(options: Options, dose: Dose) {
     let Some(mut cluster) = cluster(options).await else { return };
     let sending = Sending { records: 20, pause: Duration::from_millis(20), ..Sending::default() };
     let work = if dose.records > FEW_RECORDS { Work::at_full_pace() } else { Work::default() };
-    let load = Load::start(&cluster, Work { sending, ..work }).await;
+    let mut load = Load::start(&cluster, Work { sending, ..work }).await;
     let bank = if dose.bank > 0 { Bank::start(&cluster, TRANSACTIONS).await } else { None };
+    let queues = if dose.records > FEW_RECORDS { Queues::start(&cluster).await } else { None };
     let health = HealthCheck::start(&load, &cluster.bootstraps());
     let begun = Instant::now();
     let mut random = Random::new(dose.seed);
@@ -162,6 +164,9 @@ async fn run(options: Options, dose: Dose) {
     drop(health);
     if let Some(bank) = bank {
         bank.finish(&mut cluster).await;
+    }
+    if let Some(queues) = queues {
+        queues.finish(&cluster, &mut load).await;
     }
     let report = load.finish(&mut cluster).await;
     println!(

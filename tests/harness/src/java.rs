@@ -10,6 +10,8 @@ use crate::{Broker, Process, directory, peers, process, repository};
 pub enum Java {
     /// `java.sh`: the client and Kafka Streams.
     Client,
+    /// `java.sh`: the client of Kafka 4.4, for which there is no Kafka Streams yet.
+    NewestClient,
     /// `kafka.sh`: Apache Kafka's broker, its tools and Kafka Connect.
     Kafka,
 }
@@ -18,6 +20,7 @@ impl Java {
     fn folder(self) -> PathBuf {
         peers().join(match self {
             Self::Client => "java",
+            Self::NewestClient => "java-4.4",
             Self::Kafka => "kafka",
         })
     }

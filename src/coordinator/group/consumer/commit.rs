@@ -49,7 +49,7 @@ impl ConsumerGroup {
 
     /// Whether a commit in a transaction is allowed, with all its partitions. Producers of old versions do not send the member.
     ///
-    /// Errors: UNKNOWN_MEMBER_ID; ILLEGAL_GENERATION for a wrong epoch, which TxnOffsetCommit has no other code for.
+    /// Errors: UNKNOWN_MEMBER_ID; for a wrong epoch as [`ConsumerGroup::check_commit`], or ILLEGAL_GENERATION in versions without that.
     pub fn check_commit_in_transaction(&self, request: &OffsetCommit) -> Result<(), ErrorCode> {
         let is_anonymous =
             request.generation == -1 && request.member.is_empty() && request.instance.is_none();
@@ -62,7 +62,7 @@ impl ConsumerGroup {
             partitions.all(|one| self.check_partition(request, topic.id, one.index) == ErrorCode::None)
         };
         if request.generation > member.current.epoch || !request.topics.iter().all(may_commit) {
-            return Err(ErrorCode::IllegalGeneration);
+            return Err(if request.knows_stale_epoch { stale(member) } else { ErrorCode::IllegalGeneration });
         }
         Ok(())
     }

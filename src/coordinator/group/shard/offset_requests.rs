@@ -63,6 +63,7 @@ impl GroupShard {
             Some(Group::Consumer(group)) => group.check_commit_in_transaction(request),
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             None if request.generation < 0 => Ok(()),
+            None if request.knows_stale_epoch => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
         }
     }

@@ -11,6 +11,7 @@ use crate::coordinator::group::command::{
 };
 use crate::coordinator::group::records::{ShareRecord, ShareStatesValue};
 use crate::coordinator::group::turn::{Context, Ticket};
+use crate::metadata::image::TopicImage;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::share_state::NO_START;
 use crate::types::TopicId;
@@ -44,6 +45,18 @@ impl States {
     fn is_initialized(&self, (topic, index): (TopicId, i32)) -> bool {
         self.initialized.get(&topic).is_some_and(|indexes| indexes.contains(&index))
     }
+
+    /// The partitions from this one on were added to the topic since the group has state in it.
+    fn first_added(&self, topic: TopicId) -> i32 {
+        self.initialized.get(&topic).and_then(BTreeSet::last).map_or(i32::MAX, |last| last.saturating_add(1))
+    }
+
+    /// The partitions of a topic that are not initialized, with their start offsets. All records of an added partition are new to the group.
+    fn missing(&self, topic: &TopicImage) -> impl Iterator<Item = ((TopicId, i32), i64)> {
+        let (all, first_added) = ((0..).take(topic.partitions.len()), self.first_added(topic.id));
+        let missing = all.map(|index| (topic.id, index)).filter(|partition| !self.is_initialized(*partition));
+        missing.map(move |partition| (partition, if partition.1 < first_added { NO_START } else { 0 }))
+    }
 }
 
 impl From<ShareStatesValue> for States {
@@ -69,6 +82,10 @@ impl ShareGroup {
         offsets: StartOffsets,
     ) -> Result<(), ErrorCode> {
         self.check_idle()?;
+        // The other partitions of these topics would later be taken for added ones.
+        let topics: BTreeSet<TopicId> = offsets.keys().map(|(topic, _)| *topic).collect();
+        let topics = topics.into_iter().filter_map(|id| context.image.topic_by_id(id));
+        let offsets = topics.flat_map(|topic| self.states.missing(topic)).chain(offsets).collect();
         self.initialize(context, offsets, Some((ticket, Purpose::AlterOffsets)));
         Ok(())
     }
@@ -95,6 +112,7 @@ impl ShareGroup {
         self.knows_topics = false;
         if done.is_ok() {
             self.settle(context, &change);
+            self.initialize_added_partitions(context);
         }
         let Some((ticket, purpose)) = waiting else { return false };
         let is_deleted = done.is_ok() && matches!(purpose, Purpose::DeleteGroup);
@@ -129,10 +147,22 @@ impl ShareGroup {
     /// Initializes the partitions of these topics that are not, unless a task is running.
     pub(super) fn initialize_topics(&mut self, context: &mut Context<'_>, names: &BTreeSet<Name>) {
         let topics = names.iter().filter_map(|name| context.image.topic(name));
-        let partitions =
-            topics.flat_map(|topic| (0..).take(topic.partitions.len()).map(|index| (topic.id, index)));
-        let missing = partitions.filter(|partition| !self.states.is_initialized(*partition));
-        let offsets: StartOffsets = missing.map(|partition| (partition, NO_START)).collect();
+        let offsets = topics.flat_map(|topic| self.states.missing(topic)).collect();
+        self.initialize_if_idle(context, offsets);
+    }
+
+    /// Initializes the partitions that were added to the group's topics. It does not wait for a member: the lag must count their records.
+    pub fn initialize_added_partitions(&mut self, context: &mut Context<'_>) {
+        let image = context.image;
+        let topics = self.states.initialized.keys().filter_map(|id| image.topic_by_id(*id));
+        let grown = topics.filter(|topic| topic.partition(self.states.first_added(topic.id)).is_some());
+        let offsets = grown.flat_map(|topic| self.states.missing(topic)).collect();
+        if image.has_share_groups() {
+            self.initialize_if_idle(context, offsets);
+        }
+    }
+
+    fn initialize_if_idle(&mut self, context: &mut Context<'_>, offsets: StartOffsets) {
         if !offsets.is_empty() && self.running.is_none() {
             self.initialize(context, offsets, None);
         }

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use super::{SharePartition, Step};
-use crate::coordinator::share::progress::Outcome;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::share_fetch::AcknowledgementBatch;
 
@@ -12,9 +11,12 @@ pub type Refused = (ErrorCode, &'static str);
 
 /// What a member says about a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
-    /// Its delivery ends.
-    Ends(Outcome),
+pub enum Verdict {
+    /// Compaction has removed it from its batch.
+    Gap,
+    Accept,
+    Release,
+    Reject,
     /// The member needs more time.
     Renew,
 }
@@ -42,9 +44,10 @@ impl Acknowledgements {
             next = batch.first_offset;
             for same in batch.types.chunk_by(i8::eq) {
                 let verdict = match same.first() {
-                    Some(0 | 3) => Verdict::Ends(Outcome::Archived),
-                    Some(1) => Verdict::Ends(Outcome::Acknowledged),
-                    Some(2) => Verdict::Ends(Outcome::Unfinished),
+                    Some(0) => Verdict::Gap,
+                    Some(1) => Verdict::Accept,
+                    Some(2) => Verdict::Release,
+                    Some(3) => Verdict::Reject,
                     Some(4) if renews => Verdict::Renew,
                     _ => return Err(invalid("this request cannot have this type of acknowledgement")),
                 };
@@ -56,10 +59,10 @@ impl Acknowledgements {
         Ok(Self(all))
     }
 
-    /// The number of records whose delivery ends with `outcome`.
-    pub fn count(&self, outcome: Outcome) -> i64 {
-        let ended = self.0.iter().filter(|(_, verdict)| *verdict == Verdict::Ends(outcome));
-        ended.map(|(offsets, _)| offsets.end - offsets.start).sum()
+    /// The number of records with this verdict.
+    pub fn count(&self, verdict: Verdict) -> i64 {
+        let with_it = self.0.iter().filter(|(_, of_these)| *of_these == verdict);
+        with_it.map(|(offsets, _)| offsets.end - offsets.start).sum()
     }
 }
 
@@ -71,10 +74,7 @@ impl SharePartition {
         let open = open.map(|(offsets, verdict)| (offsets.start.max(start)..offsets.end, *verdict));
         open.clone().try_for_each(|(offsets, verdict)| self.check(step, &offsets, verdict))?;
         for (offsets, verdict) in open {
-            match verdict {
-                Verdict::Ends(outcome) => self.end_delivery(offsets, outcome, &step.rules),
-                Verdict::Renew => self.locks.insert(offsets, step.lock()),
-            }
+            self.apply(step, offsets, verdict);
         }
         // The start offset that makes them succeed may not be stored yet.
         if acknowledgements.0.first().is_some_and(|(offsets, _)| offsets.start < start) {

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use rangemap::RangeMap;
+
 use super::{SharePartition, Step};
 use crate::coordinator::share::progress::{Delivery, Outcome};
 use crate::protocol::share_fetch::AcquiredRecords;
@@ -25,6 +27,10 @@ pub struct Acquisition {
     completes_batches: bool,
     /// An [`AcquiredRecords`] with this many records does not grow any more.
     batch_size: i64,
+    /// The fetch has records of other partitions.
+    follows_others: bool,
+    /// It has finished offsets that have nothing to deliver.
+    has_archived: bool,
     pub acquired: Vec<AcquiredRecords>,
 }
 
@@ -33,7 +39,28 @@ impl Acquisition {
     pub const ANY_RECORD: Self = Self::new(1, false, 1);
 
     pub const fn new(wanted: i64, completes_batches: bool, batch_size: i64) -> Self {
-        Self { next: 0, wanted, completes_batches, batch_size, acquired: Vec::new() }
+        let (follows_others, has_archived) = (false, false);
+        Self {
+            next: 0,
+            wanted,
+            completes_batches,
+            batch_size,
+            follows_others,
+            has_archived,
+            acquired: Vec::new(),
+        }
+    }
+
+    /// What is left for the next partition of the same fetch.
+    pub const fn of_next_partition(&self) -> Self {
+        let mut next = Self::new(self.wanted, self.completes_batches, self.batch_size);
+        next.follows_others = self.has_records();
+        next
+    }
+
+    /// Whether the fetch has records, of any partition.
+    const fn has_records(&self) -> bool {
+        self.follows_others || !self.acquired.is_empty()
     }
 
     /// Whether it has reached one of its limits.
@@ -78,7 +105,7 @@ impl SharePartition {
         batch: &LogBatch,
     ) -> bool {
         let nothing_until = if batch.is_deliverable { batch.offsets.start } else { batch.offsets.end };
-        self.archive(from..nothing_until);
+        acquisition.has_archived |= self.archive(from..nothing_until);
         let offsets = acquisition.next.max(nothing_until)..batch.offsets.end;
         acquisition.next = acquisition.next.max(batch.offsets.end);
         let (wanted, limit) = (acquisition.wanted, self.limit(step));
@@ -87,7 +114,7 @@ impl SharePartition {
             let room = acquisition.wanted.min(limit - offsets.start);
             let suspects = suspects_at_once(step, delivery, batch);
             let most = match suspects {
-                Some(_) if !acquisition.acquired.is_empty() => 0,
+                Some(_) if acquisition.has_records() => 0,
                 _ if acquisition.completes_batches && wanted > 0 && (has_acquired || room > 0) => i64::MAX,
                 _ => room,
             };
@@ -106,34 +133,72 @@ impl SharePartition {
         has_acquired
     }
 
+    /// Ends an acquisition. The offsets that it has skipped are stored with the acknowledgement of its records, or now if it has none.
+    pub const fn end_acquisition(&mut self, acquisition: &Acquisition) {
+        if acquisition.has_archived && acquisition.acquired.is_empty() {
+            self.version += 1;
+        }
+    }
+
     /// No record from this offset on may be the first that is acquired of a batch. Those that were delivered before are below it, also if
     /// the rules have changed since.
+    ///
+    /// Records that wait for their pause or for the dead-letter topic do not hold the others back, unless they are too many.
     fn limit(&self, step: &Step) -> i64 {
-        self.progress.start().saturating_add(step.rules.locks_max).max(self.end())
+        let (start, most) = (self.progress.start(), step.rules.locks_max);
+        let oldest = self.in_delivery(start..i64::MAX).next().map_or(start, |(offsets, _)| offsets.start);
+        let oldest = if oldest > start && self.waiting() >= most { start } else { oldest };
+        oldest.saturating_add(most).max(self.end())
+    }
+
+    /// The number of records that are paused or archiving.
+    fn waiting(&self) -> i64 {
+        let known = 0..self.progress.end();
+        let in_delivery = self.in_delivery(known.clone()).map(|(offsets, _)| offsets.end - offsets.start);
+        self.progress.unfinished(known) - in_delivery.sum::<i64>()
+    }
+
+    /// The records among `offsets` that are available or acquired, in order.
+    fn in_delivery(&self, offsets: Range<i64>) -> impl Iterator<Item = (Range<i64>, Delivery)> + '_ {
+        let states = self.progress.states(offsets);
+        without(states.filter(|(_, delivery)| delivery.outcome == Outcome::Unfinished), &self.pauses)
     }
 
     /// The available records among `offsets`, in order.
     fn available(&self, offsets: Range<i64>) -> impl Iterator<Item = (Range<i64>, Delivery)> + '_ {
-        let unfinished = self.progress.states(offsets).filter(|(_, delivery)| !delivery.is_finished());
-        unfinished.flat_map(|(offsets, delivery)| {
-            self.locks.gaps(&offsets).map(|free| (free, delivery)).collect::<Vec<_>>()
-        })
+        without(self.in_delivery(offsets), &self.locks)
     }
 
-    /// Finishes the available ones among offsets that have nothing to deliver.
-    fn archive(&mut self, offsets: Range<i64>) {
-        for (offsets, delivery) in self.available(offsets).collect::<Vec<_>>() {
-            self.progress.advance(offsets, |_| Delivery { outcome: Outcome::Archived, ..delivery });
-            self.version += 1;
+    /// Finishes the available ones among offsets that have nothing to deliver. Returns whether there were any.
+    fn archive(&mut self, offsets: Range<i64>) -> bool {
+        let available: Vec<_> = self.available(offsets).collect();
+        for (offsets, _) in &available {
+            self.progress.advance(offsets.clone(), |_| Delivery::FINISHED);
         }
+        !available.is_empty()
     }
+}
+
+/// The parts of `states` that `taken` does not cover.
+fn without<T>(
+    states: impl Iterator<Item = (Range<i64>, Delivery)>,
+    taken: &RangeMap<i64, T>,
+) -> impl Iterator<Item = (Range<i64>, Delivery)>
+where
+    T: Eq + Clone,
+{
+    states
+        .flat_map(|(offsets, delivery)| taken.gaps(&offsets).map(|free| (free, delivery)).collect::<Vec<_>>())
 }
 
 /// For records of which half of the deliveries have failed: how many are delivered at once, and without others. One of them may make its
 /// consumers fail, and must not take the rest with it. As in Kafka, the number halves with each delivery, and is 1 for the last.
 fn suspects_at_once(step: &Step, delivery: Delivery, batch: &LogBatch) -> Option<i64> {
     let deliveries_max = step.rules.deliveries_max;
+    if delivery.count > 0 && delivery.count >= deliveries_max - 1 {
+        return Some(1);
+    }
     let halvings = u32::try_from(delivery.count - ((deliveries_max + 1) / 2).max(2)).ok()? + 1;
     let part = (batch.offsets.end - batch.offsets.start).checked_shr(halvings).unwrap_or(0);
-    Some(if delivery.count >= deliveries_max - 1 { 1 } else { part.max(1) })
+    Some(part.max(1))
 }

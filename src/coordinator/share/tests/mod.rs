@@ -19,7 +19,9 @@ use crate::coordinator::runtime::{Ask, LogRecord, Now, Ticket, Turn};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::share_fetch::{AcknowledgementBatch, AcquiredRecords};
-use crate::protocol::share_state::{DeleteState, InitializeState, ReadState, StateBatch, WriteState};
+use crate::protocol::share_state::{
+    DeleteState, InitializeState, NOT_CHECKED, ReadState, StateBatch, SummarizeState, WriteState,
+};
 use crate::types::{Millis, TopicId, TopicName};
 
 const ACCEPT: i8 = 1;
@@ -52,6 +54,7 @@ fn fetch(
             from = batch.offsets.end;
         }
     }
+    core.end_acquisition(&acquisition);
     acquisition.acquired
 }
 
@@ -121,7 +124,13 @@ impl Store {
     }
 
     fn load(&mut self, leader_epoch: i32) -> Progress {
-        let state = self.ask(ReadState { index: 0, leader_epoch });
+        self.load_up_to(leader_epoch, i64::MAX)
+    }
+
+    /// For a leader whose log has the delivered records below `valid_end`.
+    fn load_up_to(&mut self, leader_epoch: i32, valid_end: i64) -> Progress {
+        let checked_epoch = self.ask(SummarizeState { index: 0, leader_epoch: 0 }).leader_epoch;
+        let state = self.ask(ReadState { index: 0, leader_epoch, checked_epoch, valid_end });
         assert_eq!(state.error, ErrorCode::None);
         Progress::of(state.start_offset, &state.batches)
     }
@@ -181,6 +190,84 @@ fn renewed_lock_lasts_from_its_renewal() {
     assert_eq!((core.version(), core.next_expiry_ms()), (0, Some(30_000)));
     assert_eq!(fetch_all(&mut core, &step(2, 59_998), &log), [(1..2, 2)]);
     assert_eq!(fetch_all(&mut core, &step(2, 59_999), &log), [(0..1, 2)]);
+}
+
+#[test]
+fn finished_records_are_one_range_and_markers_are_stored_with_the_next_acknowledgement() {
+    let log: Vec<_> =
+        (0..12).map(|at| LogBatch { offsets: at..at + 1, is_deliverable: at % 2 == 0 }).collect();
+    let (mut core, step) = (SharePartition::new(Progress::at(0)), step(1, 0));
+    fetch(&mut core, &step, &log, Acquisition::ANY_RECORD);
+    for (number, kind) in (1..).zip([ACCEPT, REJECT, ACCEPT, REJECT, ACCEPT]) {
+        let first = fetch(&mut core, &step, &log, Acquisition::ANY_RECORD)[0].first_offset;
+        acknowledge(&mut core, &step, first..first + 1, &[kind]);
+        assert_eq!((core.version(), core.progress().batches().len()), (number, 1));
+    }
+    assert_eq!((fetch_all(&mut core, &step, &log), core.version()), (vec![], 6), "the last marker is stored");
+    assert_eq!(core.take_given_up(), [4..5, 8..9]);
+}
+
+#[test]
+fn last_delivery_is_alone_also_with_a_limit_of_two() {
+    let step = Step { rules: DeliveryRules { deliveries_max: 2, ..rules() }, ..step(1, 0) };
+    let (mut core, log) = (SharePartition::new(Progress::at(0)), [records(0..4)]);
+    fetch_all(&mut core, &step, &log);
+    core.release_all(&step);
+    assert_eq!(fetch_all(&mut core, &step, &log), [(0..1, 2)]);
+}
+
+#[test]
+fn pause_doubles_up_to_its_bound_and_other_records_go_on_beyond_the_limit_of_locks() {
+    let rules = DeliveryRules { backoff_ms: 100, backoff_max_ms: 300, locks_max: 2, ..rules() };
+    let at = |now_ms| Step { rules, ..step(1, now_ms) };
+    let mut core = SharePartition::new(Progress::at(0));
+    let log: Vec<_> = (0..9).map(|offset| records(offset..offset + 1)).collect();
+    assert_eq!(fetch(&mut core, &at(0), &log, Acquisition::ANY_RECORD).len(), 1);
+    acknowledge(&mut core, &at(0), 0..1, &[RELEASE]);
+    for first in [1, 3, 5, 7] {
+        assert_eq!(fetch_all(&mut core, &at(0), &log), [(first..first + 2, 1)]);
+        acknowledge(&mut core, &at(0), first..first + 2, &[ACCEPT]);
+    }
+    for (deliveries, now_ms) in (2..).zip([100, 300, 600, 900]) {
+        assert_eq!(
+            (core.next_expiry_ms(), fetch_all(&mut core, &at(now_ms - 1), &log)),
+            (Some(now_ms), vec![])
+        );
+        assert_eq!(fetch_all(&mut core, &at(now_ms), &log), [(0..1, deliveries)]);
+        acknowledge(&mut core, &at(now_ms), 0..1, &[RELEASE]);
+    }
+    assert_eq!(core.progress(), &Progress::at(9));
+}
+
+#[test]
+fn records_wait_for_the_dead_letter_topic_up_to_the_limit_of_locks_also_if_the_log_loses_them() {
+    let step =
+        Step { rules: DeliveryRules { has_dead_letter_topic: true, locks_max: 2, ..rules() }, ..step(1, 0) };
+    let mut core = SharePartition::new(Progress::at(0));
+    let log: Vec<_> = (0..9).map(|offset| records(offset..offset + 1)).collect();
+    for (first, kinds) in [(0, [REJECT, ACCEPT]), (2, [ACCEPT, ACCEPT]), (4, [ACCEPT, REJECT])] {
+        assert_eq!(fetch_all(&mut core, &step, &log), [(first..first + 2, 1)]);
+        acknowledge(&mut core, &step, first..first + 2, &kinds);
+    }
+    assert_eq!(fetch_all(&mut core, &step, &log), []);
+    core.skip_to(7);
+    let letters: Vec<_> = core.dead_letters(&step.rules).collect();
+    assert_eq!(letters.iter().map(|letter| letter.offset).collect::<Vec<_>>(), [0, 5]);
+    core.finish_dead_letters(&letters, true);
+    assert_eq!((fetch_all(&mut core, &step, &log), core.take_given_up()), (vec![(7..9, 1)], vec![]));
+}
+
+#[test]
+fn leader_that_has_checked_the_stored_epoch_may_have_a_lower_one_and_others_may_not() {
+    let mut store = Store::initialized();
+    store.load(9);
+    store.write(9, &Progress::at(50));
+    for checked_epoch in [NOT_CHECKED, 8] {
+        let read = ReadState { index: 0, leader_epoch: 4, checked_epoch, valid_end: 0 };
+        assert_eq!(store.ask(read).error, ErrorCode::FencedLeaderEpoch);
+    }
+    assert_eq!(store.load_up_to(4, 20), Progress::at(20));
+    assert_eq!(store.write(4, &Progress::at(21)), ErrorCode::None);
 }
 
 #[test]

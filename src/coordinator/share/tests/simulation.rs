@@ -1,5 +1,6 @@
 //! Members, leaders and the coordinator of one share partition, in a random order of events: locks expire, sessions end, leaders and
-//! coordinators change, and writes and their answers are delayed, repeated or lost. Checks rule G4.
+//! coordinators change, and writes and their answers are delayed, repeated or lost. Logs shrink, and writes of dead
+//! letters fail. Checks rule G4, and that every record is delivered in the end.
 //!
 //! `PROPTEST_CASES=5000 cargo test --lib share::tests::simulation` runs more of them.
 
@@ -51,6 +52,17 @@ enum Event {
         by_another: bool,
     },
     ChangeCoordinator,
+    /// The next leader lacks the last batches, and has this many other records when it loads the share partition.
+    Shrink {
+        batches: usize,
+        records: i64,
+    },
+    /// The dead-letter topic gets the first letters of a leader, which may not learn of it.
+    WriteLetters {
+        count: usize,
+        at_previous: bool,
+        is_answered: bool,
+    },
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -73,6 +85,9 @@ fn event() -> impl Strategy<Value = Event> {
         1 => (0..9_usize).prop_map(|which| Event::LoseWrite { which }),
         2 => any::<bool>().prop_map(|by_another| Event::Load { by_another }),
         1 => Just(Event::ChangeCoordinator),
+        1 => (1..4_usize, 0..30_i64).prop_map(|(batches, records)| Event::Shrink { batches, records }),
+        2 => (1..9_usize, weighted(0.2), weighted(0.7))
+            .prop_map(|(count, at_previous, is_answered)| Event::WriteLetters { count, at_previous, is_answered }),
     ]
 }
 
@@ -107,16 +122,17 @@ struct World {
     received: BTreeMap<u64, Vec<Range<i64>>>,
     /// The highest delivery count of each record.
     delivered: BTreeMap<i64, i16>,
-    /// Records that a member has asked to finish.
+    /// Records that a member has asked to finish. A rejection counts only without a dead-letter topic.
     judged: BTreeSet<i64>,
-    /// Those for which the leader has answered without an error.
+    /// Records whose acceptance or rejection the leader has answered without an error.
     confirmed: BTreeSet<i64>,
+    dead_letters: BTreeSet<i64>,
 }
 
 impl World {
-    fn new(deliveries_max: i16, locks_max: i64) -> Self {
+    fn new(rules: DeliveryRules) -> Self {
         let mut world = Self {
-            rules: DeliveryRules { deliveries_max, locks_max, ..rules() },
+            rules,
             now_ms: 0,
             log: Vec::new(),
             store: Store::initialized(),
@@ -126,8 +142,9 @@ impl World {
             delivered: BTreeMap::new(),
             judged: BTreeSet::new(),
             confirmed: BTreeSet::new(),
+            dead_letters: BTreeSet::new(),
         };
-        world.load(true);
+        world.load(true, 0);
         world
     }
 
@@ -175,19 +192,48 @@ impl World {
             Event::LoseWrite { which } => {
                 drop(which.checked_rem(self.writes.len()).map(|which| self.writes.remove(which)))
             }
-            Event::Load { by_another } => self.load(by_another),
+            Event::Load { by_another } => self.load(by_another, self.end()),
             Event::ChangeCoordinator => self.store.reload(),
+            Event::Shrink { batches, records } => self.shrink(batches, records),
+            Event::WriteLetters { count, at_previous, is_answered } => {
+                self.write_letters(self.current().saturating_sub(at_previous.into()), count, is_answered);
+            }
         }
     }
 
-    fn load(&mut self, by_another: bool) {
+    fn shrink(&mut self, batches: usize, others: i64) {
+        self.log.truncate(self.log.len().saturating_sub(batches));
+        let end = self.end();
+        // What is known about these offsets is about other records from now on.
+        for known in [&mut self.judged, &mut self.confirmed, &mut self.dead_letters] {
+            known.retain(|offset| *offset < end);
+        }
+        self.delivered.retain(|offset, _| *offset < end);
+        self.received.values_mut().for_each(|received| received.retain(|offsets| offsets.end <= end));
+        self.leaders.iter_mut().for_each(|leader| leader.is_dropped = true);
+        self.log.extend((others > 0).then(|| records(end..end + others)));
+        self.load(true, end);
+    }
+
+    fn write_letters(&mut self, at: usize, count: usize, is_answered: bool) {
+        if self.leaders[at].is_dropped {
+            return;
+        }
+        let letters: Vec<_> = self.leaders[at].core.dead_letters(&self.rules).take(count).collect();
+        self.dead_letters.extend(letters.iter().map(|letter| letter.offset));
+        if is_answered {
+            self.step(at, 0, |core, _| core.finish_dead_letters(&letters, true));
+        }
+    }
+
+    fn load(&mut self, by_another: bool, valid_end: i64) {
         let epoch = self.leaders.last().map_or(0, |leader| leader.epoch) + i32::from(by_another);
         // A leader that is replaced does not know it.
         self.leaders
             .iter_mut()
             .filter(|leader| leader.epoch == epoch)
             .for_each(|leader| leader.is_dropped = true);
-        let core = SharePartition::new(self.store.load(epoch));
+        let core = SharePartition::new(self.store.load_up_to(epoch, valid_end));
         self.leaders.push(Leader {
             epoch,
             core,
@@ -259,8 +305,10 @@ impl World {
                 ACCEPT | REJECT => finished.push(offset),
                 _ => {}
             }
+            if kind == ACCEPT || (kind == REJECT && !self.rules.has_dead_letter_topic) {
+                self.judged.insert(offset);
+            }
         }
-        self.judged.extend(&finished);
         if leader.core.version() == version {
             self.confirmed.extend(finished);
         } else {
@@ -283,7 +331,7 @@ impl World {
     fn finish(&mut self) {
         self.log.push(records(self.end()..self.end() + 1));
         self.received.clear();
-        self.load(true);
+        self.load(true, self.end());
         let current = self.current();
         while self.leaders[current].core.progress().start() < self.end() {
             let before = self.leaders[current].core.progress().clone();
@@ -291,13 +339,16 @@ impl World {
             for offsets in self.received.remove(&0).unwrap_or_default() {
                 self.acknowledge(current, 0, offsets, &[ACCEPT]);
             }
+            self.write_letters(current, usize::MAX, true);
             assert_ne!(self.leaders[current].core.progress(), &before, "the group is stuck");
         }
         for offset in
             self.log.iter().filter(|batch| batch.is_deliverable).flat_map(|batch| batch.offsets.clone())
         {
-            let has_reached_limit = self.delivered.get(&offset) == Some(&self.rules.deliveries_max);
-            assert!(self.judged.contains(&offset) || has_reached_limit, "{offset} is lost");
+            let deliveries = *self.delivered.get(&offset).unwrap_or_else(|| panic!("{offset} was skipped"));
+            let is_given_up = deliveries == self.rules.deliveries_max && !self.rules.has_dead_letter_topic;
+            let has_ended = self.judged.contains(&offset) || self.dead_letters.contains(&offset);
+            assert!(has_ended || is_given_up, "{offset} is lost");
         }
         for write in std::mem::take(&mut self.writes).iter().rev() {
             self.arrive(write, true);
@@ -314,9 +365,11 @@ proptest! {
     fn accepted_records_are_never_delivered_again_and_all_others_are(
         deliveries_max in 2..7_i16,
         locks_max in 1..40_i64,
+        backoff_ms in prop_oneof![Just(0), 1..5_000_i64],
+        has_dead_letter_topic in any::<bool>(),
         events in prop::collection::vec(event(), 0..300),
     ) {
-        let mut world = World::new(deliveries_max, locks_max);
+        let mut world = World::new(DeliveryRules { deliveries_max, locks_max, backoff_ms, has_dead_letter_topic, ..rules() });
         events.into_iter().for_each(|event| world.happen(event));
         world.finish();
     }

@@ -5,7 +5,10 @@ use std::fmt::Debug;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::{Decodable, Encodable, Request};
-use ketcd::protocol::classic_group::{DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup};
+use ketcd::protocol::api_versions::ApiVersions;
+use ketcd::protocol::classic_group::{
+    DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup,
+};
 use ketcd::protocol::consumer_group::{ConsumerGroupDescribe, ConsumerGroupHeartbeat};
 use ketcd::protocol::fetch_request::FetchRequest;
 use ketcd::protocol::list_offsets::ListOffsetsRequest;
@@ -180,7 +183,7 @@ static CODECS: &[Codec] = &[
     declared::<DescribeGroups, m::DescribeGroupsRequest>(),
     codec::<m::ListGroupsRequest>(),
     codec::<m::SaslHandshakeRequest>(),
-    codec::<m::ApiVersionsRequest>(),
+    declared::<ApiVersions, m::ApiVersionsRequest>(),
     codec::<m::CreateTopicsRequest>(),
     codec::<m::DeleteTopicsRequest>(),
     codec::<m::DeleteRecordsRequest>(),
@@ -204,7 +207,7 @@ static CODECS: &[Codec] = &[
     codec::<m::RenewDelegationTokenRequest>(),
     codec::<m::ExpireDelegationTokenRequest>(),
     codec::<m::DescribeDelegationTokenRequest>(),
-    codec::<m::DeleteGroupsRequest>(),
+    declared::<DeleteGroups, m::DeleteGroupsRequest>(),
     codec::<m::ElectLeadersRequest>(),
     codec::<m::IncrementalAlterConfigsRequest>(),
     codec::<m::AlterPartitionReassignmentsRequest>(),

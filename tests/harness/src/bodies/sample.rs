@@ -240,8 +240,8 @@ impl Maker {
             self.bytes.extend_from_slice(&value);
         }
         for place in 0..unknown {
-            // Larger than every tag that Kafka uses.
-            varint::put_u32(&mut self.bytes, 5000 + 7 * place);
+            // Larger than every tag that Kafka or ketcd uses.
+            varint::put_u32(&mut self.bytes, 15_000 + 7 * place);
             let size = self.size(0);
             self.number_named("tag size", Form::Varint(0), Some(size));
             self.noise(size as usize);

@@ -10,7 +10,7 @@ use ketcd::protocol::peer::{Peer, StrBytes};
 use ketcd::protocol::share_fetch::{
     AcknowledgedPartition, AcknowledgementBatch, CLOSES, ShareAcknowledge, ShareFetch, ShareFetchResponse,
 };
-use ketcd::protocol::share_group::ShareGroupHeartbeat;
+use ketcd::protocol::share_group::{DescribeOffsetsOfGroup, DescribeShareGroupOffsets, ShareGroupHeartbeat};
 use ketcd::types::TopicId;
 
 use super::{GROUP, alter_config, connect};
@@ -18,15 +18,17 @@ use crate::Wait;
 
 pub const ACCEPT: i8 = 1;
 pub const RELEASE: i8 = 2;
+pub const REJECT: i8 = 3;
 
 /// It reads the first partition of its assignment.
 pub struct ShareMember {
-    coordinator: Peer,
+    pub coordinator: Peer,
     /// The connection to the leader of its partition.
     pub peer: Peer,
     heartbeat: ShareGroupHeartbeat,
     pub topic: TopicId,
-    index: i32,
+    /// The partition that its requests name.
+    pub index: i32,
     session_epoch: i32,
 }
 
@@ -45,6 +47,15 @@ pub fn acquired(answer: &ShareFetchResponse) -> Vec<(Range<i64>, i16)> {
     let all =
         answer.topics.iter().flat_map(|(_, partitions)| partitions).flat_map(|partition| &partition.acquired);
     all.map(|records| (records.first_offset..records.last_offset + 1, records.deliveries)).collect()
+}
+
+/// The start offset and the lag of a group in each of its partitions, from its coordinator.
+pub async fn lags(coordinator: &mut Peer, group: &str) -> Vec<(i64, i64)> {
+    let request = DescribeShareGroupOffsets {
+        groups: vec![DescribeOffsetsOfGroup { group: group.into(), topics: None }],
+    };
+    let topics = coordinator.call(&request).await.expect("an answer").groups.remove(0).topics;
+    topics.iter().flat_map(|topic| &topic.partitions).map(|one| (one.offset, one.lag)).collect()
 }
 
 /// Sends heartbeats until the member has partitions, or is refused. Returns the connection to its coordinator, and the last answer.
@@ -143,6 +154,16 @@ impl ShareMember {
             }
             wait.again(format!("{answer:?}")).await;
         }
+    }
+
+    /// Adds the first `count` partitions of a topic to its session, and waits until they are loaded. They must have no records.
+    pub async fn add_partitions(&mut self, topic: TopicId, count: i32) {
+        let all: Vec<_> =
+            (0..count).map(|index| AcknowledgedPartition { index, batches: Vec::new() }).collect();
+        assert_eq!(
+            acquired(&self.fetch_loaded(|request| request.topics = vec![(topic, all.clone())]).await),
+            []
+        );
     }
 
     /// Fetches what is there.

@@ -1,12 +1,19 @@
 //! Share groups, with the test as their share coordinator.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use proptest::prelude::*;
+
 use super::world::World;
 use crate::coordinator::group::command::{
     AlterStartOffsets, Answer, Command, ConsumerGroupHeartbeatResponse, DescribeShare, InitializedPartitions,
     ShareGroupHeartbeat, StateChange,
 };
 use crate::coordinator::group::turn::Ticket;
+use crate::metadata::features;
 use crate::protocol::error::ErrorCode;
+use crate::protocol::share_state::NO_START;
 
 const FAILED: Result<(), ErrorCode> = Err(ErrorCode::CoordinatorNotAvailable);
 
@@ -148,4 +155,50 @@ fn deleted_topic_is_forgotten_and_its_successor_initialized_but_the_group_never_
     assert_eq!(world.shares("a"), [0, 1]);
     world.advance(2 * world.settings.offsets_retention_ms);
     assert_eq!(world.listed().len(), 1);
+}
+
+proptest! {
+    #![proptest_config(crate::testing::property(256))]
+
+    /// A member joins and leaves, an operator moves the first partition, tasks fail, and the coordinator changes.
+    #[test]
+    fn partitions_that_are_added_to_a_topic_with_state_begin_at_their_start_and_others_do_not(
+        events in prop::collection::vec(0..8_u8, 0..40),
+    ) {
+        let mut world = World::default();
+        world.image.features = features::newest().into();
+        let id = world.image.topic("t").unwrap().id;
+        let (mut starts, mut first_added) = (BTreeMap::new(), None);
+        // At the end no member joins: the lag of the last partitions must not need one.
+        for event in events.into_iter().chain([5, 6, 6, 0, 6, 6]) {
+            match event {
+                0 | 1 => {
+                    let partitions = &mut Arc::make_mut(world.image.topics.get_mut(&id).unwrap()).partitions;
+                    partitions.push(Arc::clone(&partitions[0]));
+                    world.image_changed();
+                }
+                2 => drop(world.beat("a", 0)),
+                3 => drop(world.alter(7)),
+                4 => {
+                    world.tasks.clear();
+                    world.reload();
+                }
+                5 => drop(world.beat("a", -1)),
+                _ if world.tasks.is_empty() => {}
+                _ => {
+                    let (group, change) = world.tasks.pop().unwrap();
+                    world.asks(Command::StatesChanged(group, if event == 6 { Ok(()) } else { FAILED }));
+                    if let (6, StateChange::Initialize { offsets, .. }) = (event, change) {
+                        starts.extend(offsets.into_iter().map(|((_, index), start)| (index, start)));
+                        first_added.get_or_insert(starts.len());
+                    }
+                }
+            }
+        }
+        if let Some(first_added) = first_added {
+            let all = 1..world.image.topic("t").unwrap().partitions.len();
+            let expected: Vec<_> = all.map(|index| if index < first_added { NO_START } else { 0 }).collect();
+            assert_eq!(starts.into_values().skip(1).collect::<Vec<_>>(), expected);
+        }
+    }
 }

@@ -289,7 +289,9 @@ fn member_of_a_classic_group_is_checked_if_the_producer_sends_it() {
     let instance = Some("unknown".into());
     let of_instance = OffsetCommit { instance, ..member_commit("g", &member, generation, 5) };
     assert_eq!(commit(of_instance), ErrorCode::UnknownMemberId);
-    assert_eq!(commit(member_commit("unknown", &member, generation, 5)), ErrorCode::IllegalGeneration);
+    let of_unknown = member_commit("unknown", &member, generation, 5);
+    assert_eq!(commit(of_unknown.clone()), ErrorCode::GroupIdNotFound);
+    assert_eq!(commit(OffsetCommit { knows_stale_epoch: false, ..of_unknown }), ErrorCode::IllegalGeneration);
     assert_eq!(commit(member_commit("g", &member, generation, 5)), ErrorCode::None);
     assert_eq!(commit(commit_of("g", 5)), ErrorCode::None);
 }
@@ -311,8 +313,10 @@ fn member_of_a_consumer_group_is_checked_if_the_producer_sends_it() {
     let epoch = world.consumer_joins("g", "m");
     let mut commit = |commit| world.commit_in_transaction(producer(7, 0), commit);
     assert_eq!(commit(member_commit("g", "unknown", epoch, 5)), ErrorCode::UnknownMemberId);
-    assert_eq!(commit(member_commit("g", "m", epoch + 1, 5)), ErrorCode::IllegalGeneration);
-    assert_eq!(commit(member_commit("g", "m", epoch - 1, 5)), ErrorCode::IllegalGeneration);
+    assert_eq!(commit(member_commit("g", "m", epoch + 1, 5)), ErrorCode::StaleMemberEpoch);
+    let stale = member_commit("g", "m", epoch - 1, 5);
+    assert_eq!(commit(stale.clone()), ErrorCode::StaleMemberEpoch);
+    assert_eq!(commit(OffsetCommit { knows_stale_epoch: false, ..stale }), ErrorCode::IllegalGeneration);
     let old = OffsetCommit { knows_stale_epoch: false, ..member_commit("g", "m", epoch, 5) };
     assert_eq!(commit(old), ErrorCode::None);
     assert_eq!(commit(commit_of("g", 5)), ErrorCode::None);

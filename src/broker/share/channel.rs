@@ -1,0 +1,109 @@
+//! Sends questions to the share coordinators of other brokers, in batches and over few connections.
+//!
+//! A request can only have one kind of question, of one group. While it is under way, the next ones of that kind and group collect in a
+//! queue. Repeated questions have their own queues and connections: a state partition that does not answer delays the others only once.
+
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::broker::Broker;
+use crate::broker::links::Newest;
+use crate::coordinator::group::command::Name;
+use crate::coordinator::share::ShareKey;
+use crate::protocol::peer::Request;
+use crate::protocol::share_state::{Question, by_topic};
+use crate::types::{BrokerId, TopicId};
+
+/// Most requests that are under way in one channel.
+const REQUESTS_MAX: usize = 4;
+/// Most questions in a request.
+const QUESTIONS_MAX: usize = 1_000;
+/// How long a response may take beyond the time that the coordinator waits for its replicas.
+const TRANSFER: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Channel {
+    pub to: BrokerId,
+    pub is_for_retries: bool,
+}
+
+/// A channel, an API key and a group.
+type QueueId = (Channel, i16, Name);
+
+type Queue<Q> = Vec<(TopicId, Q, oneshot::Sender<<Q as Question>::Answer>)>;
+
+#[derive(Default)]
+pub(super) struct Channels {
+    /// The [`Queue`] for the question of each API key. A queue exists as long as its task runs.
+    queues: Mutex<BTreeMap<QueueId, Box<dyn Any + Send>>>,
+    requests: Mutex<BTreeMap<Channel, Arc<Semaphore>>>,
+}
+
+impl Channels {
+    /// The questions for the next request, sorted by partition. `None` removes the queue, which is empty.
+    fn take<Q: Question>(&self, id: &QueueId) -> Option<Queue<Q>> {
+        let mut queues = self.queues.lock();
+        let queue = queues.get_mut(id)?.downcast_mut::<Queue<Q>>()?;
+        queue.retain(|(.., answer)| !answer.is_closed());
+        // A request can name a partition only once.
+        let mut named = BTreeSet::new();
+        let is_new = |(topic, question, _): &mut (TopicId, Q, _)| named.insert((*topic, question.index()));
+        let mut taken: Queue<Q> = queue.extract_if(.., is_new).take(QUESTIONS_MAX).collect();
+        if taken.is_empty() {
+            queues.remove(id);
+            return None;
+        }
+        taken.sort_by_key(|(topic, question, _)| (*topic, question.index()));
+        Some(taken)
+    }
+}
+
+impl Broker {
+    /// Returns the answer; `None` if the other broker cannot be reached.
+    pub(super) async fn ask_over<Q: Question>(
+        &self,
+        channel: Channel,
+        key: &ShareKey,
+        question: Q,
+    ) -> Option<Q::Answer> {
+        let (id, (sender, answer)) = ((channel, Q::Request::KEY, key.group.clone()), oneshot::channel());
+        let broker = self.me.upgrade()?;
+        let start = |id: &QueueId| -> Box<dyn Any + Send> {
+            self.share_sessions.runtime.spawn(broker.send_queue::<Q>(id.clone()));
+            Box::new(Queue::<Q>::new())
+        };
+        let queues = &self.share_sessions.channels.queues;
+        queues
+            .lock()
+            .entry(id)
+            .or_insert_with_key(start)
+            .downcast_mut::<Queue<Q>>()?
+            .push((key.topic, question, sender));
+        answer.await.ok()
+    }
+
+    async fn send_queue<Q: Question>(self: Arc<Self>, id: QueueId) {
+        let ((channel, _, group), channels) = (&id, &self.share_sessions.channels);
+        let new = || Arc::new(Semaphore::new(REQUESTS_MAX));
+        let requests = Arc::clone(channels.requests.lock().entry(*channel).or_insert_with(new));
+        let limit = self.broker_config().groups.share.write_timeout + TRANSFER;
+        while let Ok(_under_way) = requests.acquire().await
+            && let Some(taken) = channels.take::<Q>(&id)
+        {
+            let (questions, senders): (Vec<_>, Vec<_>) =
+                taken.into_iter().map(|(topic, question, sender)| ((topic, question), sender)).unzip();
+            let request = Newest(Q::request(group.clone(), by_topic(questions)));
+            if let Ok(Ok(response)) = tokio::time::timeout(limit, self.ask_broker(channel.to, &request)).await
+            {
+                let answers = Q::answers(response).into_iter().flat_map(|(_, answers)| answers);
+                // The task that asked may have ended.
+                senders.into_iter().zip(answers).for_each(|(sender, answer)| drop(sender.send(answer)));
+            }
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The place of a share partition in the memory of its leader, and the task that loads it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tracing::warn;
+
+use super::failures::Failures;
+use super::loaded::{Loaded, Source};
+use super::request::Time;
+use super::sessions::Held;
+use super::state::{StateQuestion, checked};
+use crate::broker::Broker;
+use crate::broker::errors::Refusal;
+use crate::broker::fetch::{FetchError, find};
+use crate::config::OffsetReset;
+use crate::coordinator::share::ShareKey;
+use crate::coordinator::share::progress::Progress;
+use crate::protocol::error::ErrorCode;
+use crate::protocol::share_state::{NO_START, ReadState, StateSummary, SummarizeState};
+use crate::replication::watch::Watches;
+use crate::replication::{Acks, Partition};
+use crate::types::LeaderEpoch;
+
+/// How often a share partition in use is compared with its stored state. Nothing tells the leader that an operator has changed that.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Pause before the state of a partition is asked for again in which the group has none.
+const NO_STATE_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) struct Slot {
+    pub key: ShareKey,
+    pub loaded: ArcSwapOption<Loaded>,
+    is_loading: AtomicBool,
+    /// When the last load or comparison began that has succeeded.
+    checked_at: Mutex<Duration>,
+    /// Sessions that wait for records to become available.
+    pub watches: Watches,
+    /// Wakes requests that wait for a load or a write.
+    pub changed: Notify,
+    pub state_failures: Failures,
+    pub letter_failures: Failures,
+}
+
+impl Slot {
+    pub fn new(key: ShareKey) -> Self {
+        let (loaded, is_loading, checked_at, watches, changed) = Default::default();
+        let (state_failures, letter_failures) = Default::default();
+        Self { key, loaded, is_loading, checked_at, watches, changed, state_failures, letter_failures }
+    }
+
+    /// The share partition, if it was loaded in this leader epoch and is not dropped.
+    fn usable(&self, epoch: LeaderEpoch) -> Option<Arc<Loaded>> {
+        self.loaded.load_full().filter(|loaded| loaded.leader_epoch == epoch && !loaded.is_dropped())
+    }
+
+    /// Wakes all requests that wait for this share partition.
+    pub fn wake(&self) {
+        self.changed.notify_waiters();
+        self.watches.role_changed();
+    }
+
+    /// Repeats `check` after each load and write, until it returns a value or the request may not wait any longer.
+    pub async fn until<T>(
+        &self,
+        time: Time,
+        check: impl Fn() -> Option<T>,
+        has_failed: impl Fn() -> bool,
+    ) -> Option<T> {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(value) = check() {
+                return Some(value);
+            }
+            tokio::time::timeout_at(time.until(has_failed()), changed).await.ok()?;
+        }
+    }
+}
+
+impl Broker {
+    /// The partition, if this broker leads it, and its share partition. `None` until that is loaded, which this call starts.
+    pub(super) fn share_source(self: &Arc<Self>, held: &Held) -> Result<Option<Source>, FetchError> {
+        let (slot, partition) = (&held.slot, find(self, &held.watch_key())?);
+        let checked_at = *slot.checked_at.lock();
+        let loaded = slot.usable(partition.check_leader(None)?).filter(|_| checked_at > held.since);
+        let is_due = loaded.is_none() || self.clock.elapsed() > checked_at + CHECK_INTERVAL / 2;
+        if is_due && !slot.is_loading.swap(true, Ordering::SeqCst) {
+            self.share_sessions
+                .runtime
+                .spawn(Arc::clone(self).try_to_load(Arc::clone(slot), Arc::clone(&partition)));
+        }
+        Ok(loaded.map(|loaded| Source { partition, slot: Arc::clone(slot), loaded }))
+    }
+
+    /// Makes one attempt. After a failure, the requests that it wakes start the next one.
+    async fn try_to_load(self: Arc<Self>, slot: Arc<Slot>, partition: Arc<Partition>) {
+        let began = self.clock.elapsed();
+        match self.load(&slot, &partition).await {
+            Ok(()) => *slot.checked_at.lock() = began,
+            Err(refusal) => tokio::time::sleep(self.note_not_loaded(&slot, refusal)).await,
+        }
+        slot.is_loading.store(false, Ordering::SeqCst);
+        slot.wake();
+    }
+
+    /// Returns the pause before the next attempt.
+    fn note_not_loaded(&self, slot: &Slot, Refusal { code, message }: Refusal) -> Duration {
+        // Clients can ask for any partition: that must neither flood the log (rule X13) nor fail health.
+        let (now, has_none) = (self.clock.elapsed(), code == ErrorCode::InvalidRequest);
+        if (has_none || slot.state_failures.are_any())
+            && let Some(kept_back) = self.share_sessions.lines.admit("not loaded", now)
+        {
+            let cause =
+                if has_none { "the group has no state there; `ketcd group seek` sets one" } else { &message };
+            warn!(
+                partition = self.share_partition_name(&slot.key),
+                cause, kept_back, "a share partition cannot be loaded"
+            );
+        }
+        if has_none { NO_STATE_PAUSE } else { slot.state_failures.add(now, message) }
+    }
+
+    /// Loads the share partition, unless the one in memory is current.
+    async fn load(self: &Arc<Self>, slot: &Arc<Slot>, partition: &Arc<Partition>) -> Result<(), Refusal> {
+        partition.ready_before(tokio::time::Instant::now() + Acks::BEGINS_WITHIN_MAX).await?;
+        let (epoch, index) = (partition.check_leader(None)?, slot.key.index);
+        let stored = self.ask_about(slot, SummarizeState { index, leader_epoch: 0 }).await?;
+        if let Some(loaded) = slot.usable(epoch)
+            && (stored.state_epoch, stored.leader_epoch) == (loaded.state_epoch, epoch.get())
+        {
+            if !loaded.is_late() {
+                slot.state_failures.end();
+            }
+            return Ok(());
+        }
+        // ORDER: the old one confirms no write that the new one has not read.
+        if let Some(old) = slot.loaded.swap(None) {
+            old.set_dropped(slot);
+        }
+        let valid_end = self.valid_end(slot, partition, epoch, &stored).await?;
+        let read =
+            ReadState { index, leader_epoch: epoch.get(), checked_epoch: stored.leader_epoch, valid_end };
+        let state = self.ask_about(slot, read).await?;
+        let mut progress = Progress::of(state.start_offset, &state.batches);
+        let begins = progress.start() == NO_START;
+        if begins {
+            progress.skip_to(
+                self.first_offset(partition, self.delivery_rules(&slot.key.group).offset_reset).await?,
+            );
+        }
+        let loaded = Arc::new(Loaded::new(epoch, state.state_epoch, progress));
+        if begins {
+            // Otherwise the next leader would begin at a later end of the log.
+            self.ask_about(slot, loaded.to_write(index).1).await?;
+        }
+        slot.loaded.store(Some(Arc::clone(&loaded)));
+        slot.state_failures.end();
+        self.start_tasks(&Source { partition: Arc::clone(partition), slot: Arc::clone(slot), loaded });
+        Ok(())
+    }
+
+    /// The offset up to which the log has the records that the stored state is about. It lacks some after an unclean election, a restore or
+    /// an undelete, and may have others of later leader epochs in their place.
+    async fn valid_end(
+        &self,
+        slot: &Slot,
+        partition: &Partition,
+        epoch: LeaderEpoch,
+        stored: &StateSummary,
+    ) -> Result<i64, Refusal> {
+        let (log, has_gone_back) = (partition.log(), stored.leader_epoch > epoch.get());
+        let delivered_in = if has_gone_back { epoch.get() - 1 } else { stored.leader_epoch };
+        let epoch_end =
+            log.end_offset_for_epoch(LeaderEpoch(delivered_in)).filter(|_| stored.leader_epoch >= 0);
+        let end = epoch_end.map_or(log.log_end_offset(), |(_, end)| end).get();
+        if has_gone_back || stored.start_offset > end {
+            // A leader that does not know of its successor would find the same.
+            self.metadata().catch_up().await?;
+            if self
+                .image()
+                .partition(slot.key.topic, slot.key.index)
+                .is_none_or(|now| now.leader_epoch != epoch)
+            {
+                return Err(ErrorCode::FencedLeaderEpoch.into());
+            }
+        }
+        if stored.start_offset > end {
+            let (partition, from) = (self.share_partition_name(&slot.key), stored.start_offset);
+            warn!(
+                partition,
+                from,
+                to = end,
+                "the start offset of a share group goes back, because the log lacks those records"
+            );
+        }
+        Ok(end)
+    }
+
+    /// Where a group begins in a partition that it has not read.
+    async fn first_offset(&self, partition: &Partition, reset: OffsetReset) -> Result<i64, Refusal> {
+        let latest = partition.latest().ok_or(ErrorCode::OffsetNotAvailable);
+        let offset = match reset {
+            OffsetReset::Earliest => partition.log().log_start_offset(),
+            OffsetReset::Latest => latest?,
+            OffsetReset::Age(age_ms) => {
+                let (since_ms, latest) = (self.clock.now_ms().saturating_sub(age_ms).max(0), latest?);
+                partition
+                    .log()
+                    .offset_for_timestamp(since_ms, latest)
+                    .await?
+                    .map_or(latest, |found| found.offset)
+            }
+        };
+        Ok(offset.get())
+    }
+
+    /// Asks the coordinator of a share partition once.
+    pub(super) async fn ask_about<Q: StateQuestion>(
+        &self,
+        slot: &Slot,
+        question: Q,
+    ) -> Result<Q::Answer, ErrorCode> {
+        checked::<Q>(self.ask_once(&slot.key, question, slot.state_failures.are_any()).await)
+    }
+}

@@ -1,0 +1,97 @@
+//! The records of a dead-letter topic, with the headers of Apache Kafka (KIP-1191).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::partition::DeadLetter;
+use crate::protocol::batch::{self, BATCH_HEADER_BYTES};
+use crate::protocol::compression::{DECOMPRESSED_BYTES_MAX, decompress};
+use crate::protocol::records::{self, BatchBuilder, NewRecord};
+use crate::types::{Millis, TopicPartition};
+
+/// The most that the lengths and deltas of a record and of its six headers take.
+const RECORD_OVERHEAD_BYTES: usize = 56;
+
+/// Key and value of a record.
+type Content<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+
+/// Dead letters of one share partition.
+pub struct Letters {
+    pub group: Arc<str>,
+    pub from: TopicPartition,
+    pub now_ms: Millis,
+    /// In the order of their offsets.
+    pub letters: Vec<DeadLetter>,
+    /// Batches of the log. A letter whose record is not among them has neither key nor value.
+    pub records: Vec<Bytes>,
+}
+
+impl Letters {
+    /// A batch of the first letters, at least one, and their number.
+    ///
+    /// Errors: why the records cannot be read.
+    pub fn first_batch(&self, bytes_max: usize) -> Result<(Bytes, usize), String> {
+        let (mut built, mut letters) = (BatchBuilder::new(), self.letters.iter().peekable());
+        'batches: for batch in self.records.iter().flat_map(|chunk| batch::split(chunk)) {
+            let (header, bytes) = batch.map_err(|error| error.to_string())?;
+            if header.record_count == 0
+                || letters.peek().is_none_or(|next| next.offset > header.last_offset())
+            {
+                continue;
+            }
+            let codec = header.codec().ok_or("a batch has an unknown codec")?;
+            let body = bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
+            let plain = decompress(codec, body, DECOMPRESSED_BYTES_MAX).map_err(|error| error.to_string())?;
+            for record in records::walk(&plain, header.record_count) {
+                let record = record.map_err(|error| error.to_string())?;
+                let offset = header.base_offset + i64::from(record.offset_delta);
+                while let Some(letter) = letters.next_if(|letter| letter.offset <= offset) {
+                    let content =
+                        if letter.offset == offset { (record.key, record.value) } else { (None, None) };
+                    if !self.add(&mut built, letter, content, bytes_max) {
+                        letters = [].iter().peekable();
+                        break 'batches;
+                    }
+                }
+            }
+        }
+        letters.all(|letter| self.add(&mut built, letter, (None, None), bytes_max));
+        let count = usize::try_from(built.record_count()).unwrap_or_default();
+        Ok((built.build(), count))
+    }
+
+    /// Returns whether the batch has room for the letter. The first one always has: if it is too large, it loses its value, and then its key.
+    fn add(
+        &self,
+        batch: &mut BatchBuilder,
+        letter: &DeadLetter,
+        (key, value): Content<'_>,
+        bytes_max: usize,
+    ) -> bool {
+        let why = if letter.is_rejected {
+            "Offset rejected by client."
+        } else {
+            "Offset delivery count exceeded the threshold."
+        };
+        let texts = [
+            ("__dlq.errors.topic", self.from.topic.to_string()),
+            ("__dlq.errors.partition", self.from.partition.to_string()),
+            ("__dlq.errors.offset", letter.offset.to_string()),
+            ("__dlq.errors.group", self.group.to_string()),
+            ("__dlq.errors.delivery.count", letter.deliveries.to_string()),
+            ("__dlq.errors.message", why.to_owned()),
+        ];
+        let used =
+            texts.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>() + RECORD_OVERHEAD_BYTES;
+        let fits = |(key, value): &Content<'_>| {
+            batch.size_bytes() + used + key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len) <= bytes_max
+        };
+        if batch.record_count() > 0 && !fits(&(key, value)) {
+            return false;
+        }
+        let (key, value) = [(key, value), (key, None)].into_iter().find(fits).unwrap_or_default();
+        let headers = texts.each_ref().map(|(name, text)| (name.as_bytes(), Some(text.as_bytes())));
+        batch.push(NewRecord { timestamp: self.now_ms, key, value, headers: &headers }).is_ok()
+    }
+}
