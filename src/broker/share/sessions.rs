@@ -116,7 +116,7 @@ impl Session {
         let mut due: Vec<_> =
             state.expiries.extract_if(.., |_, at_ms| *at_ms <= now_ms).map(|(id, _)| id).collect();
         if state.all_due_ms <= now_ms {
-            state.all_due_ms = now_ms + CHECK_INTERVAL.as_millis() as Millis;
+            state.all_due_ms = now_ms + Millis::try_from(CHECK_INTERVAL.as_millis()).unwrap_or_default();
             due.extend(state.partitions.keys());
         }
         due.into_iter().for_each(|(topic, index)| self.watch.mark(&(TopicKey::Id(topic), index)));

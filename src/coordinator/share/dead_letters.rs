@@ -33,7 +33,7 @@ impl Letters {
     /// Errors: why the records cannot be read.
     pub fn first_batch(&self, bytes_max: usize) -> Result<(Bytes, usize), String> {
         let (mut built, mut letters) = (BatchBuilder::new(), self.letters.iter().peekable());
-        'batches: for batch in self.records.iter().flat_map(|chunk| batch::split(chunk)) {
+        'batches: for batch in self.records.iter().flat_map(batch::split) {
             let (header, bytes) = batch.map_err(|error| error.to_string())?;
             if header.record_count == 0
                 || letters.peek().is_none_or(|next| next.offset > header.last_offset())
