@@ -11,7 +11,7 @@ use criterion::{BenchmarkGroup, Criterion, Throughput, criterion_group, criterio
 use harness::logs;
 use ketcd::config::TopicConfig;
 use ketcd::log::{LogDirs, Storage};
-use ketcd::protocol::compression::Codec;
+use ketcd::protocol::records::compression::Codec;
 use ketcd::types::Clock;
 use tempfile::TempDir;
 

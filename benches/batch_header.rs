@@ -5,10 +5,10 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use ketcd::protocol::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
-use ketcd::protocol::compression::{self, Codec};
-use ketcd::protocol::fetch_body::{FetchResponse, FetchedPartition, FetchedTopic};
-use ketcd::protocol::produce_body::{PartitionAnswer, ProduceResponse, TopicAnswer};
+use ketcd::protocol::messages::fetch_response::{FetchResponse, FetchedPartition, FetchedTopic};
+use ketcd::protocol::messages::produce::{PartitionAnswer, ProduceResponse, TopicAnswer};
+use ketcd::protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
+use ketcd::protocol::records::compression::{self, Codec};
 use ketcd::protocol::records::{self, BatchBuilder, NewRecord};
 
 fn batch_of(record_count: usize, value_bytes: usize, codec: Codec) -> Bytes {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use criterion::{Criterion, criterion_group, criterion_main};
 use harness::logs;
 use ketcd::log::{ReadOptions, Storage};
-use ketcd::protocol::fetch_body::{FetchResponse, FetchedPartition, FetchedTopic};
+use ketcd::protocol::messages::fetch_response::{FetchResponse, FetchedPartition, FetchedTopic};
 use ketcd::types::Offset;
 
 fn reads(criterion: &mut Criterion) {

@@ -7,10 +7,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use criterion::{Criterion, criterion_group, criterion_main};
 use kafka_protocol::messages::{FetchRequest as TheirFetch, ProduceRequest as TheirProduce};
 use kafka_protocol::protocol::Decodable;
-use ketcd::protocol::fetch_request::FetchRequest;
-use ketcd::protocol::guard;
-use ketcd::protocol::header;
-use ketcd::protocol::produce_body::ProduceRequest;
+use ketcd::protocol::codec::guard;
+use ketcd::protocol::codec::header;
+use ketcd::protocol::messages::fetch_request::FetchRequest;
+use ketcd::protocol::messages::produce::ProduceRequest;
 
 /// Produce v11: one topic, one partition, a batch of `records_bytes`.
 fn produce(records_bytes: usize) -> Bytes {
@@ -23,7 +23,7 @@ fn produce(records_bytes: usize) -> Bytes {
     body.put_u8(2);
     body.put_i32(3);
     let mut length = Vec::new();
-    ketcd::protocol::varint::put_u32(&mut length, u32::try_from(records_bytes).unwrap() + 1);
+    ketcd::protocol::codec::varint::put_u32(&mut length, u32::try_from(records_bytes).unwrap() + 1);
     body.put_slice(&length);
     body.put_bytes(7, records_bytes);
     body.put_slice(&[0, 0, 0]);

@@ -6,11 +6,9 @@
 
 use harness::measure::{Mark, create, ms, start_broker};
 use harness::{TIMEOUT, logs};
-use ketcd::protocol::peer::messages::TopicName;
-use ketcd::protocol::peer::messages::produce_request::{
-    PartitionProduceData, ProduceRequest, TopicProduceData,
-};
-use ketcd::protocol::peer::{Peer, StrBytes};
+use ketcd::client::messages::TopicName;
+use ketcd::client::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use ketcd::client::{Peer, StrBytes};
 use ketcd::types::Clock;
 
 const RUNS: usize = 5;

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use harness::measure::{Mark, ms, start_broker};
 use harness::{Broker, TIMEOUT};
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::{
     DescribeTransactionsRequest, FindCoordinatorRequest, InitProducerIdRequest, TransactionalId,
 };
-use ketcd::protocol::peer::{Peer, StrBytes};
+use ketcd::client::{Peer, StrBytes};
 use ketcd::types::Clock;
 
 /// Runs of each measurement.

@@ -14,38 +14,30 @@
 // Only the program uses this crate, as its allocator.
 use mimalloc as _;
 
-// Layer 0
-pub mod net;
-pub mod sys;
-pub mod telemetry;
-pub mod types;
-// Layer 1
-pub mod security;
-// Layer 2
+pub mod broker;
+pub mod cli;
+pub mod client;
 pub mod config;
-pub mod protocol;
-// Layer 3
-pub mod log;
-pub mod metadata;
-// Layer 4
-pub mod admin;
 pub mod controller;
 pub mod coordinator;
+pub mod embedded_etcd;
+pub mod handlers;
+pub mod log;
+pub mod metadata;
+pub mod migration;
+pub mod net;
+pub mod node;
+pub mod protocol;
 pub mod replication;
 pub mod resources;
-// Layer 5
-pub mod broker;
-// Layer 6
-pub mod handlers;
-// Layer 7
+pub mod security;
 pub mod server;
-// Layer 8
-pub mod cli;
-
-/// The simulated cluster around the cores of replication and metadata.
+pub mod sys;
+pub mod telemetry;
 #[cfg(test)]
-#[path = "../tests/sim/mod.rs"]
-mod sim;
+mod tests;
+pub mod types;
+pub mod web;
 
 /// What the unit tests of all layers share.
 #[cfg(test)]

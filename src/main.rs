@@ -4,5 +4,5 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    ketcd::cli::main()
+    ketcd::cli::main(ketcd::web::router)
 }

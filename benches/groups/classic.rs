@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use harness::measure::{ms, start_broker};
 use harness::{Broker, TIMEOUT};
-use ketcd::protocol::peer::messages::join_group_request::JoinGroupRequestProtocol;
-use ketcd::protocol::peer::messages::leave_group_request::MemberIdentity;
-use ketcd::protocol::peer::messages::sync_group_request::SyncGroupRequestAssignment;
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::join_group_request::JoinGroupRequestProtocol;
+use ketcd::client::messages::leave_group_request::MemberIdentity;
+use ketcd::client::messages::sync_group_request::SyncGroupRequestAssignment;
+use ketcd::client::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
-use ketcd::protocol::peer::{Peer, StrBytes};
+use ketcd::client::{Peer, StrBytes};
 use ketcd::types::Clock;
 use tokio::sync::{Barrier, mpsc, watch};
 

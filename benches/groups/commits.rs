@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use harness::measure::{Mark, create, ms, start_broker};
 use harness::{Broker, TIMEOUT};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::offset_commit_request::{
+use ketcd::client::Peer;
+use ketcd::client::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use ketcd::protocol::peer::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use ketcd::protocol::peer::messages::{OffsetCommitRequest, OffsetFetchRequest};
+use ketcd::client::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use ketcd::client::messages::{OffsetCommitRequest, OffsetFetchRequest};
 use ketcd::types::Clock;
 
 use crate::PARTITIONS;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use harness::measure::ms;
 use harness::{Broker, TIMEOUT};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::ConsumerGroupHeartbeatRequest;
-use ketcd::protocol::peer::messages::consumer_group_heartbeat_request::TopicPartitions;
+use ketcd::client::Peer;
+use ketcd::client::messages::ConsumerGroupHeartbeatRequest;
+use ketcd::client::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ketcd::types::{Clock, random};
 use tokio::sync::{Barrier, mpsc, watch};
 use uuid::Uuid;

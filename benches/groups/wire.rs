@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use harness::TIMEOUT;
-use ketcd::protocol::peer::messages::{FindCoordinatorRequest, GroupId, TopicName};
-use ketcd::protocol::peer::{Peer, StrBytes};
+use ketcd::client::messages::{FindCoordinatorRequest, GroupId, TopicName};
+use ketcd::client::{Peer, StrBytes};
 
 /// The topic that groups read.
 pub const TOPIC: &str = "bench-topic";

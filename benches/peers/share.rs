@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use harness::client::share_member::{ACCEPT, ShareMember, acquired, from_earliest};
 use harness::client::try_create_topic;
-use ketcd::protocol::share_fetch::RECORD_LIMIT;
+use ketcd::protocol::messages::share_fetch::RECORD_LIMIT;
 
 use crate::cpu;
 use crate::table::Figure;

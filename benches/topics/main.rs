@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use harness::{Cluster, peers, program};
-use ketcd::protocol::peer::messages::metadata_response::MetadataResponseTopic;
+use ketcd::client::messages::metadata_response::MetadataResponseTopic;
 use rustix::process::Signal;
 use tokio::time::sleep;
 

@@ -3,16 +3,16 @@
 use std::time::{Duration, Instant};
 
 use harness::logs;
-use ketcd::protocol::peer::messages::create_topics_request::CreatableTopic;
-use ketcd::protocol::peer::messages::describe_topic_partitions_request::TopicRequest;
-use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
-use ketcd::protocol::peer::messages::metadata_response::MetadataResponseTopic;
-use ketcd::protocol::peer::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::create_topics_request::CreatableTopic;
+use ketcd::client::messages::describe_topic_partitions_request::TopicRequest;
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::metadata_response::MetadataResponseTopic;
+use ketcd::client::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ketcd::client::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest,
     ProduceRequest, TopicName,
 };
-use ketcd::protocol::peer::{Peer, StrBytes};
+use ketcd::client::{Peer, StrBytes};
 
 use crate::cluster::PATIENCE;
 

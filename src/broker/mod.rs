@@ -1,72 +1,37 @@
-//! The broker: owns the modules below and connects them. It makes no decisions itself.
+//! The broker: connects the modules of the lower layers, and runs the tasks that follow the cluster's metadata.
 //!
-//! Handlers use [`Broker`] to reach the metadata, the partitions of this broker, the fetch sessions and the configuration.
-//!
-//! - [`reconcile`] opens logs and changes roles when the cluster image changes.
-//! - [`fetch`] reads many partitions and waits for data.
-//! - [`fetcher`] fetches as a follower.
-//! - [`sessions`] stores fetch sessions (KIP-227).
-//! - [`coordinators`] connects the coordinators to their logs; [`internal`] creates their topics.
-//! - [`elect`] takes leaderships and hands them over.
-//! - [`transactions`] appends in transactions and ends them.
-//! - [`share`] delivers records to share groups.
-//! - [`restored`] elects leaders after a restore of etcd.
-//! - [`balance`] moves replicas when brokers join or leave.
-//! - [`problems`] lists problems for the operator.
+//! | module | subject |
+//! |---|---|
+//! | [`reconcile`], [`partitions`] | opens logs and changes roles when the image changes |
+//! | [`fetch`], [`replica_fetcher`] | the leader's and the follower's side of Fetch |
+//! | [`election`] | takes leaderships and hands them over |
+//! | [`replicas`] | ISR changes, failed disks, repairs, removal of replicas |
+//! | [`controller`] | what only the controller runs |
+//! | [`coordinators`], [`transactions`], [`share`] | connects the coordinators to their logs and to the leaders of partitions |
+//! | [`admin`], [`auth`] | changes that clients request; who may do what, and how much |
+//! | [`metadata`], `peers` | what is derived from images; requests to other brokers |
+//! | [`reports`] | what operators read |
 //!
 //! Read first: [`Broker`], then [`reconcile`].
 
-pub mod access;
-pub mod acls;
-pub mod auto_create;
-pub mod balance;
-pub mod configs;
-pub mod control;
+pub mod admin;
+pub mod auth;
+pub mod controller;
 pub mod coordinators;
-pub mod departed;
-pub mod disks;
-pub mod elect;
-pub mod elections;
+pub mod election;
 pub mod errors;
-mod features;
 pub mod fetch;
-pub mod fetcher;
-#[cfg(test)]
-mod guard_tests;
-mod images;
-pub mod initial_topics;
-pub mod internal;
-pub mod isr;
-pub mod keep_metadata;
-pub mod lag;
-mod leader_throttle;
-mod links;
-pub mod listings;
-pub mod outlook;
+pub mod metadata;
 pub mod partitions;
 mod peers;
-pub mod problems;
-pub mod quotas;
-mod racks;
-pub mod reassignments;
 pub mod reconcile;
-pub mod repair;
-mod replacement;
-pub mod restored;
-pub mod rounds;
-pub mod seen;
-pub mod sessions;
+pub mod replica_fetcher;
+pub mod replicas;
+pub mod reports;
 pub mod share;
-pub mod status;
-pub mod strays;
-pub mod tokens;
-pub mod topics;
+#[cfg(test)]
+mod tests;
 pub mod transactions;
-pub mod undelete;
-pub mod users;
-pub mod warnings;
-pub mod why;
-mod withdrawals;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -106,41 +71,41 @@ pub struct Broker {
     metadata: Metadata,
     log_dirs: Arc<LogDirs>,
     partitions: Partitions,
-    sessions: sessions::FetchSessions,
+    sessions: fetch::session::FetchSessions,
     groups: Arc<GroupCoordinator>,
     transactions: Arc<TransactionCoordinator>,
     shares: Arc<ShareCoordinator>,
     share_sessions: share::sessions::ShareSessions,
-    shared_topic_config: Mutex<Option<configs::SharedTopicConfig>>,
-    links: links::Links,
+    shared_topic_config: Mutex<Option<admin::configs::SharedTopicConfig>>,
+    links: peers::pool::Links,
     /// How this broker connects to others.
     security: Arc<ClientSecurity>,
     /// Partitions whose ISR must be checked.
     isr_checks: Arc<IsrCheckQueue>,
-    fetchers: fetcher::Fetchers,
+    fetchers: replica_fetcher::Fetchers,
     /// What this broker has sent of the partitions in `leader.replication.throttled.replicas`.
     leader_throttle: SharedThrottle,
     connection_limits: watch::Sender<ConnectionLimits>,
-    creating: internal::Creating,
+    creating: coordinators::internal_topics::Creating,
     replica_counts: Mutex<ReplicaCounts>,
     /// See [`Broker::set_problem`].
-    found_problems: Mutex<Vec<problems::Problem>>,
+    found_problems: Mutex<Vec<reports::problems::Problem>>,
     /// See [`Broker::set_warning`].
-    found_warnings: Mutex<Vec<warnings::Warning>>,
+    found_warnings: Mutex<Vec<reports::warnings::Warning>>,
     restored_topics: Mutex<SelectedTopics>,
     /// The last restore after which [`reconcile`] has set aside the logs that are not assigned here.
     set_aside_after: Mutex<Option<(u32, i64)>>,
-    sharing_racks: Mutex<racks::Selection>,
+    sharing_racks: Mutex<controller::racks::Selection>,
     /// The limit of topics that Metadata requests create.
-    pub auto_creations: auto_create::AutoCreations,
-    pub listings: listings::Listings,
-    traffic: status::Traffic,
-    elections: elect::Elections,
-    remote_ranges: lag::RemoteRanges,
-    quotas: quotas::Quotas,
+    pub auto_creations: admin::auto_create::AutoCreations,
+    pub listings: metadata::response_cache::Listings,
+    traffic: reports::status::Traffic,
+    elections: election::Elections,
+    remote_ranges: coordinators::group_lag::RemoteRanges,
+    quotas: auth::quotas::Quotas,
     /// Limits log lines about requests that clients may not make.
     pub denials: LineLimit<DeniedClient>,
-    /// Open logs that no partition of this broker uses: those of [`departed`] replicas.
+    /// Open logs that no partition of this broker uses: those of [`replicas::removal`] replicas.
     unused_logs: Mutex<Vec<TopicPartition>>,
     /// Held while the stray logs of all brokers are searched.
     stray_search: tokio::sync::Mutex<()>,
@@ -183,12 +148,13 @@ impl Broker {
         );
         let transaction_config = &config.broker().transactions;
         let replication = config.broker().replication.clone();
-        let fetchers = fetcher::Fetchers::new(metadata.broker_id(), replication, Arc::clone(&security));
+        let fetchers =
+            replica_fetcher::Fetchers::new(metadata.broker_id(), replication, Arc::clone(&security));
         fetchers.set_copy_rate(config.copy_rate(&Dynamic::default()));
         let connection_limits = watch::Sender::new(config.connection_limits(&Dynamic::default()));
         let leader_throttle = SharedThrottle::default();
         leader_throttle.set_rate(config.send_rate(&Dynamic::default()));
-        let sessions = sessions::FetchSessions::new(
+        let sessions = fetch::session::FetchSessions::new(
             config.broker().max_incremental_fetch_session_cache_slots,
             Share::FetchSessions.of(config.broker().memory_limit_bytes),
         );
@@ -212,7 +178,7 @@ impl Broker {
                 Share::ShareSessions.of(config.broker().memory_limit_bytes),
             ),
             shared_topic_config: Mutex::default(),
-            links: links::Links::default(),
+            links: peers::pool::Links::default(),
             security,
             config: Arc::clone(&config),
             metadata: metadata.clone(),
@@ -223,19 +189,19 @@ impl Broker {
             fetchers,
             leader_throttle,
             connection_limits,
-            creating: internal::Creating::default(),
+            creating: coordinators::internal_topics::Creating::default(),
             replica_counts: Mutex::default(),
             found_problems: Mutex::default(),
             found_warnings: Mutex::default(),
-            restored_topics: Mutex::new(SelectedTopics::new(restored::is_restored)),
+            restored_topics: Mutex::new(SelectedTopics::new(election::after_restore::is_restored)),
             set_aside_after: Mutex::default(),
-            sharing_racks: Mutex::new(racks::Selection::new(racks::shares_rack)),
-            auto_creations: auto_create::AutoCreations::default(),
-            listings: listings::Listings::default(),
-            traffic: status::Traffic::default(),
-            elections: elect::Elections::default(),
-            remote_ranges: lag::RemoteRanges::default(),
-            quotas: quotas::Quotas::default(),
+            sharing_racks: Mutex::new(controller::racks::Selection::new(controller::racks::shares_rack)),
+            auto_creations: admin::auto_create::AutoCreations::default(),
+            listings: metadata::response_cache::Listings::default(),
+            traffic: reports::status::Traffic::default(),
+            elections: election::Elections::default(),
+            remote_ranges: coordinators::group_lag::RemoteRanges::default(),
+            quotas: auth::quotas::Quotas::default(),
             denials: LineLimit::default(),
             unused_logs: Mutex::default(),
             stray_search: tokio::sync::Mutex::default(),
@@ -274,7 +240,7 @@ impl Broker {
         &self.partitions
     }
 
-    pub const fn sessions(&self) -> &sessions::FetchSessions {
+    pub const fn sessions(&self) -> &fetch::session::FetchSessions {
         &self.sessions
     }
 

@@ -1,7 +1,7 @@
 //! Applies each metadata image: opens the logs of partitions assigned to this broker, gives each partition its role from the image, and
 //! applies configuration. One task applies the images in order; it is the only writer of [`super::Partitions`].
 //!
-//! Applying an image never waits. It returns operations that wait for a disk or for etcd as [`Work`](super::departed::Work), which runs
+//! Applying an image never waits. It returns operations that wait for a disk or for etcd as [`Work`](super::replicas::removal::Work), which runs
 //! in other tasks.
 
 use std::collections::BTreeSet;
@@ -12,14 +12,14 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
-use super::departed::{Departed, Work, WorkDone};
 use super::partitions::PartitionId;
+use super::replicas::removal::{Departed, Work, WorkDone};
 use super::{Broker, Topic};
 use crate::config::{Dynamic, TopicConfig};
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, ReplicaEntry, TopicImage};
 use crate::replication::leader::Rules;
 use crate::replication::{Applied, Partition, Withdrawal};
-use crate::types::seeded::{Bug, seeded};
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{BrokerEpoch, BrokerId, MaybeFuture, TopicId, TopicPartition};
 
 /// Time until a partition that could not be opened is tried again.

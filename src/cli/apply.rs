@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::admin::AdminError;
-use crate::admin::configs::Resource;
-use crate::cli::input::stdin_text;
 use crate::cli::prelude::*;
+use crate::cli::terminal::input::stdin_text;
 use crate::cli::topic::usage::UsageArgs;
+use crate::client::admin::AdminError;
+use crate::client::admin::configs::Resource;
 use crate::resources::files::{FileError, Files};
 use crate::resources::owners::{Owners, stored};
 use crate::resources::plan::{Change, Plan};

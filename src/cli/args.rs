@@ -2,9 +2,9 @@
 
 use clap::Parser;
 
+use super::security::{acl, quota, user};
 use super::{
-    acl, adopt, apply, cluster, config, doctor, group, log, meta, perf, quota, run, shell, topic, txn, user,
-    version, why,
+    adopt, apply, cluster, config, doctor, group, log, meta, perf, run, shell, topic, txn, version, why,
 };
 use crate::cli::prelude::*;
 
@@ -57,11 +57,11 @@ pub struct Cli {
 
 commands! {
     /// The commands.
-    Command {
+    Command(web_ui: run::WebUi) {
         /// Run one broker with its own metadata store, for development
-        Dev(run::DevArgs) => run::dev,
+        Dev(run::DevArgs) => run::dev [web_ui],
         /// Run a broker of a cluster
-        Broker(run::BrokerArgs) => run::broker,
+        Broker(run::BrokerArgs) => run::broker [web_ui],
         /// Manage topics, write and read records
         #[command(subcommand)]
         Topic(topic::TopicCommand) => topic::TopicCommand::run,

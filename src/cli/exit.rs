@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-use super::output;
-use super::screen::Screen;
-use crate::admin::{self, AdminError};
+use super::terminal::output;
+use super::terminal::screen::Screen;
+use crate::client::PeerError;
+use crate::client::admin::{self, AdminError};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::peer::PeerError;
 
 /// The exit codes of all commands (those above 3 are from `sysexits.h`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

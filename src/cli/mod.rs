@@ -1,41 +1,35 @@
 //! The command line: commands that run a broker, that access a cluster over Kafka's protocol, and that read files and metadata.
 //!
 //! Every network command uses the plain Kafka protocol and works against any Kafka broker. Data goes to stdout, messages go to stderr;
-//! errors state cause, place and remedy ([`exit`]). This is the top layer: it may use every other module, and no module uses it.
+//! errors state cause, place and remedy ([`exit`]).
 //!
 //! Read first: [`args`], then [`exit`] and [`client`].
 
 // Only `output` prints: it escapes what could control a terminal.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-pub mod acl;
 pub mod adopt;
+mod aliases;
 pub mod apply;
 pub mod args;
 pub mod client;
 pub mod cluster;
 pub mod config;
-mod dev_security;
 pub mod doctor;
 pub mod exit;
 pub mod group;
-mod habits;
-pub mod input;
 pub mod log;
 pub mod meta;
 pub mod nodes;
-pub mod output;
-mod page;
 pub mod perf;
-mod prelude;
-pub mod quota;
+pub(crate) mod prelude;
 pub mod run;
 mod runtime;
-pub mod screen;
+pub mod security;
 pub mod shell;
+pub mod terminal;
 pub mod topic;
 pub mod txn;
-pub mod user;
 pub mod version;
 pub mod wait;
 pub mod why;
@@ -49,12 +43,12 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 pub use args::{Cli, Command};
 pub use exit::{CliError, Exit, Outcome};
 
-use crate::config::environment::is_of_service;
+use crate::config::sources::environment::is_of_service;
 use crate::types::text::printable;
 use runtime::block_on;
 
 /// Entry point: parses the arguments of the process, runs the command, prints errors, returns the exit code.
-pub fn main() -> ExitCode {
+pub fn main(web_ui: run::WebUi) -> ExitCode {
     let arguments = help_as_option(std::env::args_os().collect());
     let cli = match parse(arguments.clone()) {
         Ok(cli) => cli,
@@ -65,7 +59,7 @@ pub fn main() -> ExitCode {
         }
     };
     // The panic hook has already printed the panic message on stderr.
-    let ended = catch_unwind(AssertUnwindSafe(|| block_on(cli.command.run())))
+    let ended = catch_unwind(AssertUnwindSafe(|| block_on(cli.command.run(web_ui))))
         .unwrap_or_else(|_| Err(CliError::new(Exit::Internal, "this is a bug in ketcd: please report it")));
     match ended {
         Ok(()) => Exit::Done.into(),
@@ -87,17 +81,17 @@ fn print_usage_error(error: &clap::Error, arguments: &[OsString]) {
     }
     match parse(escaped) {
         Err(error) => drop(error.print()),
-        Ok(_) => output::messages(&screen::Screen::lines(&error.to_string())),
+        Ok(_) => terminal::output::messages(&terminal::screen::Screen::lines(&error.to_string())),
     }
 }
 
 fn parse(mut arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let mut command = habits::with_aliases(without_foreign_variables(Cli::command()));
+    let mut command = aliases::with_aliases(without_foreign_variables(Cli::command()));
     let mut matches = loop {
         match command.try_get_matches_from_mut(&arguments) {
             Ok(matches) => break matches,
-            Err(error) if habits::make_argument(&command, &mut arguments, &error) => {}
-            Err(error) => return Err(habits::with_hint(&command, &arguments, error)),
+            Err(error) if aliases::make_argument(&command, &mut arguments, &error) => {}
+            Err(error) => return Err(aliases::with_hint(&command, &arguments, error)),
         }
     };
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))

@@ -5,15 +5,15 @@ pub use serde_json::json;
 
 pub use super::client::{Cluster, ConnectArgs, name_of};
 pub use super::exit::{CliError, Exit, Outcome, check, first_error, successes};
-pub use super::input::{confirm, key_value};
-pub(crate) use super::output::message;
-pub use super::output::{self, Format, OutputArgs, Progress, Table, count};
-pub use super::screen::Screen;
+pub use super::terminal::input::{confirm, key_value};
+pub(crate) use super::terminal::output::message;
+pub use super::terminal::output::{self, Format, OutputArgs, Progress, Table, count};
+pub use super::terminal::screen::Screen;
 pub use super::wait::retry;
-pub use crate::admin::{text, topic_name};
+pub use crate::client::admin::{text, topic_name};
+pub use crate::client::messages::metadata_response::MetadataResponseTopic;
+pub use crate::client::messages::*;
 pub use crate::protocol::error::ErrorCode;
-pub use crate::protocol::peer::messages::metadata_response::MetadataResponseTopic;
-pub use crate::protocol::peer::messages::*;
 
 /// The options that most network commands have.
 #[derive(Debug, Clone, clap::Args)]
@@ -24,10 +24,11 @@ pub struct CommonArgs {
     pub output: OutputArgs,
 }
 
-/// Declares the commands below another command: the options of each, and the function that runs it.
+/// Declares the commands below another command: the options of each, and the function that runs it. A command with `[name]`
+/// also gets that parameter.
 macro_rules! commands {
-    ($(#[$about:meta])* $name:ident {
-        $($(#[$help:meta])* $command:ident($options:ty) => $run:path,)+
+    ($(#[$about:meta])* $name:ident $(($parameter:ident: $type:ty))? {
+        $($(#[$help:meta])* $command:ident($options:ty) => $run:path $([$argument:ident])?,)+
     }) => {
         $(#[$about])*
         #[derive(Debug, clap::Subcommand)]
@@ -37,9 +38,9 @@ macro_rules! commands {
 
         impl $name {
             /// Runs the command.
-            pub async fn run(self) -> Outcome {
+            pub async fn run(self $(, $parameter: $type)?) -> Outcome {
                 match self {
-                    $(Self::$command(options) => $run(options).await,)+
+                    $(Self::$command(options) => $run(options $(, $argument)?).await,)+
                 }
             }
         }

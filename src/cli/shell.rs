@@ -7,7 +7,7 @@ use clap_complete::Shell;
 
 use crate::cli::Cli;
 use crate::cli::prelude::*;
-use crate::sys::small_file;
+use crate::sys::files::small_file;
 
 /// Options of `ketcd completions`.
 #[derive(Debug, clap::Args)]

@@ -2,9 +2,9 @@
 
 use super::client::security::ClientSecurityArgs;
 use super::meta::etcd::EtcdArgs;
-use crate::admin::configs::{self, Resource};
-use crate::broker::why::{CONFIG_ENTRY, Report, report};
+use crate::broker::reports::why::{CONFIG_ENTRY, Report, report};
 use crate::cli::prelude::*;
+use crate::client::admin::configs::{self, Resource};
 
 /// Options of `ketcd why`.
 #[derive(Debug, clap::Args)]
@@ -146,7 +146,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::broker::why::is_about;
+    use crate::broker::reports::why::is_about;
     use crate::metadata::image::{BrokerImage, ClusterImage, PartitionImage, ReplicaEntry, TopicImage};
     use crate::metadata::keys::AuditValue;
     use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicName};

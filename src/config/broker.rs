@@ -6,11 +6,12 @@ use std::path::PathBuf;
 
 use super::initial_topics;
 use super::merge::Settings;
-use super::origin::{Origin, ReadText};
 use super::problem::Problem;
 use super::registry::{BrokerConfig, EtcdConfig, EtcdEndpoints, ReplicationConfig, connection_overrides};
-use super::template::Pod;
-use super::{checks, listeners, machine, security};
+use super::sources::machine;
+use super::sources::origin::{Origin, ReadText};
+use super::sources::template::Pod;
+use super::{checks, listeners, security};
 use crate::types::BrokerId;
 use crate::types::memory::Share;
 

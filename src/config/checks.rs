@@ -1,9 +1,9 @@
 //! Checks of the values of several keys against each other.
 
 use super::merge::Settings;
-use super::origin::Origin;
 use super::problem::Problem;
 use super::registry::{BrokerConfig, GroupConfig, Range};
+use super::sources::origin::Origin;
 
 /// Adds the conflicts between the values of keys to `problems`.
 pub fn run(keys: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>) {

@@ -1,8 +1,8 @@
 //! Reads `create.topics`, which has the format of `KAFKA_CREATE_TOPICS` in the image `wurstmeister/kafka`.
 
 use super::merge::Settings;
-use super::origin::Origin;
 use super::problem::Problem;
+use super::sources::origin::Origin;
 use crate::types::TopicName;
 
 const KEY: &str = "create.topics";

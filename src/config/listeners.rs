@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
 use super::merge::Settings;
-use super::origin::Origin;
 use super::problem::Problem;
 use super::registry::{AdvertisedListener, ListenerConfig};
 use super::security;
-use crate::security::listener::SecurityProtocol;
+use super::sources::origin::Origin;
+use crate::security::sasl::listener::SecurityProtocol;
 
 /// One `NAME://host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,13 +5,15 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use super::advertised;
 use super::key::Tier;
 use super::merge::{Merger, Setting, Settings};
-use super::origin::{Entry, Mode, Origin, ReadText};
 use super::problem::{ConfigErrors, Problem, Severity};
 use super::registry::{AdvertisedListener, BROKER_KEYS, BrokerConfig};
-use super::{broker, environment, listeners, machine, properties, toml_file, unused, value};
+use super::security::unused;
+use super::sources::advertised;
+use super::sources::origin::{Entry, Mode, Origin, ReadText};
+use super::sources::{environment, machine, properties, toml_file};
+use super::{broker, listeners, value};
 
 /// The sources of a configuration.
 #[derive(Clone)]

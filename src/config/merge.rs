@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::advertised;
 use super::key::{Check, Key};
-use super::origin::{Entry, Origin, ReadText};
-use super::placeholder::{Providers, fill_in};
 use super::problem::{Problem, Severity};
 use super::registry::{BROKER_KEYS, TOPIC_KEYS};
+use super::sources::advertised;
+use super::sources::origin::{Entry, Origin, ReadText};
+use super::sources::placeholder::{Providers, fill_in};
 use super::value::{self, Value};
 use crate::security::sasl::Mechanism;
 

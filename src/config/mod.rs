@@ -7,31 +7,22 @@
 //!
 //! This module never opens a socket and never writes. It reads files through [`ReadText`], which the caller provides.
 
-mod advertised;
 pub mod alter;
 mod broker;
 mod checks;
-pub mod convert;
 pub mod describe;
 mod dynamic;
-pub mod environment;
 pub mod initial_topics;
 pub mod key;
 mod listeners;
-mod load;
-mod machine;
+pub(crate) mod load;
 mod merge;
-pub mod origin;
-mod placeholder;
 pub mod problem;
-mod properties;
 pub mod registry;
 mod security;
-mod template;
+pub mod sources;
 #[cfg(test)]
 mod tests;
-mod toml_file;
-mod unused;
 pub mod value;
 
 pub use alter::{AlterError, AlterOp, Change, Owner, validate_change, validate_topic_configs};
@@ -39,7 +30,6 @@ pub use describe::{ConfigRow, ConfigSource, Synonym};
 pub use dynamic::{CORDONED_LOG_DIRS, Dynamic, KEEP_ALL_RECORDS, KEEP_ALL_RECORDS_BY_DEFAULT};
 pub use load::{Config, LoadOptions, inspect, load};
 pub use merge::{Setting, Settings};
-pub use origin::{Entry, Mode, Origin, ReadText};
 pub use problem::{ConfigErrors, Problem};
 pub use registry::{
     AdvertisedListener, Balancing, BrokerConfig, CleanerConfig, CompressionType, ConnectionLimits,
@@ -47,3 +37,4 @@ pub use registry::{
     GroupConfig, ListenerConfig, OffsetReset, Range, ReplicationConfig, ShareConfig, TopicConfig,
     TransactionConfig,
 };
+pub use sources::origin::{Entry, Mode, Origin, ReadText};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::origin::Origin;
+use super::sources::origin::Origin;
 use crate::types::text::printable;
 
 /// How bad a [`Problem`] is.

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::protocol::message::Wire;
-use crate::protocol::reader::{DecodeError, Reader};
-use crate::protocol::writer::Writer;
+use crate::protocol::codec::message::Wire;
+use crate::protocol::codec::reader::{DecodeError, Reader};
+use crate::protocol::codec::writer::Writer;
 
 /// The longest name that a record can hold: keys and classic groups use 16-bit lengths. `protocol::guard` refuses
 /// longer strings; the shard checks ids that are built from several strings.

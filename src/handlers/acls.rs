@@ -15,13 +15,13 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::access::Access;
-use super::endpoint::{Api, AsyncApi, RequestContext, Versions};
-use super::outcome::with_outcome;
-use super::wire::text;
+use super::dispatch::access::Access;
+use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
+use super::dispatch::outcome::with_outcome;
+use super::dispatch::wire::text;
 use crate::broker::errors::Refusal;
 use crate::protocol::error::ErrorCode;
-use crate::security::access::{
+use crate::security::authorizer::{
     Acl, AclEntry, AclFilter, CLUSTER, NameFilter, Operation, PatternType, Permission, ResourcePattern,
     ResourceType,
 };

@@ -12,11 +12,11 @@ use kafka_protocol::messages::{
     incremental_alter_configs_request, incremental_alter_configs_response,
 };
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, RequestContext, Versions};
-use super::outcome::{check_once, with_outcome};
-use super::wire::{config_entity, repeated};
-use crate::broker::configs::ConfigChange;
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::outcome::{check_once, with_outcome};
+use super::dispatch::wire::{config_entity, repeated};
+use crate::broker::admin::configs::ConfigChange;
 use crate::broker::errors::Refusal;
 use crate::config::{AlterOp, Change};
 

@@ -12,8 +12,8 @@ use kafka_protocol::messages::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, TopicName as WireTopicName,
 };
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, LOGGED_CHARS_MAX, RequestContext, Versions};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, LOGGED_CHARS_MAX, RequestContext, Versions};
 use crate::log::MoveError;
 use crate::protocol::error::ErrorCode;
 use crate::types::{MaybeFuture, TopicName, TopicPartition, shortened};

@@ -8,13 +8,13 @@
 
 use kafka_protocol::protocol::Request;
 
-use super::access::Access;
-use super::endpoint::{Api, RequestContext, Versions, encode};
-use super::reply::{Reply, Response};
+use super::dispatch::access::Access;
+use super::dispatch::endpoint::{Api, RequestContext, Versions, encode};
+use super::dispatch::reply::{Reply, Response};
 use super::{REGISTRY, find};
 use crate::metadata::features::{FEATURES, Feature, Levels};
-use crate::protocol::api_versions::{ApiVersions, ApiVersionsResponse, FeatureLevels, ServedApi};
 use crate::protocol::error::ErrorCode;
+use crate::protocol::messages::api_versions::{ApiVersions, ApiVersionsResponse, FeatureLevels, ServedApi};
 use crate::types::MaybeFuture;
 
 pub const KEY: i16 = <ApiVersions as Request>::KEY;

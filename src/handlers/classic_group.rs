@@ -8,14 +8,14 @@
 //! - LeaveGroup v0-2: one member, whose error is the top-level error. v3+: many, also by instance id. v5+: reasons (KIP-800).
 //! - Static members (KIP-345): JoinGroup v5+, the others v3+.
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire_groups::{ask_coordinator, client_host, client_id, fresh_member};
-use crate::protocol::classic_group::{
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire_groups::{ask_coordinator, client_host, client_id, fresh_member};
+use crate::protocol::error::ErrorCode;
+use crate::protocol::messages::classic_group::{
     Heartbeat, HeartbeatResponse, JoinGroup, JoinGroupResponse, LeaveGroup, LeaveGroupResponse, Leaver,
     SyncGroup, SyncGroupResponse,
 };
-use crate::protocol::error::ErrorCode;
 use crate::types::MaybeFuture;
 
 impl Api for JoinGroup {

@@ -18,10 +18,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, AsyncApi, RequestContext, Versions};
-use super::outcome::with_outcome;
-use super::wire::text;
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
+use super::dispatch::outcome::with_outcome;
+use super::dispatch::wire::text;
 use crate::broker::errors::Refusal;
 use crate::types::MaybeFuture;
 use crate::types::quota::{Quota, QuotaEntity, QuotaName};

@@ -3,11 +3,11 @@
 //! - v0: the coordinator generates the id of a new member. v1+: the member generates it (KIP-1082), and can subscribe to a pattern.
 //! - A null field means "unchanged". A malformed request results in INVALID_REQUEST with a message.
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire_groups::{ask_coordinator, client_host, client_id};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire_groups::{ask_coordinator, client_host, client_id};
 use crate::coordinator::group::command::{ConsumerHeartbeat, VisibleTopics};
-use crate::protocol::consumer_group::{ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse};
+use crate::protocol::messages::consumer_group::{ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse};
 use crate::types::ids::encode_uuid;
 use crate::types::{MaybeFuture, random};
 

@@ -9,11 +9,11 @@ use kafka_protocol::messages::create_partitions_request::{
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, RequestContext, Versions};
-use super::outcome::{check_once, timeout, with_outcome};
-use super::quotas::Mutations;
-use super::wire::repeated;
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::outcome::{check_once, timeout, with_outcome};
+use super::dispatch::quotas::Mutations;
+use super::dispatch::wire::repeated;
 use crate::broker::errors::Refusal;
 use crate::types::BrokerId;
 

@@ -13,13 +13,13 @@ use kafka_protocol::messages::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
 
-use super::access::{Access, Operation, ResourceType};
-use super::endpoint::{Api, AsyncApi, RequestContext, Versions};
-use super::wire::text;
-use crate::broker::access::Rights;
+use super::dispatch::access::{Access, Operation, ResourceType};
+use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
+use super::dispatch::wire::text;
+use crate::broker::auth::permissions::Rights;
 use crate::broker::errors::of_metadata;
 use crate::protocol::error::ErrorCode;
-use crate::security::tokens::DelegationToken;
+use crate::security::sasl::tokens::DelegationToken;
 use crate::security::{Principal, Secret};
 use crate::types::{MaybeFuture, random};
 

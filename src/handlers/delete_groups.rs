@@ -2,12 +2,12 @@
 //!
 //! v3 has a message for each error.
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire::keep_first;
-use super::wire_groups::{each, in_turn};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire::keep_first;
+use super::dispatch::wire_groups::{each, in_turn};
 use crate::coordinator::group::command::DeleteGroup;
-use crate::protocol::classic_group::{DeleteGroups, DeleteGroupsResponse, DeletedGroup};
+use crate::protocol::messages::classic_group::{DeleteGroups, DeleteGroupsResponse, DeletedGroup};
 use crate::types::MaybeFuture;
 
 impl Api for DeleteGroups {

@@ -10,11 +10,11 @@ use kafka_protocol::messages::delete_records_response::{
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::outcome::timeout;
+use super::dispatch::wire::is_internal;
 use super::list_offsets::BEGINS_WITHIN;
-use super::outcome::timeout;
-use super::wire::is_internal;
 use crate::broker::Broker;
 use crate::broker::errors::Refusal;
 use crate::protocol::error::ErrorCode;

@@ -6,10 +6,10 @@
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
-use super::access::{Access, CLUSTER, ResourceType};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire::{CLUSTER_OPERATIONS, NONE, OPERATIONS_NOT_ASKED, broker_id, endpoint_of, text};
-use crate::broker::balance::has_left;
+use super::dispatch::access::{Access, CLUSTER, ResourceType};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire::{CLUSTER_OPERATIONS, NONE, OPERATIONS_NOT_ASKED, broker_id, endpoint_of, text};
+use crate::broker::controller::balance::has_left;
 use crate::metadata::image::Endpoint;
 use crate::protocol::error::ErrorCode;
 use crate::types::{BrokerId, MaybeFuture};

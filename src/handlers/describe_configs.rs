@@ -12,13 +12,18 @@ use kafka_protocol::messages::describe_configs_response::{
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, RequestContext, Versions};
-use super::wire::{config_entity, keep_first, text};
-use crate::broker::configs::entries;
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::wire::{config_entity, keep_first, text};
+use crate::broker::Broker;
+use crate::broker::admin::configs::entries;
+use crate::broker::admin::topics::not_found;
+use crate::broker::admin::undelete;
+use crate::broker::controller::rebalance_preview;
+use crate::broker::election::after_restore;
 use crate::broker::errors::Refusal;
-use crate::broker::topics::not_found;
-use crate::broker::{Broker, outlook, problems, restored, status, strays, undelete, warnings, why};
+use crate::broker::replicas::strays;
+use crate::broker::reports::{problems, status, warnings, why};
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
 use crate::metadata::image::ConfigEntity;
@@ -120,19 +125,19 @@ const REPORTS: &[Report] = &[
         documentation: "Deleted topics that can come back, as JSON; not a setting",
     },
     Report {
-        name: restored::report::CONFIG_ENTRY,
+        name: after_restore::report::CONFIG_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&[broker.report_logs()]),
         documentation: "All logs on this broker that a restore of etcd concerns, as JSON; not a setting",
     },
     Report {
-        name: restored::report::REPLICAS_ENTRY,
+        name: after_restore::report::REPLICAS_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&broker.report_replicas()),
         documentation: "Logs on this broker that elect leaders after a restore of etcd, as JSON; not a setting",
     },
     Report {
-        name: outlook::OUTLOOK_ENTRY,
+        name: rebalance_preview::OUTLOOK_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&broker.outlook()),
         documentation: "What a rebalance of the cluster would move now, as JSON; not a setting",

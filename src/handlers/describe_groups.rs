@@ -5,17 +5,19 @@
 //!   from v6 on (KIP-1043); before, it is `Dead` without an error.
 //! - ConsumerGroupDescribe v1+: the protocol of each member (KIP-1099).
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire::keep_first;
-use super::wire_groups::{check_share_groups, each, in_turn, operations};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire::keep_first;
+use super::dispatch::wire_groups::{check_share_groups, each, in_turn, operations};
 use crate::coordinator::group::command::{DescribeClassic, DescribeConsumer, DescribeShare, Name};
-use crate::protocol::classic_group::{DescribeGroups, DescribeGroupsResponse, DescribedGroup};
-use crate::protocol::consumer_group::{
+use crate::protocol::error::ErrorCode;
+use crate::protocol::messages::classic_group::{DescribeGroups, DescribeGroupsResponse, DescribedGroup};
+use crate::protocol::messages::consumer_group::{
     ConsumerGroupDescribe, ConsumerGroupDescribeResponse, DescribedAssignment, DescribedConsumerGroup,
 };
-use crate::protocol::error::ErrorCode;
-use crate::protocol::share_group::{DescribedShareGroup, ShareGroupDescribe, ShareGroupDescribeResponse};
+use crate::protocol::messages::share_group::{
+    DescribedShareGroup, ShareGroupDescribe, ShareGroupDescribeResponse,
+};
 use crate::types::MaybeFuture;
 
 impl Api for DescribeGroups {

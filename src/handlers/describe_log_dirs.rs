@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, RequestContext, Versions};
-use super::wire::text;
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::wire::text;
 use crate::broker::Broker;
 use crate::broker::partitions::Topic;
 use crate::log::{DirectoryInfo, Log};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::log_dirs::{
+use crate::protocol::messages::log_dirs::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribedLog, DescribedLogDir,
 };
 use crate::types::{TopicName, TopicPartition};

@@ -15,9 +15,9 @@ use kafka_protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName as WireTopicName,
 };
 
-use super::access::{Access, Operation, ResourceType};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire::{
+use super::dispatch::access::{Access, Operation, ResourceType};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire::{
     NONE, TOPIC_OPERATIONS, broker_ids, described_partition, entry_ids, is_internal, text, topic_name,
     unknown,
 };

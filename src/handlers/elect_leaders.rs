@@ -9,11 +9,11 @@ use std::sync::Arc;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName as WireTopicName};
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, RequestContext, Versions};
-use super::outcome::{timeout, with_outcome};
-use super::wire::text;
-use crate::broker::elections::{Elect, ElectionKind, is_not_needed};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::outcome::{timeout, with_outcome};
+use super::dispatch::wire::text;
+use crate::broker::admin::elect_leaders::{Elect, ElectionKind, is_not_needed};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 

@@ -13,26 +13,26 @@ use std::time::Duration;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::endpoint::{RawApi, RequestContext, Versions, malformed};
-use super::outcome::timeout;
+use super::dispatch::endpoint::{RawApi, RequestContext, Versions, malformed};
+use super::dispatch::outcome::timeout;
+use super::dispatch::quotas;
+use super::dispatch::reply::{CloseReason, Concurrency, Reply, Response};
+use super::dispatch::wire::{leader_epoch, text};
 use super::produce::node_endpoints;
-use super::quotas;
-use super::reply::{CloseReason, Concurrency, Reply, Response};
-use super::wire::{leader_epoch, text};
+use crate::broker::fetch::session::{FetchPartition, SessionContext, SessionRequest};
 use crate::broker::fetch::{self, FetchParams, Fetched, PartitionData};
-use crate::broker::sessions::{FetchPartition, SessionContext, SessionRequest};
 use crate::log;
 use crate::metadata::image::ReplicaEntry;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::fetch_body::{
+use crate::protocol::messages::fetch_request::FetchRequest;
+use crate::protocol::messages::fetch_response::{
     AbortedTransaction, CurrentLeader, EpochEndOffset, FETCH_KEY, FetchResponse as FetchBody,
     FetchedPartition, FetchedTopic,
 };
-use crate::protocol::fetch_request::FetchRequest;
 use crate::replication::Role;
-use crate::replication::nearby::Place;
-use crate::replication::watch::{PartitionKey, TopicKey};
-use crate::security::access::Operation;
+use crate::replication::fetch_waiter::{PartitionKey, TopicKey};
+use crate::replication::replica_selector::Place;
+use crate::security::authorizer::Operation;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::quota::Quota;
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};

@@ -12,9 +12,9 @@ use kafka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 use tracing::debug;
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire::{NONE, broker_id, endpoint_of, text};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire::{NONE, broker_id, endpoint_of, text};
 use crate::broker::errors::Refusal;
 use crate::coordinator::runtime::AnyCoordinator;
 use crate::metadata::image::BrokerImage;

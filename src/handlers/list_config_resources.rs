@@ -7,9 +7,9 @@
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, endpoint_of, text};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, endpoint_of, text};
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::protocol::error::ErrorCode;
 use crate::types::MaybeFuture;

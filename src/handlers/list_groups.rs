@@ -7,10 +7,10 @@ use kafka_protocol::messages::list_groups_response::ListedGroup as WireGroup;
 use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::access::{Access, Operation, ResourceType};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire::text;
-use super::wire_groups::{group_id, in_turn};
+use super::dispatch::access::{Access, Operation, ResourceType};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire::text;
+use super::dispatch::wire_groups::{group_id, in_turn};
 use crate::coordinator::group::command::{List, ListedGroup};
 use crate::types::MaybeFuture;
 

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, RequestContext, Versions};
-use super::wire::{NONE, leader_epoch};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::wire::{NONE, leader_epoch};
 use crate::broker::Broker;
 use crate::broker::errors::Refusal;
 use crate::log::{FoundOffset, ReadError};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::list_offsets::{
+use crate::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListedOffset, ListedOffsets,
 };
 use crate::replication::{Partition, PartitionError};

@@ -13,15 +13,15 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::access::{Access, Operation, ResourceType};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire::{keep_first, text};
-use super::wire_groups::in_turn;
+use super::dispatch::access::{Access, Operation, ResourceType};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire::{keep_first, text};
+use super::dispatch::wire_groups::in_turn;
 use crate::coordinator::group::regex::TopicPattern;
 use crate::coordinator::transaction::command::{Describe, DescribedTransaction, List};
 use crate::coordinator::transaction::state::State;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::transactions::{DescribeTransactions, DescribeTransactionsResponse};
+use crate::protocol::messages::transactions::{DescribeTransactions, DescribeTransactionsResponse};
 use crate::types::{MaybeFuture, Millis};
 
 impl Api for ListTransactionsRequest {

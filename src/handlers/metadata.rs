@@ -5,7 +5,7 @@
 //! - The response waits up to 100 ms while the leader of a requested partition is dead and its successor is being elected. It lists a dead
 //!   broker for some seconds: see `broker::elect::absent`.
 //! - A topic that does not exist is created if the client and `auto.create.topics.enable` allow it, and the response waits for that. The
-//!   number of new topics is limited ([`crate::broker::auto_create`]): the others are unknown until the client asks again.
+//!   number of new topics is limited ([`crate::broker::admin::auto_create`]): the others are unknown until the client asks again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,22 +20,22 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{ApiKey, MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::Encodable as _;
 
-use super::access::{Access, CLUSTER, Operation, ResourceType};
-use super::endpoint::{RawApi, RequestContext, Versions, decode, handled, unencodable};
-use super::quotas;
-use super::reply::{CloseReason, Reply, Response};
-use super::response_fields::ResponseFields as _;
-use super::wire::{
+use super::dispatch::access::{Access, CLUSTER, Operation, ResourceType};
+use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, handled, unencodable};
+use super::dispatch::quotas;
+use super::dispatch::reply::{CloseReason, Reply, Response};
+use super::dispatch::response_fields::ResponseFields as _;
+use super::dispatch::wire::{
     CLUSTER_OPERATIONS, NONE, OPERATIONS_NOT_ASKED, TOPIC_OPERATIONS, broker_id, broker_ids,
     described_partition, endpoint_of, entry_ids, is_internal, keep_first, text, topic_name, unknown,
 };
-use crate::broker::listings::{Listing, ListingKey};
-use crate::broker::topics::TopicSpec;
+use crate::broker::admin::topics::TopicSpec;
+use crate::broker::metadata::response_cache::{Listing, ListingKey};
 use crate::metadata::image::{BrokerImage, ClusterImage, TopicImage};
+use crate::migration::kraft_records;
+use crate::protocol::codec::message::FRAME_BYTES;
+use crate::protocol::codec::writer::Writer;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::kraft;
-use crate::protocol::message::FRAME_BYTES;
-use crate::protocol::writer::Writer;
 use crate::telemetry::metrics;
 use crate::types::{BrokerId, MaybeFuture, TopicId, TopicName};
 
@@ -158,7 +158,7 @@ impl Query<'_> {
     fn missing_topics(&self) -> BTreeSet<String> {
         let named = self.request.topics.iter().flatten().filter_map(|topic| topic.name.as_ref());
         let is_missing = |name: &&str| {
-            let is_valid = TopicName::new(name).is_ok() && *name != kraft::TOPIC;
+            let is_valid = TopicName::new(name).is_ok() && *name != kraft_records::TOPIC;
             self.creates(name) && is_valid && self.check(name).is_ok()
         };
         let missing: BTreeSet<&str> = named.map(|name| name.as_str()).filter(is_missing).collect();

@@ -1,21 +1,11 @@
 //! A file for each Kafka API or for a few that belong together, and a line for each API in [`REGISTRY`].
 //!
 //! Handlers keep no state between requests: fetch sessions, partitions and metadata are in `broker/` and below. The one exception:
-//! each connection keeps the rejected batches of its idempotent producers ([`refused_batches`]). A handler takes one decoded request and
+//! each connection keeps the rejected batches of its idempotent producers ([`dispatch::refused_batches`]). A handler takes one decoded request and
 //! returns its response at once or later ([`MaybeFuture`](crate::types::MaybeFuture)). It never blocks, and never waits for etcd while later
 //! requests of the connection wait for it.
 //!
-//! Read first: [`endpoint`], then one handler, e.g. [`describe_cluster`].
-
-mod access;
-pub mod endpoint;
-pub mod own;
-mod quotas;
-pub mod refused_batches;
-pub mod reply;
-mod response_fields;
-pub mod service;
-mod wire;
+//! Read first: [`dispatch::endpoint`], then one handler, e.g. [`describe_cluster`].
 
 mod acls;
 mod alter_configs;
@@ -36,6 +26,7 @@ mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_topic_partitions;
+pub mod dispatch;
 mod elect_leaders;
 mod fetch;
 mod find_coordinator;
@@ -48,7 +39,6 @@ mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
-mod outcome;
 mod produce;
 mod reassignments;
 pub mod sasl_authenticate;
@@ -62,36 +52,35 @@ mod transactions;
 mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
-mod wire_groups;
 mod write_txn_markers;
 
 use kafka_protocol::messages::*;
 
-pub use endpoint::{Api, Endpoint, RawApi, RequestContext, endpoint};
-pub use reply::{CloseReason, Concurrency, Connection, Reply, Response, Service};
-pub use service::BrokerService;
+pub use dispatch::endpoint::{Api, Endpoint, RawApi, RequestContext, endpoint};
+pub use dispatch::reply::{CloseReason, Concurrency, Connection, Reply, Response, Service};
+pub use dispatch::service::BrokerService;
 
 use crate::broker::errors;
-use crate::protocol::api_versions::ApiVersions;
-use crate::protocol::classic_group::{
+use crate::protocol::messages::api_versions::ApiVersions;
+use crate::protocol::messages::classic_group::{
     DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup,
 };
-use crate::protocol::consumer_group::{ConsumerGroupDescribe, ConsumerGroupHeartbeat};
-use crate::protocol::fetch_request::FetchRequest;
-use crate::protocol::list_offsets::ListOffsetsRequest;
-use crate::protocol::log_dirs::DescribeLogDirsRequest;
-use crate::protocol::offsets::{OffsetCommit, OffsetDelete, OffsetFetchRequest};
-use crate::protocol::produce_body::ProduceRequest;
-use crate::protocol::share_fetch::{ShareAcknowledge, ShareFetch};
-use crate::protocol::share_group::{
+use crate::protocol::messages::consumer_group::{ConsumerGroupDescribe, ConsumerGroupHeartbeat};
+use crate::protocol::messages::fetch_request::FetchRequest;
+use crate::protocol::messages::list_offsets::ListOffsetsRequest;
+use crate::protocol::messages::log_dirs::DescribeLogDirsRequest;
+use crate::protocol::messages::offsets::{OffsetCommit, OffsetDelete, OffsetFetchRequest};
+use crate::protocol::messages::produce::ProduceRequest;
+use crate::protocol::messages::share_fetch::{ShareAcknowledge, ShareFetch};
+use crate::protocol::messages::share_group::{
     AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeShareGroupOffsets, ShareGroupDescribe,
     ShareGroupHeartbeat,
 };
-use crate::protocol::share_state::{
+use crate::protocol::messages::share_state::{
     DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary,
     WriteShareGroupState,
 };
-use crate::protocol::transactions::{
+use crate::protocol::messages::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, TxnOffsetCommit,
     WriteTxnMarkers,
 };

@@ -5,14 +5,14 @@
 //! - v10+: topic ids, so that a commit for a deleted topic is refused and does not count for a new one of the same name.
 //! - Partitions that do not exist get an error each, and are not sent to the coordinator.
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire_groups::{FIRST_VERSION_WITH_TOPIC_IDS, identify, in_turn};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire_groups::{FIRST_VERSION_WITH_TOPIC_IDS, identify, in_turn};
 use crate::coordinator::group::command::PartitionErrors;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::offsets::{CommittedTopic, OffsetCommit, OffsetCommitResponse};
-use crate::protocol::partition_errors::PartitionError;
+use crate::protocol::messages::offsets::{CommittedTopic, OffsetCommit, OffsetCommitResponse};
+use crate::protocol::messages::partition_errors::PartitionError;
 use crate::types::MaybeFuture;
 
 impl Api for OffsetCommit {

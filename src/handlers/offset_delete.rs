@@ -4,14 +4,14 @@
 
 use std::sync::Arc;
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire_groups::ask_coordinator;
 use super::offset_commit::fill;
-use super::wire_groups::ask_coordinator;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::offsets::{OffsetDelete, OffsetDeleteResponse};
-use crate::protocol::partition_errors::PartitionError;
+use crate::protocol::messages::offsets::{OffsetDelete, OffsetDeleteResponse};
+use crate::protocol::messages::partition_errors::PartitionError;
 use crate::types::MaybeFuture;
 
 impl Api for OffsetDelete {

@@ -5,13 +5,13 @@
 //! - v9+: a member of the new protocol is fenced by its epoch (KIP-848). v10+: topic ids.
 //! - A partition without a committed offset, or one that does not exist, has offset -1 and no error.
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire::keep_first;
-use super::wire_groups::{FIRST_VERSION_WITH_TOPIC_IDS, each, identify, in_turn};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire::keep_first;
+use super::dispatch::wire_groups::{FIRST_VERSION_WITH_TOPIC_IDS, each, identify, in_turn};
 use crate::broker::Broker;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::offsets::{
+use crate::protocol::messages::offsets::{
     FetchedGroup, OffsetFetch as Fetch, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic as Topic,
 };
 use crate::types::{MaybeFuture, TopicId};

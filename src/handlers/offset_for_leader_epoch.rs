@@ -7,10 +7,10 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 };
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::wire::{NONE, leader_epoch};
 use super::list_offsets::BEGINS_WITHIN;
-use super::wire::{NONE, leader_epoch};
 use crate::broker::Broker;
 use crate::broker::errors::Refusal;
 use crate::types::{LeaderEpoch, Offset};

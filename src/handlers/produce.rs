@@ -15,26 +15,27 @@ use smallvec::SmallVec;
 use tracing::debug;
 use uuid::Uuid;
 
-use super::endpoint::{RawApi, RequestContext, Versions, malformed};
-use super::refused_batches::{Destination, RefusedBatches, SequencedBatch};
-use super::reply::{CloseReason, Concurrency, Reply, Response};
+use super::dispatch::endpoint::{RawApi, RequestContext, Versions, malformed};
+use super::dispatch::quotas;
+use super::dispatch::refused_batches::{Destination, RefusedBatches, SequencedBatch};
+use super::dispatch::reply::{CloseReason, Concurrency, Reply, Response};
+use super::dispatch::wire::{NONE, endpoint_of, is_internal, text};
+use super::errors;
 use super::transactions::known_abortable;
-use super::wire::{NONE, endpoint_of, is_internal, text};
-use super::{errors, quotas};
-use crate::broker::access::Rights;
+use crate::broker::auth::permissions::Rights;
 use crate::broker::errors::Refusal;
 use crate::broker::transactions::append::{TransactionalAppendError, TransactionalProducer};
 use crate::broker::{Broker, Topic};
 use crate::coordinator::transaction::state::TransactionalId;
 use crate::log::{AppendError, AppendInfo, AppendOptions, RefusedRecord};
-use crate::protocol::batch::{BatchHeader, ProducedBatch};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::produce_body::{
+use crate::protocol::messages::produce::{
     CurrentLeader, NodeEndpoint, PRODUCE_KEY, PartitionAnswer, ProduceRequest, ProduceResponse,
     ProducedTopic, RecordErrorAnswer, TopicAnswer,
 };
+use crate::protocol::records::batch::{BatchHeader, ProducedBatch};
 use crate::replication::{Acks, Appended, Partition, PartitionError};
-use crate::security::access::Operation;
+use crate::security::authorizer::Operation;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::quota::Quota;
 use crate::types::{BrokerId, MaybeFuture, TopicId};

@@ -17,11 +17,11 @@ use kafka_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, AsyncApi, RequestContext, Versions};
-use super::outcome::{check_once, timeout, with_outcome};
-use super::wire::{broker_ids, repeated, topic_name};
-use crate::broker::reassignments::{Reassign, ongoing};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
+use super::dispatch::outcome::{check_once, timeout, with_outcome};
+use super::dispatch::wire::{broker_ids, repeated, topic_name};
+use crate::broker::admin::reassignments::{Reassign, ongoing};
 use crate::metadata::image::TopicImage;
 use crate::types::{BrokerId, MaybeFuture};
 

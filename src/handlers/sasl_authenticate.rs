@@ -12,20 +12,21 @@ use kafka_protocol::messages::{ApiKey, SaslAuthenticateRequest, SaslAuthenticate
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
-use super::endpoint::{RawApi, RequestContext, Versions, decode, encode};
-use super::reply::{CloseReason, Reply, Response};
-use super::wire::text;
-use crate::broker::{Broker, users};
+use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, encode};
+use super::dispatch::reply::{CloseReason, Reply, Response};
+use super::dispatch::wire::text;
+use crate::broker::Broker;
+use crate::broker::auth::users;
 use crate::protocol::error::ErrorCode;
-use crate::security::listener::SaslConfig;
-use crate::security::login::Client;
 use crate::security::oauth::Bearer;
+use crate::security::sasl::listener::SaslConfig;
+use crate::security::sasl::login::Client;
+use crate::security::sasl::scram::{ClientFirst, Hash, Verifier};
 use crate::security::sasl::{Mechanism, ServerExchange, Step};
-use crate::security::scram::{ClientFirst, Hash, Verifier};
 use crate::security::{Principal, Secret};
 use crate::types::{MaybeFuture, random};
 
-/// Hides which users exist ([`crate::security::scram::Verifier::of_nobody`]).
+/// Hides which users exist ([`crate::security::sasl::scram::Verifier::of_nobody`]).
 static PROCESS_KEY: LazyLock<Uuid> = LazyLock::new(random::uuid);
 
 /// Limits the passwords that are checked at the same time to half of the cores: a check takes a core for milliseconds, and

@@ -7,9 +7,9 @@
 use bytes::Bytes;
 use kafka_protocol::messages::{ApiKey, SaslHandshakeRequest, SaslHandshakeResponse};
 
-use super::endpoint::{LOGGED_CHARS_MAX, RawApi, RequestContext, Versions, decode, encode};
-use super::reply::{CloseReason, Reply, Response};
-use super::wire::text;
+use super::dispatch::endpoint::{LOGGED_CHARS_MAX, RawApi, RequestContext, Versions, decode, encode};
+use super::dispatch::reply::{CloseReason, Reply, Response};
+use super::dispatch::wire::text;
 use crate::protocol::error::ErrorCode;
 use crate::security::sasl::{Mechanism, ServerExchange};
 use crate::types::shortened;

@@ -13,15 +13,15 @@ use kafka_protocol::messages::{
     DescribeUserScramCredentialsResponse,
 };
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, AsyncApi, RequestContext, Versions};
-use super::outcome::with_outcome;
-use super::wire::{repeated, text};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
+use super::dispatch::outcome::with_outcome;
+use super::dispatch::wire::{repeated, text};
+use crate::broker::auth::users;
+use crate::broker::auth::users::CredentialChange;
 use crate::broker::errors::Refusal;
-use crate::broker::users;
-use crate::broker::users::CredentialChange;
 use crate::protocol::error::ErrorCode;
-use crate::security::scram::{Hash, ITERATIONS, Verifier};
+use crate::security::sasl::scram::{Hash, ITERATIONS, Verifier};
 use crate::types::MaybeFuture;
 
 /// `ScramMechanism.maxIterations`.

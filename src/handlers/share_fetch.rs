@@ -9,21 +9,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::protocol::Request;
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, RawApi, RequestContext, Versions, count_errors, decode, handled};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RawApi, RequestContext, Versions, count_errors, decode, handled};
+use super::dispatch::quotas;
+use super::dispatch::reply::{CloseReason, Reply, Response};
+use super::dispatch::wire_groups::check_share_groups;
 use super::fetch::max_wait;
 use super::produce::node_endpoints;
-use super::quotas;
-use super::reply::{CloseReason, Reply, Response};
-use super::wire_groups::check_share_groups;
 use crate::broker::errors::Refusal;
 use crate::broker::share::request::{Answered, Limits, ShareRequest};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::fetch_body::NodeEndpoint;
-use crate::protocol::share_fetch::{
+use crate::protocol::messages::fetch_response::NodeEndpoint;
+use crate::protocol::messages::share_fetch::{
     Acknowledged, OPENS, ShareAcknowledge, ShareAcknowledgeResponse, ShareFetch, ShareFetchResponse,
 };
-use crate::protocol::share_state::by_topic;
+use crate::protocol::messages::share_state::by_topic;
 use crate::types::quota::Quota;
 use crate::types::{BrokerId, MaybeFuture};
 

@@ -1,10 +1,10 @@
 //! ShareGroupHeartbeat (key 76), v1. Members of a share group use this one request to join, stay in the group and leave.
 
-use super::access::{Access, Operation};
-use super::endpoint::{Api, RequestContext, Versions};
-use super::wire_groups::{ask_coordinator, check_share_groups, client_host, client_id};
-use crate::protocol::consumer_group::ConsumerGroupHeartbeatResponse;
-use crate::protocol::share_group::ShareGroupHeartbeat;
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire_groups::{ask_coordinator, check_share_groups, client_host, client_id};
+use crate::protocol::messages::consumer_group::ConsumerGroupHeartbeatResponse;
+use crate::protocol::messages::share_group::ShareGroupHeartbeat;
 use crate::types::MaybeFuture;
 
 impl Api for ShareGroupHeartbeat {

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, RequestContext, Versions};
-use super::wire::keep_first;
-use super::wire_groups::{check_share_groups, each};
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::wire::keep_first;
+use super::dispatch::wire_groups::{check_share_groups, each};
 use crate::broker::Broker;
 use crate::broker::errors::Refusal;
 use crate::coordinator::group::command::{
@@ -18,12 +18,12 @@ use crate::coordinator::group::command::{
 use crate::coordinator::share::ShareKey;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_group::{
+use crate::protocol::messages::share_group::{
     AlterShareGroupOffsets, AlterShareGroupOffsetsResponse, AlteredTopic, DeleteShareGroupOffsets,
     DeleteShareGroupOffsetsResponse, DeletedTopic, DescribeOffsetsOfGroup, DescribeShareGroupOffsets,
     DescribeShareGroupOffsetsResponse, OffsetsOfGroup, OffsetsOfTopic, PartitionOutcome, StartOffset,
 };
-use crate::protocol::share_state::{NO_START, SummarizeState};
+use crate::protocol::messages::share_state::{NO_START, SummarizeState};
 use crate::types::TopicId;
 
 impl AsyncApi for DescribeShareGroupOffsets {

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use kafka_protocol::protocol::Request;
 
-use super::access::{Access, Operation};
-use super::endpoint::{RawApi, RequestContext, Versions, decode, encode};
-use super::reply::{CloseReason, Reply};
-use super::wire::keep_first;
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, encode};
+use super::dispatch::reply::{CloseReason, Reply};
+use super::dispatch::wire::keep_first;
 use crate::broker::share::state::StateQuestion;
-use crate::protocol::apis;
-use crate::protocol::share_state::{
+use crate::protocol::codec::apis;
+use crate::protocol::messages::share_state::{
     ByTopic, DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState,
     ReadShareGroupStateSummary, WriteShareGroupState,
 };

@@ -13,18 +13,18 @@
 use futures_util::future::join_all;
 use tracing::warn;
 
-use super::access::{Access, Operation, ResourceType};
-use super::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::access::{Access, Operation, ResourceType};
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire::is_internal;
+use super::dispatch::wire_groups::in_turn;
 use super::errors;
-use super::wire::is_internal;
-use super::wire_groups::in_turn;
 use crate::broker::Broker;
 use crate::coordinator::transaction::command::{AddToTransaction, Ended, Init, Refusal};
 use crate::coordinator::transaction::state::first;
 use crate::metadata::Remedy;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::partition_errors::{PartitionError, PartitionErrors};
-use crate::protocol::transactions::{
+use crate::protocol::messages::partition_errors::{PartitionError, PartitionErrors};
+use crate::protocol::messages::transactions::{
     AddOffsetsToTxn, AddOffsetsToTxnResponse, AddPartitionsToTxn, AddPartitionsToTxnResponse, EndTxn,
     EndTxnResponse, InitProducerId, InitProducerIdResponse, NO_PRODUCER,
 };

@@ -4,11 +4,11 @@
 //! - v5+: the request adds the group to the transaction, without AddOffsetsToTxn before it (KIP-890).
 //! - v6: topic ids, and the errors of OffsetCommit for an unknown group and a stale member epoch (KIP-1319).
 
-use super::access::Access;
-use super::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::access::Access;
+use super::dispatch::endpoint::{Api, RequestContext, Versions};
+use super::dispatch::wire_groups::in_turn;
 use super::offset_commit::{fill_topics, take_refused};
 use super::transactions::{check, known_abortable};
-use super::wire_groups::in_turn;
 use crate::broker::Broker;
 use crate::coordinator::group::command::{
     CommitPartition, CommitTopic, OffsetCommit, PartitionErrors, TransactionOffsetCommit,
@@ -16,8 +16,8 @@ use crate::coordinator::group::command::{
 };
 use crate::coordinator::transaction::command::AddToTransaction;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::offsets::{CommittedTopic, OffsetCommitResponse};
-use crate::protocol::transactions::{TxnCommittedTopic, TxnOffsetCommit, TxnOffsetCommitResponse};
+use crate::protocol::messages::offsets::{CommittedTopic, OffsetCommitResponse};
+use crate::protocol::messages::transactions::{TxnCommittedTopic, TxnOffsetCommit, TxnOffsetCommitResponse};
 use crate::types::MaybeFuture;
 
 const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 4;

@@ -4,9 +4,9 @@
 
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-use super::access::{Access, Operation};
-use super::endpoint::{AsyncApi, RequestContext, Versions};
-use super::outcome::with_outcome;
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::outcome::with_outcome;
 use crate::broker::errors::Refusal;
 use crate::metadata::MetadataError;
 use crate::protocol::error::ErrorCode;

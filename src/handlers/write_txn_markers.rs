@@ -7,15 +7,15 @@ use futures_util::future::join_all;
 use kafka_protocol::protocol::Request;
 use tracing::debug;
 
-use super::endpoint::{RawApi, RequestContext, Versions, decode, encode};
-use super::reply::{CloseReason, Reply};
+use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, encode};
+use super::dispatch::reply::{CloseReason, Reply};
 use crate::broker::Broker;
-use crate::broker::access::Rights;
+use crate::broker::auth::permissions::Rights;
 use crate::coordinator::group::command::EndTransaction;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::partition_errors::{PartitionError, PartitionErrors};
-use crate::protocol::transactions::{TxnMarker, WriteTxnMarkers, WriteTxnMarkersResponse};
-use crate::security::access::Operation;
+use crate::protocol::messages::partition_errors::{PartitionError, PartitionErrors};
+use crate::protocol::messages::transactions::{TxnMarker, WriteTxnMarkers, WriteTxnMarkersResponse};
+use crate::security::authorizer::Operation;
 
 /// Not an ordinary API, because quotas do not hold for brokers.
 impl RawApi for WriteTxnMarkers {

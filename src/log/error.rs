@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::protocol::batch::BatchError;
+use crate::protocol::records::batch::BatchError;
 use crate::types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId};
 
 /// Why a log cannot be used. Cheap to clone, because every waiting request gets a copy.
@@ -56,7 +56,7 @@ impl Unusable {
     }
 }
 
-/// An I/O error of a log's files before [`Home::classify`](super::home::Home::classify) has decided what it means, or the decision.
+/// An I/O error of a log's files before [`Home::classify`](super::dirs::log_dir::Home::classify) has decided what it means, or the decision.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FileError {
     #[error(transparent)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::changes::turns::Turns;
-use super::client::Connector;
+use super::etcd::client::Connector;
 use super::keys::Keys;
 use super::session::Session;
 use super::watch::cell::ImageCell;

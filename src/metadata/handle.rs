@@ -16,10 +16,10 @@ use super::changes::producer_ids::ProducerIds;
 use super::changes::{Decision, Present, audit};
 use super::context::{EtcdContext, MetadataCounters};
 use super::error::MetadataError;
+use super::etcd::upkeep::EtcdDatabase;
 use super::image::ClusterImage;
 use super::keys::{AuditValue, Key, Record};
 use super::session::SessionState;
-use super::upkeep::EtcdDatabase;
 use crate::types::{BrokerEpoch, BrokerId, ProducerId};
 
 /// How long a graceful stop waits for the last audit entries.

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::difference::TopicDefaults;
+use super::backup::difference::TopicDefaults;
+use super::etcd::start_wait::{StartWait, WaitReason};
 use super::features;
 use super::keys::{BrokerImage, Keys};
-use super::start_wait::{StartWait, WaitReason};
 use crate::types::{BrokerId, Clock};
 
 /// The connection to etcd.

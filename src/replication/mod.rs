@@ -1,8 +1,8 @@
 //! Replication of partitions: leader election, high watermark, ISR, and requests that wait for records.
 //!
 //! The core modules are pure functions and state machines without I/O: [`leader`] (high watermark, ISR), [`follower`] (fetch
-//! position, truncation), [`election`] (ballots, leadership transfers), [`withdrawal`] (replicas with damaged or offline logs),
-//! [`restored`] (elections after a restore of etcd), [`reassignment`] (replicas that move), [`members`] (ISR and ELR of a record), [`record`] (its changes), [`nearby`]
+//! position, truncation), [`election`] (ballots, leadership transfers), [`offline`] (replicas with damaged or offline logs),
+//! [`restored`] (elections after a restore of etcd), [`reassignment`] (replicas that move), [`members`] (ISR and ELR of a record), [`record`] (its changes), [`replica_selector`]
 //! (the replica that consumers read from).
 //! Their input is the metadata image and offsets, so the simulation runs the same code. [`partition`] connects them to I/O: it holds
 //! one partition of this broker, its log, its role and the core of that role under one lock.
@@ -10,26 +10,21 @@
 //! Read first: [`leader`], then [`election`], then [`partition`].
 
 pub mod election;
+pub mod fetch_waiter;
 pub mod follower;
 pub mod isr_checks;
 pub mod leader;
 pub mod members;
-pub mod nearby;
+pub mod offline;
 pub mod partition;
 pub mod reassignment;
 pub mod record;
+pub mod replica_selector;
 pub mod restored;
+#[cfg(test)]
+pub(crate) mod tests;
 pub mod traffic;
-pub mod watch;
-pub mod withdrawal;
 
 pub use isr_checks::{IsrCheckQueue, PartitionSet};
+pub use offline::{Stage, Withdrawal};
 pub use partition::{Acks, Appended, Applied, Partition, PartitionError, Role, Source};
-pub use withdrawal::{Stage, Withdrawal};
-
-#[cfg(test)]
-#[path = "tests/properties.rs"]
-mod properties;
-#[cfg(test)]
-#[path = "tests/world.rs"]
-pub(crate) mod world;

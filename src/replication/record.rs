@@ -3,7 +3,7 @@
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::types::TopicId;
-use crate::types::seeded::{Bug, seeded};
+use crate::types::mutation::{Bug, seeded};
 
 /// A partition in the image that a decision is based on. It may not exist there.
 #[derive(Debug, Clone, Copy)]

@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::owners::{Edits, Owners, stored};
 use super::plan::{Change, Plan, Step};
 use super::present::Present;
-use crate::admin::{AdminError, acls, configs, quotas, replicas, topics, users};
+use crate::client::Peer;
+use crate::client::admin::{AdminError, acls, configs, quotas, replicas, topics, users};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::peer::Peer;
 use crate::types::ids::encode_uuid;
 
 /// The most changes in one request.

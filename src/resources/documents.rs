@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Number, Value};
 
 use super::fields;
-use crate::security::access::{Operation, PatternType, Permission, ResourceType};
+use crate::security::authorizer::{Operation, PatternType, Permission, ResourceType};
 use crate::types::quota::Quota;
 
 pub const TOPIC: &str = "KafkaTopic";

@@ -11,7 +11,7 @@ use super::documents::{
 use super::present::{Present, PresentTopic, is_of_reassignment};
 use super::{Configs, some_of};
 use crate::security::Principal;
-use crate::security::access::{ANY, Acl, PatternType, Permission, ResourceType};
+use crate::security::authorizer::{ANY, Acl, PatternType, Permission, ResourceType};
 use crate::types::quota::{Quota, QuotaEntity, QuotaName};
 
 /// The text of one file. Applied to the same cluster, it changes nothing.

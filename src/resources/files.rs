@@ -12,7 +12,7 @@ use super::header::{self, Kind};
 use super::yaml::{self, Parsed};
 use super::{Wanted, some_of};
 use crate::security::{Secret, password_in_first_line};
-use crate::sys::read;
+use crate::sys::files::read;
 use crate::types::TopicName;
 
 /// The files of a folder that are read.

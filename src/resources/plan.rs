@@ -11,10 +11,10 @@ use serde::Serialize;
 use super::owners::Owners;
 use super::present::{Present, PresentTopic, is_of_reassignment};
 use super::{Wanted, WantedTopic, remarks, subject};
-use crate::admin::configs::Resource;
+use crate::client::admin::configs::Resource;
 use crate::security::Secret;
-use crate::security::access::{Acl, Permission};
-use crate::security::scram::Hash;
+use crate::security::authorizer::{Acl, Permission};
+use crate::security::sasl::scram::Hash;
 use crate::types::TopicId;
 use crate::types::quota::QuotaEntity;
 

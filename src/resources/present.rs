@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Configs, Wanted};
-use crate::admin::configs::{self, ConfigValue, Resource};
-use crate::admin::quotas::Quotas;
-use crate::admin::replicas::{Candidate, MIN_IN_SYNC};
-use crate::admin::users::Users;
-use crate::admin::{AdminError, acls, quotas, topics, users};
+use crate::client::Peer;
+use crate::client::admin::configs::{self, ConfigValue, Resource};
+use crate::client::admin::quotas::Quotas;
+use crate::client::admin::replicas::{Candidate, MIN_IN_SYNC};
+use crate::client::admin::users::Users;
+use crate::client::admin::{AdminError, acls, quotas, topics, users};
+use crate::client::messages::MetadataRequest;
 use crate::config::{ConfigSource, value};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::peer::Peer;
-use crate::protocol::peer::messages::MetadataRequest;
-use crate::security::access::Acl;
+use crate::security::authorizer::Acl;
 use crate::types::TopicId;
 use crate::types::quota::QuotaEntity;
 

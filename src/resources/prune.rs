@@ -6,7 +6,7 @@ use super::owners::{Owners, Verdict, identities, listings};
 use super::plan::{Action, Change, Plan, Step};
 use super::present::Present;
 use super::{Wanted, some_of, subject};
-use crate::admin::configs::Resource;
+use crate::client::admin::configs::Resource;
 
 impl Plan {
     /// Adds the removal of what `owner` has made or taken over and no owner lists. What stays although it has made it gets a note.

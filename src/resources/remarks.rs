@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::plan::{Action, Plan};
 use super::present::{Present, PresentTopic};
 use super::{Wanted, WantedTopic, some_of, subject};
-use crate::admin::replicas::{MIN_IN_SYNC, without_spare};
+use crate::client::admin::replicas::{MIN_IN_SYNC, without_spare};
 use crate::security::Principal;
 use crate::types::quota::{QuotaEntity, QuotaName};
 

@@ -1,7 +1,7 @@
 //! The names of the objects that files can list. Clusters store them with the owners of each object, so they must stay as they are.
 
 use super::documents::Spelt as _;
-use crate::security::access::{ANY, Acl, PatternType};
+use crate::security::authorizer::{ANY, Acl, PatternType};
 use crate::types::quota::QuotaEntity;
 
 pub fn topic(name: &str) -> String {

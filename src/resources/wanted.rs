@@ -6,12 +6,12 @@ use serde_json::Value;
 
 use super::Configs;
 use super::documents::{AuthenticationKind, Rates, Rule, SettingsSpec, TopicSpec, UserSpec};
-use crate::admin::configs::Resource;
-use crate::admin::quotas::Quotas;
+use crate::client::admin::configs::Resource;
+use crate::client::admin::quotas::Quotas;
 use crate::config::key::Update;
 use crate::config::registry::{BROKER_KEYS, TOPIC_KEYS};
 use crate::config::value;
-use crate::security::access::{
+use crate::security::authorizer::{
     ANY, Acl, AclEntry, CLUSTER, PatternType, Permission, ResourcePattern, ResourceType,
 };
 use crate::security::{Principal, Secret};

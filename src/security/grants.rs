@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::access::{Acls, Operation, ResourceType};
+use super::authorizer::{Acls, Operation, ResourceType};
 
 /// Maximum number of remembered decisions. They are searched one by one.
 const GRANTS_MAX: usize = 32;

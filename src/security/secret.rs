@@ -6,7 +6,7 @@ use std::{fmt, io};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroize as _;
 
-use crate::sys::{read, small_file};
+use crate::sys::files::{read, small_file};
 use crate::types::random;
 
 /// A text that must not appear in logs. It is overwritten when it is dropped.

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::admission::TooMany;
+use super::close_reason::Ending;
 use super::connection::ConnectionTask;
-use super::ending::Ending;
 use super::identify;
 use super::lifecycle::ServerState;
 use super::listener::ServerError;
@@ -18,7 +18,7 @@ use super::options::{Identification, ServerOptions};
 use super::runtimes::DataRuntimes;
 use crate::broker::share::sessions::ShareConnection;
 use crate::handlers::Connection;
-use crate::handlers::refused_batches::RefusedBatches;
+use crate::handlers::dispatch::refused_batches::RefusedBatches;
 use crate::sys;
 use crate::telemetry::events;
 use crate::telemetry::labels::ClosedBecause;

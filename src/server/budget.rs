@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::task::{Context, Poll, ready};
 
-use super::share::Share;
-use crate::protocol::fetch_body::FETCH_KEY;
+use super::usage::Share;
+use crate::protocol::messages::fetch_response::FETCH_KEY;
 use crate::types::memory::{HeldMemory, MemoryBudget};
 
 /// Memory of each connection outside of the budget.

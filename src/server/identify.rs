@@ -7,11 +7,11 @@ use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use super::ending::Ending;
+use super::close_reason::Ending;
 use super::options::Identification;
 use crate::security::Principal;
-use crate::security::login::Login;
 use crate::security::principal::MappingRules;
+use crate::security::sasl::login::Login;
 use crate::security::stream::{self, Stream};
 use crate::security::subject::subject;
 use crate::telemetry::labels::ClosedBecause;

@@ -1,4 +1,4 @@
-//! Network server: listeners, connections, response order, the memory budget of requests, and the admin HTTP port. [`node`] starts a whole
+//! Network server: listeners, connections, response order, the memory budget of requests, and the admin HTTP port. [`crate::node`] starts a whole
 //! broker around it.
 //!
 //! One acceptor assigns sockets to data runtimes, one per core. A connection stays on its runtime and is one task
@@ -12,22 +12,20 @@
 //! Read first: [`connection`], then [`pipeline`] and [`frames`].
 
 mod acceptor;
-pub mod admin;
-pub mod admin_access;
 mod admission;
 mod budget;
+mod close_reason;
 mod connection;
-mod ending;
-mod foreign;
 mod frames;
+pub mod http;
 mod identify;
 mod lifecycle;
 mod listener;
-pub mod node;
 pub mod options;
 mod pipeline;
 mod runtimes;
-mod share;
+mod usage;
+mod wrong_protocol;
 
 pub use lifecycle::{Bound, Server, Stopped};
 pub use listener::{BoundListener, ServerError};

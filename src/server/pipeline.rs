@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 use tokio::io::AsyncWrite;
 
 use crate::handlers::{CloseReason, Concurrency, Response};
-use crate::protocol::fetch_body::FETCH_KEY;
+use crate::protocol::messages::fetch_response::FETCH_KEY;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::memory::HeldMemory;
 

@@ -8,15 +8,15 @@
 
 pub mod checksum;
 pub mod clock;
-mod enumeration;
+pub(crate) mod enumeration;
 pub mod ids;
 pub mod maybe_future;
 pub mod memory;
+pub mod mutation;
 pub mod names;
 pub mod quota;
 pub mod random;
 pub mod rules;
-pub mod seeded;
 pub mod text;
 pub mod throttle;
 

@@ -2,12 +2,12 @@
 
 use bytes::{Buf, Bytes};
 use harness::client::text;
+use ketcd::client::messages::MetadataRequest;
+use ketcd::client::messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseHeader};
+use ketcd::client::{Decodable, encode_frame};
 use ketcd::handlers::REGISTRY;
-use ketcd::protocol::api_versions::ApiVersions;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::MetadataRequest;
-use ketcd::protocol::peer::messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseHeader};
-use ketcd::protocol::peer::{Decodable, encode_frame};
+use ketcd::protocol::messages::api_versions::ApiVersions;
 
 use crate::broker::fixture::{peer, shared};
 use crate::broker::wire;

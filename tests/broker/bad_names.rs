@@ -2,8 +2,8 @@
 
 use bytes::{BufMut, BytesMut};
 use harness::client::{batch, fetch, list_offset, named, produce, produce_values};
-use ketcd::protocol::peer::messages::describe_topic_partitions_request::TopicRequest;
-use ketcd::protocol::peer::messages::{DescribeTopicPartitionsRequest, MetadataRequest};
+use ketcd::client::messages::describe_topic_partitions_request::TopicRequest;
+use ketcd::client::messages::{DescribeTopicPartitionsRequest, MetadataRequest};
 
 use crate::broker::configs::{BROKER, TOPIC, alter};
 use crate::broker::fixture::{fresh_name, peer, shared, topic, topic_with};

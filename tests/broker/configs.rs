@@ -3,20 +3,16 @@
 use std::collections::BTreeMap;
 
 use harness::client::{connect, text};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::alter_configs_request::{
+use ketcd::client::Peer;
+use ketcd::client::messages::alter_configs_request::{
     AlterConfigsResource as WholeResource, AlterableConfig as WholeConfig,
 };
-use ketcd::protocol::peer::messages::describe_configs_request::DescribeConfigsResource;
-use ketcd::protocol::peer::messages::describe_configs_response::{
+use ketcd::client::messages::describe_configs_request::DescribeConfigsResource;
+use ketcd::client::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
-use ketcd::protocol::peer::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use ketcd::protocol::peer::messages::{
-    AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
-};
+use ketcd::client::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ketcd::client::messages::{AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
 use crate::broker::fixture::{OwnBroker, peer, topic, topic_with};
 

@@ -6,7 +6,7 @@ use harness::client::{
     batch, batch_at, connect, fetch, list_offset, now_ms, produce, produce_values, records_of,
 };
 use harness::eventually;
-use ketcd::protocol::peer::Peer;
+use ketcd::client::Peer;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

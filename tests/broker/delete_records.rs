@@ -1,9 +1,9 @@
 //! DeleteRecords: moves the log start offset to a valid offset.
 
 use harness::client::{fetch, list_offset, named, produce_values, values_of};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::DeleteRecordsRequest;
-use ketcd::protocol::peer::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use ketcd::client::Peer;
+use ketcd::client::messages::DeleteRecordsRequest;
+use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
 use crate::broker::fixture::{LONG_MS, peer, topic, topic_with};
 

@@ -1,10 +1,10 @@
 //! DescribeCluster, DescribeTopicPartitions, DescribeLogDirs, DescribeAcls.
 
 use harness::client::{batch, named, produce};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use ketcd::protocol::peer::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
-use ketcd::protocol::peer::messages::{
+use ketcd::client::Peer;
+use ketcd::client::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use ketcd::client::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use ketcd::client::messages::{
     DescribeAclsRequest, DescribeClusterRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse,
 };

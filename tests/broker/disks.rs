@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use harness::client::{batch, connect, fetch, produce, produce_values, values_of};
 use harness::eventually;
+use ketcd::client::Peer;
 use ketcd::config::TopicConfig;
 use ketcd::log::LogDirs;
-use ketcd::protocol::peer::Peer;
 
 use crate::broker::fixture::{OwnBroker, is_served, topic};
 use crate::broker::problems;
@@ -200,7 +200,8 @@ async fn directory_in_which_no_file_can_be_opened_comes_back_without_a_restart()
     let data = harness::directory();
     let broker = OwnBroker::start(data.path(), &[]).await;
     let mut peer = connect(&broker.address).await;
-    let canary = broker.node().broker().log_dirs().directories()[0].path.join(ketcd::log::names::CANARY);
+    let canary =
+        broker.node().broker().log_dirs().directories()[0].path.join(ketcd::log::format::names::CANARY);
     eventually("a folder is in its place", async || {
         std::fs::remove_file(&canary).and_then(|()| std::fs::create_dir(&canary)).is_ok()
     })

@@ -3,12 +3,12 @@
 use etcd_client::Client;
 use harness::client::{connect, fetch, produce_values, text, values_of};
 use harness::eventually;
-use ketcd::broker::strays::TOPIC_ID_CONFIG;
+use ketcd::broker::replicas::strays::TOPIC_ID_CONFIG;
+use ketcd::client::Peer;
+use ketcd::client::messages::update_features_request::FeatureUpdateKey;
+use ketcd::client::messages::{ApiVersionsRequest, FindCoordinatorRequest, UpdateFeaturesRequest};
 use ketcd::metadata::features::KETCD_VERSION;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::update_features_request::FeatureUpdateKey;
-use ketcd::protocol::peer::messages::{ApiVersionsRequest, FindCoordinatorRequest, UpdateFeaturesRequest};
 use ketcd::types::TopicId;
 use serde_json::{Value, json};
 
@@ -148,7 +148,7 @@ async fn broker_without_support_for_finalized_level_does_not_start() {
     value["features"] = json!({"of.later.versions": 3});
     etcd.put(key, value.to_string(), None).await.unwrap();
     broker.stop().await;
-    let error = ketcd::server::node::Node::start(config(data.path(), &[]), axum::Router::new())
+    let error = ketcd::node::Node::start(config(data.path(), &[]), axum::Router::new())
         .await
         .err()
         .expect("the start fails");

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use harness::client::{batch, fetch, fetch_partition, fetch_request, named, produce_values, values_of};
-use ketcd::protocol::peer::messages::fetch_request::{FetchTopic, ReplicaState};
-use ketcd::protocol::peer::messages::fetch_response::PartitionData;
-use ketcd::protocol::peer::messages::{DeleteTopicsRequest, FetchRequest, FetchResponse};
+use ketcd::client::messages::fetch_request::{FetchTopic, ReplicaState};
+use ketcd::client::messages::fetch_response::PartitionData;
+use ketcd::client::messages::{DeleteTopicsRequest, FetchRequest, FetchResponse};
 use uuid::Uuid;
 
 use crate::broker::fixture::{LONG_MS, peer, shared, topic, topic_with};

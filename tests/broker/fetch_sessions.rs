@@ -2,15 +2,15 @@
 
 use harness::client::{connect, fetch_partition, fetch_request, named, produce_values, values_of};
 use harness::{TIMEOUT, eventually, in_time};
-use ketcd::protocol::fetch_request as ours;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::create_topics_request::CreatableTopic;
-use ketcd::protocol::peer::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use ketcd::protocol::peer::messages::fetch_request::{FetchPartition, ForgottenTopic};
-use ketcd::protocol::peer::messages::{
+use ketcd::client::Peer;
+use ketcd::client::messages::create_topics_request::CreatableTopic;
+use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use ketcd::client::messages::fetch_request::{FetchPartition, ForgottenTopic};
+use ketcd::client::messages::{
     CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, FetchRequest, FetchResponse,
 };
-use ketcd::protocol::replica::ReplicaConnection;
+use ketcd::client::replica_fetch::ReplicaConnection;
+use ketcd::protocol::messages::fetch_request as ours;
 use ketcd::security::client::ClientSecurity;
 
 use crate::broker::fixture::{LONG_MS, OwnBroker, Topic, peer, shared, topic, topic_with};

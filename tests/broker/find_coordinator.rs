@@ -3,9 +3,9 @@
 use futures_util::future::join_all;
 use harness::TIMEOUT;
 use harness::client::{batch, connect, named, produce, produce_request, text};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
-use ketcd::protocol::peer::messages::{FindCoordinatorRequest, MetadataRequest};
+use ketcd::client::Peer;
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::{FindCoordinatorRequest, MetadataRequest};
 
 use crate::broker::fixture::{OwnBroker, groups_are_served, groups_are_served_to, peer, topic};
 use crate::broker::member::{commit, committed};

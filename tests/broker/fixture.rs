@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use harness::client::{code, connect, list_offset, new_topic, request_topic, text};
 use harness::{TIMEOUT, Wait, eventually, in_time};
+use ketcd::client::Peer;
+use ketcd::client::messages::create_topics_response::CreatableTopicResult;
+use ketcd::client::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use ketcd::client::messages::{FindCoordinatorRequest, GroupId, OffsetFetchRequest};
 use ketcd::config::{self, LoadOptions, Mode};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::create_topics_response::CreatableTopicResult;
-use ketcd::protocol::peer::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use ketcd::protocol::peer::messages::{FindCoordinatorRequest, GroupId, OffsetFetchRequest};
-use ketcd::server::node::Node;
+use ketcd::node::Node;
 use uuid::Uuid;
 
 pub use crate::broker::shared::shared;

@@ -2,12 +2,12 @@
 
 use harness::client::{connect, text};
 use harness::{eventually, in_time};
-use ketcd::protocol::peer::messages::leave_group_request::MemberIdentity;
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::leave_group_request::MemberIdentity;
+use ketcd::client::messages::{
     DeleteGroupsRequest, DescribeGroupsRequest, GroupId, JoinGroupRequest, LeaveGroupRequest,
     ListGroupsRequest,
 };
-use ketcd::protocol::peer::{Peer, encode_frame};
+use ketcd::client::{Peer, encode_frame};
 
 use crate::broker::fixture::{LONG_MS, OwnBroker, fresh_name, groups_are_served, shared, topic};
 use crate::broker::member::{Classic, UNKNOWN_MEMBER_ID, commit, committed};
@@ -233,7 +233,7 @@ async fn invalid_group_requests_are_refused() {
     let request = other.join_request().with_protocol_type(text("connect"));
     assert_eq!(other.peer.call_at(&request, 9).await.unwrap().error_code, INCONSISTENT_GROUP_PROTOCOL);
     // From v5 on SyncGroup must contain protocol type and name.
-    let sync = ketcd::protocol::peer::messages::SyncGroupRequest::default()
+    let sync = ketcd::client::messages::SyncGroupRequest::default()
         .with_group_id(member.group.clone())
         .with_member_id(member.member.clone())
         .with_generation_id(1);

@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 
 use harness::client::{connect, text};
 use harness::eventually;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::describe_configs_request::DescribeConfigsResource;
-use ketcd::protocol::peer::messages::describe_configs_response::DescribeConfigsResult;
-use ketcd::protocol::peer::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use ketcd::protocol::peer::messages::{
+use ketcd::client::Peer;
+use ketcd::client::messages::describe_configs_request::DescribeConfigsResource;
+use ketcd::client::messages::describe_configs_response::DescribeConfigsResult;
+use ketcd::client::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ketcd::client::messages::{
     ApiVersionsRequest, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeConfigsRequest,
     GroupId, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
 };

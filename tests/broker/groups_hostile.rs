@@ -2,11 +2,9 @@
 
 use harness::client::{connect, text};
 use harness::in_time;
-use ketcd::protocol::peer::encode_frame;
-use ketcd::protocol::peer::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, GroupId, OffsetFetchRequest,
-    offset_fetch_request::OffsetFetchRequestGroup,
-};
+use ketcd::client::encode_frame;
+use ketcd::client::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use ketcd::client::messages::{DeleteGroupsRequest, DescribeGroupsRequest, GroupId, OffsetFetchRequest};
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 

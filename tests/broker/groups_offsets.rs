@@ -1,21 +1,21 @@
 //! Committed offsets over the protocol: OffsetCommit, OffsetFetch and OffsetDelete.
 
 use harness::client::{connect, named, text};
-use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::offsets::{
-    self, CommitPartition, CommitTopic, OffsetCommit, OffsetFetch, OffsetFetchTopic,
-};
-use ketcd::protocol::peer::messages::create_topics_request::CreatableTopic;
-use ketcd::protocol::peer::messages::offset_delete_request::{
+use ketcd::client::messages::create_topics_request::CreatableTopic;
+use ketcd::client::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use ketcd::protocol::peer::messages::offset_fetch_request::{
+use ketcd::client::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, GroupId, OffsetDeleteRequest, OffsetFetchRequest,
 };
-use ketcd::protocol::peer::{Peer, encode_frame};
+use ketcd::client::{Peer, encode_frame};
+use ketcd::protocol::error::ErrorCode;
+use ketcd::protocol::messages::offsets::{
+    self, CommitPartition, CommitTopic, OffsetCommit, OffsetFetch, OffsetFetchTopic,
+};
 use ketcd::types::TopicId;
 
 use crate::broker::fixture::{LONG_MS, fresh_name, groups_are_served, shared, topic, topic_with};

@@ -2,14 +2,14 @@
 
 use harness::client::{build, list_offset, named, now_ms, produce, produce_values, text};
 use harness::eventually;
-use ketcd::protocol::compression::Codec;
-use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use ketcd::protocol::peer::messages::OffsetForLeaderEpochRequest;
-use ketcd::protocol::peer::messages::offset_for_leader_epoch_request::{
+use ketcd::client::messages::OffsetForLeaderEpochRequest;
+use ketcd::client::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
+use ketcd::protocol::error::ErrorCode;
+use ketcd::protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use ketcd::protocol::records::BatchBuilder;
+use ketcd::protocol::records::compression::Codec;
 
 use crate::broker::delete_records::delete;
 use crate::broker::fixture::{peer, topic, topic_with};

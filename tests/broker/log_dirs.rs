@@ -4,18 +4,14 @@ use std::path::PathBuf;
 
 use harness::client::{batch, connect, fetch, named, produce, produce_values, text, values_of};
 use harness::eventually;
-use ketcd::protocol::log_dirs;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic,
-};
-use ketcd::protocol::peer::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use ketcd::protocol::peer::messages::{
+use ketcd::client::Peer;
+use ketcd::client::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use ketcd::client::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ketcd::client::messages::{
     AlterReplicaLogDirsRequest, CreateTopicsRequest, DescribeLogDirsRequest, IncrementalAlterConfigsRequest,
     create_topics_request,
 };
+use ketcd::protocol::messages::log_dirs;
 use tempfile::TempDir;
 
 use crate::broker::fixture::{LONG_MS, OwnBroker, fresh_name, topic, topic_with};

@@ -2,20 +2,20 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use harness::client::{connect, named, text};
-use ketcd::protocol::peer::messages::consumer_group_heartbeat_request::TopicPartitions;
-use ketcd::protocol::peer::messages::join_group_request::JoinGroupRequestProtocol;
-use ketcd::protocol::peer::messages::leave_group_request::MemberIdentity;
-use ketcd::protocol::peer::messages::offset_commit_request::{
+use ketcd::client::messages::consumer_group_heartbeat_request::TopicPartitions;
+use ketcd::client::messages::join_group_request::JoinGroupRequestProtocol;
+use ketcd::client::messages::leave_group_request::MemberIdentity;
+use ketcd::client::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use ketcd::protocol::peer::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use ketcd::protocol::peer::messages::sync_group_request::SyncGroupRequestAssignment;
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use ketcd::client::messages::sync_group_request::SyncGroupRequestAssignment;
+use ketcd::client::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId, HeartbeatRequest,
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest, OffsetFetchRequest,
     SyncGroupRequest, SyncGroupResponse,
 };
-use ketcd::protocol::peer::{Peer, StrBytes};
+use ketcd::client::{Peer, StrBytes};
 
 use crate::broker::fixture::LONG_MS;
 

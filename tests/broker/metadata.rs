@@ -1,10 +1,10 @@
 //! Metadata: topics by name and id, all or none, automatic creation.
 
 use harness::client::{connect, named};
-use ketcd::protocol::peer::messages::MetadataRequest;
-use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
-use ketcd::protocol::peer::messages::metadata_response::MetadataResponseTopic;
-use ketcd::protocol::peer::{Peer, encode_frame};
+use ketcd::client::messages::MetadataRequest;
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::metadata_response::MetadataResponseTopic;
+use ketcd::client::{Peer, encode_frame};
 use uuid::Uuid;
 
 use crate::broker::fixture::{OwnBroker, fresh_name, peer, shared, topic, topic_with};

@@ -2,8 +2,8 @@
 
 use harness::client::{connect, fetch_partition, fetch_request, produce_values, text, values_of};
 use harness::eventually;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::fetch_response::PartitionData;
+use ketcd::client::Peer;
+use ketcd::client::messages::fetch_response::PartitionData;
 
 use crate::broker::fixture::LONG_MS;
 use crate::broker::replicas::{Trio, create, partition};

@@ -2,11 +2,11 @@
 
 use futures_util::future::join_all;
 use harness::client::{connect, named, text};
+use ketcd::client::messages::create_acls_request::AclCreation;
+use ketcd::client::messages::create_acls_response::AclCreationResult;
+use ketcd::client::messages::create_partitions_request::CreatePartitionsTopic;
+use ketcd::client::messages::{CreateAclsRequest, CreatePartitionsRequest};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::create_acls_request::AclCreation;
-use ketcd::protocol::peer::messages::create_acls_response::AclCreationResult;
-use ketcd::protocol::peer::messages::create_partitions_request::CreatePartitionsTopic;
-use ketcd::protocol::peer::messages::{CreateAclsRequest, CreatePartitionsRequest};
 
 use crate::broker::fixture::{LONG_MS, OwnBroker, topic};
 

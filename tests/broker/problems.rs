@@ -2,12 +2,12 @@
 
 use harness::client::{connect, now_ms, produce_values, text};
 use harness::eventually;
-use ketcd::broker::problems::CONFIG_ENTRY;
+use ketcd::broker::reports::problems::CONFIG_ENTRY;
+use ketcd::client::Peer;
+use ketcd::client::messages::DescribeConfigsRequest;
+use ketcd::client::messages::describe_configs_request::DescribeConfigsResource;
 use ketcd::config::CleanerConfig;
-use ketcd::protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::DescribeConfigsRequest;
-use ketcd::protocol::peer::messages::describe_configs_request::DescribeConfigsResource;
+use ketcd::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 use ketcd::types::LeaderEpoch;
 

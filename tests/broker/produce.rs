@@ -6,10 +6,10 @@ use harness::client::{
     batch_at, build, fetch, named, now_ms, produce, produce_request, produce_values, records_of, values_of,
 };
 use harness::in_time;
-use ketcd::protocol::batch;
-use ketcd::protocol::compression::Codec;
-use ketcd::protocol::peer::messages::produce_request::PartitionProduceData;
-use ketcd::protocol::peer::{Peer, encode_frame};
+use ketcd::client::messages::produce_request::PartitionProduceData;
+use ketcd::client::{Peer, encode_frame};
+use ketcd::protocol::records::batch;
+use ketcd::protocol::records::compression::Codec;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 
 use crate::broker::fixture::{LONG_MS, Topic, peer, shared, topic, topic_with};
@@ -71,9 +71,9 @@ async fn each_number_of_acks_stores_the_records() {
 
 /// The request with the topic's id, as in v13.
 fn produce_by_id(
-    mut request: ketcd::protocol::peer::messages::ProduceRequest,
+    mut request: ketcd::client::messages::ProduceRequest,
     topic: &Topic,
-) -> ketcd::protocol::peer::messages::ProduceRequest {
+) -> ketcd::client::messages::ProduceRequest {
     request.topic_data[0].name = Default::default();
     request.topic_data[0].topic_id = topic.id;
     request
@@ -329,7 +329,7 @@ async fn producers_of_a_deleted_topic_get_an_error() {
     while stored.len() < 4 {
         stored.insert(started.recv().await.unwrap());
     }
-    let request = ketcd::protocol::peer::messages::DeleteTopicsRequest::default()
+    let request = ketcd::client::messages::DeleteTopicsRequest::default()
         .with_topic_names(vec![named(&topic.name)])
         .with_timeout_ms(LONG_MS);
     assert_eq!(admin.call_at(&request, 5).await.unwrap().responses[0].error_code, 0);

@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use harness::client::{build, fetch, named, now_ms, produce, values_of};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::create_partitions_request::CreatePartitionsTopic;
-use ketcd::protocol::peer::messages::describe_producers_request::TopicRequest;
-use ketcd::protocol::peer::messages::{
-    CreatePartitionsRequest, DescribeProducersRequest, InitProducerIdRequest,
-};
+use ketcd::client::Peer;
+use ketcd::client::messages::create_partitions_request::CreatePartitionsTopic;
+use ketcd::client::messages::describe_producers_request::TopicRequest;
+use ketcd::client::messages::{CreatePartitionsRequest, DescribeProducersRequest, InitProducerIdRequest};
 use ketcd::protocol::records::BatchBuilder;
 
 use crate::broker::fixture::{LONG_MS, peer, topic, topic_with};

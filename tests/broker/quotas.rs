@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use harness::client::{batch, fetch_partition, fetch_request, named, produce_request, text};
 use harness::{TIMEOUT, eventually};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use ketcd::protocol::peer::messages::create_topics_request::CreatableTopic;
-use ketcd::protocol::peer::messages::{
+use ketcd::client::Peer;
+use ketcd::client::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use ketcd::client::messages::create_topics_request::CreatableTopic;
+use ketcd::client::messages::{
     AlterClientQuotasRequest, CreateTopicsRequest, DescribeClientQuotasRequest, MetadataRequest,
 };
 

@@ -5,13 +5,13 @@
 use std::time::{Duration, Instant};
 
 use harness::{TIMEOUT, eventually, in_time, pause};
-use ketcd::protocol::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use ketcd::protocol::peer::messages::MetadataRequest;
-use ketcd::protocol::peer::{Peer, PeerError};
-use ketcd::protocol::replica::ReplicaConnection;
+use ketcd::client::messages::MetadataRequest;
+use ketcd::client::replica_fetch::ReplicaConnection;
+use ketcd::client::{Peer, PeerError};
+use ketcd::protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ketcd::security::client::{ClientKeys, ClientSecurity};
+use ketcd::security::sasl::scram::Hash;
 use ketcd::security::sasl::{Credentials, Mechanism};
-use ketcd::security::scram::Hash;
 
 use crate::broker::fixture::{OwnBroker, topic};
 

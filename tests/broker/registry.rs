@@ -2,15 +2,7 @@
 
 use bytes::{Buf, Bytes};
 use harness::client::{build, now_ms, produce, values_of};
-use ketcd::handlers::REGISTRY;
-use ketcd::protocol::api_versions::ApiVersions;
-use ketcd::protocol::apis;
-use ketcd::protocol::classic_group::DeleteGroups;
-use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::list_offsets::ListOffsetsRequest;
-use ketcd::protocol::log_dirs::DescribeLogDirsRequest;
-use ketcd::protocol::offsets::{OffsetCommit, OffsetFetchRequest};
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::{
     AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreatePartitionsRequest,
     CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest,
@@ -21,7 +13,15 @@ use ketcd::protocol::peer::messages::{
     MetadataRequest, OffsetDeleteRequest, OffsetForLeaderEpochRequest, ProduceRequest, ResponseHeader,
     SyncGroupRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
-use ketcd::protocol::peer::{Decodable, HeaderVersion, Peer, Request};
+use ketcd::client::{Decodable, HeaderVersion, Peer, Request};
+use ketcd::handlers::REGISTRY;
+use ketcd::protocol::codec::apis;
+use ketcd::protocol::error::ErrorCode;
+use ketcd::protocol::messages::api_versions::ApiVersions;
+use ketcd::protocol::messages::classic_group::DeleteGroups;
+use ketcd::protocol::messages::list_offsets::ListOffsetsRequest;
+use ketcd::protocol::messages::log_dirs::DescribeLogDirsRequest;
+use ketcd::protocol::messages::offsets::{OffsetCommit, OffsetFetchRequest};
 use ketcd::types::TopicId;
 use uuid::Uuid;
 

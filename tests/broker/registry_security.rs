@@ -1,7 +1,7 @@
 //! The expected responses to the requests of `sample_security`.
 
 use bytes::Bytes;
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::{
     AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest,
     CreateDelegationTokenRequest, DeleteAclsRequest, DescribeClientQuotasRequest,
     DescribeDelegationTokenRequest, DescribeUserScramCredentialsRequest, ExpireDelegationTokenRequest,

@@ -3,15 +3,15 @@
 use bytes::Bytes;
 use harness::client::text;
 use harness::eventually;
+use ketcd::client::Peer;
+use ketcd::client::messages::FindCoordinatorRequest;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::FindCoordinatorRequest;
-use ketcd::protocol::share_fetch::{ShareAcknowledge, ShareFetch};
-use ketcd::protocol::share_group::{
+use ketcd::protocol::messages::share_fetch::{ShareAcknowledge, ShareFetch};
+use ketcd::protocol::messages::share_group::{
     AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeShareGroupOffsets, ShareGroupDescribe,
     ShareGroupHeartbeat,
 };
-use ketcd::protocol::share_state::{
+use ketcd::protocol::messages::share_state::{
     DeleteState, InitializeState, Question, ReadState, SummarizeState, WriteState,
 };
 use ketcd::types::TopicId;

@@ -1,12 +1,12 @@
 //! The expected responses to the requests of `sample_transactions`.
 
 use bytes::Bytes;
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest,
     ListTransactionsRequest, TxnOffsetCommitRequest,
 };
-use ketcd::protocol::transactions::TxnOffsetCommit;
-use ketcd::protocol::transactions::WriteTxnMarkers;
+use ketcd::protocol::messages::transactions::TxnOffsetCommit;
+use ketcd::protocol::messages::transactions::WriteTxnMarkers;
 
 use crate::broker::registry::body;
 

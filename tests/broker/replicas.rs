@@ -8,28 +8,28 @@ use harness::client::{
     View, ask_on, connect, fetch, named, produce_values, request_topic, until_all, values_of,
 };
 use harness::eventually;
-use ketcd::metadata::inspect::StoredCluster;
-use ketcd::metadata::{ConnectionOptions, keys::Keys};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::alter_partition_reassignments_request::{
+use ketcd::client::Peer;
+use ketcd::client::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use ketcd::protocol::peer::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
-use ketcd::protocol::peer::messages::delete_topics_request::DeleteTopicState;
-use ketcd::protocol::peer::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use ketcd::protocol::peer::messages::describe_producers_request::TopicRequest;
-use ketcd::protocol::peer::messages::elect_leaders_request::TopicPartitions;
-use ketcd::protocol::peer::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
-use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
-use ketcd::protocol::peer::messages::metadata_response::MetadataResponsePartition;
-use ketcd::protocol::peer::messages::offset_for_leader_epoch_request::{
+use ketcd::client::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use ketcd::client::messages::delete_topics_request::DeleteTopicState;
+use ketcd::client::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use ketcd::client::messages::describe_producers_request::TopicRequest;
+use ketcd::client::messages::elect_leaders_request::TopicPartitions;
+use ketcd::client::messages::list_partition_reassignments_response::OngoingPartitionReassignment;
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::metadata_response::MetadataResponsePartition;
+use ketcd::client::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::{
     AlterPartitionReassignmentsRequest, DeleteTopicsRequest, DescribeClusterRequest, DescribeLogDirsRequest,
     DescribeProducersRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest, MetadataRequest,
     OffsetForLeaderEpochRequest, UnregisterBrokerRequest,
 };
+use ketcd::metadata::backup::inspect::StoredCluster;
+use ketcd::metadata::{ConnectionOptions, keys::Keys};
 use tempfile::TempDir;
 
 use crate::broker::fixture::{LONG_MS, OwnBroker, fresh_name};

@@ -8,11 +8,11 @@ use harness::client::{
     produce_request, try_connect, until_all, values_of,
 };
 use harness::{Wait, eventually, in_time};
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use ketcd::protocol::peer::messages::fetch_request::{FetchPartition, ReplicaState};
-use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
-use ketcd::protocol::peer::messages::{DeleteRecordsRequest, FetchResponse, MetadataRequest};
+use ketcd::client::Peer;
+use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use ketcd::client::messages::fetch_request::{FetchPartition, ReplicaState};
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::{DeleteRecordsRequest, FetchResponse, MetadataRequest};
 use ketcd::replication::{Stage, Withdrawal};
 use tempfile::TempDir;
 

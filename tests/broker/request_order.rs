@@ -4,19 +4,19 @@ use bytes::Buf;
 use harness::client::{
     batch, fetch_partition, fetch_request, named, produce_request, produce_values, text, values_of,
 };
-use ketcd::protocol::peer::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use ketcd::protocol::peer::messages::create_topics_request::CreatableTopic;
-use ketcd::protocol::peer::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use ketcd::protocol::peer::messages::delete_topics_request::DeleteTopicState;
-use ketcd::protocol::peer::messages::describe_configs_request::DescribeConfigsResource;
-use ketcd::protocol::peer::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ketcd::client::messages::create_topics_request::CreatableTopic;
+use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use ketcd::client::messages::delete_topics_request::DeleteTopicState;
+use ketcd::client::messages::describe_configs_request::DescribeConfigsResource;
+use ketcd::client::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::{
     AlterConfigsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
     DescribeConfigsRequest, FetchRequest, ListOffsetsRequest, MetadataRequest, ProduceRequest,
     ResponseHeader,
 };
-use ketcd::protocol::peer::{Decodable, HeaderVersion, Request, encode_frame};
+use ketcd::client::{Decodable, HeaderVersion, Request, encode_frame};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 

@@ -9,10 +9,10 @@ use harness::client::{
 };
 use harness::eventually;
 use harness::process::command;
-use ketcd::broker::problems::Kind;
-use ketcd::protocol::peer::messages::DescribeClusterRequest;
-use ketcd::protocol::peer::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use ketcd::protocol::peer::messages::{DeleteRecordsRequest, InitProducerIdRequest};
+use ketcd::broker::reports::problems::Kind;
+use ketcd::client::messages::DescribeClusterRequest;
+use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use ketcd::client::messages::{DeleteRecordsRequest, InitProducerIdRequest};
 use ketcd::protocol::records::BatchBuilder;
 
 use crate::broker::configs::{TOPIC, alter};

@@ -4,44 +4,33 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use harness::client::{batch, named, text};
-use ketcd::protocol::api_versions::ApiVersions;
-use ketcd::protocol::classic_group::DeleteGroups;
-use ketcd::protocol::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use ketcd::protocol::log_dirs::DescribeLogDirsRequest;
-use ketcd::protocol::offsets::{
-    CommitPartition, CommitTopic, OffsetCommit, OffsetFetch, OffsetFetchRequest, OffsetFetchTopic,
-};
-use ketcd::protocol::peer::messages::alter_configs_request::{
+use ketcd::client::messages::alter_configs_request::{
     AlterConfigsResource as WholeResource, AlterableConfig as WholeConfig,
 };
-use ketcd::protocol::peer::messages::alter_partition_reassignments_request::{
+use ketcd::client::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use ketcd::protocol::peer::messages::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic,
-};
-use ketcd::protocol::peer::messages::create_partitions_request::CreatePartitionsTopic;
-use ketcd::protocol::peer::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use ketcd::protocol::peer::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use ketcd::protocol::peer::messages::delete_topics_request::DeleteTopicState;
-use ketcd::protocol::peer::messages::describe_configs_request::DescribeConfigsResource;
-use ketcd::protocol::peer::messages::fetch_request::{FetchPartition, FetchTopic};
-use ketcd::protocol::peer::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use ketcd::protocol::peer::messages::join_group_request::JoinGroupRequestProtocol;
-use ketcd::protocol::peer::messages::leave_group_request::MemberIdentity;
-use ketcd::protocol::peer::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
-use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
-use ketcd::protocol::peer::messages::offset_delete_request::{
+use ketcd::client::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use ketcd::client::messages::create_partitions_request::CreatePartitionsTopic;
+use ketcd::client::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use ketcd::client::messages::delete_topics_request::DeleteTopicState;
+use ketcd::client::messages::describe_configs_request::DescribeConfigsResource;
+use ketcd::client::messages::fetch_request::{FetchPartition, FetchTopic};
+use ketcd::client::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ketcd::client::messages::join_group_request::JoinGroupRequestProtocol;
+use ketcd::client::messages::leave_group_request::MemberIdentity;
+use ketcd::client::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use ketcd::protocol::peer::messages::offset_for_leader_epoch_request::{
+use ketcd::client::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use ketcd::protocol::peer::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use ketcd::protocol::peer::messages::sync_group_request::SyncGroupRequestAssignment;
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ketcd::client::messages::sync_group_request::SyncGroupRequestAssignment;
+use ketcd::client::messages::{
     AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
     ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreatePartitionsRequest,
     CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest,
@@ -53,7 +42,14 @@ use ketcd::protocol::peer::messages::{
     UnregisterBrokerRequest, UpdateFeaturesRequest, describe_producers_request,
     describe_topic_partitions_request, elect_leaders_request, update_features_request,
 };
-use ketcd::protocol::peer::{Request, StrBytes, encode_frame};
+use ketcd::client::{Request, StrBytes, encode_frame};
+use ketcd::protocol::messages::api_versions::ApiVersions;
+use ketcd::protocol::messages::classic_group::DeleteGroups;
+use ketcd::protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use ketcd::protocol::messages::log_dirs::DescribeLogDirsRequest;
+use ketcd::protocol::messages::offsets::{
+    CommitPartition, CommitTopic, OffsetCommit, OffsetFetch, OffsetFetchRequest, OffsetFetchTopic,
+};
 use ketcd::types::TopicId;
 
 use crate::broker::fixture::{LONG_MS, Topic, fresh_name};

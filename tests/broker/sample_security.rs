@@ -2,19 +2,19 @@
 
 use bytes::Bytes;
 use harness::client::text;
-use ketcd::protocol::peer::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use ketcd::protocol::peer::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
-use ketcd::protocol::peer::messages::create_acls_request::AclCreation;
-use ketcd::protocol::peer::messages::delete_acls_request::DeleteAclsFilter;
-use ketcd::protocol::peer::messages::describe_client_quotas_request::ComponentData;
-use ketcd::protocol::peer::messages::describe_user_scram_credentials_request::UserName;
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use ketcd::client::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use ketcd::client::messages::create_acls_request::AclCreation;
+use ketcd::client::messages::delete_acls_request::DeleteAclsFilter;
+use ketcd::client::messages::describe_client_quotas_request::ComponentData;
+use ketcd::client::messages::describe_user_scram_credentials_request::UserName;
+use ketcd::client::messages::{
     AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest,
     CreateDelegationTokenRequest, DeleteAclsRequest, DescribeClientQuotasRequest,
     DescribeDelegationTokenRequest, DescribeUserScramCredentialsRequest, ExpireDelegationTokenRequest,
     RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
-use ketcd::protocol::peer::{Request, encode_frame};
+use ketcd::client::{Request, encode_frame};
 
 use crate::broker::sample::Subject;
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ketcd::protocol::share_fetch::{AcknowledgedPartition, ShareAcknowledge, ShareFetch};
-use ketcd::protocol::share_group::{
+use ketcd::protocol::messages::share_fetch::{AcknowledgedPartition, ShareAcknowledge, ShareFetch};
+use ketcd::protocol::messages::share_group::{
     AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeOffsetsOfGroup, DescribeShareGroupOffsets,
     NamedTopic, ShareGroupDescribe, ShareGroupHeartbeat,
 };
-use ketcd::protocol::share_state::{
+use ketcd::protocol::messages::share_state::{
     DeleteState, InitializeState, Question, ReadState, SummarizeState, WriteState,
 };
 use ketcd::types::TopicId;

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use harness::client::{named, text};
-use ketcd::protocol::peer::messages::add_partitions_to_txn_request::{
+use ketcd::client::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
-use ketcd::protocol::peer::messages::txn_offset_commit_request::{
+use ketcd::client::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest, GroupId,
     ListTransactionsRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest,
 };
-use ketcd::protocol::peer::{Request, encode_frame};
-use ketcd::protocol::transactions::{Partitions, TxnMarker, WriteTxnMarkers};
-use ketcd::protocol::transactions::{TxnCommitPartition, TxnCommitTopic, TxnOffsetCommit};
+use ketcd::client::{Request, encode_frame};
+use ketcd::protocol::messages::transactions::{Partitions, TxnMarker, WriteTxnMarkers};
+use ketcd::protocol::messages::transactions::{TxnCommitPartition, TxnCommitTopic, TxnOffsetCommit};
 use ketcd::types;
 use ketcd::types::TopicId;
 

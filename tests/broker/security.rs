@@ -7,28 +7,28 @@ use bytes::Bytes;
 use harness::certificates::Authority;
 use harness::client::{batch, fetch_partition, fetch_request, named, now_ms, produce, text};
 use harness::{TIMEOUT, eventually};
-use ketcd::handlers::REGISTRY;
-use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::log_dirs::DescribeLogDirsRequest;
-use ketcd::protocol::offsets::OffsetFetchRequest;
-use ketcd::protocol::peer::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
-use ketcd::protocol::peer::messages::create_acls_request::AclCreation;
-use ketcd::protocol::peer::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use ketcd::protocol::peer::messages::delete_topics_request::DeleteTopicState;
-use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
-use ketcd::protocol::peer::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use ketcd::client::messages::create_acls_request::AclCreation;
+use ketcd::client::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ketcd::client::messages::delete_topics_request::DeleteTopicState;
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use ketcd::client::messages::{
     AddPartitionsToTxnRequest, AlterPartitionReassignmentsRequest, AlterUserScramCredentialsRequest,
     ApiVersionsRequest, BrokerId, ConsumerGroupHeartbeatRequest, CreateAclsRequest,
     CreateDelegationTokenRequest, CreateTopicsRequest, DeleteTopicsRequest, GroupId, LeaveGroupRequest,
     MetadataRequest, OffsetDeleteRequest, OffsetFetchRequest as FetchOffsets, RenewDelegationTokenRequest,
     SaslAuthenticateRequest, SaslHandshakeRequest,
 };
-use ketcd::protocol::peer::{Peer, PeerError, encode_frame};
-use ketcd::protocol::share_fetch::{AcknowledgedPartition, ShareAcknowledge, ShareFetch};
+use ketcd::client::{Peer, PeerError, encode_frame};
+use ketcd::handlers::REGISTRY;
+use ketcd::protocol::error::ErrorCode;
+use ketcd::protocol::messages::log_dirs::DescribeLogDirsRequest;
+use ketcd::protocol::messages::offsets::OffsetFetchRequest;
+use ketcd::protocol::messages::share_fetch::{AcknowledgedPartition, ShareAcknowledge, ShareFetch};
 use ketcd::security::client::{ClientKeys, ClientSecurity};
+use ketcd::security::sasl::scram::Hash;
 use ketcd::security::sasl::{Credentials, Mechanism};
-use ketcd::security::scram::Hash;
 use ketcd::security::tls::{Pem, TlsKeys};
 use ketcd::types::TopicId;
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use harness::client::share_member::{ACCEPT, RELEASE, ShareMember, acquired, configure, from_earliest, lags};
 use harness::client::{batch_at, connect, named, now_ms, produce, produce_values, text, values_of};
 use harness::eventually;
+use ketcd::client::Peer;
+use ketcd::client::messages::create_partitions_request::CreatePartitionsTopic;
+use ketcd::client::messages::{CreatePartitionsRequest, DeleteGroupsRequest, GroupId};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::create_partitions_request::CreatePartitionsTopic;
-use ketcd::protocol::peer::messages::{CreatePartitionsRequest, DeleteGroupsRequest, GroupId};
-use ketcd::protocol::share_fetch::{OPENS, ShareFetch, ShareFetchResponse};
-use ketcd::protocol::share_group::AlterShareGroupOffsets;
+use ketcd::protocol::messages::share_fetch::{OPENS, ShareFetch, ShareFetchResponse};
+use ketcd::protocol::messages::share_group::AlterShareGroupOffsets;
 use ketcd::types::TopicId;
 
 use crate::broker::delete_records::delete;

@@ -3,10 +3,10 @@
 use harness::client::share_member::{ACCEPT, REJECT, RELEASE, configure, lags};
 use harness::client::{BROKER, TOPIC, alter_config, connect, fetch, now_ms, produce};
 use harness::eventually;
-use ketcd::protocol::batch::{self, BATCH_HEADER_BYTES};
-use ketcd::protocol::compression::Codec;
+use ketcd::client::Peer;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::Peer;
+use ketcd::protocol::records::batch::{self, BATCH_HEADER_BYTES};
+use ketcd::protocol::records::compression::Codec;
 use ketcd::protocol::records::{self, BatchBuilder, NewRecord};
 
 use crate::broker::delete_records::delete;

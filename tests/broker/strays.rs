@@ -2,10 +2,10 @@
 
 use harness::client::{connect, fetch, list_offset, produce_values, values_of};
 use harness::eventually;
-use ketcd::broker::strays::{self, TOPIC_ID_CONFIG};
+use ketcd::broker::replicas::strays::{self, TOPIC_ID_CONFIG};
+use ketcd::client::messages::DeleteTopicsRequest;
+use ketcd::client::messages::delete_topics_request::DeleteTopicState;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::DeleteTopicsRequest;
-use ketcd::protocol::peer::messages::delete_topics_request::DeleteTopicState;
 use ketcd::types::TopicId;
 
 use crate::broker::delete_records;

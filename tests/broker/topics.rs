@@ -2,19 +2,15 @@
 
 use harness::client::{connect, fetch, named, produce_values, text, values_of};
 use harness::eventually;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::create_partitions_request::{
-    CreatePartitionsAssignment, CreatePartitionsTopic,
-};
-use ketcd::protocol::peer::messages::create_topics_request::{
+use ketcd::client::Peer;
+use ketcd::client::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
+use ketcd::client::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use ketcd::protocol::peer::messages::create_topics_response::CreatableTopicResult;
-use ketcd::protocol::peer::messages::delete_topics_request::DeleteTopicState;
-use ketcd::protocol::peer::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::create_topics_response::CreatableTopicResult;
+use ketcd::client::messages::delete_topics_request::DeleteTopicState;
+use ketcd::client::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ketcd::client::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
     MetadataRequest,
 };

@@ -2,15 +2,13 @@
 
 use harness::client::{build, fetch_partition, fetch_request, named, now_ms, produce_request, text};
 use harness::eventually;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use ketcd::protocol::peer::messages::offset_fetch_request::{
-    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
-use ketcd::protocol::peer::messages::txn_offset_commit_request::{
+use ketcd::client::Peer;
+use ketcd::client::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use ketcd::client::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use ketcd::client::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use ketcd::protocol::peer::messages::{
+use ketcd::client::messages::{
     AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest, EndTxnResponse,
     FindCoordinatorRequest, GroupId, InitProducerIdRequest, InitProducerIdResponse, ListTransactionsRequest,
     OffsetFetchRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest,

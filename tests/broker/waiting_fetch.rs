@@ -2,8 +2,8 @@
 
 use harness::client::{batch, connect, list_offset, produce_request};
 use harness::eventually;
-use ketcd::protocol::peer::messages::{FetchRequest, FetchResponse};
-use ketcd::protocol::peer::{Peer, decode_frame, encode_frame};
+use ketcd::client::messages::{FetchRequest, FetchResponse};
+use ketcd::client::{Peer, decode_frame, encode_frame};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 

@@ -3,8 +3,8 @@
 use harness::client::{connect, text};
 use harness::program::run;
 use harness::{Broker, block_on, eventually_blocking};
-use ketcd::protocol::peer::messages::join_group_request::JoinGroupRequestProtocol;
-use ketcd::protocol::peer::messages::{GroupId, JoinGroupRequest};
+use ketcd::client::messages::join_group_request::JoinGroupRequestProtocol;
+use ketcd::client::messages::{GroupId, JoinGroupRequest};
 
 use crate::broker::fixture::{LONG_MS, groups_are_served};
 

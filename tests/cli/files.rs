@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use harness::program::run;
-use ketcd::protocol::compression::Codec;
+use ketcd::protocol::records::compression::Codec;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 use tempfile::TempDir;
 

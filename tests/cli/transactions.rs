@@ -2,9 +2,9 @@
 
 use harness::client::{BROKER, alter_config, produce_request, text};
 use harness::{Broker, block_on, eventually};
+use ketcd::client::Peer;
+use ketcd::client::messages::{InitProducerIdRequest, TransactionalId};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::{InitProducerIdRequest, TransactionalId};
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ketcd::security::listener::SecurityProtocol;
+use ketcd::security::sasl::listener::SecurityProtocol;
 use serde_json::Value;
 
 use crate::deploy::brokers::brokers_of;

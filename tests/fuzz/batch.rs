@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ketcd::config::{CompressionType, TopicConfig};
 use ketcd::log::{AppendOptions, Log, LogDirs};
-use ketcd::protocol::batch::{BATCH_HEADER_BYTES, patch_crc};
-use ketcd::protocol::{compression, records};
+use ketcd::protocol::records::batch::{BATCH_HEADER_BYTES, patch_crc};
+use ketcd::protocol::records::{self, compression};
 use ketcd::types::LeaderEpoch;
 
 use super::log_fixture::{LogFixture, read_all};

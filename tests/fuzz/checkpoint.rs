@@ -1,11 +1,11 @@
 //! The small files beside the segments. The first byte selects the kind of file. Decoded content is encoded and decoded again.
 
-use ketcd::log::checkpoint::{
+use ketcd::log::format::checkpoint::{
     MetaProperties, decode_clean_shutdown, decode_epochs, decode_offsets, decode_partition_metadata,
     encode_clean_shutdown, encode_epochs, encode_offsets, encode_partition_metadata,
 };
-use ketcd::log::index::{OffsetIndex, decode_times, encode_times};
-use ketcd::log::snapshot;
+use ketcd::log::format::index::{OffsetIndex, decode_times, encode_times};
+use ketcd::log::format::producer_snapshot;
 
 /// Size of the indexed segment, in bytes and in offsets.
 const SEGMENT_END: u32 = 1 << 20;
@@ -37,8 +37,8 @@ pub fn run(data: &[u8]) {
             assert_eq!(decode_clean_shutdown(encode_clean_shutdown(epoch).as_bytes()), Some(epoch));
         }
         5 => {
-            let Some(producers) = snapshot::decode(data) else { return };
-            let again = snapshot::decode(&snapshot::encode(&producers, i64::MAX))
+            let Some(producers) = producer_snapshot::decode(data) else { return };
+            let again = producer_snapshot::decode(&producer_snapshot::encode(&producers, i64::MAX))
                 .expect("what was written can be read");
             assert_eq!(again.describe(), producers.describe());
         }

@@ -1,6 +1,6 @@
 //! Values in etcd that another program or another version wrote. The input has lines with a key and its value, in turn.
 
-use ketcd::metadata::apply::{Change, KeyEvent, apply, from_snapshot};
+use ketcd::metadata::image::apply::{Change, KeyEvent, apply, from_snapshot};
 use ketcd::metadata::image::{ClusterImage, ReplicaEntry};
 use ketcd::metadata::keys::Keys;
 use ketcd::replication::election::{ElectionRules, ballot};

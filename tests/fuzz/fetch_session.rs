@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ketcd::broker::sessions::{FetchPartition, FetchSessions, SessionContext, SessionError, SessionRequest};
-use ketcd::replication::watch::{PartitionKey, TopicKey};
+use ketcd::broker::fetch::session::{
+    FetchPartition, FetchSessions, SessionContext, SessionError, SessionRequest,
+};
+use ketcd::replication::fetch_waiter::{PartitionKey, TopicKey};
 use ketcd::types::Offset;
 
 use super::log_fixture::topic_id;

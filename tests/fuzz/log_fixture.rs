@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ketcd::config::TopicConfig;
 use ketcd::log::{Log, LogDirs, LogDirsOptions, LogOptions, OpenError, ReadOptions, Storage};
-use ketcd::protocol::batch;
+use ketcd::protocol::records::batch;
 use ketcd::types::{BrokerId, Clock, TopicId, TopicName, TopicPartition};
 use tempfile::TempDir;
 use uuid::Uuid;

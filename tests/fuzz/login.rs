@@ -2,11 +2,11 @@
 
 use std::sync::LazyLock;
 
-use ketcd::security::jaas::JaasConfig;
 use ketcd::security::oauth::{KeySet, TokenRules, TokenVerifier};
 use ketcd::security::principal::MappingRules;
+use ketcd::security::sasl::jaas::JaasConfig;
+use ketcd::security::sasl::scram::{Hash, Verifier};
 use ketcd::security::sasl::{Mechanism, ServerExchange, Step};
-use ketcd::security::scram::{Hash, Verifier};
 
 /// The credential of every user.
 static VERIFIER: LazyLock<Verifier> =

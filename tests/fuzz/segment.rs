@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::fs;
 
-use ketcd::log::checkpoint::encode_partition_metadata;
-use ketcd::protocol::batch::{BATCH_HEADER_BYTES, patch_crc};
+use ketcd::log::format::checkpoint::encode_partition_metadata;
+use ketcd::protocol::records::batch::{BATCH_HEADER_BYTES, patch_crc};
 
 use super::log_fixture::{LogFixture, read_all, topic_id};
 

@@ -18,10 +18,10 @@ use bytes::Bytes;
 use harness::Random;
 use harness::bodies::codec;
 use harness::bodies::sample::{self, Mark, Sample, Tags};
-use ketcd::protocol::apis::{APIS, Api, api};
-use ketcd::protocol::fetch_request::FetchRequest;
-use ketcd::protocol::guard::{self, DecodeError};
-use ketcd::protocol::produce_body::ProduceRequest;
+use ketcd::protocol::codec::apis::{APIS, Api, api};
+use ketcd::protocol::codec::guard::{self, DecodeError};
+use ketcd::protocol::messages::fetch_request::FetchRequest;
+use ketcd::protocol::messages::produce::ProduceRequest;
 
 /// Decoding may allocate this many bytes per byte of the body, plus [`ALLOCATED_FLOOR`].
 const ALLOCATED_PER_BYTE: usize = 128;
@@ -199,9 +199,9 @@ fn unordered_tags_and_too_many_unknown_tags_are_refused() {
     assert_eq!(guard::check(18, 3, &body(&[2, 5, 0, 4, 0])), Err(order));
 
     let mut many = Vec::new();
-    ketcd::protocol::varint::put_u32(&mut many, 10_001);
+    ketcd::protocol::codec::varint::put_u32(&mut many, 10_001);
     for tag in 0..10_001 {
-        ketcd::protocol::varint::put_u32(&mut many, tag);
+        ketcd::protocol::codec::varint::put_u32(&mut many, tag);
         many.push(0);
     }
     assert_eq!(guard::check(18, 3, &body(&many)), Err(DecodeError::TooManyTaggedFields));

@@ -2,10 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 use harness::client::{build, fetch, list_offset, now_ms, produce, produce_values, records_of, values_of};
-use ketcd::protocol::batch;
-use ketcd::protocol::compression::Codec;
-use ketcd::protocol::peer::Peer;
+use ketcd::client::Peer;
 use ketcd::protocol::records::BatchBuilder;
+use ketcd::protocol::records::batch;
+use ketcd::protocol::records::compression::Codec;
 
 use crate::broker::fixture::{Topic, topic, topic_with};
 use crate::hostile::shared::peer;

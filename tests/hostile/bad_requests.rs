@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use harness::client::{list_offset, named, produce_values};
+use ketcd::client::messages::describe_configs_request::DescribeConfigsResource;
+use ketcd::client::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::{DescribeConfigsRequest, DescribeLogDirsRequest, MetadataRequest};
 use ketcd::handlers::REGISTRY;
-use ketcd::protocol::peer::messages::describe_configs_request::DescribeConfigsResource;
-use ketcd::protocol::peer::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
-use ketcd::protocol::peer::messages::{DescribeConfigsRequest, DescribeLogDirsRequest, MetadataRequest};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 

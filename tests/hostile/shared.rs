@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use harness::client::{connect, produce_values};
 use harness::{Broker, TIMEOUT, eventually_blocking};
-use ketcd::protocol::peer::Peer;
+use ketcd::client::Peer;
 
 use crate::broker::fixture::topic;
 use crate::broker::wire;

@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use harness::process::command;
 use harness::{Broker, Wait, client, directory, eventually_blocking, skip};
+use ketcd::client::messages::CreateTopicsRequest;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::CreateTopicsRequest;
 
 /// Creations that are counted. The median is taken: periodic work falls into some of them, and a count may end before its work does.
 const COUNTED: usize = 15;

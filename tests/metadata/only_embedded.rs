@@ -1,7 +1,7 @@
 //! Behaviour of the embedded store alone: its file, its limits, its address.
 
 use etcd_client::{Client, ConnectOptions, GetOptions, WatchOptions};
-use ketcd::metadata::embedded::{EmbeddedEtcd, EmbeddedOptions, FileError, Retention, StartError};
+use ketcd::embedded_etcd::{EmbeddedEtcd, EmbeddedOptions, FileError, Retention, StartError};
 
 use crate::metadata::backend::{block_on, connect, next_change};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use harness::store::{Server, embedded_options};
 use harness::{directory, eventually, pause};
-use ketcd::metadata::embedded::EmbeddedEtcd;
+use ketcd::embedded_etcd::EmbeddedEtcd;
 use ketcd::metadata::{Metadata, MetadataError, SESSION_TTL};
 use ketcd::types::BrokerId;
 

@@ -8,7 +8,7 @@ use etcd_client::Client;
 use harness::etcd::Release;
 use harness::program::{self, ketcd};
 use harness::{Broker, Ports, Process, directory, eventually, eventually_blocking};
-use ketcd::metadata::member_data::MemberData;
+use ketcd::metadata::etcd::member_data::MemberData;
 use tokio::net::TcpSocket;
 
 use crate::process::or_skip;

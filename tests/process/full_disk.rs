@@ -8,8 +8,8 @@ use harness::disk::{Disk, MemoryDisk};
 use harness::etcd::Release;
 use harness::program::ketcd;
 use harness::{Broker, Etcd, Wait, directory, eventually_blocking};
+use ketcd::client::messages::DescribeLogDirsRequest;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::DescribeLogDirsRequest;
 
 use crate::process::{history, or_skip};
 

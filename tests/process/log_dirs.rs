@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use harness::client::{self, Producer, named, text};
 use harness::{Broker, Random, Wait, Weight, directory, eventually, pause};
-use ketcd::protocol::peer::messages::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic,
-};
-use ketcd::protocol::peer::messages::describe_log_dirs_response::DescribeLogDirsResult;
-use ketcd::protocol::peer::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
+use ketcd::client::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use ketcd::client::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use ketcd::client::messages::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest};
 use tempfile::TempDir;
 
 use crate::process::{crash, history};

@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use harness::program::ketcd;
 use harness::{Broker, TIMEOUT, directory};
-use ketcd::protocol::peer::messages::{DescribeAclsRequest, SaslHandshakeRequest};
-use ketcd::protocol::peer::{Peer, StrBytes};
+use ketcd::client::messages::{DescribeAclsRequest, SaslHandshakeRequest};
+use ketcd::client::{Peer, StrBytes};
 use ketcd::security::client::{ClientKeys, ClientSecurity};
 use ketcd::security::sasl::{Credentials, Mechanism};
 

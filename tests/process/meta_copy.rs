@@ -4,10 +4,10 @@ use harness::client::{self, Producer};
 use harness::etcd::Release;
 use harness::program::ketcd;
 use harness::{Broker, Etcd, directory, eventually};
-use ketcd::protocol::peer::messages::alter_partition_reassignments_request::{
+use ketcd::client::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use ketcd::protocol::peer::messages::{AlterPartitionReassignmentsRequest, BrokerId};
+use ketcd::client::messages::{AlterPartitionReassignmentsRequest, BrokerId};
 
 use crate::process::or_skip;
 

@@ -9,8 +9,8 @@ use harness::client::{self, Producer};
 use harness::etcd::Release;
 use harness::program::ketcd;
 use harness::{Broker, Etcd, directory, eventually, eventually_blocking, pause};
+use ketcd::client::messages::CreateTopicsRequest;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::CreateTopicsRequest;
 
 use crate::process::{history, or_skip};
 

@@ -7,9 +7,9 @@ use std::path::Path;
 use harness::client::{self, Producer};
 use harness::etcd::Release;
 use harness::{Broker, Etcd, Ports, Wait, directory, eventually, eventually_blocking};
+use ketcd::client::PeerError;
+use ketcd::client::messages::MetadataRequest;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::PeerError;
-use ketcd::protocol::peer::messages::MetadataRequest;
 
 use crate::process::or_skip;
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use harness::client::{connect, new_topic};
 use harness::{Broker, eventually_blocking, program};
-use ketcd::protocol::peer::messages::CreateTopicsRequest;
+use ketcd::client::messages::CreateTopicsRequest;
 use serde_json::json;
 
 use super::release::{DATA, FOREVER_MS, Feature, Release, run, run_with};

@@ -9,11 +9,11 @@ use harness::client::{
     begin_transaction, code, connect, fetch_partition, fetch_request, produce_values, text, values_of,
 };
 use harness::{Broker, eventually, program};
-use ketcd::protocol::batch;
+use ketcd::client::Peer;
+use ketcd::client::messages::fetch_response::PartitionData;
+use ketcd::client::messages::{EndTxnRequest, InitProducerIdResponse, TransactionalId};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::fetch_response::PartitionData;
-use ketcd::protocol::peer::messages::{EndTxnRequest, InitProducerIdResponse, TransactionalId};
+use ketcd::protocol::records::batch;
 use serde_json::json;
 
 use super::release::{DATA, Feature, Release, run};

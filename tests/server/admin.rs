@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
 use harness::{Ports, TIMEOUT, block_on};
-use ketcd::server::admin::{AdminServer, AdminSource, Check, Probe, VersionInfo};
-use ketcd::server::admin_access::AdminAccess;
+use ketcd::server::http::access::AdminAccess;
+use ketcd::server::http::{AdminServer, AdminSource, Check, Probe, VersionInfo};
 
 use crate::server::service::{Client, is_refused};
 

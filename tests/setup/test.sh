@@ -43,7 +43,7 @@ choose() {
     "$program" --list | awk -v program="$program" -v name="${name%-*}" -v wanted=" $* " -v long="$long" -v reports="$reports" '
         sub(/: test$/, "") {
             split($0, path, "::")
-            if (name == "ketcd") set = path[1] == "sim" ? "sim" : "unit"
+            if (name == "ketcd") set = path[2] == "sim" ? "sim" : "unit"
             else set = name == "integration" || name == "system" ? path[1] : name
             kind = (name " " $0) ~ long ? "long" : "short"
             if (!index(wanted, " " set " ") && !index(wanted, " " kind " ")) next

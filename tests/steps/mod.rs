@@ -16,11 +16,11 @@ use harness::client::Producer;
 use harness::process::command;
 use harness::program::{self, ketcd};
 use harness::{client, eventually_blocking, skip};
+use ketcd::client::PeerError;
+use ketcd::client::messages::DeleteTopicsRequest;
+use ketcd::client::messages::delete_topics_request::DeleteTopicState;
 use ketcd::metadata::backup::{Backup, FILE_NAME};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::PeerError;
-use ketcd::protocol::peer::messages::DeleteTopicsRequest;
-use ketcd::protocol::peer::messages::delete_topics_request::DeleteTopicState;
 
 use crate::broker::fixture::LONG_MS;
 

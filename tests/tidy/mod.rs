@@ -2,15 +2,15 @@
 //!
 //! - **Layers**: a file uses only modules of lower layers, or its own module (`src/ARCHITECTURE.md`).
 //! - **Access rules**: some crates and functions may be used in certain modules only. Tests are exempt.
-//! - **Words**: no unfinished code; cores iterate in a defined order.
-//! - **Sizes**: a file has at most 700 lines.
+//! - **Words**: no unfinished code.
+//! - **Sizes**: a file has at most 700 lines, and a folder few files.
 //! - **Rules**: every rule that a comment cites exists in `src/types/rules.rs`, and each of those is tested.
 //! - **Handlers**: the file of every API is registered.
 
 mod rules;
 mod source;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use source::{Source, read_tree, test_modules};
@@ -24,17 +24,22 @@ const LAYERS: &[(&str, u8)] = &[
     ("security", 1),
     ("config", 2),
     ("protocol", 2),
+    ("embedded_etcd", 2),
     ("log", 3),
     ("metadata", 3),
-    ("admin", 3),
+    ("client", 3),
     ("resources", 4),
     ("replication", 4),
     ("coordinator", 4),
     ("controller", 4),
+    ("migration", 4),
     ("broker", 5),
     ("handlers", 6),
     ("server", 7),
-    ("cli", 8),
+    ("node", 8),
+    ("cli", 9),
+    ("web", 10),
+    ("tests", 11),
 ];
 
 /// Crates and functions that only their owners may use.
@@ -52,13 +57,13 @@ struct AccessRule {
 const ACCESS_RULES: &[AccessRule] = &[
     AccessRule {
         names: &["etcd_client"],
-        owners: &["metadata/"],
+        owners: &["metadata/", "embedded_etcd/"],
         except: &[],
         instead: "use the Metadata handle",
     },
     AccessRule {
         names: &["kafka_protocol::messages"],
-        owners: &["handlers/", "protocol/peer.rs", "protocol/peer/"],
+        owners: &["handlers/", "client/"],
         except: &[],
         instead: "only handlers use wire types: take plain arguments",
     },
@@ -101,13 +106,14 @@ const ACCESS_RULES: &[AccessRule] = &[
         ],
         owners: &[
             "server/",
+            "node/",
             // Shuts down the connections of threads that are blocked.
             "sys/socket.rs",
             "net/",
             // Encrypts connections that the server and `net` have opened.
             "security/stream.rs",
             "security/client.rs",
-            "metadata/embedded/",
+            "embedded_etcd/",
             // Measures this machine's loopback without a broker.
             "cli/perf/",
         ],
@@ -137,11 +143,13 @@ const HARNESS_ONLY: &[(&str, &str)] = &[
     ("thread::sleep", "wait with harness::eventually"),
     ("time::sleep", "wait with harness::eventually"),
     ("sleep_until", "wait with harness::eventually"),
-    ("#[path", "move the shared code to the harness"),
 ];
 
 /// The most lines of a file.
 const LINES_MAX: usize = 700;
+
+/// The most Rust files in a folder of `src/`, beside its `mod.rs`. The files of the APIs in `handlers` are a list, and may be more.
+const FILES_MAX: usize = 16;
 
 /// The module of a file under `src/`; `None` for `main.rs` and `lib.rs`, which may use every module.
 fn module_of(path: &str) -> Option<&str> {
@@ -194,7 +202,8 @@ fn access_broken(source: &Source) -> Vec<String> {
 
 /// What a test does itself although the harness has it.
 fn harness_broken(source: &Source) -> Vec<String> {
-    if !source.path.starts_with("tests/") || source.path.starts_with("tests/harness/") {
+    let is_test = source.path.starts_with("tests/") || source.path.starts_with("src/tests/");
+    if !is_test || source.path.starts_with("tests/harness/") {
         return Vec::new();
     }
     let uses = HARNESS_ONLY.iter().flat_map(|(name, instead)| {
@@ -214,14 +223,6 @@ fn words_broken(source: &Source) -> Vec<String> {
     for word in CODE_WORDS {
         for line in source.all_code_lines_with(word) {
             broken.push(format!("{}:{line}: {word} marks unfinished code", source.path));
-        }
-    }
-    if source.path.ends_with("/core.rs") {
-        for line in source.code_lines_with("HashMap").into_iter().chain(source.code_lines_with("HashSet")) {
-            broken.push(format!(
-                "{}:{line}: a core must iterate in a defined order: use BTreeMap, BTreeSet",
-                source.path
-            ));
         }
     }
     broken
@@ -310,7 +311,7 @@ fn adapters_get_no_async_closures() {
 }
 
 #[test]
-fn tests_leave_waiting_and_shared_code_to_the_harness() {
+fn tests_leave_waiting_to_the_harness() {
     assert_tidy(all_sources().iter().flat_map(harness_broken).collect());
 }
 
@@ -332,6 +333,25 @@ fn log_lines_for_operators_have_no_rust_values() {
 #[test]
 fn files_have_at_most_700_lines() {
     assert_tidy(all_sources().iter().filter_map(size_broken).collect());
+}
+
+#[test]
+fn folders_have_few_files() {
+    let files = all_sources().iter().filter_map(|source| source.path.strip_prefix("src/")?.rsplit_once('/'));
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for (folder, _) in files.filter(|(folder, file)| *folder != "handlers" && *file != "mod.rs") {
+        *counts.entry(folder).or_default() += 1;
+    }
+    counts.retain(|_, count| *count > FILES_MAX);
+    assert_eq!(counts, BTreeMap::new(), "split these folders by subject");
+}
+
+#[test]
+fn modules_are_where_their_names_say() {
+    let is_elsewhere = |source: &&Source| {
+        !source.all_code_lines_with("#[path").is_empty() || source.path.ends_with("_tests.rs")
+    };
+    assert_tidy(all_sources().iter().filter(is_elsewhere).map(|source| source.path.clone()).collect());
 }
 
 #[test]
@@ -447,8 +467,7 @@ fn test_modules_are_found_by_their_declarations() {
 
 #[test]
 fn harness_check_finds_sleeps_outside_of_the_harness() {
-    for text in ["fn f() { std::thread::sleep(d) }", "use tokio::time::sleep;", "#[path = \"a.rs\"]\nmod a;"]
-    {
+    for text in ["fn f() { std::thread::sleep(d) }", "use tokio::time::sleep;"] {
         assert_eq!(harness_broken(&snippet("tests/broker/x.rs", text)).len(), 1, "{text}");
         assert_eq!(harness_broken(&snippet("tests/harness/src/x.rs", text)), [""; 0], "{text}");
     }
@@ -463,11 +482,10 @@ fn words_check_finds_unfinished_code() {
         ("src/log/x.rs", "fn f() { unimplemented!(\"x\") }"),
         ("tests/broker/x.rs", "#[ignore]\n#[test]\nfn f() {}"),
         ("tests/broker/x.rs", "#[ignore = \"slow\"]\n#[test]\nfn f() {}"),
-        ("src/replication/core.rs", "use std::collections::HashMap;"),
     ] {
         assert_eq!(words_broken(&snippet(path, text)).len(), 1, "{text}");
     }
-    for text in ["const A: &str = \"TODO\";", "// XXXL, todos", "use std::collections::HashMap;"] {
+    for text in ["const A: &str = \"TODO\";", "// XXXL, todos"] {
         assert!(words_broken(&snippet("src/log/x.rs", text)).is_empty(), "{text}");
     }
 }

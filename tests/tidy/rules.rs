@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use super::source::Source;
 
 const RULES: &str = "src/types/rules.rs";
-const BUGS: &str = "src/types/seeded.rs";
-const SCENARIOS: &str = "tests/sim/scenarios/mod.rs";
+const BUGS: &str = "src/types/mutation.rs";
+const SCENARIOS: &str = "src/tests/sim/scenarios/mod.rs";
 
 /// A test for each rule that neither a seeded bug nor a comment in a test cites.
 const TESTS: &[(&str, &str)] = &[
@@ -95,7 +95,7 @@ fn bugs_not_tested(sources: &[Source]) -> Vec<String> {
         };
         if !under("src/").filter(is_product).any(has_switch) {
             broken.push(format!("{BUGS}: the broker's code has no `{switch}`"));
-        } else if let Some(model) = under("tests/").find(|source| has_switch(source))
+        } else if let Some(model) = under("src/tests/").find(|source| has_switch(source))
             && !guarded.contains(bug.as_str())
         {
             broken.push(format!(
@@ -191,7 +191,7 @@ fn citations_are_found_in_all_forms() {
 fn seeded_bug_needs_a_switch_in_the_product_and_a_unit_test_if_a_model_has_one_too() {
     const SWITCH: &str = "fn f() { seeded(Bug::L1Early); }";
     let product = ("src/log/append.rs", SWITCH);
-    let model = ("tests/sim/log.rs", SWITCH);
+    let model = ("src/tests/sim/log.rs", SWITCH);
     let test = ("src/log/tests/guards.rs", "fn t() { guarded(&[Bug::L2Late, Bug::L1Early], || {}); }");
     let is_accepted = |files: &[(&str, &str)]| {
         let files = files.iter().chain(&[(BUGS, "    L1Early,")]);

@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::broker::Broker;
-use crate::broker::links::Newest;
+use crate::broker::peers::pool::Newest;
+use crate::client::Request;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
-use crate::protocol::peer::Request;
-use crate::protocol::share_state::{Question, by_topic};
+use crate::protocol::messages::share_state::{Question, by_topic};
 use crate::types::{BrokerId, TopicId};
 
 /// Most requests that are under way in one channel.

@@ -11,18 +11,18 @@ use tracing::warn;
 
 use super::loaded::Source;
 use crate::broker::Broker;
+use crate::broker::admin::topics::TopicSpec;
 use crate::broker::errors::Refusal;
-use crate::broker::links::Newest;
-use crate::broker::topics::TopicSpec;
+use crate::broker::peers::pool::Newest;
+use crate::client::StrBytes;
+use crate::client::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use crate::client::messages::{ProduceRequest, TopicName};
 use crate::config::DeadLetterTopic;
 use crate::coordinator::share::dead_letters::Letters;
 use crate::coordinator::share::partition::{DeadLetter, Holder, Step};
 use crate::log::{AppendOptions, ReadOptions};
 use crate::metadata::image::TopicImage;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::peer::StrBytes;
-use crate::protocol::peer::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::protocol::peer::messages::{ProduceRequest, TopicName};
 use crate::replication::{Acks, election};
 use crate::telemetry::events;
 use crate::types::Offset;
@@ -189,8 +189,9 @@ async fn read(source: &Source, from: i64) -> Result<(Vec<Bytes>, i64), Refusal> 
     let options =
         ReadOptions { max_bytes: READ_BYTES, min_one_batch: true, end: log.log_end_offset(), cursor: None };
     let chunks = log.read(from, options).await?.chunks.to_vec();
-    let last =
-        chunks.last().and_then(|chunk| crate::protocol::batch::split(chunk).map_while(Result::ok).last());
+    let last = chunks
+        .last()
+        .and_then(|chunk| crate::protocol::records::batch::split(chunk).map_while(Result::ok).last());
     let end = last.map_or(i64::MAX, |(header, _)| header.next_offset());
     Ok((chunks, end))
 }

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use super::slot::Slot;
 use crate::broker::Broker;
-use crate::broker::problems::{Kind, LASTING, Problem};
+use crate::broker::reports::problems::{Kind, LASTING, Problem};
 use crate::coordinator::share::{STATE_TOPIC, ShareKey};
 use crate::types::shortened;
 

@@ -14,7 +14,7 @@ use crate::broker::Broker;
 use crate::broker::fetch::FetchError;
 use crate::coordinator::share::partition::{Acquisition, SharePartition};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_fetch::RECORD_LIMIT;
+use crate::protocol::messages::share_fetch::RECORD_LIMIT;
 use crate::telemetry::metrics::{self, Flow};
 
 pub(super) struct Fetch<'a> {

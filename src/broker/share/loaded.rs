@@ -21,9 +21,9 @@ use crate::config::DeliveryRules;
 use crate::coordinator::share::partition::{Acquisition, SharePartition, Step};
 use crate::coordinator::share::progress::Progress;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_state::WriteState;
+use crate::protocol::messages::share_state::WriteState;
 use crate::replication::Partition;
-use crate::replication::watch::Readable;
+use crate::replication::fetch_waiter::Readable;
 use crate::telemetry::events;
 use crate::types::LeaderEpoch;
 

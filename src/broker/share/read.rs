@@ -6,9 +6,9 @@ use super::loaded::{Source, Steps};
 use crate::broker::fetch::{FetchError, read_with_aborted};
 use crate::coordinator::share::partition::{Acquisition, LogBatch, SharePartition, Step};
 use crate::log::{AbortedTransaction, Read, ReadError, ReadOptions};
-use crate::protocol::batch::{self, BatchHeader};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::fetch_body::Chunks;
+use crate::protocol::messages::fetch_response::Chunks;
+use crate::protocol::records::batch::{self, BatchHeader};
 use crate::replication::{Partition, PartitionError};
 use crate::types::Offset;
 

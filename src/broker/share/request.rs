@@ -10,15 +10,15 @@ use super::fetch::Fetch;
 use super::loaded::{NO_STATE, Source};
 use super::sessions::{Held, Session, ShareConnection};
 use crate::broker::Broker;
-use crate::broker::access::Rights;
+use crate::broker::auth::permissions::Rights;
 use crate::broker::fetch::FetchError;
 use crate::broker::partitions::PartitionId;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::partition::{Acknowledgements, Verdict};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::fetch_body::CurrentLeader;
-use crate::protocol::share_fetch::{CLOSES, ShareFetch, SharedRecords};
-use crate::security::access::Operation;
+use crate::protocol::messages::fetch_response::CurrentLeader;
+use crate::protocol::messages::share_fetch::{CLOSES, ShareFetch, SharedRecords};
+use crate::security::authorizer::Operation;
 use crate::telemetry::events;
 
 /// The time that the first attempt of a load or a write may take, however short the wait of its request is.

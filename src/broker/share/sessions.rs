@@ -23,8 +23,8 @@ use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
 use crate::coordinator::share::partition::{Holder, SharePartition};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_fetch::{CLOSES, OPENS, ShareFetch};
-use crate::replication::watch::{FetchWatch, PartitionKey, TopicKey};
+use crate::protocol::messages::share_fetch::{CLOSES, OPENS, ShareFetch};
+use crate::replication::fetch_waiter::{FetchWatch, PartitionKey, TopicKey};
 use crate::telemetry::line_limit::LineLimit;
 use crate::types::Millis;
 

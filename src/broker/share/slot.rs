@@ -21,8 +21,8 @@ use crate::config::OffsetReset;
 use crate::coordinator::share::ShareKey;
 use crate::coordinator::share::progress::Progress;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_state::{NO_START, ReadState, StateSummary, SummarizeState};
-use crate::replication::watch::Watches;
+use crate::protocol::messages::share_state::{NO_START, ReadState, StateSummary, SummarizeState};
+use crate::replication::fetch_waiter::Watches;
 use crate::replication::{Acks, Partition};
 use crate::types::LeaderEpoch;
 

@@ -14,7 +14,9 @@ use crate::coordinator::share::progress::Progress;
 use crate::coordinator::share::shard::ShareShard;
 use crate::coordinator::share::{ShareCoordinator, ShareKey};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_state::{DeleteState, InitializeState, Question, ReadState, SummarizeState};
+use crate::protocol::messages::share_state::{
+    DeleteState, InitializeState, Question, ReadState, SummarizeState,
+};
 use crate::replication::Partition;
 use crate::types::{LeaderEpoch, TopicId};
 

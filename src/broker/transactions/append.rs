@@ -12,8 +12,8 @@ use crate::broker::Broker;
 use crate::coordinator::transaction::command::AddToTransaction;
 use crate::coordinator::transaction::state::{Partitions, TransactionalId};
 use crate::log::{AppendError, AppendInfo, AppendOptions};
-use crate::protocol::batch::ProducedBatch;
 use crate::protocol::error::ErrorCode;
+use crate::protocol::records::batch::ProducedBatch;
 use crate::replication::{Acks, Partition, PartitionError};
 use crate::types::{MaybeFuture, Producer};
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use crate::broker::Broker;
-use crate::broker::links::Newest;
+use crate::broker::peers::pool::Newest;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::runtime::AnyCoordinator;
 use crate::coordinator::transaction::command::AddToTransaction;
 use crate::coordinator::transaction::state::Partitions;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::transactions::{AddPartitionsToTxn, AddPartitionsToTxnResponse};
+use crate::protocol::messages::transactions::{AddPartitionsToTxn, AddPartitionsToTxnResponse};
 
 impl Broker {
     /// The partition with the offsets of a group, for [`AddToTransaction::partitions`].

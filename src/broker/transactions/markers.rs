@@ -9,7 +9,8 @@ use tracing::{debug, warn};
 
 use crate::broker::Broker;
 use crate::broker::errors::Refusal;
-use crate::broker::links::LinkRequest;
+use crate::broker::peers::pool::LinkRequest;
+use crate::client::{Peer, PeerError};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::group::command::EndTransaction;
 use crate::coordinator::transaction::command::{Command, WriteMarkers};
@@ -17,9 +18,8 @@ use crate::coordinator::transaction::state::Partitions;
 use crate::log::{AppendOptions, Origin};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::marker::EndMarker;
-use crate::protocol::peer::{Peer, PeerError};
-use crate::protocol::transactions::{TxnMarker, WriteTxnMarkers, WriteTxnMarkersResponse};
+use crate::protocol::messages::transactions::{TxnMarker, WriteTxnMarkers, WriteTxnMarkersResponse};
+use crate::protocol::records::marker::EndMarker;
 use crate::replication::Acks;
 use crate::types::BrokerId;
 

@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use super::original::{has_metadata_of_kafka, newest_backup, newest_of, read_directories};
 use crate::cli::prelude::*;
 use crate::log::adopt::SourceDirectory;
+use crate::log::format::names::KRAFT_DIRECTORY;
 use crate::metadata::backup::Backup;
-use crate::metadata::kafka::export::{Directories, Release, export};
-use crate::protocol::kraft::DIRECTORY;
-use crate::sys::owner::continue_as_owner_of;
-use crate::sys::{Volume, read};
+use crate::migration::kraft::export::{Directories, Release, export};
+use crate::sys::Volume;
+use crate::sys::files::owner::continue_as_owner_of;
+use crate::sys::files::read;
 use crate::types::BrokerId;
 
 /// Options of `ketcd export-kraft`.
@@ -74,14 +75,14 @@ pub async fn run(args: ExportArgs) -> Outcome {
         let volume = Volume::open(directory.path()).map_err(failed)?;
         own_files(&volume, directory).map_err(failed)?;
         // Of an earlier export: Kafka would read the snapshot with the highest offset. A broker that ran since then has left a file.
-        let is_file = read::is_file(&directory.path().join(DIRECTORY));
+        let is_file = read::is_file(&directory.path().join(KRAFT_DIRECTORY));
         let remove = if is_file { Volume::remove_file } else { Volume::remove_directory };
-        remove(&volume, DIRECTORY).map_err(failed)?;
+        remove(&volume, KRAFT_DIRECTORY).map_err(failed)?;
         // The other directories of a broker need no metadata.
         if done.insert(directory.meta.node_id) {
-            volume.create_directory(DIRECTORY).map_err(failed)?;
+            volume.create_directory(KRAFT_DIRECTORY).map_err(failed)?;
             volume
-                .write_atomically(&format!("{DIRECTORY}/{}", snapshot.name), &snapshot.bytes)
+                .write_atomically(&format!("{KRAFT_DIRECTORY}/{}", snapshot.name), &snapshot.bytes)
                 .map_err(failed)?;
         }
     }
@@ -95,7 +96,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
         "{} can be served by Apache Kafka now. The server.properties of each broker needs:",
         count(metadata.image().topics.len(), "topic"),
     );
-    crate::cli::output::messages(&Screen::lines(&properties(&voters, &paths)));
+    crate::cli::terminal::output::messages(&Screen::lines(&properties(&voters, &paths)));
     Ok(())
 }
 

@@ -11,16 +11,16 @@ mod plan;
 
 use std::path::{Path, PathBuf};
 
-use super::output::bytes;
+use super::terminal::output::bytes;
 use crate::cli::prelude::*;
+use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
 use crate::log::adopt::Target;
 use crate::metadata::backup::Backup;
-use crate::metadata::copy::{self, Purpose};
-use crate::metadata::embedded::{self, EmbeddedEtcd, EmbeddedOptions};
-use crate::metadata::inspect::StoredCluster;
+use crate::metadata::backup::copy::{self, Purpose};
+use crate::metadata::backup::inspect::StoredCluster;
 use crate::metadata::keys::Keys;
 use crate::metadata::{ConnectionOptions, MetadataError};
-use crate::sys::read;
+use crate::sys::files::read;
 use original::Original;
 use plan::{Plan, empty, take_new_directory};
 
@@ -129,7 +129,7 @@ async fn write(plan: &Plan, args: &AdoptArgs) -> Outcome<u64> {
 
 /// Writes the metadata into a new embedded store.
 async fn store(metadata: &Backup, args: &AdoptArgs) -> Outcome {
-    let path = args.data.join(embedded::FILE_NAME);
+    let path = args.data.join(embedded_etcd::FILE_NAME);
     let failed = |error: anyhow::Error| CliError::failure(format!("{error:#}")).at(path.display());
     let options = EmbeddedOptions { path: Some(path.clone()), ..EmbeddedOptions::default() };
     let store = EmbeddedEtcd::start(options).await.map_err(|error| failed(error.into()))?;

@@ -11,15 +11,16 @@ use crate::cli::prelude::*;
 use crate::config::registry::BROKER_KEYS;
 use crate::config::{self, AlterOp, Change, Config, Dynamic, LoadOptions, Mode, Owner, validate_change};
 use crate::log::adopt::{SourceDirectory, SourceError};
-use crate::metadata::adoption::Difference;
+use crate::log::format::names::KRAFT_DIRECTORY;
 use crate::metadata::backup::{self, Backup};
 use crate::metadata::image::ConfigEntity;
-use crate::metadata::kafka::export::is_exported;
-use crate::metadata::kafka::log::{self as metadata_log, MetadataLog};
-use crate::metadata::kafka::{KafkaMetadata, import};
-use crate::protocol::kraft;
-use crate::protocol::segment_reader::SegmentReader;
-use crate::sys::read;
+use crate::migration::kraft::export::is_exported;
+use crate::migration::kraft::log as metadata_log;
+use crate::migration::kraft::log::MetadataLog;
+use crate::migration::kraft::{KafkaMetadata, import};
+use crate::migration::replicas::Difference;
+use crate::protocol::records::segment_reader::SegmentReader;
+use crate::sys::files::read;
 use crate::types::{Clock, ids};
 
 /// The system that wrote the directories.
@@ -153,7 +154,7 @@ fn newest_log(directories: &[SourceDirectory]) -> Outcome<Option<MetadataLog>> {
         if !has_metadata_of_kafka(directory.path())? {
             continue;
         }
-        let path = directory.path().join(kraft::DIRECTORY);
+        let path = directory.path().join(KRAFT_DIRECTORY);
         let log = metadata_log::read(&path).map_err(|error| {
             CliError::failure(format!("the cluster's metadata cannot be read: {error}"))
                 .help("the metadata log of another broker or controller may be intact")
@@ -179,7 +180,7 @@ pub fn newest_of(files: &[PathBuf]) -> Outcome<Option<Backup>> {
 
 /// Whether there is a metadata log that Apache Kafka wrote or used. The result of an earlier export does not count.
 pub fn has_metadata_of_kafka(directory: &Path) -> std::io::Result<bool> {
-    let path = directory.join(kraft::DIRECTORY);
+    let path = directory.join(KRAFT_DIRECTORY);
     if !read::is_directory(&path) {
         return Ok(false);
     }
@@ -284,7 +285,7 @@ mod tests {
         let directory = harness::directory();
         let has_metadata = || has_metadata_of_kafka(directory.path()).unwrap();
         assert!(!has_metadata());
-        let log = directory.path().join(kraft::DIRECTORY);
+        let log = directory.path().join(KRAFT_DIRECTORY);
         std::fs::create_dir(&log).unwrap();
         std::fs::write(log.join("00000000000000000042-0000000001.checkpoint"), "").unwrap();
         assert!(!has_metadata(), "Kafka was not started");

@@ -10,11 +10,11 @@ use uuid::Uuid;
 use super::original::System;
 use super::plan::{Plan, found_logs, replica_logs, take_new_directory};
 use super::{AdoptArgs, store};
-use crate::cli::output::list;
 use crate::cli::prelude::*;
-use crate::metadata::adoption::{self, ReplicaLog};
+use crate::cli::terminal::output::list;
 use crate::metadata::backup::Backup;
-use crate::sys::{read, small_file};
+use crate::migration::replicas::{self, ReplicaLog};
+use crate::sys::files::{read, small_file};
 use crate::types::{BrokerId, TopicId, checksum};
 
 /// Name of the file in the new directory of a broker.
@@ -85,7 +85,7 @@ pub async fn join(args: &AdoptArgs) -> Outcome {
     let mut metadata = newest.metadata.clone();
     let found = parts.iter().flat_map(|part| part.logs.iter().copied());
     let logs = replica_logs(newest.system, found, &metadata.image(), &brokers);
-    let differences = adoption::adopt(&mut metadata, &logs, &brokers);
+    let differences = replicas::adopt(&mut metadata, &logs, &brokers);
     let image = metadata.image();
     let partitions = image.topics.values().map(|topic| topic.partitions.len()).sum();
     message!(

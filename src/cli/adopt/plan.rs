@@ -7,14 +7,15 @@ use uuid::Uuid;
 
 use super::original::{Original, System};
 use crate::cli::log::lock_to_change;
-use crate::cli::output::bytes;
 use crate::cli::prelude::*;
+use crate::cli::terminal::output::bytes;
 use crate::log::adopt::{SourceDirectory, SourceLog, is_unfinished};
-use crate::metadata::adoption::{self, Difference, ReplicaLog, ReplicaLogs};
 use crate::metadata::backup::Backup;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
-use crate::sys::owner::{create_for_owner_of, owner_of, owner_of_new_files};
-use crate::sys::{DirectoryLock, Volume, read};
+use crate::migration::replicas::{self, Difference, ReplicaLog, ReplicaLogs};
+use crate::sys::files::owner::{create_for_owner_of, owner_of, owner_of_new_files};
+use crate::sys::files::read;
+use crate::sys::{DirectoryLock, Volume};
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId, random};
 
 /// The plan of an adoption.
@@ -72,7 +73,7 @@ impl Plan {
         let mut differences = original.differences.clone();
         if !is_part {
             let logs = replica_logs(original.system, found_logs(&original), &before, &incarnations);
-            differences.extend(adoption::adopt(&mut metadata, &logs, &incarnations));
+            differences.extend(replicas::adopt(&mut metadata, &logs, &incarnations));
         }
         let image = metadata.image();
         if original.system == System::Kafka {

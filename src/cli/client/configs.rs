@@ -2,8 +2,8 @@
 
 use serde::de::DeserializeOwned;
 
-use crate::admin::configs::{self, ConfigValue, Resource};
 use crate::cli::prelude::*;
+use crate::client::admin::configs::{self, ConfigValue, Resource};
 
 impl Cluster {
     /// All keys of a resource, sorted by name.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::cli::prelude::*;
-use crate::protocol::peer::Request;
+use crate::client::Request;
 
 /// A little more than the default of `max.poll.interval.ms`.
 const REBALANCE_MAX: Duration = Duration::from_secs(310);

@@ -19,12 +19,12 @@ use futures_util::future::join_all;
 use self::security::ClientSecurityArgs;
 use crate::broker::Broker;
 use crate::cli::prelude::*;
-use crate::handlers::own;
-use crate::protocol::peer::{Peer, Request, StrBytes, with_port};
+use crate::client::{Peer, Request, StrBytes, with_port};
+use crate::handlers::dispatch::in_process;
 use crate::security::Secret;
 use crate::security::client::ClientSecurity;
+use crate::security::sasl::scram::Hash;
 use crate::security::sasl::{Credentials, Mechanism};
-use crate::security::scram::Hash;
 
 /// The `client.id` that the command line sends to brokers.
 pub const CLIENT_ID: &str = "ketcd-cli";
@@ -82,7 +82,7 @@ impl Cluster {
 
     /// The cluster of a broker in this process, with that broker's rights at the others.
     pub async fn of_broker(broker: &Arc<Broker>, timeout: Duration) -> Outcome<Self> {
-        let first = own::connect(broker, CLIENT_ID, timeout).await?;
+        let first = in_process::connect(broker, CLIENT_ID, timeout).await?;
         Ok(Self { own: Some(Arc::clone(broker)), ..Self::new(first, Arc::clone(broker.security())) })
     }
 
@@ -241,7 +241,7 @@ impl Cluster {
     pub async fn open(&self, id: i32) -> Outcome<Peer> {
         // Its advertised address may be one that only clients can use, as in a container.
         if let Some(broker) = self.own.as_ref().filter(|broker| broker.id().get() == id) {
-            return Ok(own::connect(broker, CLIENT_ID, self.timeout).await?);
+            return Ok(in_process::connect(broker, CLIENT_ID, self.timeout).await?);
         }
         let broker = self.metadata.brokers.iter().find(|broker| broker.node_id.0 == id);
         let broker = broker.ok_or_else(|| unknown_broker(id))?;

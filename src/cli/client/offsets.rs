@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::reader::leader;
 use super::records::{fetch_request, records, timestamp, version_max};
 use crate::cli::prelude::*;
-use crate::protocol::batch::split;
+use crate::protocol::records::batch::split;
 use crate::protocol::records::walk;
 use crate::types::Millis;
 

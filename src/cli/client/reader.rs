@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::records::{fetch_request, version_max};
 use crate::cli::prelude::*;
-use crate::protocol::batch::{BatchError, split};
-use crate::protocol::peer::Peer;
+use crate::client::Peer;
+use crate::protocol::records::batch::{BatchError, split};
 
 /// How long a broker may wait for a record.
 const WAIT: Duration = Duration::from_millis(500);

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cli::input::Acks;
 use crate::cli::prelude::*;
-use crate::protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use crate::protocol::compression::{Decompressed, decompress};
+use crate::cli::terminal::input::Acks;
 use crate::protocol::records::RecordView;
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use crate::protocol::records::compression::{Decompressed, decompress};
 
 /// The most bytes of a response to a fetch: the default of `fetch.max.bytes`.
 pub const FETCH_BYTES_MAX: i32 = 50 << 20;

@@ -9,8 +9,8 @@ use crate::cli::prelude::*;
 use crate::config::registry::misspelt;
 use crate::security::Secret;
 use crate::security::client::{ClientKeys, ClientSecurity};
-use crate::security::jaas::JaasConfig;
-use crate::security::listener::SecurityProtocol;
+use crate::security::sasl::jaas::JaasConfig;
+use crate::security::sasl::listener::SecurityProtocol;
 use crate::security::sasl::{Credentials, Mechanism};
 use crate::security::tls::{Pem, TlsKeys};
 use crate::sys;
@@ -76,7 +76,7 @@ impl ClientSecurityArgs {
 
 fn read_file(path: &Path) -> Outcome<BTreeMap<String, String>> {
     let unreadable = |reason: String| CliError::usage(format!("{}: {reason}", path.display()));
-    let text = sys::read::text(path).map_err(|error| unreadable(error.to_string()))?;
+    let text = sys::files::read::text(path).map_err(|error| unreadable(error.to_string()))?;
     let mut settings = BTreeMap::new();
     PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8)
         .read_into(|key, value| {
@@ -119,7 +119,7 @@ impl Settings {
         let identity = match (self.get(&["ssl.key.location"]), self.get(&["ssl.certificate.location"])) {
             (Some(key), Some(chain)) => {
                 let read = |path: &str| {
-                    sys::read::text(Path::new(path))
+                    sys::files::read::text(Path::new(path))
                         .map_err(|error| CliError::usage(format!("{path}: {error}")))
                 };
                 Some(Pem::Text(format!("{}\n{}", read(key)?, read(chain)?).into()))

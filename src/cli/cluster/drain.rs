@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use crate::admin::configs::Resource;
-use crate::broker::balance::{DRAINING, LEAVING};
+use crate::broker::controller::balance::{DRAINING, LEAVING};
 use crate::cli::prelude::*;
 use crate::cli::topic::undelete::{deleted, needed_from};
+use crate::client::admin::configs::Resource;
 
 /// Default of `--wait`.
 const WAIT: Duration = Duration::from_secs(120);
@@ -151,10 +151,8 @@ fn sentence(drained: &Drained, replicas: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::peer::messages::BrokerId;
-    use crate::protocol::peer::messages::metadata_response::{
-        MetadataResponsePartition, MetadataResponseTopic,
-    };
+    use crate::client::messages::BrokerId;
+    use crate::client::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 
     #[test]
     fn drain_does_not_wait_for_partitions_without_other_replicas() {

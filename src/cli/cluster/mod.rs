@@ -3,8 +3,8 @@
 mod drain;
 mod elect;
 mod features;
-mod look;
 mod rebalance;
+mod snapshot;
 pub mod traffic;
 mod unregister;
 
@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 
 use super::topic::list::is_under_replicated;
 use super::topic::undelete::needed_from;
-use crate::broker::problems::Kind;
-use crate::broker::status::Sample;
+use crate::broker::reports::problems::Kind;
+use crate::broker::reports::status::Sample;
 use crate::cli::prelude::*;
-use crate::protocol::peer::messages::metadata_response::MetadataResponsePartition;
-use look::{BrokerProblem, Disk, Seen};
+use crate::client::messages::metadata_response::MetadataResponsePartition;
+use snapshot::{BrokerProblem, Disk, Seen};
 
 /// Options of `ketcd cluster`.
 #[derive(Debug, clap::Args)]
@@ -137,7 +137,7 @@ async fn check_health(args: ViewArgs) -> Outcome {
 
 /// Asks every broker.
 pub async fn state(cluster: &mut Cluster) -> Outcome<Report> {
-    look::look(cluster).await.map(report)
+    snapshot::look(cluster).await.map(report)
 }
 
 fn report(seen: Seen) -> Report {
@@ -342,9 +342,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::protocol::peer::StrBytes;
-    use crate::protocol::peer::messages::metadata_response::{MetadataResponseBroker, MetadataResponseTopic};
-    use crate::protocol::peer::messages::{BrokerId, MetadataResponse, TopicName};
+    use crate::client::StrBytes;
+    use crate::client::messages::metadata_response::{MetadataResponseBroker, MetadataResponseTopic};
+    use crate::client::messages::{BrokerId, MetadataResponse, TopicName};
 
     fn metadata(leader: i32, isr: &[i32]) -> MetadataResponse {
         let partition = MetadataResponsePartition::default()

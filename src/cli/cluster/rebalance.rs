@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::admin::configs::Resource;
-use crate::broker::balance::REBALANCE;
-use crate::broker::outlook::{OUTLOOK_ENTRY, Outlook};
+use crate::broker::controller::balance::REBALANCE;
+use crate::broker::controller::rebalance_preview::{OUTLOOK_ENTRY, Outlook};
 use crate::cli::prelude::*;
+use crate::client::admin::configs::Resource;
 
 /// Options of `ketcd cluster rebalance`.
 #[derive(Debug, clap::Args)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::broker::status::{CONFIG_ENTRY, Sample, Status};
+use crate::broker::reports::status::{CONFIG_ENTRY, Sample, Status};
 use crate::cli::prelude::*;
 
 #[derive(Debug, clap::Args)]

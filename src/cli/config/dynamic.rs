@@ -2,8 +2,8 @@
 
 use clap::Args;
 
-use crate::admin::configs::{ConfigValue, Resource};
 use crate::cli::prelude::*;
+use crate::client::admin::configs::{ConfigValue, Resource};
 
 /// Whose configuration.
 #[derive(Debug, Args)]

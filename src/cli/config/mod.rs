@@ -14,7 +14,7 @@ use crate::config::key::{Key, Tier, Update};
 use crate::config::problem::Severity;
 use crate::config::registry::{BROKER_KEYS, TOPIC_KEYS, topic_synonym_of};
 use crate::config::{self, ConfigErrors, LoadOptions, Mode, Problem, Settings};
-use crate::server::node::security::Security;
+use crate::node::security::Security;
 use crate::sys;
 
 commands! {
@@ -393,10 +393,10 @@ async fn show(args: ShowArgs) -> Outcome {
 
 async fn convert(args: ConvertArgs) -> Outcome {
     let path = args.file.display().to_string();
-    let text = sys::read::text(&args.file).map_err(|error| {
+    let text = sys::files::read::text(&args.file).map_err(|error| {
         CliError::failure(format!("{path} cannot be read: {error}")).help("name a server.properties file")
     })?;
-    let (toml, problems) = config::convert::to_toml(&path, &text);
+    let (toml, problems) = config::sources::convert::to_toml(&path, &text);
     if problems.iter().any(|problem| problem.severity == Severity::Error) {
         return Err(refuse(&ConfigErrors { problems }));
     }

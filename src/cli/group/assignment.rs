@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::protocol::consumer_protocol;
+use crate::protocol::messages::consumer_protocol;
 
 /// Partitions by topic; `None` if the bytes are not a consumer assignment. Empty bytes are an empty assignment.
 pub fn read(bytes: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {

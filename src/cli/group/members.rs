@@ -8,8 +8,10 @@ use super::group_id;
 use super::share::start_offsets;
 use crate::cli::client::coordinators::Kind;
 use crate::cli::prelude::*;
-use crate::protocol::consumer_group::{ConsumerGroupDescribe, DescribedAssignment, DescribedConsumerGroup};
-use crate::protocol::share_group::{DescribedShareGroup, ShareGroupDescribe};
+use crate::protocol::messages::consumer_group::{
+    ConsumerGroupDescribe, DescribedAssignment, DescribedConsumerGroup,
+};
+use crate::protocol::messages::share_group::{DescribedShareGroup, ShareGroupDescribe};
 
 /// Partitions by topic name.
 pub type Partitions = BTreeMap<String, Vec<i32>>;

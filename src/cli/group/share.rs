@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::committed::Offsets;
 use crate::cli::client::coordinators::Kind;
 use crate::cli::prelude::*;
-use crate::protocol::share_group::{
+use crate::protocol::messages::share_group::{
     AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeOffsetsOfGroup, DescribeShareGroupOffsets,
     NamedTopic,
 };

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use super::index::{self, OffsetEntry, TimeEntry};
 use super::{base_offset, files};
 use crate::cli::client::records::{records, timestamp, timestamp_type};
-use crate::cli::output::{Stdout, json_line, text_line};
 use crate::cli::prelude::*;
-use crate::cli::topic::format::Text;
+use crate::cli::terminal::output::{Stdout, json_line, text_line};
+use crate::cli::topic::consume::format::Text;
+use crate::protocol::records::segment_reader::{Placed, SegmentReader};
 use crate::protocol::records::walk;
-use crate::protocol::segment_reader::{Placed, SegmentReader};
 
 /// Options of `ketcd log dump`.
 #[derive(Debug, clap::Args)]
@@ -144,7 +144,7 @@ fn describe(placed: &Placed) -> Batch {
         last_offset: header.last_offset(),
         records: header.record_count,
         size_bytes: header.size_bytes(),
-        codec: header.codec().map(crate::protocol::compression::Codec::name),
+        codec: header.codec().map(crate::protocol::records::compression::Codec::name),
         leader_epoch: header.partition_leader_epoch,
         base_timestamp: header.base_timestamp,
         max_timestamp: header.max_timestamp,

@@ -6,7 +6,7 @@ use std::path::Path;
 use bytes::Buf as _;
 use serde::Serialize;
 
-use crate::sys::read;
+use crate::sys::files::read;
 
 /// Kafka's largest index file is 10 MiB by default; files larger than this limit are not read to the end.
 const INDEX_BYTES_MAX: u64 = 1 << 30;

@@ -1,7 +1,7 @@
 //! `ketcd log`: inspects a partition's files without a broker. The format is Kafka's, so this works on Kafka's directories too. Every
 //! command but `repair` only reads, and is safe while a broker writes; the last batch of the active segment may then be incomplete.
 //!
-//! Read first: [`crate::protocol::segment_reader`], then [`verify`].
+//! Read first: [`crate::protocol::records::segment_reader`], then [`verify`].
 
 pub mod dump;
 pub mod index;
@@ -11,8 +11,9 @@ pub mod verify;
 use std::path::{Path, PathBuf};
 
 use crate::cli::prelude::*;
-use crate::sys::owner::continue_as_owner_of;
-use crate::sys::{DirectoryLock, read};
+use crate::sys::DirectoryLock;
+use crate::sys::files::owner::continue_as_owner_of;
+use crate::sys::files::read;
 
 commands! {
     /// The commands of `ketcd log`.

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use super::lock_to_change;
 use crate::cli::prelude::*;
-use crate::log::repair::{Hole, holes, mend};
-use crate::sys::{Volume, read};
+use crate::log::recovery::repair::{Hole, holes, mend};
+use crate::sys::Volume;
+use crate::sys::files::read;
 
 /// Options of `ketcd log repair`.
 #[derive(Debug, clap::Args)]

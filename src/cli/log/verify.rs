@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use super::{base_offset, files, index};
 use crate::cli::client::records::records;
 use crate::cli::prelude::*;
-use crate::protocol::batch::BatchHeader;
+use crate::protocol::records::batch::BatchHeader;
+use crate::protocol::records::segment_reader::{Placed, SegmentReader};
 use crate::protocol::records::walk;
-use crate::protocol::segment_reader::{Placed, SegmentReader};
 
 /// Options of `ketcd log verify`.
 #[derive(Debug, clap::Args)]

@@ -9,10 +9,10 @@ use futures_util::future::join_all;
 use super::etcd::EtcdArgs;
 use crate::cli::prelude::*;
 use crate::cli::wait::retry;
-use crate::metadata::member_data::{self, MemberData};
-use crate::metadata::members::{InitialState, Members};
+use crate::metadata::etcd::member_data::{self, MemberData};
+use crate::metadata::etcd::members::{InitialState, Members};
 use crate::net::{self, ConnectError};
-use crate::sys::small_file;
+use crate::sys::files::small_file;
 use crate::types::Clock;
 
 /// etcd changes its members only after all others have been connected for 5 s.

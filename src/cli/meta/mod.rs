@@ -8,14 +8,14 @@ mod restore;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::cli::output::json_line;
 use crate::cli::prelude::*;
-use crate::metadata::copy::{self, Copied, Purpose};
-use crate::metadata::embedded::{self, EmbeddedEtcd, EmbeddedOptions};
-use crate::metadata::inspect::{Entry, StoredCluster};
+use crate::cli::terminal::output::json_line;
+use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
+use crate::metadata::backup::copy::{self, Copied, Purpose};
+use crate::metadata::backup::inspect::{Entry, StoredCluster};
 use crate::metadata::keys::Keys;
 use crate::metadata::{ConnectionOptions, MetadataError};
-use crate::sys::{read, small_file};
+use crate::sys::files::{read, small_file};
 use crate::types::Clock;
 use etcd::EtcdArgs;
 
@@ -140,7 +140,7 @@ async fn watch(args: WatchArgs) -> Outcome {
 
 async fn copy(args: CopyArgs) -> Outcome {
     let [unfinished, own, copied] =
-        [embedded::COPYING_FILE_NAME, embedded::FILE_NAME, embedded::COPIED_FILE_NAME]
+        [embedded_etcd::COPYING_FILE_NAME, embedded_etcd::FILE_NAME, embedded_etcd::COPIED_FILE_NAME]
             .map(|name| args.data.join(name));
     let is_new = read::exists(&unfinished) || read::exists(&own);
     if args.if_exists && !is_new {

@@ -6,10 +6,10 @@ use super::backup::{describe, file_at, read_backup};
 use super::etcd::EtcdArgs;
 use crate::cli::prelude::*;
 use crate::metadata::backup::Backup;
-use crate::metadata::copy::{self, Present, Purpose};
-use crate::metadata::difference::{self, TopicDefaults};
-use crate::metadata::held;
+use crate::metadata::backup::copy::{self, Present, Purpose};
+use crate::metadata::backup::difference::{self, TopicDefaults};
 use crate::metadata::keys::{ConfigEntity, Key};
+use crate::metadata::restore::held;
 
 /// Backups of several brokers that are older or newer than this by each other are not of the same time.
 const SAME_TIME_MS: i64 = 600_000;

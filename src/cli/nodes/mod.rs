@@ -16,9 +16,9 @@ use super::run::{self, DevArgs, ETCD_PORT_OFFSET, load, load_options, scratch_of
 use super::runtime::{StopSignals, listen_for};
 use crate::cli::client::security::ClientSecurityArgs;
 use crate::config::Mode;
-use crate::metadata::embedded::{self, EmbeddedEtcd, EmbeddedOptions, StartError};
+use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions, StartError};
 use crate::sys::child::Child;
-use crate::sys::{read, small_file};
+use crate::sys::files::{read, small_file};
 use crate::telemetry::process;
 use crate::types::Clock;
 use plan::{NodePlan, Plan};
@@ -58,7 +58,7 @@ pub async fn dev(args: DevArgs, count: u8) -> Outcome {
         .help("another directory: ketcd dev --nodes 3 --data DIR"));
     }
     let plan = Plan::new(count, args.port, &data, &args.set)?;
-    let reused = read::exists(&data.join(embedded::FILE_NAME));
+    let reused = read::exists(&data.join(embedded_etcd::FILE_NAME));
     for node in &plan.nodes {
         small_file::replace_unsynced(&node.file, node.properties.as_bytes())
             .map_err(|error| CliError::failure(format!("{}: {error}", node.file.display())))?;
@@ -68,7 +68,7 @@ pub async fn dev(args: DevArgs, count: u8) -> Outcome {
     let mut options = load_options(Mode::Broker, first, Vec::new());
     Plan::hidden_variables().for_each(|name| drop(options.env.remove(&name)));
     load(&options, args.log_level.clone())?;
-    let path = (!args.ephemeral).then(|| data.join(embedded::FILE_NAME));
+    let path = (!args.ephemeral).then(|| data.join(embedded_etcd::FILE_NAME));
     let mut stop = StopSignals::new()?;
     let store = EmbeddedOptions {
         path,

@@ -8,7 +8,7 @@ use super::pace::{Pacer, Schedule};
 use super::report::{Latencies, LatencySummary};
 use crate::cli::client::CLIENT_ID;
 use crate::cli::prelude::*;
-use crate::protocol::peer::Peer;
+use crate::client::Peer;
 use crate::security::client::ClientSecurity;
 use crate::types::Clock;
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::cli::prelude::*;
-use crate::protocol::compression::Codec;
+use crate::protocol::records::compression::Codec;
 use crate::protocol::records::{BatchBuilder, NewRecord};
 use crate::types::Clock;
 
@@ -56,7 +56,7 @@ impl Noise {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::batch::{BatchHeader, verify_crc};
+    use crate::protocol::records::batch::{BatchHeader, verify_crc};
 
     #[test]
     fn batch_has_requested_size_and_is_valid() {

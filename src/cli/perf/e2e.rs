@@ -10,9 +10,9 @@ use super::run::Run;
 use super::setup::{self, RunArgs};
 use crate::cli::client::offsets::END;
 use crate::cli::client::reader::PartitionReader;
-use crate::cli::input::Acks;
 use crate::cli::prelude::*;
-use crate::protocol::compression::Codec;
+use crate::cli::terminal::input::Acks;
+use crate::protocol::records::compression::Codec;
 
 /// Maximum number of records in flight. Beyond it the run fails, because the broker cannot keep up with the rate.
 const ON_THE_WAY_MAX: u32 = 1_000_000;

@@ -16,10 +16,10 @@ use super::setup::{self, RunArgs, partition_of};
 use crate::cli::client::CLIENT_ID;
 use crate::cli::client::reader::leader;
 use crate::cli::client::records::{produce_request, version_max};
-use crate::cli::input::{Acks, codec};
 use crate::cli::prelude::*;
-use crate::protocol::compression::Codec;
-use crate::protocol::peer::{Decodable as _, HeaderVersion as _, PeerReader, PeerWriter, encode_frame};
+use crate::cli::terminal::input::{Acks, codec};
+use crate::client::{Decodable as _, HeaderVersion as _, PeerReader, PeerWriter, encode_frame};
+use crate::protocol::records::compression::Codec;
 
 /// Options of `ketcd perf produce`.
 #[derive(Debug, clap::Args)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::report::{Latencies, LatencySummary, Report, Sample, Totals};
 use super::setup::RunArgs;
-use crate::admin::topics;
 use crate::cli::prelude::*;
+use crate::client::admin::topics;
 use crate::types::Clock;
 
 /// Counters of all connections. They run on one thread, so no locks are needed.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::admin::topics::{self, new_topic};
 use crate::cli::client::offsets::END;
 use crate::cli::prelude::*;
+use crate::client::admin::topics::{self, new_topic};
 
 /// Options of every `ketcd perf` command.
 #[derive(Debug, Clone, clap::Args)]

@@ -11,10 +11,10 @@ use super::setup::{self, RunArgs};
 use crate::cli::client::by_leader;
 use crate::cli::client::coordinators::Kind;
 use crate::cli::client::records::{produce_request, version_max};
-use crate::cli::input::Acks;
 use crate::cli::prelude::*;
-use crate::protocol::batch::ATTRIBUTE_TRANSACTIONAL;
-use crate::protocol::peer::Peer;
+use crate::cli::terminal::input::Acks;
+use crate::client::Peer;
+use crate::protocol::records::batch::ATTRIBUTE_TRANSACTIONAL;
 use crate::protocol::records::{BatchBuilder, NewRecord};
 use crate::types::Clock;
 

@@ -1,8 +1,8 @@
 //! `ketcd topic alter`: CreatePartitions and IncrementalAlterConfigs.
 
-use crate::admin::configs::Resource;
-use crate::admin::topics;
 use crate::cli::prelude::*;
+use crate::client::admin::configs::Resource;
+use crate::client::admin::topics;
 
 /// Options of `ketcd topic alter`.
 #[derive(Debug, clap::Args)]

@@ -1,8 +1,8 @@
 //! `ketcd topic create`: CreateTopics.
 
-use crate::admin::topics::{self, new_topic};
 use crate::cli::prelude::*;
-use crate::protocol::peer::messages::create_topics_request::CreatableTopic;
+use crate::client::admin::topics::{self, new_topic};
+use crate::client::messages::create_topics_request::CreatableTopic;
 use crate::types::ids::encode_uuid;
 
 /// Options of `ketcd topic create`.

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::usage::UsageArgs;
 use super::{strays, undelete};
-use crate::admin::topics::{self, DELETES_BY_ID};
-use crate::cli::input::can_confirm;
 use crate::cli::prelude::*;
+use crate::cli::terminal::input::can_confirm;
+use crate::client::admin::topics::{self, DELETES_BY_ID};
 use crate::types::TopicId;
 use crate::types::ids::encode_uuid;
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::list::is_under_replicated;
 use super::usage::{Usage, UsageArgs, Usages};
-use crate::admin::configs::Resource;
 use crate::cli::client::offsets::{END, START};
 use crate::cli::prelude::*;
+use crate::client::admin::configs::Resource;
 use crate::config::ConfigSource;
 use crate::types::ids::encode_uuid;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::undelete;
 use super::usage::{Usage, UsageArgs, Usages};
-use crate::admin::configs::{self, ConfigValue, Resource};
 use crate::cli::prelude::*;
+use crate::client::admin::configs::{self, ConfigValue, Resource};
 use crate::types::ids::encode_uuid;
 
 /// Options of `ketcd topic list`.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::create::create;
 use super::undelete;
-use crate::admin::topics::new_topic;
-use crate::broker::strays::{CONFIG_ENTRY, StrayLog, TOPIC_ID_CONFIG};
+use crate::broker::replicas::strays::{CONFIG_ENTRY, StrayLog, TOPIC_ID_CONFIG};
 use crate::cli::prelude::*;
+use crate::client::admin::topics::new_topic;
 use crate::types::TopicId;
 
 /// Options of `ketcd topic strays`.

@@ -2,8 +2,8 @@
 
 use super::usage::UsageArgs;
 use crate::cli::client::start::Start;
-use crate::cli::input::can_confirm;
 use crate::cli::prelude::*;
+use crate::cli::terminal::input::can_confirm;
 
 /// Options of `ketcd topic trim`.
 #[derive(Debug, clap::Args)]

@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 
 use super::create::create;
-use crate::admin::topics::new_topic;
-use crate::broker::strays::TOPIC_ID_CONFIG;
-use crate::broker::undelete::{CONFIG_ENTRY, DeletedTopic, KeptLogs};
+use crate::broker::admin::undelete::{CONFIG_ENTRY, DeletedTopic, KeptLogs};
+use crate::broker::replicas::strays::TOPIC_ID_CONFIG;
 use crate::cli::prelude::*;
+use crate::client::admin::topics::new_topic;
 use crate::types::TopicId;
 
 /// Options of `ketcd topic undelete`.

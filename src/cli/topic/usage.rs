@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::cli::client::by_leader;
 use crate::cli::client::offsets::END;
 use crate::cli::prelude::*;
-use crate::protocol::peer::questions::Partitions;
+use crate::client::inter_broker::Partitions;
 use crate::types::Clock;
 
 #[derive(Debug, Clone, Copy, Default, clap::Args)]

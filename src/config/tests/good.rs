@@ -162,7 +162,7 @@ fn kafka_sample_file_loads_and_converts_without_controller_listener() {
     let without_host = KAFKAS_SAMPLE.replace("CONTROLLER://localhost:9093", "CONTROLLER://:9093");
     for sample in [KAFKAS_SAMPLE, &without_host] {
         assert_only_client_listener_is_opened("server.properties", sample);
-        let (toml, problems) = crate::config::convert::to_toml("server.properties", sample);
+        let (toml, problems) = crate::config::sources::convert::to_toml("server.properties", sample);
         assert!(problems.is_empty(), "{problems:?}");
         assert!(toml.contains("# without CONTROLLER://:9093, a listener of Kafka's own"), "{toml}");
         assert_only_client_listener_is_opened("ketcd.toml", &toml);

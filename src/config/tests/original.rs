@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::config::convert::to_toml;
-use crate::config::properties;
+use crate::config::sources::convert::to_toml;
+use crate::config::sources::properties;
 
 const DIRECTORY: &str = "tests/fixtures/config/original";
 

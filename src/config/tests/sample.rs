@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 
 use super::{load_file, options};
-use crate::config::convert::{toml_name, toml_value};
 use crate::config::key::Key;
-use crate::config::origin::Mode;
 use crate::config::registry::BROKER_KEYS;
+use crate::config::sources::convert::{toml_name, toml_value};
+use crate::config::sources::origin::Mode;
 
 /// `config/ketcd.toml`: every key that takes effect, with its documentation and its default, commented out.
 fn ketcd_toml() -> String {
@@ -38,7 +38,7 @@ fn ketcd_toml() -> String {
 fn dev_toml() -> String {
     let mut text = String::from(
         "# What `ketcd dev` sets instead of the defaults in config/ketcd.toml: one node with an embedded metadata store.\n\
-         # `ketcd broker --config config/dev.toml` does the same. Generated from src/config/origin.rs.\n\n",
+         # `ketcd broker --config config/dev.toml` does the same. Generated from src/config/sources/origin.rs.\n\n",
     );
     for (name, value) in Mode::Dev.bundle() {
         if let Some(key) = BROKER_KEYS.get(name) {

@@ -1,7 +1,7 @@
 //! Groups: membership, assignment, committed offsets.
 //!
 //! A [`shard::GroupShard`] holds every group of one partition of `__consumer_offsets`. Its input is a
-//! [`command::Command`] with a ticket and the time. Its output is a [`turn::Turn`] with the records to write and the
+//! [`command::Command`] with a ticket and the time. Its output is a [`context::Turn`] with the records to write and the
 //! answers for tickets. An answer may come in a later turn: a join waits for the other members. The state changes at
 //! once; if the records of a turn cannot be appended, the shard is dropped and replayed from its log, as after a
 //! change of leaders.
@@ -13,6 +13,7 @@ pub mod assignor;
 pub mod classic;
 pub mod command;
 pub mod consumer;
+pub mod context;
 mod coordinator;
 mod counts;
 mod heartbeats;
@@ -24,7 +25,6 @@ pub mod share;
 #[cfg(test)]
 mod tests;
 pub mod timers;
-pub mod turn;
 
 pub use coordinator::{GroupCoordinator, OFFSETS_TOPIC};
 

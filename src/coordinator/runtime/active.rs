@@ -15,9 +15,9 @@ use super::batches;
 use super::log::{CoordinatorLog, LogRefused};
 use super::shard::{Shard, Ticket, Turn};
 use super::timers::Timers;
-use crate::protocol::compression::Codec;
 use crate::protocol::error::ErrorCode;
-use crate::types::seeded::{Bug, seeded};
+use crate::protocol::records::compression::Codec;
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
 
 /// The result for a waiting request.

@@ -10,9 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::alarm::NEVER;
 use super::coordinator::{Coordinator, Led};
-use super::led::LedShard;
 use super::numbers::Totals;
 use super::options::RuntimeOptions;
+use super::owned_partition::LedShard;
 use super::partitioner;
 use super::shard::Shard;
 use crate::metadata::image::ClusterImage;

@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::log::LogRefused;
 use super::shard::{LogRecord, Shard, TransactionPart, Turn};
-use crate::protocol::batch::{self, ATTRIBUTE_TRANSACTIONAL, BatchHeader};
-use crate::protocol::compression::{self, Codec};
-use crate::protocol::marker::EndMarker;
+use crate::protocol::records::batch::{self, ATTRIBUTE_TRANSACTIONAL, BatchHeader};
+use crate::protocol::records::compression::{self, Codec};
+use crate::protocol::records::marker::EndMarker;
 use crate::protocol::records::{self, BatchBuilder, NewRecord};
 use crate::types::Millis;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::compression::Codec;
+use crate::protocol::records::compression::Codec;
 
 /// The configuration of the runtime, beside [`Shard::Settings`].
 #[derive(Debug, Clone)]

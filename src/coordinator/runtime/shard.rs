@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::timers::Timers;
 use crate::metadata::image::ClusterImage;
-use crate::protocol::marker::EndMarker;
-use crate::protocol::reader::DecodeError;
+use crate::protocol::codec::reader::DecodeError;
+use crate::protocol::records::marker::EndMarker;
 use crate::types::{LeaderEpoch, Millis, Producer, ProducerId};
 
 /// The logic of a coordinator, and its state for one partition of the internal topic.

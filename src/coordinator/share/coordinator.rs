@@ -7,7 +7,7 @@ use super::shard::ShareShard;
 use crate::config::ShareConfig;
 use crate::coordinator::runtime::{Coordinator, InternalTopic, RuntimeOptions};
 use crate::metadata::features::SHARE_VERSION;
-use crate::protocol::compression::Codec;
+use crate::protocol::records::compression::Codec;
 use crate::types::TopicId;
 use crate::types::ids::encode_uuid;
 

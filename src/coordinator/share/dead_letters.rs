@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::partition::DeadLetter;
-use crate::protocol::batch::{self, BATCH_HEADER_BYTES};
-use crate::protocol::compression::{DECOMPRESSED_BYTES_MAX, decompress};
+use crate::protocol::records::batch::{self, BATCH_HEADER_BYTES};
+use crate::protocol::records::compression::{DECOMPRESSED_BYTES_MAX, decompress};
 use crate::protocol::records::{self, BatchBuilder, NewRecord};
 use crate::types::{Millis, TopicPartition};
 

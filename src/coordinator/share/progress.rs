@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use rangemap::RangeMap;
 
-use crate::protocol::share_state::{NO_START, StateBatch};
+use crate::protocol::messages::share_state::{NO_START, StateBatch};
 
 /// What became of a record. A later variant never changes back to an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]

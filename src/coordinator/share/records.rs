@@ -8,9 +8,9 @@ use bytes::Bytes;
 use super::ShareKey;
 use crate::coordinator::runtime::LogRecord;
 use crate::coordinator::schema::{decode_value, flexible, key};
-use crate::protocol::message::{Wire, message};
-use crate::protocol::reader::{DecodeError, Reader};
-use crate::protocol::share_state::StateBatch;
+use crate::protocol::codec::message::{Wire, message};
+use crate::protocol::codec::reader::{DecodeError, Reader};
+use crate::protocol::messages::share_state::StateBatch;
 use crate::types::Millis;
 
 /// Types of keys.

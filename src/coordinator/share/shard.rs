@@ -8,12 +8,12 @@ use super::progress::Progress;
 use super::records::{Record, Snapshot};
 use crate::coordinator::runtime::{self, Shard, Ticket, ask};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::marker::EndMarker;
-use crate::protocol::share_group::PartitionOutcome;
-use crate::protocol::share_state::{
+use crate::protocol::messages::share_group::PartitionOutcome;
+use crate::protocol::messages::share_state::{
     DeleteState, InitializeState, LoadedState, NO_START, NOT_CHECKED, Question, ReadState, StateSummary,
     SummarizeState, WriteState,
 };
+use crate::protocol::records::marker::EndMarker;
 use crate::types::{Millis, Producer, ProducerId};
 
 type Context<'a> = runtime::Context<'a, ShareShard>;

@@ -5,7 +5,7 @@ use crate::protocol::error::ErrorCode;
 use crate::types::{LeaderEpoch, Producer, ProducerId};
 
 pub use super::state::{Ended, Refusal};
-pub use crate::protocol::transactions::{AddToTransaction, DescribedTransaction, EndTxn};
+pub use crate::protocol::messages::transactions::{AddToTransaction, DescribedTransaction, EndTxn};
 
 /// InitProducerId: a producer instance starts, or starts again after an error. It fences earlier instances.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use super::shard::TransactionShard;
 use crate::config::TransactionConfig;
 use crate::coordinator::runtime::{Coordinator, InternalTopic, RuntimeOptions};
 use crate::metadata::features::TRANSACTION_VERSION;
-use crate::protocol::compression::Codec;
+use crate::protocol::records::compression::Codec;
 
 /// The topic that stores the transactional ids.
 pub const STATE_TOPIC: &str = "__transaction_state";

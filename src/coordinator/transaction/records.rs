@@ -8,9 +8,9 @@ use bytes::Bytes;
 use super::state::{EPOCH_MAX, Partitions, State, Transaction, TransactionalId};
 use crate::coordinator::runtime::LogRecord;
 use crate::coordinator::schema::{decode_value, flexible, key};
-use crate::protocol::message::{Wire, message};
-use crate::protocol::reader::{DecodeError, Reader};
-use crate::protocol::transactions::NO_PRODUCER;
+use crate::protocol::codec::message::{Wire, message};
+use crate::protocol::codec::reader::{DecodeError, Reader};
+use crate::protocol::messages::transactions::NO_PRODUCER;
 use crate::types::{Producer, ProducerEpoch, ProducerId};
 
 /// The only version of the key.

@@ -12,8 +12,8 @@ use crate::config::TransactionConfig;
 use crate::coordinator::runtime::{self, Shard, Ticket, ask};
 use crate::coordinator::schema::NAME_BYTES_MAX;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::marker::EndMarker;
-use crate::types::seeded::{Bug, seeded};
+use crate::protocol::records::marker::EndMarker;
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{Millis, Producer, ProducerId};
 
 type Context<'a> = runtime::Context<'a, TransactionShard>;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use crate::protocol::error::ErrorCode;
 use crate::types::enumeration;
-use crate::types::seeded::{Bug, seeded};
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{Millis, Producer, ProducerEpoch, ProducerId};
 
-pub use crate::protocol::transactions::Partitions;
+pub use crate::protocol::messages::transactions::Partitions;
 
 /// No transaction: Kafka's value for a start time.
 const NO_TIME: Millis = -1;

@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use bytes::Buf as _;
 
-use crate::log::checkpoint::MetaProperties;
-use crate::log::ends::LogEnd;
-use crate::log::index::{self, TIME_ENTRY_BYTES};
-use crate::log::names::{
+use crate::log::dirs::offset_checkpoints::{Checkpoint, OffsetCheckpoints, offset};
+use crate::log::dirs::on_disk::{read_epochs, read_topic_id};
+use crate::log::format::checkpoint::MetaProperties;
+use crate::log::format::clean_shutdown::LogEnd;
+use crate::log::format::index::{self, TIME_ENTRY_BYTES};
+use crate::log::format::names::KRAFT_DIRECTORY;
+use crate::log::format::names::{
     CLEAN_SHUTDOWN, DELETE_DIRECTORY_SUFFIX, LEADER_EPOCH_CHECKPOINT, META_PROPERTIES, PARTITION_METADATA,
     SWAP_SUFFIX, SegmentFile,
 };
-use crate::log::offsets::{Checkpoint, OffsetCheckpoints, offset};
-use crate::log::on_disk::{read_epochs, read_topic_id};
-use crate::log::scan::{ScanOptions, map_segment, scan_from};
-use crate::log::snapshot;
-use crate::protocol::kraft;
+use crate::log::format::producer_snapshot;
+use crate::log::segment::scan::{ScanOptions, map_segment, scan_from};
 use crate::sys::{DirectoryLock, Volume};
 use crate::types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition};
 
@@ -120,7 +120,7 @@ impl SourceDirectory {
     /// Calls `each` after each log.
     pub fn read(path: &Path, mut each: impl FnMut()) -> Result<Self, SourceError> {
         let failed = |source: io::Error| SourceError::Io { path: path.to_owned(), source };
-        if !crate::sys::read::is_directory(path) {
+        if !crate::sys::files::read::is_directory(path) {
             return Err(failed(io::ErrorKind::NotADirectory.into()));
         }
         let lock = DirectoryLock::take_to_read(path).map_err(failed)?;
@@ -139,7 +139,7 @@ impl SourceDirectory {
         let checkpoints = OffsetCheckpoints::read_of_kafka(&volume).map_err(failed)?;
         let (mut logs, mut others) = (Vec::new(), Vec::new());
         for entry in volume.list("").map_err(failed)?.unwrap_or_default() {
-            if !entry.is_directory || entry.name == kraft::DIRECTORY || entry.name == "lost+found" {
+            if !entry.is_directory || entry.name == KRAFT_DIRECTORY || entry.name == "lost+found" {
                 continue;
             }
             let Some(partition) = TopicPartition::from_directory_name(&entry.name) else {
@@ -303,7 +303,7 @@ impl Reader<'_> {
     /// Whether the producer state at the end is known, and the first offset of the first open transaction.
     fn first_undecided(&self, end_offset: i64) -> io::Result<(bool, Option<i64>)> {
         let bytes = self.volume.read(&SegmentFile::Snapshot.path(self.directory, end_offset))?;
-        let Some(producers) = bytes.and_then(|bytes| snapshot::decode(&bytes)) else {
+        let Some(producers) = bytes.and_then(|bytes| producer_snapshot::decode(&bytes)) else {
             return Ok((false, None));
         };
         Ok((true, producers.iter().filter_map(|(_, state)| state.transaction_start).min()))

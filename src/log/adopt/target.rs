@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::log::checkpoint::MetaProperties;
-use crate::log::ends::{LogEnd, LogEnds};
-use crate::log::identity::{self, RunProof};
-use crate::log::names::{META_PROPERTIES, SegmentFile};
-use crate::log::offsets::{Checkpoint, OffsetCheckpoints, Offsets};
-use crate::sys::share::Shared;
-use crate::sys::{Volume, small_file};
+use crate::log::dirs::identity::{self, RunProof};
+use crate::log::dirs::offset_checkpoints::{Checkpoint, OffsetCheckpoints, Offsets};
+use crate::log::format::checkpoint::MetaProperties;
+use crate::log::format::clean_shutdown::{LogEnd, LogEnds};
+use crate::log::format::names::{META_PROPERTIES, SegmentFile};
+use crate::sys::Volume;
+use crate::sys::files::hard_links::Shared;
+use crate::sys::files::small_file;
 use crate::types::{BrokerId, ids, random};
 
 use super::source::{SourceDirectory, SourceLog};

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use crate::log::checkpoint;
+use crate::log::dirs::log_dir::Home;
+use crate::log::dirs::on_disk::write_epochs;
 use crate::log::error::Unusable;
-use crate::log::handle::Log;
-use crate::log::home::Home;
-use crate::log::names::{
+use crate::log::format::checkpoint;
+use crate::log::format::names::{
     DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, PARTITION_METADATA, SegmentFile, aside_directory_name,
 };
-use crate::log::on_disk::write_epochs;
+use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
 use crate::sys::DataFile;
 use crate::types::random;

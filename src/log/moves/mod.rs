@@ -26,10 +26,10 @@ use uuid::Uuid;
 
 use crate::types::{MaybeFuture, TopicPartition};
 
-use super::directories::LogDirs;
+use super::dirs::LogDirs;
+use super::dirs::log_dir::Home;
 use super::error::Unusable;
-use super::handle::Log;
-use super::home::Home;
+use super::partition_log::Log;
 
 use copy::Copy;
 pub(super) use start::Interrupted;

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::log::home::Home;
-use crate::log::home::Renamed;
-use crate::log::names::{
+use crate::log::dirs::log_dir::Home;
+use crate::log::dirs::log_dir::Renamed;
+use crate::log::dirs::offset_checkpoints::offset;
+use crate::log::dirs::on_disk::{Found, read_topic_id};
+use crate::log::dirs::strays::{Extent, extent_on_disk};
+use crate::log::format::names::{
     FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, REFUSED_COPY, STRAY_DIRECTORY_SUFFIX, partition_of,
 };
-use crate::log::offsets::offset;
-use crate::log::on_disk::{Found, read_topic_id};
-use crate::log::strays::{Extent, extent_on_disk};
 use crate::types::{LeaderEpoch, TopicPartition};
 
 use super::switch::{MovedLog, Unfinished};

@@ -21,14 +21,14 @@ use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 
+use crate::log::dirs::log_dir::Home;
+use crate::log::dirs::offset_checkpoints::Checkpoint;
 use crate::log::error::Unusable;
-use crate::log::handle::Log;
-use crate::log::home::Home;
-use crate::log::names::{FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, MOVED_LOG, REFUSED_COPY};
-use crate::log::offsets::Checkpoint;
-use crate::log::slot::{Closed, WriterState};
-use crate::log::writer::Writer;
-use crate::sys::small_file::if_present;
+use crate::log::format::names::{FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, MOVED_LOG, REFUSED_COPY};
+use crate::log::partition_log::Log;
+use crate::log::write::writer::Writer;
+use crate::log::write::writer_queue::{Closed, WriterState};
+use crate::sys::files::small_file::if_present;
 use crate::types::{Millis, TopicPartition};
 
 use super::copy::Copy;

@@ -9,11 +9,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::log::handle::Log;
-use crate::log::home::Home;
-use crate::log::signal::Stop;
-use crate::log::slot::WriterState;
-use crate::log::storage::{Work, join};
+use crate::log::background::io_threads::{Work, join};
+use crate::log::background::stop_signal::Stop;
+use crate::log::dirs::log_dir::Home;
+use crate::log::partition_log::Log;
+use crate::log::write::writer_queue::WriterState;
 use crate::types::throttle::SharedThrottle;
 use crate::types::{MaybeFuture, TopicPartition};
 

@@ -6,12 +6,12 @@ use std::sync::{Arc, Barrier};
 use futures_util::FutureExt as _;
 
 use super::support::*;
-use crate::log::names::{CLEAN_SHUTDOWN, RUN_PROOF};
-use crate::log::storage::Work;
+use crate::log::background::io_threads::Work;
+use crate::log::format::names::{CLEAN_SHUTDOWN, RUN_PROOF};
 use crate::log::{AppendError, AppendOptions, Storage, Unusable};
 use crate::protocol::records::BatchBuilder;
 use crate::types::LeaderEpoch;
-use crate::types::seeded::{Bug, guarded};
+use crate::types::mutation::{Bug, guarded};
 
 /// Waits until the two threads of a fixture for `work` have done their queued jobs. Other work may stay blocked.
 fn finish_queued(storage: &Storage, work: Work) {

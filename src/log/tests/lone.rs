@@ -1,10 +1,10 @@
 //! The producers and transactions of a log, without its files.
 
 use crate::log::producers::Producers;
-use crate::log::transactions::{self, AbortedTransaction, Change, Undecided};
+use crate::log::producers::transactions::{self, AbortedTransaction, Change, Undecided};
 use crate::log::{AppendError, AppendOptions, VerificationGuard};
-use crate::protocol::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use crate::protocol::marker::EndMarker;
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use crate::protocol::records::marker::EndMarker;
 use crate::types::{LeaderEpoch, Producer};
 
 /// A batch and its number in the simulation.

@@ -11,8 +11,8 @@ use proptest::prelude::*;
 use super::support::*;
 use crate::config::TopicConfig;
 use crate::log::{AppendOptions, Log, Unusable};
-use crate::protocol::compression::Codec;
 use crate::protocol::records::BatchBuilder;
+use crate::protocol::records::compression::Codec;
 use crate::types::LeaderEpoch;
 
 #[derive(Debug, Clone)]

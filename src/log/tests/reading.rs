@@ -3,9 +3,9 @@ use std::sync::Arc;
 
 use super::support::*;
 use crate::config::{CompressionType, TopicConfig};
-use crate::log::storage::Work;
+use crate::log::background::io_threads::Work;
 use crate::log::{AppendOptions, Log, ReadError, ReadOptions};
-use crate::protocol::compression::Codec;
+use crate::protocol::records::compression::Codec;
 use crate::protocol::records::{BatchBuilder, NewRecord};
 use crate::types::{LeaderEpoch, MaybeFuture};
 
@@ -42,7 +42,7 @@ fn read_ends_at_last_batch_boundary_before_end_offset() {
     let log = filled(&fixture, 100);
     for end in 0..200 {
         let read = log.read(at(0), options(1 << 20, end)).wait_blocking().unwrap();
-        let last = read.chunks.iter().flat_map(crate::protocol::batch::split).last();
+        let last = read.chunks.iter().flat_map(crate::protocol::records::batch::split).last();
         let read_end = last.map_or(0, |item| item.unwrap().0.next_offset());
         assert_eq!(read_end, end / 2 * 2);
     }

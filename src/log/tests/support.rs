@@ -11,13 +11,13 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use crate::config::{CleanerConfig, TopicConfig};
-use crate::log::storage::Work;
+use crate::log::background::io_threads::Work;
 use crate::log::{
     AppendInfo, AppendOptions, AppendResult, Log, LogDirs, LogDirsOptions, LogOptions, ReadOptions, Storage,
     Unusable,
 };
-use crate::protocol::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
-use crate::protocol::compression::{self, Codec};
+use crate::protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
+use crate::protocol::records::compression::{self, Codec};
 use crate::protocol::records::{self, BatchBuilder, NewRecord};
 use crate::sys::Faults;
 use crate::types::{

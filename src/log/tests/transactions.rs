@@ -9,8 +9,8 @@ use super::compacting::{batches, clean, compacted, put, records_of, roll, seal};
 use super::directories::leave_proof_of_earlier_version;
 use super::support::*;
 use crate::config::TopicConfig;
-use crate::log::ends::LogEnds;
-use crate::log::names::{ENDS_CHECKPOINT, SegmentFile};
+use crate::log::format::clean_shutdown::LogEnds;
+use crate::log::format::names::{ENDS_CHECKPOINT, SegmentFile};
 use crate::log::{AbortedTransaction, Log};
 
 /// Small segments that are not compacted.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Backup;
 use crate::metadata::image::ClusterImage;
-use crate::sys::small_file;
+use crate::sys::files::small_file;
 use crate::types::{Millis, checksum};
 
 /// Name of the file.

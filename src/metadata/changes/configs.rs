@@ -12,7 +12,7 @@ use crate::metadata::handle::Metadata;
 use crate::metadata::image::ConfigEntity;
 use crate::metadata::keys::{AclsValue, ClusterValue, ConfigValue, Key, Record};
 use crate::metadata::txn::{Guard, GuardedTxn};
-use crate::security::access::{AclEntry, ResourcePattern};
+use crate::security::authorizer::{AclEntry, ResourcePattern};
 use crate::types::{BrokerId, TopicId};
 
 impl Metadata {

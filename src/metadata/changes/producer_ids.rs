@@ -11,9 +11,9 @@ use super::{Decision, Present};
 use crate::metadata::context::EtcdContext;
 use crate::metadata::error::MetadataError;
 use crate::metadata::keys::{Key, ProducerIdsValue, Record};
-use crate::metadata::state_file::StateFile;
+use crate::metadata::session::state_file::StateFile;
 use crate::metadata::txn::GuardedTxn;
-use crate::types::seeded::{Bug, seeded};
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{Millis, ProducerId};
 
 /// Ids in one block.

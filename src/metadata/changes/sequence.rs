@@ -2,8 +2,8 @@
 
 use etcd_client::{GetOptions, SortOrder, SortTarget};
 
-use crate::metadata::client::Connector;
 use crate::metadata::error::MetadataError;
+use crate::metadata::etcd::client::Connector;
 use crate::metadata::keys::prefix_end;
 use crate::metadata::txn::{GuardedTxn, Outcome};
 use crate::types::random;

@@ -22,7 +22,7 @@ pub use values::{
     ProducerIdsValue, ReplicaEntry, Substitute, TopicNameValue, TopicValue, Undo,
 };
 
-use crate::security::access::{PatternType, ResourcePattern, ResourceType};
+use crate::security::authorizer::{PatternType, ResourcePattern, ResourceType};
 use crate::types::quota::{QuotaEntity, QuotaName};
 use crate::types::{BrokerId, TopicId, TopicName};
 
@@ -290,7 +290,7 @@ fn number<T: FromStr>(text: &str) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::access::{PatternType, ResourceType};
+    use crate::security::authorizer::{PatternType, ResourceType};
     use proptest::prelude::*;
     use uuid::Uuid;
 

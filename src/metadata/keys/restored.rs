@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{AclsValue, ConfigValue, Record};
-use crate::security::access::AclEntry;
+use crate::security::authorizer::AclEntry;
 
 /// Names a state of the metadata. A revision alone does not: after a restore, etcd uses revisions again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ impl Setting {
     }
 }
 
-/// A restored value that waits for an operator: see [`crate::metadata::held`].
+/// A restored value that waits for an operator: see [`crate::metadata::restore::held`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldValue {
     pub restored: Setting,

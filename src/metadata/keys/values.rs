@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::Position;
-use crate::security::access::AclEntry;
+use crate::security::authorizer::AclEntry;
+use crate::types::mutation::{Bug, seeded};
 use crate::types::quota::QuotaEntity;
-use crate::types::seeded::{Bug, seeded};
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch, TopicId, TopicName};
 
 /// A replica in an ISR or ELR: a broker and its broker epoch.
@@ -106,7 +106,7 @@ pub struct ClusterValue {
     /// What was written up to this revision comes from a backup, and may be outdated; 0: nothing.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_revision: i64,
-    /// The lead of etcd's raft log when `restored_revision` was written: see [`crate::metadata::restored`].
+    /// The lead of etcd's raft log when `restored_revision` was written: see [`crate::metadata::restore::detection`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft_lead: Option<i64>,
     /// The states before earlier restores, the oldest first: see [`ClusterValue::continues`].
@@ -424,5 +424,136 @@ pub struct AuditValue {
 }
 
 #[cfg(test)]
-#[path = "values_tests.rs"]
-mod tests;
+mod tests {
+    use super::*;
+    use crate::metadata::features::{self, KETCD_VERSION};
+    use crate::metadata::keys::Record;
+    use crate::security::authorizer::{Operation, Permission};
+
+    fn round_trips<T: Serialize + serde::de::DeserializeOwned + PartialEq + fmt::Debug>(value: T) {
+        let record = Record::new(value);
+        assert_eq!(Record::decode(&record.encode()), Ok(record));
+    }
+
+    fn entry(id: i32, epoch: i64) -> ReplicaEntry {
+        ReplicaEntry { id: BrokerId(id), epoch: BrokerEpoch(epoch) }
+    }
+
+    fn endpoint(listener: &str, port: u16) -> Endpoint {
+        Endpoint { listener: listener.into(), host: "h".into(), port, security_protocol: "PLAINTEXT".into() }
+    }
+
+    fn topic() -> TopicValue {
+        TopicValue {
+            name: TopicName::new("t").unwrap(),
+            created_ms: 5,
+            assignment: vec![vec![BrokerId(1), BrokerId(2)], vec![BrokerId(2)], vec![BrokerId(1)]],
+            epochs: [
+                EpochsFrom { from: 0, brokers: vec![entry(1, 10), entry(2, 11)] },
+                EpochsFrom { from: 2, brokers: vec![entry(1, 20)] },
+            ]
+            .into(),
+            leader_epoch: LeaderEpoch(3),
+            deleting: false,
+            remaining: vec![BrokerId(2)],
+            undo: None,
+        }
+    }
+
+    #[test]
+    fn values_survive_encoding() {
+        round_trips(BrokerImage {
+            incarnation: Uuid::from_u128(1),
+            boot_id: "b".into(),
+            host: "h".into(),
+            endpoints: vec![endpoint("PLAINTEXT", 9092)],
+            rack: Some("r".into()),
+            directories: vec![Uuid::from_u128(2)],
+            offline_directories: vec![Uuid::from_u128(2)],
+            cordoned_directories: vec![Uuid::from_u128(2)],
+            version: "0.1.0".into(),
+            features: features::supported(),
+            draining: true,
+            stopping: true,
+            ..BrokerImage::default()
+        });
+        let endpoints = vec![endpoint("PLAINTEXT", 9092)];
+        round_trips(BrokerMetaValue { cordoned: true, endpoints, rack: Some("r".into()) });
+        round_trips(BrokerLastValue { incarnation: Uuid::from_u128(4), directories: Vec::new() });
+        round_trips(AutoIdValue { incarnation: Uuid::from_u128(1), host: "h".into() });
+        round_trips(CandidateValue { broker: BrokerId(1), broker_epoch: BrokerEpoch(9) });
+        round_trips(topic());
+        round_trips(TopicNameValue { id: "ASNFZ4mrze_-3LqYdlQyEA".parse().unwrap() });
+        let substitutes = [Substitute { id: BrokerId(2), replaces: BrokerId(5) }].into();
+        round_trips(PartitionImage {
+            displaced: Some(Box::new(Displaced { substitutes, replicas: vec![BrokerId(2), BrokerId(5)] })),
+            leader: Some(entry(1, 10)),
+            leader_epoch: LeaderEpoch(4),
+            isr: vec![entry(1, 10)],
+            elr: vec![entry(1, 10)],
+            last_known_leader: Some(BrokerId(3)),
+            replicas: vec![BrokerId(1), BrokerId(2)],
+            adding: vec![BrokerId(2)],
+            removing: vec![BrokerId(1)],
+            recovering: true,
+            why: "test".into(),
+            partition_epoch: PartitionEpoch(0),
+        });
+        round_trips(ConfigValue { entries: [("retention.ms".to_owned(), "1".to_owned())].into() });
+        round_trips(ProducerIdsValue { next: 3000 });
+        let (who, what) = ("User:a".to_owned(), "created topic t".to_owned());
+        round_trips(AuditValue { at_ms: 1, broker: BrokerId(2), who, what, revision: 9 });
+    }
+
+    #[test]
+    fn registration_without_optional_fields_is_decoded() {
+        let stored =
+            br#"{"v":1,"incarnation":"00000000-0000-0000-0000-000000000001","boot_id":"b","host":"h",
+        "endpoints":[],"directories":[],"version":"x"}"#;
+        let record = Record::<BrokerImage>::decode(stored).unwrap();
+        assert_eq!((record.value.rack, record.value.draining), (None, false));
+    }
+
+    #[test]
+    fn new_cluster_has_newest_levels_and_value_round_trips() {
+        let mut value = ClusterValue::new("x".to_owned(), 5);
+        assert_eq!(value.levels().get(KETCD_VERSION), features::newest().get(KETCD_VERSION));
+        value.finalize([("later".to_owned(), 3), (KETCD_VERSION.to_owned(), 1)]);
+        assert_eq!((value.layout, value.levels().get("later")), (1, Some(&3)));
+        round_trips(value);
+    }
+
+    #[test]
+    fn rules_have_kafkas_words() {
+        let entry = AclEntry {
+            principal: "User:alice".to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::DescribeConfigs,
+            permission: Permission::Allow,
+        };
+        let value = AclsValue { entries: [entry].into() };
+        let text = String::from_utf8(Record::new(value.clone()).encode()).unwrap();
+        assert!(text.contains(r#""operation":"DESCRIBE_CONFIGS","permission":"ALLOW""#), "{text}");
+        round_trips(value);
+    }
+
+    #[test]
+    fn partition_has_broker_epochs_from_time_of_its_creation() {
+        let epoch = |broker, partition| topic().epoch_of(BrokerId(broker), partition).get();
+        assert_eq!((epoch(1, 0), epoch(2, 1)), (10, 11));
+        assert_eq!((epoch(1, 2), epoch(1, 9)), (20, 20));
+        assert_eq!((epoch(2, 2), epoch(3, 0)), (0, 0));
+    }
+
+    #[test]
+    fn inter_broker_endpoint_is_named_listener_else_plaintext_else_first() {
+        let mut broker = BrokerImage::of(BrokerId(1), BrokerEpoch(5));
+        broker.endpoints = vec![endpoint("OUTSIDE", 1), endpoint("PLAINTEXT", 2), endpoint("INSIDE", 3)];
+        let port = |broker: &BrokerImage, name| broker.inter_broker_endpoint(name).map(|found| found.port);
+        assert_eq!(port(&broker, Some("inside")), Some(3));
+        assert_eq!(port(&broker, Some("NOWHERE")), None, "clients' listeners are not for brokers");
+        assert_eq!(port(&broker, None), Some(2));
+        broker.endpoints.remove(1);
+        assert_eq!(port(&broker, None), Some(1));
+    }
+}

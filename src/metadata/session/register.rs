@@ -7,21 +7,21 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::{Session, deadline_of};
-use crate::metadata::apply::from_snapshot;
-use crate::metadata::client::Connector;
-use crate::metadata::copy::UNFINISHED;
+use crate::metadata::backup::copy::UNFINISHED;
 use crate::metadata::error::MetadataError;
+use crate::metadata::etcd::client::Connector;
 use crate::metadata::features;
-use crate::metadata::history::{self, contradiction};
+use crate::metadata::image::apply::from_snapshot;
 use crate::metadata::keys::{AutoIdValue, BrokerImage, BrokerLastValue, ClusterValue, Key, Keys, Record};
 use crate::metadata::options::MetadataOptions;
-use crate::metadata::restored::{self, Evidence};
-use crate::metadata::state_file::{SeenEtcd, StateFile};
+use crate::metadata::restore::detection::{self, Evidence};
+use crate::metadata::restore::history::{self, contradiction};
+use crate::metadata::session::state_file::{SeenEtcd, StateFile};
 use crate::metadata::txn::shapes::{self, ClusterKey};
 use crate::metadata::txn::{Outcome, Stored};
 use crate::metadata::watch::load::load;
 use crate::types::ids::encode_uuid;
-use crate::types::seeded::{Bug, seeded};
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{BrokerEpoch, BrokerId, random};
 
 /// The smallest automatic node id: Kafka's first one above `reserved.broker.max.id`.
@@ -243,7 +243,7 @@ impl Registrar {
         was_restored: bool,
     ) -> Result<Option<MetadataError>, MetadataError> {
         let all = load(&self.connector, &self.keys).await?;
-        let copy = restored::copy_in(&self.options.state_dir);
+        let copy = detection::copy_in(&self.options.state_dir);
         let (revisions, seen) = (
             all.entries.iter().map(|entry| entry.mod_revision),
             copy.as_ref().map_or(0, |copy| copy.revision),

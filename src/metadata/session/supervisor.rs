@@ -16,8 +16,8 @@ use tracing::{error, info, warn};
 
 use super::register::{AcceptedRegistration, Registrar};
 use super::{Session, deadline_of};
-use crate::metadata::call_error::CallError;
 use crate::metadata::error::MetadataError;
+use crate::metadata::etcd::call_error::CallError;
 use crate::metadata::keys::Key;
 use crate::metadata::txn::{Outcome, shapes};
 use crate::types::BrokerEpoch;

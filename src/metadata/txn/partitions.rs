@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::metadata::image::ReplicaEntry;
 use crate::metadata::keys::{Key, Keys, PartitionImage, Record};
-use crate::types::seeded::{Bug, seeded};
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{BrokerId, ControllerEpoch, PartitionEpoch, TopicId};
 
 use super::{BYTES_MAX, COMPARES_MAX, Guard, GuardedTxn, OPERATIONS_MAX, Stored};

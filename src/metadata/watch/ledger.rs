@@ -10,9 +10,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::load::Pages;
-use crate::metadata::apply::{Change, KeyEvent};
 use crate::metadata::context::EtcdContext;
 use crate::metadata::error::MetadataError;
+use crate::metadata::image::apply::{Change, KeyEvent};
 use crate::metadata::keys::Key;
 
 /// How long the watch may take to reach the revision that etcd had when a comparison began.

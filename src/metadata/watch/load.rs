@@ -2,9 +2,9 @@
 
 use etcd_client::GetOptions;
 
-use crate::metadata::apply::{Change, KeyEvent};
-use crate::metadata::call_error::CallError;
-use crate::metadata::client::Connector;
+use crate::metadata::etcd::call_error::CallError;
+use crate::metadata::etcd::client::Connector;
+use crate::metadata::image::apply::{Change, KeyEvent};
 use crate::metadata::keys::{Keys, prefix_end};
 
 /// Target size of a page. For each page etcd counts all keys that are left, so a few large pages cost it less than many small ones.

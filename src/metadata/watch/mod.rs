@@ -9,6 +9,8 @@ mod ledger;
 pub(super) mod load;
 pub(super) mod responses;
 mod restores;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -24,16 +26,16 @@ use tokio::time::{MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::apply::{Applied, Fact, KeyEvent, Loading, apply};
-use super::call_error::CallError;
 use super::context::EtcdContext;
-use super::history;
+use super::etcd::call_error::CallError;
 use super::image::ClusterImage;
+use super::image::apply::{Applied, Fact, KeyEvent, Loading, apply};
 use super::keys::{Key, prefix_end};
 use super::options::MetadataOptions;
-use super::restored::{self, Evidence};
-use super::state_file::StateFile;
-use crate::types::seeded::{Bug, seeded};
+use super::restore::detection::{self, Evidence};
+use super::restore::history;
+use super::session::state_file::StateFile;
+use crate::types::mutation::{Bug, seeded};
 use delivery::Delivery;
 use ledger::Ledger;
 use load::Pages;
@@ -142,7 +144,7 @@ impl Feed {
             // With many topics, this takes as long as the read.
             let state_dir = self.options.state_dir.clone();
             let copy = (present.revision == 0)
-                .then(|| tokio::task::spawn_blocking(move || restored::copy_in(&state_dir)));
+                .then(|| tokio::task::spawn_blocking(move || detection::copy_in(&state_dir)));
             let (Applied { image, facts }, ledger) =
                 self.load(&present).await.map_err(|error| error.to_string())?;
             let lead = self.context.connector.raft_lead().await.map_err(|error| error.to_string())?;
@@ -386,6 +388,3 @@ impl Feed {
         }
     }
 }
-
-#[cfg(test)]
-mod guard_tests;

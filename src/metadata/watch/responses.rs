@@ -4,8 +4,8 @@ use etcd_client::proto::{PbEvent, PbWatchResponse};
 use etcd_client::{WatchResponse, WatchResponseStream};
 use futures_util::FutureExt as _;
 
-use crate::metadata::apply::{Change, KeyEvent};
-use crate::types::seeded::{Bug, seeded};
+use crate::metadata::image::apply::{Change, KeyEvent};
+use crate::types::mutation::{Bug, seeded};
 
 /// Maximum number of events for which queued responses are combined into one batch, and so one image.
 const BATCH_EVENTS_MAX: usize = 4_096;

@@ -5,21 +5,21 @@ use std::sync::Arc;
 use tracing::warn;
 
 use super::{Feed, load};
-use crate::metadata::apply::from_later_snapshot;
+use crate::metadata::backup::copy::UNFINISHED;
 use crate::metadata::backup::{Backup, FILE_NAME};
-use crate::metadata::call_error::CallError;
-use crate::metadata::compare::differences;
-use crate::metadata::copy::UNFINISHED;
 use crate::metadata::error::MetadataError;
-use crate::metadata::held;
-use crate::metadata::history::{Fork, contradiction};
+use crate::metadata::etcd::call_error::CallError;
 use crate::metadata::image::ClusterImage;
+use crate::metadata::image::apply::from_later_snapshot;
+use crate::metadata::image::compare::differences;
 use crate::metadata::keys::{ClusterValue, Key};
-use crate::metadata::restored::{Evidence, RaftLead};
+use crate::metadata::restore::detection::{Evidence, RaftLead};
+use crate::metadata::restore::held;
+use crate::metadata::restore::history::{Fork, contradiction};
 use crate::metadata::session::supervisor::SUSPICIONS_MAX;
 use crate::metadata::txn::Outcome;
-use crate::sys::small_file;
-use crate::types::seeded::{Bug, seeded};
+use crate::sys::files::small_file;
+use crate::types::mutation::{Bug, seeded};
 
 impl Feed {
     /// Decides whether `fresh` may follow `known`, and writes to etcd what other brokers must know of a restore. Returns whether etcd has to

@@ -4,8 +4,10 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::records::{Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType};
 use proptest::prelude::*;
 
-use crate::protocol::batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader, patch_crc, split, verify_crc};
-use crate::protocol::compression::Codec;
+use crate::protocol::records::batch::{
+    BATCH_HEADER_BYTES, BatchError, BatchHeader, patch_crc, split, verify_crc,
+};
+use crate::protocol::records::compression::Codec;
 use crate::protocol::records::{BatchBuilder, NewRecord};
 
 fn batch(records: usize) -> Bytes {

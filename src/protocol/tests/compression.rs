@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use crate::protocol::compression::{
+use crate::protocol::records::compression::{
     Codec, CompressionError, Decompressed, RATIO_FREE_BYTES, UNCOUNTED_BYTES, compress, decompress,
     decompress_within,
 };

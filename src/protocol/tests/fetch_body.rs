@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use crate::protocol::error::ErrorCode;
-use crate::protocol::fetch_body::{
+use crate::protocol::messages::fetch_response::{
     AbortedTransaction, CurrentLeader, EpochEndOffset, FetchResponse, FetchedPartition, FetchedTopic,
     NodeEndpoint,
 };

@@ -6,7 +6,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use crate::protocol::fetch_request::{
+use crate::protocol::messages::fetch_request::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
 };
 
@@ -126,7 +126,7 @@ proptest! {
             let frame = request.encode_frame(version, 77, "broker-1");
             let mut rest = frame.clone();
             prop_assert_eq!(rest.get_u32() as usize, frame.len() - 4);
-            let (header, body) = crate::protocol::header::parse(&rest).unwrap();
+            let (header, body) = crate::protocol::codec::header::parse(&rest).unwrap();
             prop_assert_eq!((header.api_key, header.api_version, header.correlation_id), (1, version, 77));
             prop_assert_eq!(header.client_id.as_deref(), Some("broker-1"));
             let read = FetchRequest::decode(&body, version).unwrap();

@@ -3,23 +3,23 @@
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-use crate::protocol::api_versions::ApiVersions;
-use crate::protocol::apis::{APIS, api};
-use crate::protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, verify_crc};
-use crate::protocol::classic_group::{
+use crate::protocol::codec::apis::{APIS, api};
+use crate::protocol::codec::guard::{self, DecodeError};
+use crate::protocol::codec::header;
+use crate::protocol::messages::api_versions::ApiVersions;
+use crate::protocol::messages::classic_group::{
     DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup,
 };
-use crate::protocol::compression::{Codec, decompress};
-use crate::protocol::consumer_group::{ConsumerGroupDescribe, ConsumerGroupHeartbeat};
-use crate::protocol::guard::{self, DecodeError};
-use crate::protocol::header;
-use crate::protocol::list_offsets::ListOffsetsRequest;
-use crate::protocol::log_dirs::DescribeLogDirsRequest;
-use crate::protocol::offsets::{OffsetCommit, OffsetDelete, OffsetFetchRequest};
-use crate::protocol::records::{validate, walk};
-use crate::protocol::transactions::{
+use crate::protocol::messages::consumer_group::{ConsumerGroupDescribe, ConsumerGroupHeartbeat};
+use crate::protocol::messages::list_offsets::ListOffsetsRequest;
+use crate::protocol::messages::log_dirs::DescribeLogDirsRequest;
+use crate::protocol::messages::offsets::{OffsetCommit, OffsetDelete, OffsetFetchRequest};
+use crate::protocol::messages::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, TxnOffsetCommit, WriteTxnMarkers,
 };
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader, verify_crc};
+use crate::protocol::records::compression::{Codec, decompress};
+use crate::protocol::records::{validate, walk};
 
 const REQUESTS: &str = concat!(
     include_str!("../../../tests/fixtures/golden/kafka-4.3.1/requests.txt"),

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use crate::protocol::error::ErrorCode;
-use crate::protocol::produce_body::{
+use crate::protocol::messages::produce::{
     CurrentLeader, NodeEndpoint, PartitionAnswer, ProduceRequest, ProduceResponse, RecordErrorAnswer,
     TopicAnswer,
 };

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
 use proptest::prelude::*;
 
-use crate::protocol::batch::{BATCH_HEADER_BYTES, BatchHeader, verify_crc};
-use crate::protocol::compression::{self, Codec};
+use crate::protocol::codec::varint;
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader, verify_crc};
+use crate::protocol::records::compression::{self, Codec};
 use crate::protocol::records::{BatchBuilder, NewRecord, RecordError, Summary, validate, walk};
-use crate::protocol::varint;
 
 type OwnedHeader = (Vec<u8>, Option<Vec<u8>>);
 type Owned = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<OwnedHeader>);

@@ -8,7 +8,7 @@ use crate::metadata::image::{ClusterImage, ReplicaData, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::replication::members;
 use crate::replication::record::At;
-use crate::types::seeded::{Bug, seeded};
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{BrokerEpoch, BrokerId, PartitionEpoch};
 
 impl Leader {

@@ -8,7 +8,7 @@ use parking_lot::RwLockReadGuard;
 use super::{ActiveRole, Assigned, Partition, PartitionError, Role};
 use crate::log::Log;
 use crate::replication::follower::{self, FetchFrom};
-use crate::types::seeded::{Bug, seeded};
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
 impl Partition {

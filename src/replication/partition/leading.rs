@@ -7,17 +7,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::ready;
 
-use super::turns::producer_of;
+use super::producer_queue::producer_of;
 use super::{Acks, ActiveRole, Appended, Partition, PartitionError, Role};
 use crate::log::{AppendOptions, Origin, ReadError};
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
-use crate::protocol::batch::ProducedBatch;
+use crate::protocol::records::batch::ProducedBatch;
+use crate::replication::fetch_waiter::Readable;
 use crate::replication::follower::{self, FetchFrom};
 use crate::replication::leader::Leader;
-use crate::replication::watch::Readable;
-use crate::types::seeded::{Bug, seeded};
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{BrokerId, LeaderEpoch, MaybeFuture, Offset, PartitionEpoch};
 
 impl Partition {

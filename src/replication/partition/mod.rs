@@ -1,14 +1,16 @@
 //! One partition of this broker: its log, its role, and the code that connects them. [`leading`] has the leader's part, [`following`]
 //! the follower's.
 
-mod beginning;
 mod error;
 mod following;
 mod leading;
+mod offline;
+mod producer_queue;
 mod reading;
 mod roles;
-mod turns;
-mod withdrawn;
+#[cfg(test)]
+mod tests;
+mod transition;
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI64};
@@ -22,14 +24,14 @@ pub use error::PartitionError;
 pub use reading::Source;
 pub use roles::Applied;
 
+use super::fetch_waiter::{FetchWatch, PartitionKey, Watches};
 use super::follower::EpochLog;
 use super::isr_checks::IsrCheckQueue;
 use super::leader::{Leader, UnsettledChange};
+use super::offline::Withdrawal;
 use super::traffic::Traffic;
-use super::watch::{FetchWatch, PartitionKey, Watches};
-use super::withdrawal::Withdrawal;
 use crate::log::{AppendInfo, Log, Missing};
-use crate::types::seeded::{Bug, seeded};
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{BrokerId, Clock, LeaderEpoch, Offset, PartitionEpoch, TopicId, TopicPartition};
 
 /// The role of this broker for the partition, from the metadata image.
@@ -98,7 +100,7 @@ pub struct Partition {
     has_appends: AtomicBool,
     /// See [`Partition::note_restore`].
     is_after_restore: AtomicBool,
-    waiting_appends: Arc<turns::WaitingAppends>,
+    waiting_appends: Arc<producer_queue::WaitingAppends>,
     isr_checks: Arc<IsrCheckQueue>,
     traffic: Traffic,
     /// Records that no replica has any more, found since this process started.
@@ -115,7 +117,7 @@ struct Assigned {
     /// The newest epoch in which it led or followed since the start of this process; -1 if there is none.
     last_begun: LeaderEpoch,
     /// Set while the replica is out of service: it then neither leads nor follows, whatever the image contains.
-    withdrawn: Option<withdrawn::Withdrawn>,
+    withdrawn: Option<offline::Withdrawn>,
     /// Left by the last leadership. It counts if this broker leads again in the same epoch.
     unsettled: Option<Box<UnsettledChange>>,
 }
@@ -139,7 +141,7 @@ enum ActiveRole {
 #[derive(Default)]
 struct Start {
     /// The wait for the log. Also tells this start from later ones.
-    id: Arc<beginning::Settling>,
+    id: Arc<transition::Settling>,
     /// `None`: it follows.
     leads: Option<Box<Applied>>,
 }
@@ -332,9 +334,3 @@ fn check_epoch(got: Option<LeaderEpoch>, current: LeaderEpoch) -> Result<(), Par
         _ => Ok(()),
     }
 }
-
-#[cfg(test)]
-mod guard_tests;
-#[cfg(test)]
-#[path = "../tests/roles.rs"]
-mod tests;

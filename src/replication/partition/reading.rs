@@ -2,7 +2,7 @@
 
 use super::{ActiveRole, Partition, PartitionError, Role, check_epoch};
 use crate::metadata::image::ClusterImage;
-use crate::replication::nearby::{self, Place, ReplicaOffsets};
+use crate::replication::replica_selector::{self, Place, ReplicaOffsets};
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// The role in which this broker serves a consumer.
@@ -48,6 +48,8 @@ impl Partition {
 
     /// As leader: the replica that a consumer at `place` should read from instead, from `offset` on.
     pub fn nearest(&self, image: &ClusterImage, place: Place<'_>, offset: Offset) -> Option<BrokerId> {
-        self.with_leader(|leader| nearby::nearest(image, leader.me.id, place, leader.holders_of(offset)))?
+        self.with_leader(|leader| {
+            replica_selector::nearest(image, leader.me.id, place, leader.holders_of(offset))
+        })?
     }
 }

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::RwLockWriteGuard;
 
-use super::beginning::Settling;
+use super::transition::Settling;
 use super::{ActiveRole, Assigned, Partition, Role, Start};
 use crate::log::Unusable;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::replication::leader::{Leader, Rules};
 use crate::replication::members;
-use crate::types::seeded::{Bug, seeded};
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{LeaderEpoch, MaybeFuture, PartitionEpoch};
 
 /// The log message for [`Partition::rolled_back`].

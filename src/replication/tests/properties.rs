@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::leader::Leader;
-use super::members::effective_min_isr;
 use super::world::{World, at, id, secs, unknown};
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{PartitionImage, ReplicaData};
 use crate::metadata::txn::partitions::PartitionChange;
+use crate::replication::leader::Leader;
+use crate::replication::members::effective_min_isr;
 use crate::types::{BrokerId, Offset};
 
 const BROKERS: i32 = 4;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::election::{Ballot, ElectionRules, HandOver, ballot, hand_over};
-use super::leader::{Leader, Rules};
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
-pub use crate::types::seeded::guarded;
+use crate::replication::election::{Ballot, ElectionRules, HandOver, ballot, hand_over};
+use crate::replication::leader::{Leader, Rules};
+pub use crate::types::mutation::guarded;
 use crate::types::{BrokerEpoch, BrokerId, ControllerEpoch, Offset, PartitionEpoch, TopicId};
 
 /// `replica.lag.time.max.ms` of all tests.

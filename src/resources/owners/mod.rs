@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::plan::{Action, Change, Plan};
 use super::present::Present;
 use super::{Wanted, subject};
-use crate::admin::quotas::Quotas;
+use crate::client::admin::quotas::Quotas;
 use crate::security::Principal;
 use crate::types::quota::{QuotaEntity, QuotaName};
 

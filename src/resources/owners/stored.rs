@@ -10,9 +10,9 @@
 use std::collections::BTreeSet;
 
 use super::{Claim, Edits, Owners, identities, listings};
-use crate::admin::AdminError;
-use crate::admin::configs::{self, Resource};
-use crate::protocol::peer::Peer;
+use crate::client::Peer;
+use crate::client::admin::AdminError;
+use crate::client::admin::configs::{self, Resource};
 use crate::resources::present::Present;
 use crate::resources::{Configs, Wanted};
 

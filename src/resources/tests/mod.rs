@@ -7,7 +7,7 @@ use super::export;
 use super::files::Files;
 use super::plan::Plan;
 use super::present::{Present, PresentTopic};
-use crate::security::scram::Hash;
+use crate::security::sasl::scram::Hash;
 use crate::types::TopicId;
 
 const ALICE: &str = "

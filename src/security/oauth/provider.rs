@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{KeySet, TokenVerifier};
-use crate::security::http::{self, FetchError};
+use crate::security::oauth::http::{self, FetchError};
 use crate::security::tls::TlsKeys;
 
 /// The pause after a request that a token has caused. Anyone can send such tokens, and must not make the broker flood the provider.

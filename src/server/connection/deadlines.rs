@@ -12,7 +12,7 @@ use tokio::time::{Sleep, sleep};
 
 use super::{ConnectionTask, Incoming, NextRequest, Phase};
 use crate::server::budget::FrameMemory;
-use crate::server::ending::Ending;
+use crate::server::close_reason::Ending;
 use crate::server::identify::IDENTIFIED_WITHIN;
 use crate::telemetry::labels::ClosedBecause;
 

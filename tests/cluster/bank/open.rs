@@ -6,8 +6,8 @@ use harness::client::text;
 use harness::load::directory::Directory;
 use harness::load::history::History;
 use harness::{Cluster, TIMEOUT, Wait};
-use ketcd::protocol::peer::messages::ListTransactionsRequest;
-use ketcd::protocol::peer::{Peer, PeerError};
+use ketcd::client::messages::ListTransactionsRequest;
+use ketcd::client::{Peer, PeerError};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const OPEN_STATES: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];

@@ -6,10 +6,10 @@ use harness::client::{self, View, batch, produce_request};
 use harness::cluster::Options;
 use harness::disk::{Disk, MemoryDisk};
 use harness::{Cluster, directory, eventually, program, scenario, skip};
-use ketcd::protocol::batch::ATTRIBUTE_TRANSACTIONAL;
-use ketcd::protocol::peer::messages::create_topics_request::CreatableReplicaAssignment;
-use ketcd::protocol::peer::messages::{BrokerId, TransactionalId};
+use ketcd::client::messages::create_topics_request::CreatableReplicaAssignment;
+use ketcd::client::messages::{BrokerId, TransactionalId};
 use ketcd::protocol::records::BatchBuilder;
+use ketcd::protocol::records::batch::ATTRIBUTE_TRANSACTIONAL;
 
 use super::cluster;
 

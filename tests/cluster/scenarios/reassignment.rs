@@ -5,11 +5,11 @@ use harness::cluster::Options;
 use harness::load::faults::{self, Count};
 use harness::load::{Load, TOPIC, Work};
 use harness::{Cluster, TIMEOUT, eventually, scenario};
-use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::alter_partition_reassignments_request::{
+use ketcd::client::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use ketcd::protocol::peer::messages::{AlterPartitionReassignmentsRequest, BrokerId};
+use ketcd::client::messages::{AlterPartitionReassignmentsRequest, BrokerId};
+use ketcd::protocol::error::ErrorCode;
 
 use super::cluster;
 

@@ -7,8 +7,8 @@ use harness::cluster::Options;
 use harness::load::faults::{self, Count};
 use harness::load::{Load, TOPIC, Work};
 use harness::{Cluster, eventually, scenario};
+use ketcd::client::messages::FindCoordinatorRequest;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::FindCoordinatorRequest;
 
 use super::cluster;
 

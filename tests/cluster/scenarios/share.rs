@@ -7,9 +7,9 @@ use harness::load::faults::{self, Count};
 use harness::load::{Load, Work};
 use harness::program::run;
 use harness::{Cluster, eventually, scenario};
+use ketcd::client::messages::create_topics_request::CreatableReplicaAssignment;
+use ketcd::client::messages::{BrokerId, FindCoordinatorRequest};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::create_topics_request::CreatableReplicaAssignment;
-use ketcd::protocol::peer::messages::{BrokerId, FindCoordinatorRequest};
 use ketcd::types::ids::encode_uuid;
 
 use super::cluster;

@@ -6,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ketcd::protocol::peer::Peer;
+use ketcd::client::Peer;
 use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bytes::Bytes;
-use ketcd::protocol::batch;
+use ketcd::protocol::records::batch;
 use tempfile::TempDir;
 
 use crate::directory;

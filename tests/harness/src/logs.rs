@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ketcd::config::TopicConfig;
 use ketcd::log::{AppendOptions, Log, LogDirs, LogDirsOptions, LogOptions, OpenError, Storage};
-use ketcd::protocol::compression::Codec;
+use ketcd::protocol::records::compression::Codec;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 use ketcd::types::{BrokerId, Clock, LeaderEpoch, TopicId, TopicName, TopicPartition};
 

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
-use ketcd::protocol::peer::Peer;
+use ketcd::client::Peer;
 
 use crate::client::{new_topic, request_topic};
 use crate::{Broker, program};

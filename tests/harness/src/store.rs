@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use etcd_client::Client;
-use ketcd::metadata::embedded::{EmbeddedEtcd, EmbeddedOptions};
+use ketcd::embedded_etcd::{EmbeddedEtcd, EmbeddedOptions};
 use tempfile::TempDir;
 
 use crate::etcd::{Options, Release};

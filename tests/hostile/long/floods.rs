@@ -6,8 +6,8 @@ use std::net::TcpStream;
 use bytes::{BufMut, Bytes, BytesMut};
 use harness::client::{batch, build, connect, list_offset, now_ms};
 use harness::{TIMEOUT, Weight, block_on, eventually_blocking, skip};
-use ketcd::protocol::compression::Codec;
 use ketcd::protocol::records::BatchBuilder;
+use ketcd::protocol::records::compression::Codec;
 
 use crate::broker::fixture::{self, Topic};
 use crate::broker::wire;

@@ -43,7 +43,7 @@ fn etcdctl_shows_and_changes_the_embedded_store(release: Release) {
         // For some requests to a single endpoint, 3.4 sends an invalid :authority, which the HTTP/2 library refuses correctly.
         if release == Release::Current {
             let status = etcdctl(&program, &backend, &["endpoint", "status"]).await;
-            assert!(status.contains(ketcd::metadata::embedded::API_VERSION), "{status}");
+            assert!(status.contains(ketcd::embedded_etcd::API_VERSION), "{status}");
             etcdctl(&program, &backend, &["defrag"]).await;
         }
         let health = etcdctl(&program, &backend, &["endpoint", "health"]).await;

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use harness::client::{self, Producer};
 use harness::eventually;
 use harness::program::ketcd;
-use ketcd::broker::elect::absent::HOLD_MAX;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
-use ketcd::protocol::peer::messages::{MetadataRequest, MetadataResponse};
+use ketcd::broker::election::suspected::HOLD_MAX;
+use ketcd::client::Peer;
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::{MetadataRequest, MetadataResponse};
 
 use super::brokers::{Brokers, all_led_without};
 

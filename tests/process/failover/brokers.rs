@@ -6,9 +6,9 @@ use std::ops::{Deref, DerefMut};
 use etcd_client::{Client, DeleteOptions, GetOptions, KeyValue};
 use harness::cluster::{Options, PREFIX};
 use harness::{Broker, Cluster, client, eventually};
+use ketcd::client::messages::BrokerId;
+use ketcd::client::messages::create_topics_request::CreatableReplicaAssignment;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::BrokerId;
-use ketcd::protocol::peer::messages::create_topics_request::CreatableReplicaAssignment;
 use rustix::process::Signal;
 use serde_json::Value;
 

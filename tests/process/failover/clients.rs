@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use harness::client::{self, Producer};
 use harness::{Wait, eventually, in_time, pause};
+use ketcd::client::PeerError;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::PeerError;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

@@ -8,7 +8,7 @@ use harness::client::share_member::{ACCEPT, ShareMember, from_earliest};
 use harness::client::{self, Producer};
 use harness::program::ketcd;
 use harness::{Wait, eventually};
-use ketcd::protocol::peer::messages::FindCoordinatorRequest;
+use ketcd::client::messages::FindCoordinatorRequest;
 
 use super::brokers::{Brokers, Record};
 use crate::process::history::read_at_least;

@@ -5,10 +5,10 @@ pub(in crate::cli) mod running;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::admin::configs::{self, Resource};
-use crate::admin::replicas::{self, Candidate, MIN_IN_SYNC};
-use crate::admin::topics;
 use crate::cli::prelude::*;
+use crate::client::admin::configs::{self, Resource};
+use crate::client::admin::replicas::{self, Candidate, MIN_IN_SYNC};
+use crate::client::admin::topics;
 use running::running;
 
 /// Options of `ketcd topic reassign`.

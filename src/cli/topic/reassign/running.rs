@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admin::topics;
 use crate::cli::prelude::*;
+use crate::client::admin::topics;
 
 /// A partition whose replicas move, as `-o json` prints it.
 #[derive(Debug, Clone, Serialize, PartialEq, Eq)]

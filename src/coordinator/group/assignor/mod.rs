@@ -12,11 +12,11 @@
 //!
 //! Read first: [`assign`].
 
-mod audience;
 mod layout;
 mod racks;
 pub mod range;
 pub mod simple;
+mod subscriptions;
 #[cfg(test)]
 mod tests;
 pub mod uniform;

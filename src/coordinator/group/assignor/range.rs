@@ -5,7 +5,7 @@
 //! divided alike (co-partitioning). Current assignments are ignored. Same behaviour as
 //! `org.apache.kafka.coordinator.group.assignor.RangeAssignor` of Kafka 4.3.
 
-use super::audience::Audience;
+use super::subscriptions::Audience;
 use super::{Assignment, GroupSpec, NOTHING};
 use crate::coordinator::group::command::Partitions;
 

@@ -2,8 +2,8 @@
 
 use super::{CONSUMER, ClassicGroup, Phase};
 use crate::coordinator::group::command::{DescribedGroup, DescribedMember, Name, OffsetCommit};
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::offsets::Aging;
-use crate::coordinator::group::turn::Context;
 use crate::protocol::error::ErrorCode;
 
 impl ClassicGroup {

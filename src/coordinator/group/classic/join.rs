@@ -8,8 +8,8 @@ use crate::config::GroupConfig;
 use crate::coordinator::group::command::{
     Answer, JoinGroup, JoinGroupResponse, JoinedMember, Name, Protocol,
 };
+use crate::coordinator::group::context::{Context, Ticket};
 use crate::coordinator::group::timers::TimerKey;
-use crate::coordinator::group::turn::{Context, Ticket};
 use crate::protocol::error::ErrorCode;
 
 /// Checks that do not depend on the group. They run before the group lookup, for both kinds of group.

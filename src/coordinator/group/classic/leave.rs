@@ -3,7 +3,7 @@
 use super::ClassicGroup;
 use super::rebalance::{Reason, client_reason};
 use crate::coordinator::group::command::Leaver;
-use crate::coordinator::group::turn::Context;
+use crate::coordinator::group::context::Context;
 use crate::protocol::error::ErrorCode;
 
 impl ClassicGroup {

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::coordinator::group::command::{JoinGroup, Name, Protocol};
+use crate::coordinator::group::context::Ticket;
 use crate::coordinator::group::records::GroupMemberValue;
-use crate::coordinator::group::turn::Ticket;
 
 /// The unanswered request of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

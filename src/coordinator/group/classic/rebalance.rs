@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::member::Waiting;
 use super::{ClassicGroup, Phase};
 use crate::coordinator::group::command::{Answer, Name, Protocol};
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::timers::TimerKey;
-use crate::coordinator::group::turn::Context;
 use crate::protocol::error::ErrorCode;
 use crate::types::Millis;
 

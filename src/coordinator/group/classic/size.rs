@@ -6,7 +6,7 @@ use super::ClassicGroup;
 use super::member::Member;
 use crate::config::GroupConfig;
 use crate::coordinator::group::command::{JoinGroup, Name, Protocol};
-use crate::coordinator::group::turn::Ticket;
+use crate::coordinator::group::context::Ticket;
 
 /// Upper estimate in bytes for a member or a pending member id, without its strings and byte arrays.
 const MEMBER_OVERHEAD_BYTES: usize = 256;

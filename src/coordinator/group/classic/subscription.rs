@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{CONSUMER, ClassicGroup};
 use crate::coordinator::group::command::Name;
-use crate::protocol::consumer_protocol;
+use crate::protocol::messages::consumer_protocol;
 
 impl ClassicGroup {
     /// The topics of the generation. `None` if the members are not consumers, if no protocol is chosen, or if the

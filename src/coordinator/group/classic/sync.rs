@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::member::Waiting;
 use super::{ClassicGroup, Phase};
 use crate::coordinator::group::command::{Answer, Heartbeat, Name, SyncGroup, SyncGroupResponse};
+use crate::coordinator::group::context::{Context, Ticket};
 use crate::coordinator::group::timers::TimerKey;
-use crate::coordinator::group::turn::{Context, Ticket};
 use crate::protocol::error::ErrorCode;
 
 impl ClassicGroup {

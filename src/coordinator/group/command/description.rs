@@ -2,10 +2,10 @@
 
 use super::Name;
 use crate::coordinator::group::heartbeats::Refused;
-use crate::protocol::classic_group::DescribedGroup;
-use crate::protocol::consumer_group::DescribedConsumerGroup;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_group::DescribedShareGroup;
+use crate::protocol::messages::classic_group::DescribedGroup;
+use crate::protocol::messages::consumer_group::DescribedConsumerGroup;
+use crate::protocol::messages::share_group::DescribedShareGroup;
 use crate::types::enumeration;
 
 enumeration! {

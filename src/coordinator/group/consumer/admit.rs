@@ -4,9 +4,9 @@ use super::ConsumerGroup;
 use super::member::{LEAVE, LEAVE_FOR_A_WHILE, Member, MemberState, Owned};
 use crate::config::GroupConfig;
 use crate::coordinator::group::command::{ConsumerGroupHeartbeat, ConsumerHeartbeat, Name, Partitions};
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::heartbeats::{Refused, unknown_member};
 use crate::coordinator::group::regex::TopicPattern;
-use crate::coordinator::group::turn::Context;
 use crate::protocol::error::ErrorCode;
 
 /// An accepted heartbeat.

@@ -15,11 +15,11 @@ use crate::coordinator::group::classic::{CONSUMER, ClassicGroup};
 use crate::coordinator::group::command::{
     Answer, Heartbeat, JoinGroup, JoinGroupResponse, Leaver, Name, SyncGroup, SyncGroupResponse,
 };
+use crate::coordinator::group::context::{Context, Ticket};
 use crate::coordinator::group::heartbeats::{Refused, sorted_names};
 use crate::coordinator::group::records::{ClassicMemberValue, ConsumerMemberValue};
-use crate::coordinator::group::turn::{Context, Ticket};
-use crate::protocol::consumer_protocol::{self, Subscription};
 use crate::protocol::error::ErrorCode;
+use crate::protocol::messages::consumer_protocol::{self, Subscription};
 
 /// Most member ids that a group remembers until their first use. A client uses its id at once.
 const UNUSED_IDS_MAX: usize = 100;

@@ -6,7 +6,7 @@
 use super::ConsumerGroup;
 use super::member::{Member, Owned};
 use crate::coordinator::group::command::{CommitTopic, OffsetCommit, OffsetFetch};
-use crate::coordinator::group::turn::Context;
+use crate::coordinator::group::context::Context;
 use crate::protocol::error::ErrorCode;
 use crate::types::TopicId;
 

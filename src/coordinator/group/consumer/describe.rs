@@ -4,8 +4,8 @@ use super::ConsumerGroup;
 use super::member::{Member, without_epochs};
 use crate::coordinator::group::assignor::NOTHING;
 use crate::coordinator::group::command::{DescribedConsumer, DescribedConsumerGroup};
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::heartbeats::named;
-use crate::coordinator::group::turn::Context;
 use crate::metadata::image::ClusterImage;
 
 /// [`DescribedConsumer::member_type`]

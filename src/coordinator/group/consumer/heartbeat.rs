@@ -8,9 +8,9 @@ use crate::coordinator::group::classic::ClassicGroup;
 use crate::coordinator::group::command::{
     ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, MemberAssignment, Name,
 };
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::heartbeats::{Refused, sorted_names};
 use crate::coordinator::group::records::{ConsumerMemberValue, ConsumerRecord};
-use crate::coordinator::group::turn::Context;
 
 type Response = ConsumerGroupHeartbeatResponse;
 

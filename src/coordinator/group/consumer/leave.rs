@@ -5,9 +5,9 @@ use super::ConsumerGroup;
 use super::member::{LEAVE_FOR_A_WHILE, Member, MemberState, Owned};
 use super::migrate::Becoming;
 use crate::coordinator::group::command::Name;
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::records::{ConsumerRecord, Record};
 use crate::coordinator::group::timers::TimerKey;
-use crate::coordinator::group::turn::Context;
 use crate::types::Millis;
 
 /// How long at least a new coordinator keeps the offsets of a group that is empty.

@@ -15,15 +15,15 @@ use super::ConsumerGroup;
 use super::member::{Current, Member, MemberState, Owned};
 use crate::coordinator::group::classic::{self, CONSUMER, ClassicGroup, Waiting};
 use crate::coordinator::group::command::{GroupState, Name, Partitions, PartitionsByName};
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::heartbeats::{Refused, sorted_names};
 use crate::coordinator::group::records::{
     ClassicMemberValue, ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, Record,
     TargetAssignmentEpochValue,
 };
-use crate::coordinator::group::turn::Context;
 use crate::metadata::image::ClusterImage;
-use crate::protocol::consumer_protocol;
 use crate::protocol::error::ErrorCode;
+use crate::protocol::messages::consumer_protocol;
 use crate::types::TopicId;
 
 /// The conversion to carry out at the end of the step.

@@ -3,12 +3,12 @@
 use super::ConsumerGroup;
 use super::member::{Current, Member};
 use crate::coordinator::group::command::Name;
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::counts;
 use crate::coordinator::group::heartbeats::sorted_names;
 use crate::coordinator::group::records::{
     ConsumerRecord, Record, RegularExpressionValue, TargetAssignmentEpochValue,
 };
-use crate::coordinator::group::turn::Context;
 
 impl ConsumerGroup {
     /// A group that begins with this record of its log.

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use super::ConsumerGroup;
 use super::member::Member;
 use crate::coordinator::group::command::{Name, VisibleTopics};
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::records::{
     ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, RegularExpressionValue,
 };
 use crate::coordinator::group::regex::{TopicPattern, metadata_hash};
-use crate::coordinator::group::turn::Context;
 use crate::metadata::image::ClusterImage;
 use crate::types::{Millis, TopicId};
 

@@ -10,8 +10,8 @@ use super::reconcile::Reconciliation;
 use crate::config::GroupConfig;
 use crate::coordinator::group::assignor::{Assignment, GroupSpec, MemberSpec, NOTHING, TopicSpec, assign};
 use crate::coordinator::group::command::{Name, Partitions};
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::records::{ConsumerRecord, TargetAssignmentEpochValue};
-use crate::coordinator::group::turn::Context;
 use crate::metadata::image::{ClusterImage, TopicImage};
 use crate::types::TopicId;
 

@@ -5,9 +5,9 @@ use super::ConsumerGroup;
 use super::member::{Member, MemberState};
 use crate::config::Range;
 use crate::coordinator::group::command::Name;
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::heartbeats::{assignment_wait_ms, hurried};
 use crate::coordinator::group::timers::TimerKey;
-use crate::coordinator::group::turn::Context;
 use crate::types::Millis;
 
 impl ConsumerGroup {

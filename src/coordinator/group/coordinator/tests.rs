@@ -18,7 +18,7 @@ use crate::coordinator::runtime::tests::memory::MemoryLog;
 use crate::coordinator::runtime::tests::{lead, options};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::marker::EndMarker;
+use crate::protocol::records::marker::EndMarker;
 use crate::types::{Clock, Producer, ProducerEpoch, ProducerId, TopicId};
 
 /// A coordinator that leads its only partition, stored in `log`.

@@ -15,12 +15,12 @@ use super::command::{
     EndTransaction, FetchedOffset, FetchedOffsets, Name, OffsetCommit, OffsetDelete, OffsetFetch,
     OffsetFetchTopic, PartitionError, PartitionErrors,
 };
+use super::context::{Context, TransactionPart};
 use super::records::{OffsetCommitValue, Record};
-use super::turn::{Context, TransactionPart};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::marker::EndMarker;
-use crate::types::seeded::{Bug, seeded};
+use crate::protocol::records::marker::EndMarker;
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{Millis, Producer, ProducerId, TopicId};
 
 /// When the offsets of a group start to expire, for topics without subscribers (KIP-211; Kafka's

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::coordinator::group::command::Name;
 use crate::coordinator::group::records::OffsetCommitValue;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::marker::EndMarker;
-use crate::types::seeded::{Bug, seeded};
+use crate::protocol::records::marker::EndMarker;
+use crate::types::mutation::{Bug, seeded};
 use crate::types::{Producer, ProducerEpoch, ProducerId, TopicId};
 
 /// Group, topic, partition.

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::*;
 use crate::config::GroupConfig;
 use crate::coordinator::group::command::{CommitPartition, CommitTopic};
-use crate::coordinator::group::turn::{Now, Turn};
+use crate::coordinator::group::context::{Now, Turn};
 use crate::coordinator::runtime::{LogRecord as _, Timers};
 use crate::metadata::image::TopicImage;
 use crate::types::{LeaderEpoch, ProducerEpoch, TopicName};

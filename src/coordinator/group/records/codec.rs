@@ -8,8 +8,8 @@ use super::{ConsumerRecord, CurrentAssignmentValue, GroupValue, Record, ShareRec
 use crate::coordinator::group::command::{MemberAssignment, Name};
 use crate::coordinator::runtime::LogRecord;
 use crate::coordinator::schema::{decode_value, flexible, key, non_flexible};
-use crate::protocol::message::Wire;
-use crate::protocol::reader::{DecodeError, Reader};
+use crate::protocol::codec::message::Wire;
+use crate::protocol::codec::reader::{DecodeError, Reader};
 
 /// Types of keys, as in Kafka's `CoordinatorRecordType`.
 mod kind {

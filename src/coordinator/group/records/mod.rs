@@ -6,17 +6,15 @@
 //! Read first: this file; then `codec`, which handles the bytes. `share` has both for share groups.
 
 mod codec;
-#[cfg(test)]
-mod codec_tests;
-#[cfg(test)]
-mod golden_tests;
 mod share;
+#[cfg(test)]
+mod tests;
 
 use bytes::Bytes;
 
 pub use self::share::*;
 use super::command::{Name, Partitions, Protocol};
-use crate::protocol::message::message;
+use crate::protocol::codec::message::message;
 use crate::types::{Millis, TopicId};
 
 /// One record: its key and its value.

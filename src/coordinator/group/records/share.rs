@@ -6,9 +6,9 @@ use super::TargetAssignmentEpochValue;
 use super::codec::{only_version, record};
 use crate::coordinator::group::command::{MemberAssignment, Name, Partitions};
 use crate::coordinator::schema::decode_value;
-use crate::protocol::consumer_group::DescribedPartitions;
-use crate::protocol::message::{Wire, message};
-use crate::protocol::reader::{DecodeError, Reader};
+use crate::protocol::codec::message::{Wire, message};
+use crate::protocol::codec::reader::{DecodeError, Reader};
+use crate::protocol::messages::consumer_group::DescribedPartitions;
 use crate::types::TopicId;
 
 /// Types of keys, as in Kafka's `CoordinatorRecordType`.

@@ -7,8 +7,8 @@ use crate::coordinator::group::command::{
     LeaveGroupResponse, LeftMember, Name,
 };
 use crate::coordinator::group::consumer::{ConsumerGroup, validate};
+use crate::coordinator::group::context::{Context, Ticket};
 use crate::coordinator::group::heartbeats::{Refused, unknown_member};
-use crate::coordinator::group::turn::{Context, Ticket};
 use crate::coordinator::schema::NAME_BYTES_MAX;
 use crate::protocol::error::ErrorCode;
 

@@ -6,7 +6,7 @@ use crate::coordinator::group::command::{
     CommitPartition, CommitTopic, FetchedGroup, Name, OffsetCommit, OffsetDelete, OffsetDeleteResponse,
     OffsetFetch, PartitionError, PartitionErrors, TransactionOffsetCommit, TransactionOffsetCommitAnswer,
 };
-use crate::coordinator::group::turn::Context;
+use crate::coordinator::group::context::Context;
 use crate::protocol::error::ErrorCode;
 
 impl GroupShard {

@@ -4,10 +4,10 @@ use super::{Group, GroupShard};
 use crate::coordinator::group::command::{
     AlterStartOffsets, ConsumerGroupHeartbeatResponse, Name, ShareGroupHeartbeat,
 };
+use crate::coordinator::group::context::{Context, Ticket};
 use crate::coordinator::group::heartbeats::{Refused, unknown_member};
 use crate::coordinator::group::records::ShareRecord;
 use crate::coordinator::group::share::{ShareGroup, validate};
-use crate::coordinator::group::turn::{Context, Ticket};
 use crate::protocol::error::ErrorCode;
 
 impl GroupShard {

@@ -7,6 +7,7 @@ use crate::coordinator::group::assignor::{NOTHING, simple};
 use crate::coordinator::group::command::{
     ConsumerGroupHeartbeatResponse as Response, MemberAssignment, Name, ShareGroupHeartbeat,
 };
+use crate::coordinator::group::context::Context;
 use crate::coordinator::group::heartbeats::{
     Refused, assignment_wait_ms, hurried, sorted_names, unknown_member,
 };
@@ -15,7 +16,6 @@ use crate::coordinator::group::records::{
 };
 use crate::coordinator::group::regex::metadata_hash;
 use crate::coordinator::group::timers::TimerKey;
-use crate::coordinator::group::turn::Context;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::types::{Millis, TopicId};

@@ -17,11 +17,11 @@ pub use self::heartbeat::validate;
 use self::states::{Running, States};
 use super::assignor::simple;
 use super::command::{DescribedShareGroup, DescribedShareMember, GroupState, Name, Partitions};
+use super::context::Context;
 use super::heartbeats::named;
 use super::records::{
     Record, ShareAssignmentValue, ShareGroupValue, ShareMemberValue, ShareRecord, TargetAssignmentEpochValue,
 };
-use super::turn::Context;
 use crate::metadata::image::ClusterImage;
 
 #[derive(Debug, Default)]

@@ -9,11 +9,11 @@ use super::ShareGroup;
 use crate::coordinator::group::command::{
     Answer, DescribedPartitions, Name, Partitions, StartOffsets, StateChange,
 };
+use crate::coordinator::group::context::{Context, Ticket};
 use crate::coordinator::group::records::{ShareRecord, ShareStatesValue};
-use crate::coordinator::group::turn::{Context, Ticket};
 use crate::metadata::image::TopicImage;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_state::NO_START;
+use crate::protocol::messages::share_state::NO_START;
 use crate::types::TopicId;
 
 /// No partition is in both.

@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use crate::coordinator::runtime::{Context, LogRecord, Shard, Ticket, ask};
 use crate::coordinator::schema::{decode_value, key, non_flexible};
-use crate::protocol::marker::EndMarker;
-use crate::protocol::message::Wire;
-use crate::protocol::reader::{DecodeError, Reader};
+use crate::protocol::codec::message::Wire;
+use crate::protocol::codec::reader::{DecodeError, Reader};
+use crate::protocol::records::marker::EndMarker;
 use crate::types::{LeaderEpoch, Millis, Producer, ProducerId};
 
 /// The type of the only kind of key.

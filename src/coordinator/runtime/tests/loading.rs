@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::memory::MemoryLog;
 use super::*;
 use crate::coordinator::runtime::{Turn, batches};
-use crate::protocol::marker::EndMarker;
+use crate::protocol::records::marker::EndMarker;
 use crate::protocol::records::{BatchBuilder, NewRecord};
 use crate::types::{Producer, ProducerEpoch, ProducerId};
 

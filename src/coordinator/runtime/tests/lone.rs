@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::coordinator::runtime::batches::{self, Replayed};
 use crate::coordinator::runtime::{Context, Now, Shard, Ticket, Timers, Turn};
 use crate::metadata::image::ClusterImage;
-use crate::protocol::compression::Codec;
+use crate::protocol::records::compression::Codec;
 use crate::types::{LeaderEpoch, Millis};
 
 /// A shard and its deadlines. The test passes time, settings and image, and receives the turns.

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::coordinator::runtime::{CoordinatorLog, LogRefused};
-use crate::protocol::batch::BatchHeader;
+use crate::protocol::records::batch::BatchHeader;
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
 /// The log of one partition, shared by the leader epochs.

@@ -18,8 +18,8 @@ use counter::{Command, Count, Counter, Counters, Get, Next, Set, Task};
 use memory::MemoryLog;
 
 use super::{AnyCoordinator as _, Coordinator, InternalTopic, Led, RuntimeOptions, Shard};
-use crate::protocol::compression::Codec;
 use crate::protocol::error::ErrorCode;
+use crate::protocol::records::compression::Codec;
 use crate::types::{Clock, LeaderEpoch, TopicId};
 
 /// How long a request for the next value waits.

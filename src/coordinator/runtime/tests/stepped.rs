@@ -11,8 +11,8 @@ use crate::coordinator::runtime::active::{Active, Reply, Target, Work};
 use crate::coordinator::runtime::batches::{self, Replayed};
 use crate::coordinator::runtime::{Context, LogRefused, Now, Shard, Ticket, Turn};
 use crate::metadata::image::ClusterImage;
-use crate::protocol::compression::Codec;
 use crate::protocol::error::ErrorCode;
+use crate::protocol::records::compression::Codec;
 use crate::types::{LeaderEpoch, Millis};
 
 const BATCH_BYTES_MAX: usize = 1 << 20;

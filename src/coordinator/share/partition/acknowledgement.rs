@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::{SharePartition, Step};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_fetch::AcknowledgementBatch;
+use crate::protocol::messages::share_fetch::AcknowledgementBatch;
 
 /// An error, and its message.
 pub type Refused = (ErrorCode, &'static str);

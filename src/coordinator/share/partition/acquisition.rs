@@ -6,7 +6,7 @@ use rangemap::RangeMap;
 
 use super::{SharePartition, Step};
 use crate::coordinator::share::progress::{Delivery, Outcome};
-use crate::protocol::share_fetch::AcquiredRecords;
+use crate::protocol::messages::share_fetch::AcquiredRecords;
 
 /// A batch of the log.
 #[derive(Debug, Clone)]

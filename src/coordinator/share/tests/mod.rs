@@ -18,8 +18,8 @@ use crate::coordinator::runtime::tests::lone::LoneShard;
 use crate::coordinator::runtime::{Ask, LogRecord, Now, Ticket, Turn};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_fetch::{AcknowledgementBatch, AcquiredRecords};
-use crate::protocol::share_state::{
+use crate::protocol::messages::share_fetch::{AcknowledgementBatch, AcquiredRecords};
+use crate::protocol::messages::share_state::{
     DeleteState, InitializeState, NOT_CHECKED, ReadState, StateBatch, SummarizeState, WriteState,
 };
 use crate::types::{Millis, TopicId, TopicName};

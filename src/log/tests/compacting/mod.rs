@@ -14,8 +14,8 @@ use bytes::Bytes;
 use super::support::*;
 use crate::config::TopicConfig;
 use crate::log::{AppendOptions, Cleaned, Log, ReadOptions};
-use crate::protocol::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
-use crate::protocol::compression::{self, Codec};
+use crate::protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
+use crate::protocol::records::compression::{self, Codec};
 use crate::protocol::records::{self, BatchBuilder, NewRecord};
 use crate::types::LeaderEpoch;
 

@@ -118,7 +118,7 @@ impl Store {
             Pem::Text(text) => return Ok(Self { content: Content::Pem(text.clone()), path: None }),
             Pem::File(path) => path,
         };
-        let content = if sys::read::is_directory(path) {
+        let content = if sys::files::read::is_directory(path) {
             let paths = names.iter().map(|name| path.join(name));
             let texts = paths.map(|path| pem_text(read_file(&path)?).map_err(|error| error.in_file(&path)));
             Content::Pem(texts.collect::<Result<Vec<_>, _>>()?.join("\n").into())
@@ -194,11 +194,11 @@ impl Content {
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
-    sys::read::small(path, FILE_BYTES_MAX).map_err(|error| TlsError(error.to_string()).in_file(path))
+    sys::files::read::small(path, FILE_BYTES_MAX).map_err(|error| TlsError(error.to_string()).in_file(path))
 }
 
 /// The texts between certificates may have any encoding.
 fn pem_text(bytes: Vec<u8>) -> Result<String, TlsError> {
-    sys::text_file::decode_or_latin_1(bytes)
+    sys::files::text_file::decode_or_latin_1(bytes)
         .map_err(|_| TlsError("it is not a PEM, PKCS12 or JKS file".to_owned()))
 }

@@ -5,26 +5,26 @@ use std::fmt::Debug;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::{Decodable, Encodable, Request};
-use ketcd::protocol::api_versions::ApiVersions;
-use ketcd::protocol::classic_group::{
+use ketcd::protocol::messages::api_versions::ApiVersions;
+use ketcd::protocol::messages::classic_group::{
     DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup,
 };
-use ketcd::protocol::consumer_group::{ConsumerGroupDescribe, ConsumerGroupHeartbeat};
-use ketcd::protocol::fetch_request::FetchRequest;
-use ketcd::protocol::list_offsets::ListOffsetsRequest;
-use ketcd::protocol::log_dirs::DescribeLogDirsRequest;
-use ketcd::protocol::offsets::{OffsetCommit, OffsetDelete, OffsetFetchRequest};
-use ketcd::protocol::produce_body::ProduceRequest;
-use ketcd::protocol::share_fetch::{ShareAcknowledge, ShareFetch};
-use ketcd::protocol::share_group::{
+use ketcd::protocol::messages::consumer_group::{ConsumerGroupDescribe, ConsumerGroupHeartbeat};
+use ketcd::protocol::messages::fetch_request::FetchRequest;
+use ketcd::protocol::messages::list_offsets::ListOffsetsRequest;
+use ketcd::protocol::messages::log_dirs::DescribeLogDirsRequest;
+use ketcd::protocol::messages::offsets::{OffsetCommit, OffsetDelete, OffsetFetchRequest};
+use ketcd::protocol::messages::produce::ProduceRequest;
+use ketcd::protocol::messages::share_fetch::{ShareAcknowledge, ShareFetch};
+use ketcd::protocol::messages::share_group::{
     AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeShareGroupOffsets, ShareGroupDescribe,
     ShareGroupHeartbeat,
 };
-use ketcd::protocol::share_state::{
+use ketcd::protocol::messages::share_state::{
     DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary,
     WriteShareGroupState,
 };
-use ketcd::protocol::transactions::{
+use ketcd::protocol::messages::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, TxnOffsetCommit,
     WriteTxnMarkers,
 };

@@ -1,8 +1,8 @@
 //! Random bodies, generated from the table of APIs, with a mark at every count and length.
 
-use ketcd::protocol::apis::Api;
-use ketcd::protocol::fields::{Field, Kind};
-use ketcd::protocol::varint;
+use ketcd::protocol::codec::apis::Api;
+use ketcd::protocol::codec::fields::{Field, Kind};
+use ketcd::protocol::codec::varint;
 
 use crate::Random;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ketcd::protocol::peer::messages::metadata_request::MetadataRequestTopic;
-use ketcd::protocol::peer::messages::{BrokerId, MetadataRequest};
-use ketcd::protocol::peer::{Peer, PeerError};
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::{BrokerId, MetadataRequest};
+use ketcd::client::{Peer, PeerError};
 
 use super::{named, try_connect};
 use crate::Wait;

@@ -7,9 +7,9 @@ pub mod share_member;
 mod topics;
 mod transactions;
 
+use ketcd::client::messages::TopicName;
+use ketcd::client::{Peer, PeerError, StrBytes};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::TopicName;
-use ketcd::protocol::peer::{Peer, PeerError, StrBytes};
 use ketcd::types::Clock;
 
 pub use metadata::{

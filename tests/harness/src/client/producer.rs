@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ketcd::client::messages::{InitProducerIdRequest, ProduceRequest};
+use ketcd::client::{Peer, PeerError, encode_frame};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::{InitProducerIdRequest, ProduceRequest};
-use ketcd::protocol::peer::{Peer, PeerError, encode_frame};
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 
 use super::{

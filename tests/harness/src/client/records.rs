@@ -1,15 +1,15 @@
 //! Writes and reads the records of one partition.
 
 use bytes::Bytes;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::fetch_request::{FetchPartition, FetchTopic};
-use ketcd::protocol::peer::messages::fetch_response::PartitionData;
-use ketcd::protocol::peer::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use ketcd::protocol::peer::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use ketcd::protocol::peer::messages::produce_response::PartitionProduceResponse;
-use ketcd::protocol::peer::messages::{FetchRequest, ListOffsetsRequest, ProduceRequest};
+use ketcd::client::Peer;
+use ketcd::client::messages::fetch_request::{FetchPartition, FetchTopic};
+use ketcd::client::messages::fetch_response::PartitionData;
+use ketcd::client::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ketcd::client::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ketcd::client::messages::produce_response::PartitionProduceResponse;
+use ketcd::client::messages::{FetchRequest, ListOffsetsRequest, ProduceRequest};
 use ketcd::protocol::records::{self, BatchBuilder, NewRecord};
-use ketcd::protocol::{batch, compression};
+use ketcd::protocol::records::{batch, compression};
 
 use super::{named, now_ms};
 use crate::REQUEST_TIMEOUT;

@@ -3,14 +3,16 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ketcd::protocol::consumer_group::ConsumerGroupHeartbeatResponse;
+use ketcd::client::messages::{FindCoordinatorRequest, MetadataRequest};
+use ketcd::client::{Peer, StrBytes};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::{FindCoordinatorRequest, MetadataRequest};
-use ketcd::protocol::peer::{Peer, StrBytes};
-use ketcd::protocol::share_fetch::{
+use ketcd::protocol::messages::consumer_group::ConsumerGroupHeartbeatResponse;
+use ketcd::protocol::messages::share_fetch::{
     AcknowledgedPartition, AcknowledgementBatch, CLOSES, ShareAcknowledge, ShareFetch, ShareFetchResponse,
 };
-use ketcd::protocol::share_group::{DescribeOffsetsOfGroup, DescribeShareGroupOffsets, ShareGroupHeartbeat};
+use ketcd::protocol::messages::share_group::{
+    DescribeOffsetsOfGroup, DescribeShareGroupOffsets, ShareGroupHeartbeat,
+};
 use ketcd::types::TopicId;
 
 use super::{GROUP, alter_config, connect};

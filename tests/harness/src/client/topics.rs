@@ -1,13 +1,11 @@
 //! Creates topics and changes settings.
 
+use ketcd::client::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ketcd::client::messages::create_topics_response::CreatableTopicResult;
+use ketcd::client::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ketcd::client::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
+use ketcd::client::{Peer, PeerError};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use ketcd::protocol::peer::messages::create_topics_response::CreatableTopicResult;
-use ketcd::protocol::peer::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use ketcd::protocol::peer::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
-use ketcd::protocol::peer::{Peer, PeerError};
 
 use super::{View, code, connect, named, text, try_connect, until_all, view};
 use crate::{REQUEST_TIMEOUT, Wait};

@@ -1,12 +1,12 @@
 //! Transactions.
 
-use ketcd::protocol::batch::ATTRIBUTE_TRANSACTIONAL;
-use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::Peer;
-use ketcd::protocol::peer::messages::{
+use ketcd::client::Peer;
+use ketcd::client::messages::{
     FindCoordinatorRequest, InitProducerIdRequest, InitProducerIdResponse, TransactionalId,
 };
+use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::BatchBuilder;
+use ketcd::protocol::records::batch::ATTRIBUTE_TRANSACTIONAL;
 
 use super::{build, code, now_ms, produce_request, text};
 use crate::eventually;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ketcd::protocol::peer::Peer;
+use ketcd::client::Peer;
 use parking_lot::Mutex;
 
 use super::history::{History, Op};

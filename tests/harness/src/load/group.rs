@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ketcd::client::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use ketcd::client::messages::{FindCoordinatorRequest, GroupId, OffsetFetchRequest};
+use ketcd::client::{Peer, PeerError};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::offset_fetch_request::{
-    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
-use ketcd::protocol::peer::messages::{FindCoordinatorRequest, GroupId, OffsetFetchRequest};
-use ketcd::protocol::peer::{Peer, PeerError};
 
 use super::TOPIC;
 use super::agent::{Agent, Family};

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ketcd::client::Peer;
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::Peer;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 
 use super::directory::Directory;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use ketcd::protocol::batch;
+use ketcd::client::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ketcd::client::messages::{BrokerId, ListOffsetsRequest};
+use ketcd::client::{Peer, PeerError};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::peer::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use ketcd::protocol::peer::messages::{BrokerId, ListOffsetsRequest};
-use ketcd::protocol::peer::{Peer, PeerError};
+use ketcd::protocol::records::batch;
 use ketcd::protocol::records::walk;
 
 use super::directory::Directory;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use ketcd::protocol::batch;
+use ketcd::protocol::records::batch;
 
 use super::Target;
 use crate::{client, eventually};

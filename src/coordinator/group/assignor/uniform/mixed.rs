@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Range;
 
-use super::super::audience::Audience;
 use super::super::layout::{Layout, MemberIndex, Place};
 use super::super::racks::Racks;
+use super::super::subscriptions::Audience;
 use super::super::{Assignment, GroupSpec};
 use super::Kept;
 

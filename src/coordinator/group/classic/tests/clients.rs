@@ -5,8 +5,8 @@ use bytes::Bytes;
 use crate::coordinator::group::command::{
     Answer, Command, Heartbeat, JoinGroup, JoinGroupResponse, LeaveGroup, Leaver, Name, Protocol, SyncGroup,
 };
+use crate::coordinator::group::context::Ticket;
 use crate::coordinator::group::tests::transcripts::world::subscription;
-use crate::coordinator::group::turn::Ticket;
 use crate::protocol::error::ErrorCode;
 
 /// Session timeout of the members.

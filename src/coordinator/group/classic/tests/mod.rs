@@ -12,9 +12,9 @@ use crate::coordinator::group::LoneShard;
 use crate::coordinator::group::command::{
     Answer, Command, JoinGroup, LeaveGroup, Leaver, Name, Protocol, SyncGroup,
 };
+use crate::coordinator::group::context::{Now, Ticket, Turn};
 use crate::coordinator::group::shard::Group;
 use crate::coordinator::group::timers::TimerKey;
-use crate::coordinator::group::turn::{Now, Ticket, Turn};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::types::LeaderEpoch;
@@ -147,7 +147,7 @@ fn group_that_changes_its_kind_leaves_no_deadlines() {
     let mut group = ClassicGroup::new("g".into(), Now::default());
     group.add("m-1".into(), super::Member { waiting: Waiting::Join(Ticket(1)), ..super::Member::default() });
     group.pending.insert("m-2".into());
-    let mut context = crate::coordinator::group::turn::Context {
+    let mut context = crate::coordinator::group::context::Context {
         now: Now::default(),
         epoch: LeaderEpoch(1),
         batch_bytes_max: usize::MAX,

@@ -13,9 +13,9 @@ use crate::coordinator::group::command::{
     Answer, Command, CommitPartition, CommitTopic, GroupState, JoinGroup, LeaveGroup, Leaver, Name,
     OffsetCommit, Protocol, SyncGroup,
 };
+use crate::coordinator::group::context::{Now, Ticket, Turn};
 use crate::coordinator::group::shard::Group;
 use crate::coordinator::group::tests::transcripts::world::World;
-use crate::coordinator::group::turn::{Now, Ticket, Turn};
 use crate::protocol::error::ErrorCode;
 
 const CLIENTS: usize = 7;

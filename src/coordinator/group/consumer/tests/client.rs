@@ -10,8 +10,8 @@ use crate::coordinator::group::command::{
     JoinGroupResponse, JoinedMember, LeaveGroup, Leaver, Name, Partitions, Protocol, SyncGroup,
 };
 use crate::metadata::image::ClusterImage;
-use crate::protocol::consumer_protocol as codec;
 use crate::protocol::error::ErrorCode;
+use crate::protocol::messages::consumer_protocol as codec;
 use crate::types::TopicId;
 
 pub(super) type Partition = (TopicId, i32);

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::client::{Client, Partition, Phase};
 use super::world::World;
 use crate::coordinator::group::command::{Answer, DescribedPartitions, GroupKind, GroupState, Name};
-use crate::coordinator::group::turn::{Ticket, Turn};
+use crate::coordinator::group::context::{Ticket, Turn};
 use crate::protocol::error::ErrorCode;
 use crate::types::Millis;
 

@@ -9,8 +9,8 @@ use crate::coordinator::group::LoneShard;
 use crate::coordinator::group::command::{
     Answer, Command, DescribedConsumerGroup, DescribedGroup, List, ListedGroup, Name,
 };
+use crate::coordinator::group::context::{Now, Ticket, Turn};
 use crate::coordinator::group::records::Record;
-use crate::coordinator::group::turn::{Now, Ticket, Turn};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::types::{BrokerId, Millis, TopicId, TopicName};
 

@@ -15,8 +15,8 @@ use crate::coordinator::group::LoneShard;
 use crate::coordinator::group::command::{
     Answer, Command, GroupState, Heartbeat, LeaveGroup, Leaver, Name, OffsetDelete, SyncGroup,
 };
+use crate::coordinator::group::context::Ticket;
 use crate::coordinator::group::shard::Group;
-use crate::coordinator::group::turn::Ticket;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::types::Millis;

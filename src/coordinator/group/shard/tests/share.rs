@@ -10,10 +10,10 @@ use crate::coordinator::group::command::{
     AlterStartOffsets, Answer, Command, ConsumerGroupHeartbeatResponse, DescribeShare, InitializedPartitions,
     ShareGroupHeartbeat, StateChange,
 };
-use crate::coordinator::group::turn::Ticket;
+use crate::coordinator::group::context::Ticket;
 use crate::metadata::features;
 use crate::protocol::error::ErrorCode;
-use crate::protocol::share_state::NO_START;
+use crate::protocol::messages::share_state::NO_START;
 
 const FAILED: Result<(), ErrorCode> = Err(ErrorCode::CoordinatorNotAvailable);
 

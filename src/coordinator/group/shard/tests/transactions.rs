@@ -6,7 +6,7 @@ use crate::coordinator::group::command::{
     CommitPartition, EndTransaction, OffsetCommit, OffsetDelete, TransactionOffsetCommit,
     TransactionOffsetCommitAnswer,
 };
-use crate::protocol::marker::EndMarker;
+use crate::protocol::records::marker::EndMarker;
 
 const UNSTABLE: Result<i64, ErrorCode> = Err(ErrorCode::UnstableOffsetCommit);
 

@@ -13,13 +13,13 @@ use crate::coordinator::group::command::{
     JoinGroup, JoinGroupResponse, List, ListedGroup, Name, OffsetCommit, OffsetFetch, OffsetFetchTopic,
     Partitions, Protocol, StateChange, SyncGroup, TransactionOffsetCommit, TransactionOffsetCommitAnswer,
 };
+use crate::coordinator::group::context::{Now, Ticket, Turn};
 use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::group::tests::transcripts::world::subscription;
-use crate::coordinator::group::turn::{Now, Ticket, Turn};
 use crate::coordinator::runtime::Ask;
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::protocol::error::ErrorCode;
-use crate::protocol::marker::EndMarker;
+use crate::protocol::records::marker::EndMarker;
 use crate::types::{BrokerId, Millis, Producer, ProducerEpoch, ProducerId, TopicId, TopicName};
 
 pub(super) struct World {

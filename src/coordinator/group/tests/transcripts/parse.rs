@@ -15,7 +15,7 @@ use crate::coordinator::group::command::{
     List, Name, OffsetCommit, OffsetDelete, OffsetFetch, OffsetFetchTopic, Partitions, PartitionsByName,
     Protocol, SyncGroup,
 };
-use crate::protocol::consumer_protocol::encode_assignment;
+use crate::protocol::messages::consumer_protocol::encode_assignment;
 
 /// Runs `line`. Errors describe what is wrong with the line.
 pub(super) fn perform(world: &mut World, line: &str) -> Result<Vec<String>, String> {

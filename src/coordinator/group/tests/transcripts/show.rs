@@ -14,8 +14,8 @@ use crate::coordinator::group::records::{
 };
 use crate::coordinator::group::timers::TimerKey;
 use crate::metadata::image::ClusterImage;
-use crate::protocol::consumer_protocol::{assignment, subscribed_topics};
 use crate::protocol::error::ErrorCode;
+use crate::protocol::messages::consumer_protocol::{assignment, subscribed_topics};
 use crate::types::TopicId;
 
 /// A line of words.

@@ -10,10 +10,10 @@ use super::show;
 use crate::config::GroupConfig;
 use crate::coordinator::group::LoneShard;
 use crate::coordinator::group::command::{Answer, Command, GroupState, Name, OffsetFetch};
+use crate::coordinator::group::context::{Now, Ticket, Turn};
 use crate::coordinator::group::records::Record;
 use crate::coordinator::group::shard::Group;
 use crate::coordinator::group::timers::TimerKey;
-use crate::coordinator::group::turn::{Now, Ticket, Turn};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::types::{BrokerId, Millis, TopicId, TopicName};
 

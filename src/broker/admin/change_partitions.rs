@@ -1,0 +1,75 @@
+//! Partition changes that a client requested. They are decided and sent, and decided again if another change was written first.
+
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::time::Duration;
+
+use crate::broker::Broker;
+use crate::broker::errors::Refusal;
+use crate::metadata::image::ClusterImage;
+use crate::metadata::txn::partitions::PartitionChange;
+use crate::metadata::{MetadataError, PartitionOutcome};
+use crate::types::PartitionEpoch;
+
+/// Most attempts for one partition while its record stays the same. Attempts that lose against another change of it do not count.
+const ROUNDS: u32 = 8;
+/// How long an attempt waits for a newer image before the next one.
+const NEWER_IMAGE: Duration = Duration::from_millis(200);
+
+impl Broker {
+    /// Makes one change for each element of `asks`. `decide` returns the change to write under an image, or `Ok(None)` for none; it is
+    /// called again while the change is rejected. Returns when this broker has applied what was written, or after `timeout`.
+    /// The outcomes are in the order of `asks`: whether something was written.
+    pub(super) async fn change_each<A>(
+        &self,
+        asks: &[A],
+        timeout: Duration,
+        decide: impl Fn(&ClusterImage, &A) -> Result<Option<PartitionChange>, Refusal>,
+    ) -> Vec<Result<bool, Refusal>> {
+        let mut done: BTreeMap<usize, Result<bool, Refusal>> = BTreeMap::new();
+        let mut revision = 0;
+        // The partition epoch of each one's last attempt, and the number of attempts with it.
+        let mut tried: BTreeMap<usize, (PartitionEpoch, u32)> = BTreeMap::new();
+        loop {
+            let image = self.image();
+            let (mut sent, mut changes) = (Vec::new(), Vec::new());
+            for (index, ask) in asks.iter().enumerate() {
+                let Entry::Vacant(outcome) = done.entry(index) else { continue };
+                match decide(&image, ask) {
+                    Ok(Some(change)) => {
+                        let same = tried.get(&index).filter(|(read, _)| *read == change.read);
+                        let round = same.map_or(1, |(_, rounds)| rounds + 1);
+                        tried.insert(index, (change.read, round));
+                        sent.push((index, round));
+                        changes.push(change);
+                    }
+                    unchanged => drop(outcome.insert(unchanged.map(|_| false))),
+                }
+            }
+            for ((index, round), outcome) in
+                sent.into_iter().zip(self.metadata().change_partitions(changes).await)
+            {
+                let what = "change of a partition".to_owned();
+                let outcome = match outcome {
+                    PartitionOutcome::Written(at) => {
+                        revision = revision.max(at.get());
+                        Ok(true)
+                    }
+                    PartitionOutcome::Rejected if round < ROUNDS => continue,
+                    PartitionOutcome::Rejected => Err(MetadataError::Conflict { what, attempts: ROUNDS }),
+                    PartitionOutcome::Unknown { why } => Err(MetadataError::UnknownOutcome { what, why }),
+                    PartitionOutcome::NotSent(cause) => Err(cause),
+                };
+                done.insert(index, outcome.map_err(Refusal::from));
+            }
+            if done.len() == asks.len() {
+                break;
+            }
+            let _ = self.metadata().wait_for(image.revision + 1, NEWER_IMAGE).await;
+        }
+        if revision > 0 {
+            // The changes are written: a late image is not an error.
+            let _ = self.wait_until_applied(revision, timeout).await;
+        }
+        done.into_values().collect()
+    }
+}

@@ -1,0 +1,261 @@
+//! Dynamic configuration: computes the effective values, and changes them with a conditional write to etcd.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::warn;
+
+use crate::broker::Broker;
+use crate::broker::controller::balance::{LEAVING, check_leaving, is_leaving};
+use crate::broker::errors::Refusal;
+use crate::config::{
+    AlterError, AlterOp, CORDONED_LOG_DIRS, Change, Config, DEAD_LETTER_TOPIC, DeadLetterTopic, Dynamic,
+    Owner, TopicConfig, validate_change,
+};
+use crate::metadata::MetadataError;
+use crate::metadata::image::{ClusterImage, ConfigEntity};
+use crate::protocol::error::ErrorCode;
+use crate::resources::owners::stored;
+use crate::types::{BrokerId, TopicName};
+
+/// Maximum time to wait until this broker has applied a change.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A change of one entity's configuration.
+#[derive(Debug, Clone, Default)]
+pub struct ConfigChange {
+    /// Removes the values of all keys that are not in `keys` (AlterConfigs, which is deprecated).
+    pub replace: bool,
+    /// The changes of single keys.
+    pub keys: Vec<Change>,
+}
+
+/// A change that is not valid. For a broker, Kafka returns INVALID_REQUEST in all cases (KAFKA-13609); clients expect it.
+fn invalid(entity: &ConfigEntity, error: AlterError) -> Refusal {
+    match entity {
+        ConfigEntity::Topic(_) | ConfigEntity::Group(_) => error.into(),
+        _ => Refusal::invalid(error),
+    }
+}
+
+impl ConfigChange {
+    /// The description for the audit trail: entity and keys. Without values, because they may be secrets.
+    fn description(&self, entity: &ConfigEntity) -> String {
+        if matches!(entity, ConfigEntity::Applied(_)) {
+            return format!("changed {} entries of {entity}", self.keys.len());
+        }
+        let keys: Vec<&str> = self.keys.iter().map(|key| key.name.as_str()).collect();
+        let how = if self.replace { "replaced" } else { "changed" };
+        format!("{how} configuration of {entity}: {}", keys.join(", "))
+    }
+
+    /// The entity's configuration after the change.
+    fn apply(
+        &self,
+        config: &Config,
+        image: &ClusterImage,
+        me: BrokerId,
+        entity: &ConfigEntity,
+        current: &BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, AlterError> {
+        let mut changes = self.keys.clone();
+        if self.replace {
+            let others = current.keys().filter(|name| self.keys.iter().all(|key| key.name != **name));
+            changes.extend(others.map(|name| Change {
+                name: name.clone(),
+                op: AlterOp::Delete,
+                value: None,
+            }));
+        }
+        let owner = match entity {
+            ConfigEntity::Topic(_) => Owner::Topic,
+            ConfigEntity::Group(_) => Owner::Group,
+            ConfigEntity::Broker(_) => Owner::Broker,
+            ConfigEntity::Applied(_) => return Ok(unchecked(current, changes)),
+            _ => Owner::AllBrokers,
+        };
+        validate_change(config, &dynamic(image, me), owner, current, &changes)
+    }
+}
+
+/// The entries after changes of keys that only the client understands.
+fn unchecked(current: &BTreeMap<String, String>, changes: Vec<Change>) -> BTreeMap<String, String> {
+    let mut entries = current.clone();
+    for Change { name, op, value } in changes {
+        match value.filter(|_| op != AlterOp::Delete) {
+            Some(value) => entries.insert(name, value),
+            None => entries.remove(&name),
+        };
+    }
+    entries
+}
+
+/// What is configured for `entity` itself.
+pub fn entries<'a>(image: &'a ClusterImage, entity: &ConfigEntity) -> &'a BTreeMap<String, String> {
+    static NOTHING: BTreeMap<String, String> = BTreeMap::new();
+    image.config(entity).map_or(&NOTHING, Arc::as_ref)
+}
+
+/// The configuration of topics without settings of their own, and the dynamic values of this broker and of all brokers that it follows from.
+pub type SharedTopicConfig = ([Option<Arc<BTreeMap<String, String>>>; 2], Arc<TopicConfig>);
+
+/// The dynamic values that `image` has for the broker `me`.
+pub fn dynamic(image: &ClusterImage, me: BrokerId) -> Dynamic<'_> {
+    Dynamic {
+        broker: image.config(&ConfigEntity::Broker(me)).map(Arc::as_ref),
+        cluster: image.config(&ConfigEntity::ClusterDefault).map(Arc::as_ref),
+    }
+}
+
+impl Broker {
+    /// The dynamic values that `image` has for this broker.
+    pub fn dynamic<'a>(&self, image: &'a ClusterImage) -> Dynamic<'a> {
+        dynamic(image, self.id())
+    }
+
+    /// The effective configuration of a topic under `image`. Topics without settings of their own share one.
+    pub fn topic_config(&self, image: &ClusterImage, name: &TopicName) -> Arc<TopicConfig> {
+        if let Some(own) = image.config(&ConfigEntity::Topic(name.clone())) {
+            return Arc::new(self.config().topic_config(own, &self.dynamic(image)));
+        }
+        let defaults = [ConfigEntity::Broker(self.id()), ConfigEntity::ClusterDefault]
+            .map(|entity| image.config(&entity));
+        let mut shared = self.shared_topic_config.lock();
+        match &*shared {
+            Some((of, config)) if of.each_ref().map(Option::as_ref) == defaults => Arc::clone(config),
+            _ => {
+                let config = Arc::new(self.config().topic_config(&BTreeMap::new(), &self.dynamic(image)));
+                *shared = Some((defaults.map(Option::<&_>::cloned), Arc::clone(&config)));
+                config
+            }
+        }
+    }
+
+    /// The image, and a current one if by this one nothing would be written: another broker may just have changed or created `entity`.
+    async fn image_to_decide_by(&self, entity: &ConfigEntity, change: &ConfigChange) -> Arc<ClusterImage> {
+        let image = self.image();
+        let current = entries(&image, entity);
+        let writes = check_entity(&image, entity).is_ok()
+            && change
+                .apply(self.config(), &image, self.id(), entity, current)
+                .is_ok_and(|new| new != *current);
+        if !writes && self.metadata().catch_up().await.is_ok() { self.image() } else { image }
+    }
+
+    /// Changes the configuration of `entity` and waits until this broker has applied it.
+    pub async fn alter_config(
+        &self,
+        entity: ConfigEntity,
+        change: ConfigChange,
+        validate_only: bool,
+        who: &str,
+    ) -> Result<(), Refusal> {
+        let image = self.image_to_decide_by(&entity, &change).await;
+        check_entity(&image, &entity)?;
+        let (config, me) = (Arc::clone(self.config()), self.id());
+        let current = entries(&image, &entity);
+        let altered =
+            change.apply(&config, &image, me, &entity, current).map_err(|error| invalid(&entity, error))?;
+        if entity == ConfigEntity::Broker(me)
+            && let Some(directories) = altered.get(CORDONED_LOG_DIRS)
+        {
+            let before = current.get(CORDONED_LOG_DIRS).map_or("", String::as_str);
+            self.check_cordoned(before, directories).map_err(Refusal::invalid)?;
+        }
+        if let ConfigEntity::Broker(id) = &entity
+            && !is_leaving(&image, *id)
+            && altered.get(LEAVING).is_some_and(|value| value == "true")
+        {
+            check_leaving(&image, *id)?;
+        }
+        if altered.get(DEAD_LETTER_TOPIC) != current.get(DEAD_LETTER_TOPIC)
+            && DeadLetterTopic::of(Some(&altered)).is_some()
+            && !image.has_dead_letters()
+        {
+            let why = "dead-letter topics need share.version 2: when all brokers run this version, run ketcd cluster features share.version=2";
+            return Err(Refusal::new(ErrorCode::InvalidConfig, why));
+        }
+        if validate_only || altered == *current {
+            return Ok(());
+        }
+        let same = entity.clone();
+        // There is a claim for each object of an apply: they would push the changes themselves out of the audit trail.
+        let is_claim = matches!(&entity, ConfigEntity::Applied(name) if name.starts_with(stored::OBJECT));
+        let what = (!is_claim).then(|| change.description(&entity));
+        // Runs again if another client changed the entity meanwhile.
+        let again = move |current: &BTreeMap<String, String>| {
+            change.apply(&config, &image, me, &same, current).map_err(|error| invalid(&same, error))
+        };
+        let revision = self.metadata().alter_config(entity, again).await?;
+        if let Some(what) = what {
+            self.audit(who, what, revision);
+        }
+        Ok(self.wait_until_applied(revision, APPLY_TIMEOUT).await?)
+    }
+}
+
+impl Broker {
+    /// Edits the configuration of `entity` for this broker's own purposes.
+    pub async fn edit_config(
+        &self,
+        entity: ConfigEntity,
+        edit: impl Fn(&mut BTreeMap<String, String>) + Send + 'static,
+    ) -> Result<(), MetadataError> {
+        let change = move |current: &BTreeMap<String, String>| {
+            let mut entries = current.clone();
+            edit(&mut entries);
+            Ok::<_, MetadataError>(entries)
+        };
+        self.metadata().alter_config(entity, change).await?;
+        Ok(())
+    }
+
+    /// Follows the deletion of a user or rule. It has no id, so `ketcd apply --prune` would take a later one of that name for its own.
+    pub(in crate::broker) async fn forget_who_made(&self, subject: &str) {
+        let entity = ConfigEntity::Applied(stored::name_of(subject));
+        let has_claims = self.image().config(&entity).is_some();
+        if has_claims && let Err(cause) = self.edit_config(entity, stored::forget_who_made).await {
+            warn!(subject, %cause, "it is deleted, but still counts as made by ketcd apply");
+        }
+    }
+
+    /// Rejects new `cordoned.log.dirs` that are not in this broker's `log.dirs` (`KafkaConfig.validateCordonedLogDirs`). Those in `before`
+    /// may have been removed from `log.dirs` since. Other brokers cannot check this.
+    fn check_cordoned(&self, before: &str, directories: &str) -> Result<(), AlterError> {
+        let mut unknown = directories.split(',').map(str::trim).filter(|directory| {
+            !directory.is_empty()
+                && !before.split(',').any(|one| one.trim() == *directory)
+                && !self.log_dirs().has_directory(Path::new(directory))
+        });
+        match unknown.next() {
+            Some(directory) if directories.trim() != "*" => {
+                let rule = format!("names {directory}, which is not in log.dirs; * alone means all");
+                Err(AlterError::invalid(CORDONED_LOG_DIRS, directories, &rule))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn check_entity(image: &ClusterImage, entity: &ConfigEntity) -> Result<(), Refusal> {
+    match entity {
+        ConfigEntity::Topic(name) if image.topic(name.as_str()).is_none() => {
+            Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")))
+        }
+        // A broker that is offline can be marked as leaving: other brokers copy its replicas from the leaders.
+        ConfigEntity::Broker(id) if !image.knows(*id) => {
+            Err(Refusal::invalid(format!("broker {id} is not known")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The entity of a resource name of type BROKER. An empty name means all brokers. `None` if the name is not a broker id.
+pub fn broker_entity(name: &str) -> Option<ConfigEntity> {
+    if name.is_empty() {
+        return Some(ConfigEntity::ClusterDefault);
+    }
+    name.parse().ok().map(|id| ConfigEntity::Broker(BrokerId(id)))
+}

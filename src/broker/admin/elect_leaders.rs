@@ -1,0 +1,156 @@
+//! Elections that an operator requests (ElectLeaders, KIP-460).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::reassignments::find_partition;
+use crate::broker::Broker;
+use crate::broker::election::after_restore::report::Reports;
+use crate::broker::errors::Refusal;
+use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
+use crate::metadata::txn::partitions::{PartitionChange, Precondition};
+use crate::protocol::error::ErrorCode;
+use crate::replication::election::{self, ElectionRules};
+use crate::replication::record::At;
+use crate::replication::{members, reassignment, restored};
+use crate::telemetry::events;
+use crate::telemetry::labels::Won;
+use tracing::warn;
+
+/// Kind of a requested election.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ElectionKind {
+    /// Elect the preferred replica, if it is in sync.
+    Preferred,
+    /// Elect any live replica for a partition without a leader: records may be lost.
+    Unclean,
+}
+
+/// A requested partition, not yet checked.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Elect {
+    pub topic: Arc<str>,
+    /// The partition's index.
+    pub partition: i32,
+}
+
+impl Broker {
+    /// Elects leaders, each partition separately. Returns the outcomes in the order of `asks`.
+    pub async fn elect(
+        &self,
+        kind: ElectionKind,
+        asks: &[Elect],
+        timeout: Duration,
+        who: &str,
+    ) -> Vec<Result<(), Refusal>> {
+        let image = self.image();
+        let is_restored = kind == ElectionKind::Unclean && image.restored_revision > 0;
+        let logs = if is_restored { self.reports(&image).await } else { Reports::default() };
+        let decide =
+            |image: &ClusterImage, ask: &Elect| self.decide_election(image, kind, ask, &logs).map(Some);
+        let outcomes = self.change_each(asks, timeout, decide).await;
+        let elected = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
+        if elected > 0 {
+            for (ask, _) in asks.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
+                match kind {
+                    ElectionKind::Preferred => events::elected(Won::HandOver),
+                    ElectionKind::Unclean => {
+                        events::elected(Won::Unclean);
+                        warn!(
+                            topic = %ask.topic,
+                            partition = ask.partition,
+                            who,
+                            "unclean election done on request"
+                        );
+                    }
+                }
+            }
+            self.audit(
+                who,
+                format!("elected {kind:?} leaders of {elected} partitions"),
+                self.image().revision,
+            );
+        }
+        outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
+    }
+
+    fn decide_election(
+        &self,
+        image: &ClusterImage,
+        kind: ElectionKind,
+        ask: &Elect,
+        logs: &Reports,
+    ) -> Result<PartitionChange, Refusal> {
+        let (topic, state) = find_partition(image, &ask.topic, ask.partition)?;
+        let min_insync_replicas = self.election_rules(image, topic).min_insync_replicas;
+        let at = image.at(topic.id, ask.partition);
+        match kind {
+            ElectionKind::Preferred => prefer(at, state, min_insync_replicas),
+            ElectionKind::Unclean => {
+                if is_not_needed(image, kind, state) {
+                    return Err(not_needed());
+                }
+                let rules = ElectionRules { min_insync_replicas, unclean: true };
+                let elected = if members::waits_for_logs(image, topic, state) {
+                    restored::elect(at, rules, &logs.of(image, (topic.id, ask.partition)))
+                } else {
+                    best(at, state, rules)
+                };
+                let nobody = "none of the live replicas can be elected";
+                elected.ok_or_else(|| Refusal::new(ErrorCode::EligibleLeadersNotAvailable, nobody))
+            }
+        }
+    }
+}
+
+/// Whether the partition already has the leader that an election of this kind would choose. A response about all partitions leaves it out.
+pub fn is_not_needed(image: &ClusterImage, kind: ElectionKind, state: &PartitionImage) -> bool {
+    let leader = election::leader_now(image, state);
+    let preferred = leader == state.replicas.first().copied();
+    leader.is_some() && (kind == ElectionKind::Unclean || preferred)
+}
+
+fn not_needed() -> Refusal {
+    Refusal::new(ErrorCode::ElectionNotNeeded, "the partition has the leader that it should have")
+}
+
+fn prefer(
+    at: At<'_>,
+    state: &PartitionImage,
+    min_insync_replicas: usize,
+) -> Result<PartitionChange, Refusal> {
+    let image = at.image;
+    if is_not_needed(image, ElectionKind::Preferred, state) {
+        return Err(not_needed());
+    }
+    let preferred = state.replicas.first().copied();
+    let change = match state.leader.filter(|leader| image.is_registered(*leader)) {
+        // The change compares the record's revision, and requires that this leader still lives.
+        Some(leader) => {
+            reassignment::prefer(at, min_insync_replicas, Precondition::BrokerEpochCurrent(leader))
+        }
+        None => {
+            let rules = ElectionRules { min_insync_replicas, unclean: false };
+            let me = preferred.and_then(|id| registration(image, id));
+            let ballot = me.and_then(|me| election::ballot(at, me, rules));
+            ballot.map(|ballot| ballot.change)
+        }
+    };
+    change.ok_or_else(|| {
+        let id = preferred.map_or(-1, |id| id.get());
+        let message =
+            format!("the preferred replica {id} is not in sync and alive, or takes no leaderships now");
+        Refusal::new(ErrorCode::PreferredLeaderNotAvailable, message)
+    })
+}
+
+/// Returns the best ballot that any live replica could send now.
+fn best(at: At<'_>, state: &PartitionImage, rules: ElectionRules) -> Option<PartitionChange> {
+    let alive = state.replicas.iter().filter_map(|id| registration(at.image, *id));
+    let ballots = alive.filter_map(|me| election::ballot(at, me, rules));
+    ballots.min_by_key(|ballot| (ballot.grounds, ballot.rank)).map(|ballot| ballot.change)
+}
+
+fn registration(image: &ClusterImage, id: crate::types::BrokerId) -> Option<ReplicaEntry> {
+    image.brokers.get(&id).map(|live| ReplicaEntry { id, epoch: live.epoch })
+}

@@ -1,0 +1,52 @@
+//! The topics of `create.topics`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::topics::TopicSpec;
+use crate::broker::Broker;
+use crate::broker::metadata::image_updates::Images;
+use crate::broker::reports::problems::Kind;
+use crate::protocol::error::ErrorCode;
+
+const APPLIED_WITHIN: Duration = Duration::from_secs(10);
+/// Pause between two attempts. A topic may need brokers that have not started yet.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Creates those that do not exist. Returns whether all exist now.
+pub async fn create(broker: &Arc<Broker>) -> bool {
+    let mut refused = Vec::new();
+    for topic in &broker.broker_config().initial_topics {
+        let spec = TopicSpec {
+            name: topic.name.to_string(),
+            partitions: topic.partitions,
+            replication_factor: topic.replicas,
+            configs: topic
+                .cleanup_policy
+                .iter()
+                .map(|policy| ("cleanup.policy".to_owned(), policy.clone()))
+                .collect(),
+            who: "create.topics".to_owned(),
+            ..TopicSpec::default()
+        };
+        match broker.create_topic(spec, false, APPLIED_WITHIN).await {
+            Err(refusal) if refusal.code != ErrorCode::TopicAlreadyExists => {
+                refused.push(format!(
+                    "topic {} of create.topics is not created yet: {}",
+                    topic.name, refusal.message
+                ));
+            }
+            _ => {}
+        }
+    }
+    broker.set_problem(Kind::TopicsNotCreated, refused.first().map(|first| (refused.len(), first.clone())));
+    refused.is_empty()
+}
+
+/// Repeats [`create`] until all exist, or until `stop`.
+pub async fn keep_trying(broker: Arc<Broker>, stop: CancellationToken) {
+    let mut images = Images::new(&broker, stop);
+    while images.next(Some(PAUSE)).await.is_some() && !create(&broker).await {}
+}

@@ -1,0 +1,137 @@
+//! Partition reassignments that clients request: validation, start, cancellation and listing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::topics::invalid_assignment;
+use crate::broker::Broker;
+use crate::broker::errors::Refusal;
+use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
+use crate::metadata::txn::partitions::PartitionChange;
+use crate::protocol::error::ErrorCode;
+use crate::replication::reassignment;
+use crate::types::BrokerId;
+
+/// A requested reassignment of one partition.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reassign {
+    /// The topic, not yet checked.
+    pub topic: Arc<str>,
+    /// The partition's index, not yet checked.
+    pub partition: i32,
+    /// The new replicas in preference order; `None` cancels the current reassignment.
+    pub target: Option<Vec<BrokerId>>,
+}
+
+impl Broker {
+    /// Begins or cancels reassignments, each independently. Returns the results in the order of `asks`.
+    pub async fn reassign(
+        &self,
+        asks: &[Reassign],
+        allow_factor_change: bool,
+        timeout: Duration,
+        who: &str,
+    ) -> Vec<Result<(), Refusal>> {
+        let decide =
+            |image: &ClusterImage, ask: &Reassign| self.decide_reassignment(image, ask, allow_factor_change);
+        self.reassign_by(asks, timeout, who, decide).await
+    }
+
+    /// As [`Broker::reassign`], with the changes that `decide` returns.
+    pub(in crate::broker) async fn reassign_by(
+        &self,
+        asks: &[Reassign],
+        timeout: Duration,
+        who: &str,
+        decide: impl Fn(&ClusterImage, &Reassign) -> Result<Option<PartitionChange>, Refusal>,
+    ) -> Vec<Result<(), Refusal>> {
+        let outcomes = self.change_each(asks, timeout, decide).await;
+        let changed = asks.iter().zip(&outcomes).filter(|(_, outcome)| matches!(outcome, Ok(true)));
+        let all: Vec<String> = changed.take(LISTED_MAX).map(|(ask, _)| describe(ask)).collect();
+        let written = outcomes.iter().filter(|outcome| matches!(outcome, Ok(true))).count();
+        if written > 0 {
+            let more = (written > all.len()).then(|| format!(" and {} more", written - all.len()));
+            let what = format!("reassigned {}{}", all.join(", "), more.unwrap_or_default());
+            self.audit(who, what, self.image().revision);
+        }
+        outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
+    }
+
+    pub(in crate::broker) fn decide_reassignment(
+        &self,
+        image: &ClusterImage,
+        ask: &Reassign,
+        allow_factor_change: bool,
+    ) -> Result<Option<PartitionChange>, Refusal> {
+        let (topic, state) = find_partition(image, &ask.topic, ask.partition)?;
+        let min = self.election_rules(image, topic).min_insync_replicas;
+        let Some(target) = &ask.target else {
+            return Ok(reassignment::cancel(image.at(topic.id, ask.partition), min)?);
+        };
+        check_target(image, state, target)?;
+        let now = state.replicas.iter().filter(|id| !state.adding.contains(id)).count();
+        if !allow_factor_change && target.len() != now {
+            return Err(Refusal::new(
+                ErrorCode::InvalidReplicationFactor,
+                format!(
+                    "the replication factor is {now}, the assignment has {} replicas, and the request does not allow a change of it",
+                    target.len()
+                ),
+            ));
+        }
+        Ok(reassignment::begin(image.at(topic.id, ask.partition), target, min)?)
+    }
+}
+
+/// A partition that a client names.
+pub(in crate::broker) fn find_partition<'a>(
+    image: &'a ClusterImage,
+    topic: &str,
+    index: i32,
+) -> Result<(&'a TopicImage, &'a PartitionImage), Refusal> {
+    let topic = image.topic(topic);
+    let found = topic.and_then(|topic| Some((topic.as_ref(), topic.partition(index)?.as_ref())));
+    found.ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicOrPartition, "there is no such partition"))
+}
+
+/// Most partitions that one entry of the audit trail lists.
+const LISTED_MAX: usize = 10;
+
+fn describe(ask: &Reassign) -> String {
+    match &ask.target {
+        None => format!("{}-{} (cancelled)", ask.topic, ask.partition),
+        Some(target) => {
+            let ids: Vec<i32> = target.iter().map(|id| id.get()).collect();
+            format!("{}-{} to {ids:?}", ask.topic, ask.partition)
+        }
+    }
+}
+
+/// Checks that the target consists of registered brokers without duplicates
+/// (`ReplicationControlManager.validateManualPartitionAssignment`). A broker that is away is allowed, as in Kafka: the reassignment waits
+/// for it.
+fn check_target(image: &ClusterImage, state: &PartitionImage, target: &[BrokerId]) -> Result<(), Refusal> {
+    let invalid = |why: String| Err(invalid_assignment(why));
+    if target.is_empty() {
+        return invalid("it names no broker".to_owned());
+    }
+    if target.iter().collect::<BTreeSet<_>>().len() < target.len() {
+        return invalid("it names a broker twice".to_owned());
+    }
+    let known = |id: &BrokerId| image.knows(*id) || state.replicas.contains(id);
+    if let Some(unknown) = target.iter().find(|id| !known(id)) {
+        return invalid(format!("broker {unknown} is not registered"));
+    }
+    let is_cordoned = |id: &BrokerId| image.brokers.get(id).is_some_and(|live| live.is_cordoned());
+    match target.iter().find(|id| !state.replicas.contains(id) && is_cordoned(id)) {
+        Some(cordoned) => invalid(format!("the log directories of broker {cordoned} are cordoned")),
+        None => Ok(()),
+    }
+}
+
+/// The partitions of a topic that have a reassignment in progress, with their indexes.
+pub fn ongoing(topic: &TopicImage) -> impl Iterator<Item = (i32, &PartitionImage)> {
+    let partitions = (0..).zip(topic.partitions.iter().map(AsRef::as_ref));
+    partitions.filter(|(_, state)| reassignment::in_progress(state))
+}

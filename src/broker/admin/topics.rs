@@ -1,0 +1,439 @@
+//! Creates, extends and deletes topics: checks names, placement and configuration, makes one change in etcd, and waits until this broker
+//! has applied it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::broker::Broker;
+use crate::broker::errors::Refusal;
+use crate::broker::replicas::strays::{StraySearch, TOPIC_ID_CONFIG};
+use crate::config::validate_topic_configs;
+use crate::controller::placement::{self, Candidate};
+use crate::coordinator::group::OFFSETS_TOPIC;
+use crate::coordinator::{share, transaction};
+use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
+use crate::metadata::{Metadata, MetadataError, NewTopic};
+use crate::migration::kraft_records;
+use crate::protocol::error::ErrorCode;
+use crate::types::{BrokerId, TopicId, TopicName, random};
+
+/// The most partitions of one topic: its creation is one Txn of at most 1 MiB (rule E11).
+pub const TOPIC_PARTITIONS_MAX: i32 = 50_000;
+
+/// How long the creation of a topic waits for this broker to register again.
+const REGISTERED_WITHIN: Duration = Duration::from_secs(2);
+
+/// A topic to create, as the client requested it.
+#[derive(Debug, Clone, Default)]
+pub struct TopicSpec {
+    /// Its name, not yet validated.
+    pub name: String,
+    /// Number of partitions; `None` for `num.partitions`.
+    pub partitions: Option<i32>,
+    /// Number of replicas; `None` for `default.replication.factor`.
+    pub replication_factor: Option<i32>,
+    /// Replicas by partition, in place of the two numbers.
+    pub assignment: Option<Vec<Vec<BrokerId>>>,
+    /// Configuration overrides.
+    pub configs: BTreeMap<String, String>,
+    /// The client, for the audit trail.
+    pub who: String,
+    /// The caller logs one line for many topics.
+    pub is_one_of_many: bool,
+}
+
+/// What the deletions of one request share.
+#[derive(Default)]
+pub struct Deletions {
+    pub strays: StraySearch,
+    pub timeout: Duration,
+    /// The client, for the audit trail.
+    pub who: String,
+    /// The caller logs one line for all topics.
+    pub are_many: bool,
+}
+
+impl TopicSpec {
+    fn places_partitions(&self) -> bool {
+        self.partitions.is_some() || self.replication_factor.is_some() || self.assignment.is_some()
+    }
+}
+
+impl Broker {
+    /// Creates a topic and waits until this broker serves it. With `validate_only` nothing is changed, and the topic has the zero id.
+    pub async fn create_topic(
+        self: &Arc<Self>,
+        mut spec: TopicSpec,
+        validate_only: bool,
+        timeout: Duration,
+    ) -> Result<NewTopic, Refusal> {
+        let image = self.image_to_place_by().await;
+        let name = TopicName::new(&spec.name)?;
+        if name.as_str() == kraft_records::TOPIC {
+            return Err(Refusal::invalid(format!(
+                "topic {name} cannot be created: Apache Kafka stores its metadata under this name"
+            )));
+        }
+        if image.topic_names.contains_key(&name) {
+            return Err(exists(&name));
+        }
+        if let Some(other) = colliding(&image, &name) {
+            let message =
+                format!("topic {name:?} collides with {other:?}: '.' and '_' are the same in metric names");
+            return Err(Refusal::new(ErrorCode::InvalidTopicException, message));
+        }
+        let adopted = match spec.configs.remove(TOPIC_ID_CONFIG) {
+            Some(_) if spec.places_partitions() => {
+                return Err(Refusal::invalid(format!(
+                    "{TOPIC_ID_CONFIG} places the partitions where their logs are: leave out partitions, replicas and assignment"
+                )));
+            }
+            Some(id) => Some(self.adoption(&id, &name).await?),
+            None => None,
+        };
+        let (new_id, adoption) = adopted.unzip();
+        let assignment = match &adoption {
+            Some(adoption) => adoption.assignment.clone(),
+            None => self.placed(&image, |image| self.assignment_of(image, &spec)).await?,
+        };
+        self.check_replica_limit(&image, &assignment)?;
+        let mut configs = adoption.as_ref().map(|adoption| adoption.configs.clone()).unwrap_or_default();
+        configs.append(&mut spec.configs);
+        let entries = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
+        let configs = validate_topic_configs(self.config(), &self.dynamic(&image), entries)?;
+        let replaces_revision = adoption.as_ref().map_or(0, |adoption| adoption.replaces_revision);
+        let adopts_logs_from = adoption.map(|adoption| adoption.leader_epoch);
+        let mut created =
+            NewTopic { id: TopicId::ZERO, name, assignment, configs, adopts_logs_from, replaces_revision };
+        if validate_only {
+            return Ok(created);
+        }
+        created.id = new_id.or_else(|| TopicId::new(random::uuid())).unwrap_or(TopicId::ZERO);
+        let revision = self.metadata().create_topic(created.clone()).await.map_err(|error| match error {
+            MetadataError::AlreadyExists { .. } => exists(&created.name),
+            error => error.into(),
+        })?;
+        let count = created.assignment.len();
+        let done = if replaces_revision > 0 { "brought back" } else { "created" };
+        let what = format!("{done} topic {} with {count} partitions", created.name);
+        self.audit_topic(&spec.who, spec.is_one_of_many, &what, revision);
+        self.wait_until_applied(revision, timeout).await?;
+        Ok(created)
+    }
+
+    fn audit_topic(&self, who: &str, is_one_of_many: bool, what: &str, revision: i64) {
+        let audit = if is_one_of_many { Metadata::add_to_trail } else { Metadata::audit };
+        audit(self.metadata(), who, what, revision);
+    }
+
+    /// An image that contains this broker. After an outage of etcd the broker registers again, and is missing for a moment.
+    async fn image_to_place_by(&self) -> Arc<ClusterImage> {
+        let mut images = self.metadata().images();
+        let mut registrations = self.metadata().registrations();
+        let shown = async {
+            while !self.image().is_registered(self.replica_entry()) {
+                let received = tokio::select! {
+                    changed = images.changed() => changed,
+                    changed = registrations.changed() => changed,
+                };
+                if received.is_err() {
+                    return;
+                }
+            }
+        };
+        // If the broker stays unregistered, placement uses the image without it.
+        let _ = tokio::time::timeout(REGISTERED_WITHIN, shown).await;
+        self.image()
+    }
+
+    /// The replicas that `place` chooses. It refuses only by a current image: `image` may lack brokers that have just registered.
+    async fn placed<T>(
+        &self,
+        image: &ClusterImage,
+        place: impl Fn(&ClusterImage) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        match place(image) {
+            Err(_) if self.metadata().catch_up().await.is_ok() => place(&self.image()),
+            placed => placed,
+        }
+    }
+
+    /// Rejects new replicas if a broker would hold more than `max.broker.partitions`.
+    fn check_replica_limit(&self, image: &Arc<ClusterImage>, added: &[Vec<BrokerId>]) -> Result<(), Refusal> {
+        let most = self.broker_config().max_broker_partitions;
+        let mut present = self.replica_counts.lock();
+        let present = present.of(image);
+        let mut counts: BTreeMap<BrokerId, usize> = BTreeMap::new();
+        for id in added.iter().flatten() {
+            *counts.entry(*id).or_insert_with(|| present.get(id).copied().unwrap_or_default()) += 1;
+        }
+        match counts.into_iter().find(|(_, count)| *count > most) {
+            Some((broker, partitions)) => Err(Refusal::new(
+                ErrorCode::PolicyViolation,
+                format!(
+                    "broker {broker} would hold {partitions} partitions, more than max.broker.partitions={most} allows"
+                ),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn assignment_of(&self, image: &ClusterImage, spec: &TopicSpec) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+        if let Some(assignment) = &spec.assignment {
+            if spec.partitions.is_some() || spec.replication_factor.is_some() {
+                return Err(Refusal::invalid(
+                    "give either a replica assignment, or partitions and a replication factor",
+                ));
+            }
+            check_assignment(image, assignment)?;
+            return Ok(assignment.clone());
+        }
+        let config = self.broker_config();
+        let partitions = spec.partitions.unwrap_or(config.num_partitions);
+        check_count(partitions)?;
+        let factor = spec.replication_factor.unwrap_or(i32::from(config.default_replication_factor));
+        let start = usize::try_from(random::below(1 << 16)).unwrap_or(0);
+        Ok(placement::place(&candidates(image, factor), partitions, factor, start)?)
+    }
+
+    /// Extends a topic to `count` partitions. `added` contains the replicas of the new ones; without it this broker places them.
+    pub async fn create_partitions(
+        &self,
+        name: &str,
+        count: i32,
+        added: Option<Vec<Vec<BrokerId>>>,
+        validate_only: bool,
+        timeout: Duration,
+        who: &str,
+    ) -> Result<(), Refusal> {
+        let revision = loop {
+            let image = self.image_to_place_by().await;
+            let topic = image.topic(name).ok_or_else(|| not_found(name))?;
+            let replicas = self.replicas_to_add(&image, topic, count, added.as_ref()).await?;
+            if validate_only {
+                return Ok(());
+            }
+            let before = topic.partitions.len();
+            let created = self.metadata().create_partitions(topic.id, before, replicas).await;
+            if matches!(created, Err(MetadataError::Conflict { .. })) {
+                self.metadata().catch_up().await?;
+                // Another client has added partitions meanwhile.
+                if self.image().topic(name).is_none_or(|now| now.partitions.len() != before) {
+                    continue;
+                }
+            }
+            break created?;
+        };
+        self.audit(who, format!("raised topic {name} to {count} partitions"), revision);
+        Ok(self.wait_until_applied(revision, timeout).await?)
+    }
+
+    /// The replicas of the new partitions of a topic that is extended to `count`.
+    async fn replicas_to_add(
+        &self,
+        image: &Arc<ClusterImage>,
+        topic: &TopicImage,
+        count: i32,
+        added: Option<&Vec<Vec<BrokerId>>>,
+    ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+        let name = topic.name.as_str();
+        if is_internal(name) {
+            return Err(invalid_partitions(format!(
+                "the number of partitions of {name} cannot change: it decides which broker coordinates a group or transaction"
+            )));
+        }
+        let now = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        if count <= now {
+            return Err(invalid_partitions(format!(
+                "topic {name} has {now} partitions: {count} is not more (the number can only grow)"
+            )));
+        }
+        check_count(count)?;
+        if self.is_being_restored(image, topic).await {
+            let message = format!(
+                "the logs of topic {name} are being compared after a restore of etcd: see ketcd cluster health"
+            );
+            return Err(Refusal::new(ErrorCode::ReassignmentInProgress, message));
+        }
+        let added =
+            self.placed(image, |image| added_replicas(image, topic, count - now, added.cloned())).await?;
+        self.check_replica_limit(image, &added)?;
+        Ok(added)
+    }
+
+    /// Marks a topic for deletion and waits until this broker has removed its logs. If the topic is not in etcd, or was deleted and can come
+    /// back, deletes the logs of it that brokers still have.
+    pub async fn delete_topic(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), Refusal> {
+        if !self.broker_config().delete_topic_enable {
+            return Err(Refusal::new(
+                ErrorCode::TopicDeletionDisabled,
+                "topic deletion is disabled: set delete.topic.enable=true",
+            ));
+        }
+        let image = self.image();
+        let Some(topic) = image.topics.get(&id) else {
+            return self.delete_strays(id, request).await;
+        };
+        if image.undo(id).is_some() {
+            let revision = self.metadata().end_undo(id).await?;
+            self.audit(&request.who, format!("deleted topic {} for good", topic.name), revision);
+            return Ok(self.wait_until_applied(revision, request.timeout).await?);
+        }
+        if topic.deleting {
+            return Err(not_found(id));
+        }
+        if is_internal(topic.name.as_str())
+            && !self.config().may_delete_internal_topics(&self.dynamic(&image))
+        {
+            return Err(Refusal::invalid(format!(
+                "{} is an internal topic: it holds state of the cluster, such as the offsets of all groups. \
+                 To allow its deletion set delete.internal.topics.enable=true",
+                topic.name
+            )));
+        }
+        let revision = match self.config().delete_undo_ms(&self.dynamic(&image)) {
+            undo_ms @ 1.. if !is_internal(topic.name.as_str()) => {
+                self.metadata().delete_topic_with_undo(id, undo_ms).await?
+            }
+            _ => self.metadata().delete_topic(id).await?,
+        };
+        self.audit_topic(&request.who, request.are_many, &format!("deleted topic {}", topic.name), revision);
+        Ok(self.wait_until_applied(revision, request.timeout).await?)
+    }
+
+    async fn delete_strays(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), Refusal> {
+        let Deletions { strays, timeout, who, .. } = request;
+        let found = strays.find(self, id).await;
+        let (name, holders) = found.ok_or_else(|| not_found(id))?;
+        let brokers = holders.len();
+        let revision = self.metadata().delete_unknown_topic(id, name, holders.into_iter().collect()).await?;
+        self.audit(
+            who,
+            format!("deleted the logs of topic {id}, which was not in etcd, on {brokers} brokers"),
+            revision,
+        );
+        Ok(self.wait_until_applied(revision, *timeout).await?)
+    }
+}
+
+fn exists(name: &TopicName) -> Refusal {
+    Refusal::new(ErrorCode::TopicAlreadyExists, format!("topic {name:?} already exists"))
+}
+
+pub fn not_found(name: impl Display) -> Refusal {
+    Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist"))
+}
+
+fn invalid_partitions(message: String) -> Refusal {
+    Refusal::new(ErrorCode::InvalidPartitions, message)
+}
+
+pub fn invalid_assignment(why: impl Display) -> Refusal {
+    let message = format!("replica assignment is not usable: {why}");
+    Refusal::new(ErrorCode::InvalidReplicaAssignment, message)
+}
+
+fn check_count(partitions: i32) -> Result<(), Refusal> {
+    if partitions > TOPIC_PARTITIONS_MAX {
+        return Err(invalid_partitions(format!(
+            "{partitions} partitions are more than the {TOPIC_PARTITIONS_MAX} that one topic can have"
+        )));
+    }
+    Ok(())
+}
+
+/// Whether the cluster stores its own state in this topic (`Topic.INTERNAL_TOPICS`).
+pub fn is_internal(name: &str) -> bool {
+    matches!(name, OFFSETS_TOPIC | transaction::STATE_TOPIC | share::STATE_TOPIC)
+}
+
+/// The brokers that may get new replicas: the willing ones, or all if those are too few. Never one that stops or is cordoned.
+fn candidates(image: &ClusterImage, replicas: i32) -> Vec<Candidate> {
+    let allowed = image.brokers.values().filter(|live| !live.stopping && !live.is_cordoned());
+    let (willing, others): (Vec<_>, Vec<_>) = allowed.partition(|live| live.is_willing());
+    let enough = usize::try_from(replicas).unwrap_or(0) <= willing.len();
+    let also = others.into_iter().filter(|_| !enough);
+    willing.into_iter().chain(also).map(|live| Candidate { id: live.id, rack: live.rack.clone() }).collect()
+}
+
+/// A topic whose name differs only in `.` and `_`. Follows only spellings with which the name of a topic begins.
+fn colliding(image: &ClusterImage, name: &TopicName) -> Option<TopicName> {
+    let first_from = |text: &str| {
+        image
+            .topic_names
+            .range::<_, str>((Bound::Included(text), Bound::Unbounded))
+            .next()
+            .map(|(name, _)| name)
+    };
+    let mut parts = name.as_str().split(['.', '_']);
+    let mut spellings = vec![parts.next()?.to_owned()];
+    for part in parts {
+        let longer =
+            spellings.iter().flat_map(|text| ['.', '_'].map(|between| format!("{text}{between}{part}")));
+        let is_in_use = |text: &String| first_from(text).is_some_and(|name| name.as_str().starts_with(text));
+        spellings = longer.filter(is_in_use).collect();
+    }
+    let mut others = spellings.iter().filter(|text| *text != name.as_str());
+    others.find_map(|text| image.topic(text)).map(|topic| topic.name.clone())
+}
+
+fn added_replicas(
+    image: &ClusterImage,
+    topic: &TopicImage,
+    added: i32,
+    given: Option<Vec<Vec<BrokerId>>>,
+) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+    // Replicas that a reassignment adds do not count.
+    let kept = |partition: &PartitionImage| partition.replicas.len().saturating_sub(partition.adding.len());
+    let factor = topic.partitions.first().map_or(1, |partition| kept(partition).max(1));
+    if let Some(given) = given {
+        if usize::try_from(added).ok() != Some(given.len()) {
+            return Err(invalid_assignment(format!(
+                "{added} partitions are added but {} are assigned",
+                given.len()
+            )));
+        }
+        check_assignment(image, &given)?;
+        if given.iter().any(|replicas| replicas.len() != factor) {
+            return Err(invalid_assignment(format!("each partition needs {factor} replicas")));
+        }
+        return Ok(given);
+    }
+    let factor = i32::try_from(factor).unwrap_or(i32::MAX);
+    Ok(placement::place(&candidates(image, factor), added, factor, topic.partitions.len())?)
+}
+
+/// Checks a manual assignment: at least one partition, and the same number of distinct live brokers in each.
+fn check_assignment(image: &ClusterImage, assignment: &[Vec<BrokerId>]) -> Result<(), Refusal> {
+    let invalid = |text: String| Err(invalid_assignment(text));
+    let Some(first) = assignment.first() else { return invalid("it has no partitions".to_owned()) };
+    for (index, replicas) in assignment.iter().enumerate() {
+        let distinct: BTreeSet<_> = replicas.iter().collect();
+        if replicas.is_empty() {
+            return invalid(format!("partition {index} has no replicas"));
+        }
+        if distinct.len() != replicas.len() {
+            return invalid(format!("partition {index} names a broker twice"));
+        }
+        if replicas.len() != first.len() {
+            return invalid(format!(
+                "partition {index} has {} replicas, others {}",
+                replicas.len(),
+                first.len()
+            ));
+        }
+        if let Some(unknown) = replicas.iter().find(|id| !image.brokers.contains_key(*id)) {
+            return invalid(format!("partition {index} names broker {unknown}, which is not alive"));
+        }
+        let is_cordoned = |id: &&BrokerId| image.brokers.get(*id).is_some_and(|live| live.is_cordoned());
+        if let Some(cordoned) = replicas.iter().find(is_cordoned) {
+            return invalid(format!(
+                "partition {index} names broker {cordoned}, whose log directories are cordoned"
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,214 @@
+//! Deleted topics that can come back (`delete.undo.ms`).
+//!
+//! Brokers keep the logs of such a topic as strays, and its value in etcd keeps the rest ([`Undo`]). It comes back like any topic that adopts
+//! logs ([`crate::broker::replicas::strays`]). When its time is over or a disk fills up, [`Undo`] is removed, and the deletion goes on as usual.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use crate::broker::Broker;
+use crate::broker::errors::Refusal;
+use crate::broker::metadata::image_updates::Images;
+use crate::broker::replicas::strays::{self, Adoption, StrayLog};
+use crate::controller::kept_logs;
+use crate::log::DirectoryInfo;
+use crate::metadata::image::{ClusterImage, SelectedTopics};
+use crate::metadata::keys::{TopicValue, Undo};
+use crate::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
+
+/// The entry of a broker's configuration that lists these topics: a JSON array of [`DeletedTopic`]. Returned only if it is requested by name.
+pub const CONFIG_ENTRY: &str = "ketcd.deleted.topics";
+
+/// Interval between two checks of time and space. Longer than the removal of files takes to begin: one topic may free enough.
+const PAUSE: Duration = Duration::from_secs(2);
+/// How long a request waits for brokers that are still renaming logs.
+const KEPT_WITHIN: Duration = Duration::from_secs(5);
+/// A disk fills up if less than this part of it is free, and also less than so many bytes.
+const FREE_PART: u64 = 10;
+const FREE_BYTES: u64 = 4 << 30;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedTopic {
+    pub name: TopicName,
+    pub id: TopicId,
+    pub partitions: usize,
+    pub deleted_ms: Millis,
+    pub until_ms: Millis,
+    /// `None`: the broker that lists the topic runs an earlier version.
+    #[serde(default)]
+    pub logs: Option<KeptLogs>,
+}
+
+/// Where the records of a deleted topic are.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptLogs {
+    /// Brokers that may have records which no other running broker has.
+    pub needed: Vec<BrokerId>,
+    /// Those of them that are away or unregistered, or have a directory that is offline.
+    pub missing: Vec<BrokerId>,
+    /// All brokers that were in sync for a partition may have lost data since.
+    pub may_be_incomplete: bool,
+}
+
+impl KeptLogs {
+    fn of(image: &ClusterImage, topic: &TopicValue) -> Self {
+        let holders = topic.remaining.iter().copied();
+        let needed: Vec<_> = holders.filter(|id| kept_logs::is_needed_for(image, topic, *id)).collect();
+        let missing = needed.iter().copied().filter(|id| !kept_logs::shows_all_logs(image, *id)).collect();
+        let mut isrs = topic.undo.iter().flat_map(|undo| &undo.isrs);
+        Self { needed, missing, may_be_incomplete: isrs.any(|isr| kept_logs::is_lost(image, isr)) }
+    }
+}
+
+/// Makes deletions final, until `stop`.
+pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+    let mut images = Images::new(&broker, stop);
+    let mut deleted = SelectedTopics::new(|image, topic| image.undo(topic.id).is_some());
+    let mut pause = None;
+    while let Some(image) = images.next(pause).await {
+        let undos: BTreeMap<_, _> =
+            deleted.of(&image).filter_map(|topic| Some((topic.id, image.undo(topic.id)?))).collect();
+        pause = (!undos.is_empty()).then_some(Duration::ZERO);
+        if broker.is_acting_controller() {
+            for (id, _) in undos.iter().filter(|(_, undo)| undo.until_ms <= broker.clock().now_ms()) {
+                end(&broker, &image, *id, "delete.undo.ms is over").await;
+            }
+        }
+        if !undos.is_empty() {
+            let here = Arc::clone(&broker);
+            let in_the_way = broker.log_dirs().on_storage_thread(move || on_filling_disks(&here)).await;
+            let oldest = in_the_way.into_iter().filter_map(|id| Some((undos.get(&id)?.deleted_ms, id))).min();
+            if let Some((_, id)) = oldest {
+                end(&broker, &image, id, "a disk fills up").await;
+            }
+        }
+        images.rest(PAUSE).await;
+    }
+}
+
+async fn end(broker: &Broker, image: &ClusterImage, id: TopicId, why: &str) {
+    let name = image.topics.get(&id).map_or("", |topic| topic.name.as_str());
+    match broker.metadata().end_undo(id).await {
+        Ok(revision) => {
+            broker.audit("delete.undo.ms", format!("deleted topic {name} for good: {why}"), revision)
+        }
+        Err(cause) => debug!(topic = name, %cause, "a deletion cannot be made final yet"),
+    }
+}
+
+/// The topics with strays on a disk that fills up. Waits for the disks.
+fn on_filling_disks(broker: &Broker) -> BTreeSet<TopicId> {
+    let filling: Vec<_> = broker.log_dirs().directories().into_iter().filter(fills_up).collect();
+    if filling.is_empty() {
+        return BTreeSet::new();
+    }
+    let strays = strays::with_those_of_deleted_topics(broker).into_iter();
+    let there =
+        strays.filter(|stray| filling.iter().any(|directory| stray.directory.starts_with(&directory.path)));
+    there.filter_map(|stray| stray.topic_id).collect()
+}
+
+fn fills_up(directory: &DirectoryInfo) -> bool {
+    directory.full || directory.usable_bytes < FREE_BYTES.min(directory.total_bytes / FREE_PART)
+}
+
+impl Broker {
+    /// The topics that can come back, the one that was deleted last at the end.
+    pub fn deleted_topics(&self) -> Vec<DeletedTopic> {
+        let image = self.image();
+        let deleted = image.topic_values.iter().filter_map(|(id, value)| {
+            let Undo { deleted_ms, until_ms, .. } = **value.undo.as_ref()?;
+            Some(DeletedTopic {
+                name: value.name.clone(),
+                id: *id,
+                partitions: value.assignment.len(),
+                deleted_ms,
+                until_ms,
+                logs: Some(KeptLogs::of(&image, value)),
+            })
+        });
+        let mut deleted: Vec<_> = deleted.collect();
+        deleted.sort_by_key(|topic| topic.deleted_ms);
+        deleted
+    }
+
+    /// An image in which all brokers of a deleted topic have kept its logs, and run.
+    pub(in crate::broker) async fn when_kept_by_all(
+        &self,
+        id: TopicId,
+    ) -> Result<Arc<ClusterImage>, Refusal> {
+        let is_renaming = |image: &Arc<ClusterImage>| {
+            let value = image.topic_values.get(&id).filter(|value| value.undo.is_some());
+            value.is_some_and(|value| {
+                value.remaining.iter().any(|one| image.brokers.contains_key(one) && !has_kept(value, *one))
+            })
+        };
+        let mut images = self.metadata().images();
+        // What is missing then is named below.
+        let _ = tokio::time::timeout(KEPT_WITHIN, images.wait_for(|image| !is_renaming(image))).await;
+        let image = self.image();
+        check(&image, id)?;
+        Ok(image)
+    }
+}
+
+fn has_kept(value: &TopicValue, broker: BrokerId) -> bool {
+    value.undo.as_ref().is_some_and(|undo| undo.kept_by.contains(&broker))
+}
+
+/// The value of a topic that can come back whole. Any of its replicas may have been the only one in sync.
+fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &Undo), Refusal> {
+    let (Some(value), Some(undo)) = (image.topic_values.get(&id), image.undo(id)) else {
+        return Err(Refusal::invalid(format!("topic {id} is deleted for good, or has come back")));
+    };
+    for broker in value.assignment.iter().flatten().filter(|broker| image.knows(**broker)) {
+        let is_away = !image.brokers.contains_key(broker);
+        let why = if is_away && kept_logs::is_needed_for(image, value, *broker) {
+            "is away, and the others may lack some of their records: start it".to_owned()
+        } else if is_away {
+            format!("is away: start it, or if it is gone for good: ketcd cluster unregister {broker}")
+        } else if !value.remaining.contains(broker) {
+            "has deleted them: it ran an earlier version".to_owned()
+        } else if !has_kept(value, *broker) {
+            "has not set them aside yet: try again".to_owned()
+        } else {
+            continue;
+        };
+        return Err(Refusal::invalid(format!("broker {broker} had logs of the topic and {why}")));
+    }
+    Ok((value, undo))
+}
+
+/// The last replicas of a deleted topic, the most complete one first. One that never had a record has no log.
+pub(in crate::broker) fn adoption(
+    image: &ClusterImage,
+    id: TopicId,
+    strays: &[&(BrokerId, StrayLog)],
+) -> Result<Adoption, Refusal> {
+    let (value, undo) = check(image, id)?;
+    let extents: BTreeMap<_, _> =
+        strays.iter().map(|(broker, stray)| ((stray.partition, *broker), stray.extent())).collect();
+    let mut assignment = value.assignment.clone();
+    for (partition, replicas) in (0..).zip(&mut assignment) {
+        replicas.retain(|broker| image.knows(*broker));
+        if replicas.is_empty() {
+            return Err(Refusal::invalid(format!(
+                "the brokers of partition {partition} are no longer in the cluster"
+            )));
+        }
+        replicas.sort_by_key(|broker| Reverse(extents.get(&(partition, *broker))));
+    }
+    let newest = extents.values().map(|extent| extent.leader_epoch).fold(undo.leader_epoch, LeaderEpoch::max);
+    Ok(Adoption {
+        assignment,
+        leader_epoch: LeaderEpoch(newest.get().saturating_add(1)),
+        configs: undo.configs.clone(),
+        replaces_revision: image.topics.get(&id).map_or(0, |topic| topic.mod_revision),
+    })
+}

@@ -1,0 +1,71 @@
+//! Creates, lists and deletes access rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::broker::Broker;
+use crate::broker::errors::Refusal;
+use crate::metadata::MetadataError;
+use crate::protocol::error::ErrorCode;
+use crate::resources::subject;
+use crate::security::authorizer::{Acl, AclEntry, AclFilter, ResourcePattern};
+
+fn listed(entries: &BTreeSet<AclEntry>) -> String {
+    entries.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// All ACLs of a resource are one value in etcd, so a smaller request does not help if that is too large.
+fn refusal(resource: &ResourcePattern, error: MetadataError) -> Refusal {
+    let MetadataError::TooLarge { size, limit, .. } = error else { return error.into() };
+    let message = format!(
+        "too many ACLs on {resource}: they would need {size} bytes, and the limit for one resource is {limit} \
+         (about 9,800 ACLs); delete some, or put further ones on a prefixed pattern"
+    );
+    Refusal::new(ErrorCode::PolicyViolation, message)
+}
+
+impl Broker {
+    /// The rules that `filter` selects, by resource.
+    pub fn acls(&self, filter: &AclFilter) -> BTreeMap<ResourcePattern, BTreeSet<AclEntry>> {
+        let image = self.image();
+        let resources = image.acls.iter().filter(|(resource, _)| filter.selects_resource(resource));
+        let selected = resources.map(|(resource, entries)| {
+            let entries = entries.iter().filter(|entry| filter.selects(entry)).cloned();
+            (resource.clone(), entries.collect::<BTreeSet<_>>())
+        });
+        selected.filter(|(_, entries)| !entries.is_empty()).collect()
+    }
+
+    /// Adds rules for a resource. Rules that exist stay as they are.
+    pub async fn create_acls(
+        &self,
+        resource: ResourcePattern,
+        entries: BTreeSet<AclEntry>,
+        who: &str,
+    ) -> Result<(), Refusal> {
+        let what = format!("created ACLs of {resource}: {}", listed(&entries));
+        let change = move |current: &BTreeSet<AclEntry>| current.union(&entries).cloned().collect();
+        let created = self.metadata().alter_acls(resource.clone(), change).await;
+        let revision = created.map_err(|error| refusal(&resource, error))?;
+        self.audit(who, what, revision);
+        Ok(())
+    }
+
+    /// Deletes the rules that `filter` selects, and returns them. If another client changes them meanwhile, its changes stay.
+    pub async fn delete_acls(&self, filter: &AclFilter, who: &str) -> Result<Vec<Acl>, MetadataError> {
+        // The image may lack rules that another broker has just created.
+        self.metadata().catch_up().await?;
+        let mut deleted = Vec::new();
+        for (resource, entries) in self.acls(filter) {
+            let what = format!("deleted ACLs of {resource}: {}", listed(&entries));
+            let gone = entries.clone();
+            let change = move |current: &BTreeSet<AclEntry>| current.difference(&gone).cloned().collect();
+            let revision = self.metadata().alter_acls(resource.clone(), change).await?;
+            self.audit(who, what, revision);
+            for acl in entries.into_iter().map(|entry| (resource.clone(), entry)) {
+                self.forget_who_made(&subject::rule(&acl)).await;
+                deleted.push(acl);
+            }
+        }
+        Ok(deleted)
+    }
+}

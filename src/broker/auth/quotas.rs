@@ -1,0 +1,135 @@
+//! Applies client quotas. Each broker counts for itself, as in Kafka.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher as _, RandomState};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::broker::Broker;
+use crate::broker::errors::Refusal;
+use crate::config::ConnectionLimits;
+use crate::metadata::image::{ClusterImage, ConfigEntity};
+use crate::types::quota::{Quota, QuotaEntity, QuotaName};
+use crate::types::throttle::Throttle;
+
+/// Up to this number of clients with quotas, none is forgotten.
+const CLIENTS_KEPT: usize = 10_000;
+
+/// A quota that limits a client.
+#[derive(Debug, Clone)]
+pub struct Limit {
+    quota: Quota,
+    /// Those who share the quota.
+    group: QuotaEntity,
+    per_second: f64,
+    burst: Duration,
+}
+
+impl Limit {
+    /// What the client may use at once.
+    pub fn at_once(&self) -> f64 {
+        self.per_second * self.burst.as_secs_f64()
+    }
+}
+
+/// What clients have used of their quotas.
+#[derive(Default)]
+pub struct Quotas(Mutex<Clients>);
+
+#[derive(Default)]
+struct Clients {
+    /// By the hash of quota and group: clients choose the length of their ids.
+    usage: HashMap<u64, Throttle>,
+    hasher: RandomState,
+    /// The number of clients at which those that have used nothing recently are forgotten.
+    forgets_at: usize,
+}
+
+impl Quotas {
+    /// Counts `amount`. Returns how long the client must pause.
+    fn add(&self, limit: &Limit, amount: f64, now: Duration) -> Duration {
+        let mut clients = self.0.lock();
+        let Clients { usage, hasher, forgets_at } = &mut *clients;
+        if usage.len() > CLIENTS_KEPT.max(*forgets_at) {
+            usage.retain(|_, usage| usage.left(now) > 0.0);
+            *forgets_at = usage.len() * 2;
+        }
+        let usage = usage.entry(hasher.hash_one((limit.quota, &limit.group))).or_default();
+        usage.add_with_burst(amount, limit.per_second, limit.burst, now)
+    }
+}
+
+/// The first of `entities` with a quota, and the quota.
+fn find(image: &ClusterImage, quota: Quota, entities: &[QuotaEntity]) -> Option<(usize, f64)> {
+    entities.iter().enumerate().find_map(|(place, entity)| Some((place, image.quota(entity, quota)?)))
+}
+
+/// Replaces defaults in `entity` by the names of one client.
+fn with_names(entity: QuotaEntity, user: &str, client_id: &str) -> QuotaEntity {
+    let named = |part: Option<QuotaName>, name: &str| part.map(|_| QuotaName::Is(name.to_owned()));
+    QuotaEntity { user: named(entity.user, user), client_id: named(entity.client_id, client_id), ..entity }
+}
+
+impl Broker {
+    /// Whether clients can have quotas.
+    pub fn has_quotas(&self) -> bool {
+        self.image().has_quotas()
+    }
+
+    pub fn limit(&self, quota: Quota, user: &str, client_id: &str) -> Option<Limit> {
+        let entities = QuotaEntity::of_client(user, client_id);
+        let (place, per_second) = find(&self.image(), quota, &entities)?;
+        let group = with_names(entities.into_iter().nth(place)?, user, client_id);
+        let keys = &self.broker_config().quotas;
+        let burst = if quota == Quota::ControllerMutations { keys.mutation_burst() } else { keys.burst() };
+        Some(Limit { quota, group, per_second, burst })
+    }
+
+    /// Counts `amount` against a quota. Returns how long the client must pause.
+    pub fn count(&self, limit: &Limit, amount: f64) -> Duration {
+        self.quotas.add(limit, amount, self.clock.elapsed())
+    }
+
+    /// Replaces the quotas of `entity` by those that `change` returns.
+    pub async fn alter_quotas(
+        &self,
+        entity: QuotaEntity,
+        change: impl FnMut(&BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Refusal>
+        + Send
+        + 'static,
+        who: &str,
+    ) -> Result<(), Refusal> {
+        let what = format!("changed quotas of {entity}");
+        let revision = self.metadata().alter_config(ConfigEntity::Quota(entity), change).await?;
+        self.audit(who, what, revision);
+        Ok(())
+    }
+
+    /// The limits for new connections, which change with the dynamic configuration.
+    pub fn connection_limits(&self) -> watch::Receiver<ConnectionLimits> {
+        self.connection_limits.subscribe()
+    }
+
+    /// Whether the quota for connections admits a new one from this address.
+    pub fn admits_connection(&self, address: IpAddr) -> bool {
+        if !self.has_quotas() {
+            return true;
+        }
+        let entities = QuotaEntity::of_address(&address.to_string());
+        let [group, _] = entities.clone();
+        let found = find(&self.image(), Quota::Connections, &entities);
+        found.is_none_or(|(_, per_second)| {
+            let burst = self.broker_config().quotas.burst();
+            let limit = Limit { quota: Quota::Connections, group, per_second, burst };
+            let is_admitted = self.count(&limit, 0.0).is_zero();
+            if is_admitted {
+                // Refused connections do not count.
+                let _ = self.count(&limit, 1.0);
+            }
+            is_admitted
+        })
+    }
+}

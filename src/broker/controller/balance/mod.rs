@@ -1,0 +1,444 @@
+//! Moves replicas when brokers join or leave: the controller carries out the plan of [`crate::controller::balance`] by ordinary
+//! reassignments, a few partitions at a time.
+//!
+//! The request is stored in etcd as dynamic configuration: [`LEAVING`] for a broker that leaves the cluster, [`REBALANCE`] for the cluster.
+//! So the work continues if the command or the controller that started it ends. Each round computes the plan again from the image.
+//! Brokers that are away for too long are emptied without a request: see [`super::replacement`]. Those replicas move back by themselves:
+//! see [`crate::controller::substitutes`].
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::racks::{Selection, moves_back};
+use super::replacement::{Absences, Space, can_be_replaced};
+use crate::broker::Broker;
+use crate::broker::admin::elect_leaders::{Elect, ElectionKind};
+use crate::broker::admin::reassignments::{Reassign, find_partition};
+use crate::broker::errors::Refusal;
+use crate::broker::reports::problems::Kind;
+use crate::config::{Balancing, CORDONED_LOG_DIRS};
+use crate::controller::balance::{self, Aim, Member, Move, Part, Placed, Plan};
+use crate::controller::kept_logs;
+use crate::controller::plan::is_imbalanced;
+use crate::controller::racks::Racks;
+use crate::controller::substitutes::{displaced, original_replicas, target_replicas};
+use crate::metadata::MetadataError;
+use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, TopicImage};
+use crate::protocol::error::ErrorCode;
+use crate::replication::{election, reassignment};
+use crate::types::BrokerId;
+
+/// Broker configuration key: the broker gives away all of its replicas.
+pub const LEAVING: &str = "ketcd.leaving";
+/// Broker configuration key: the broker hands over its leaderships and takes no new ones.
+pub const DRAINING: &str = "ketcd.draining";
+/// Cluster-wide configuration key: the controller spreads replicas evenly over all brokers.
+pub const REBALANCE: &str = "ketcd.rebalance";
+
+/// Time between two rounds while there is nothing to move.
+const IDLE: Duration = Duration::from_secs(1);
+/// While replicas cannot move, so many topics add [`IDLE`] once more.
+const TOPICS_PER_IDLE: f64 = 5_000.0;
+/// Time between two rounds while replicas move.
+const BUSY: Duration = Duration::from_millis(200);
+/// New brokers get replicas once the set of brokers has not changed for this time.
+const SETTLED: Duration = Duration::from_secs(30);
+/// A broker that left is unregistered after this time. One that only restarted is back by then, and stays empty.
+const GONE: Duration = Duration::from_secs(60);
+/// Time until the next try if reassignments could not begin.
+const REFUSED: Duration = Duration::from_secs(5);
+/// Timeout for starting reassignments.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The principal in the audit trail.
+const WHO: &str = "controller";
+
+/// Whether a broker gives away all of its replicas.
+pub(in crate::broker) type Leaves<'a> = &'a (dyn Fn(BrokerId) -> bool + Sync);
+
+/// What a controller remembers from round to round.
+struct Memory {
+    /// Brokers that already got their share.
+    supplied: BTreeSet<BrokerId>,
+    absences: Absences,
+    moving_back: Selection,
+}
+
+/// Runs a round whenever this broker is the controller, until `stop`.
+pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+    let (mut memory, mut pause) = (None, Duration::ZERO);
+    while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
+        let (next, stuck) = if broker.is_acting_controller() {
+            let new = || Memory {
+                supplied: with_replicas(&broker, &broker.image()).into_keys().collect(),
+                absences: Absences::default(),
+                moving_back: Selection::new(moves_back),
+            };
+            round(&broker, memory.get_or_insert_with(new)).await
+        } else {
+            memory = None;
+            (IDLE, None)
+        };
+        broker.set_problem(Kind::ReplicasNotReplaced, stuck);
+        pause = next;
+    }
+}
+
+/// Returns the time until the next round, and the replicas that cannot be replaced.
+async fn round(broker: &Broker, memory: &mut Memory) -> (Duration, Option<(usize, String)>) {
+    let image = broker.image();
+    let keys = broker.config().balancing(&broker.dynamic(&image));
+    let mut counts = with_replicas(broker, &image);
+    let away = image.broker_meta.keys().chain(counts.keys()).filter(|id| !image.brokers.contains_key(*id));
+    memory.absences.observe(away.copied(), broker.clock.elapsed(), keys.replace_after);
+    let gone = &memory.absences.gone;
+    // A broker that was emptied counts as new if it is used again.
+    memory.supplied.retain(|id| image.knows(*id) && !is_leaving(&image, *id) && !gone.contains(id));
+    supply_newcomers(broker, &image, keys, &mut memory.supplied).await;
+    let is_settled = broker.brokers_settled_for() >= GONE;
+    let left = marked(&image).filter(|id| is_settled && has_left(&image, *id));
+    let emptied =
+        gone.iter().copied().filter(|id| !counts.contains_key(id) && !kept_logs::is_needed(&image, *id));
+    // After a restore, a broker without replicas may have the only logs of the partitions that wait for it.
+    if broker.restored_partitions(&image).is_empty() {
+        unregister(broker, left.chain(emptied).collect()).await;
+    }
+
+    counts.retain(|id, _| gone.contains(id));
+    let is_back = may_move_back(broker, keys) && memory.moving_back.of(&image).next().is_some();
+    if !keys.asked && !is_back && counts.is_empty() && !marked(&image).any(|id| is_leaving(&image, id)) {
+        return (IDLE, None);
+    }
+    match move_replicas(broker, &image, keys, &counts.keys().copied().collect(), is_back).await {
+        Some(pause) => (pause, None),
+        // A plan visits all partitions, and this state may last for days.
+        None => (IDLE.mul_f64(1.0 + image.topics.len() as f64 / TOPICS_PER_IDLE), not_replaced(&counts)),
+    }
+}
+
+/// Replicas move back when the brokers have settled, so that a short visit causes no copies. A rebalance does not wait for that: its result
+/// would not last.
+fn may_move_back(broker: &Broker, keys: Balancing) -> bool {
+    keys.asked
+        || broker.brokers_settled_for() >= keys.replace_after.map_or(SETTLED, |delay| delay.min(SETTLED))
+}
+
+/// The number of replicas of each broker that has some.
+fn with_replicas(broker: &Broker, image: &Arc<ClusterImage>) -> BTreeMap<BrokerId, usize> {
+    let mut counts = broker.replica_counts.lock().of(image).clone();
+    counts.retain(|_, count| *count > 0);
+    counts
+}
+
+fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<(usize, String)> {
+    let (first, count) = (gone.keys().next()?, gone.values().sum());
+    let text = format!(
+        "{count} replicas of brokers that are gone, such as broker {first}, cannot be replaced: their partitions have no leader, or no other \
+         broker is left or has room (replica.replacement.disk.percent): start a broker, or give the others larger disks"
+    );
+    Some((count, text))
+}
+
+/// Starts a rebalance if brokers have joined and the configuration asks for it.
+async fn supply_newcomers(
+    broker: &Broker,
+    image: &ClusterImage,
+    keys: Balancing,
+    supplied: &mut BTreeSet<BrokerId>,
+) {
+    let staying = || image.brokers.keys().filter(|id| !is_leaving(image, **id));
+    if staying().all(|id| supplied.contains(id)) || broker.brokers_settled_for() < SETTLED {
+        return;
+    }
+    if keys.on_join && !keys.asked {
+        info!(brokers = image.brokers.len(), "new brokers joined: starting a rebalance");
+        let begin = |entries: &mut BTreeMap<String, String>| {
+            entries.insert(REBALANCE.to_owned(), true.to_string());
+        };
+        if let Err(cause) = broker.edit_config(ConfigEntity::ClusterDefault, begin).await {
+            return warn!(%cause, "cannot start a rebalance yet");
+        }
+    }
+    supplied.extend(staying());
+}
+
+/// Starts the moves that may start now, those away from `gone` brokers first, then those back from substitutes if `is_back`. Returns the time
+/// until the next round; `None` if nothing moves.
+async fn move_replicas(
+    broker: &Broker,
+    image: &ClusterImage,
+    keys: Balancing,
+    gone: &BTreeSet<BrokerId>,
+    is_back: bool,
+) -> Option<Duration> {
+    let leaves = &|id| gone.contains(&id) || is_leaving(image, id);
+    let is_settled = broker.brokers_settled_for() >= SETTLED;
+    let given_up = if is_settled { unreachable_additions(image, leaves) } else { Vec::new() };
+    if !given_up.is_empty() && begin(broker, image, gone, given_up).await == BUSY {
+        return Some(BUSY);
+    }
+    let moving = under_way(image);
+    let free = keys.partitions_max.saturating_sub(moving);
+    if free == 0 {
+        return Some(BUSY);
+    }
+    let mut plan = Plan::default();
+    for (aim, is_due) in [(Aim::Leave, !gone.is_empty()), (Aim::Back, is_back)] {
+        if is_due && plan.is_empty() {
+            let (mut members, mut placed) = (members(image, gone, leaves), placed(image, leaves));
+            let space = measure(broker, image, &members, aim, keys.disk_percent_max).await;
+            space.limit(&mut members, &mut placed);
+            plan = balance::plan(&members, &placed, aim, free);
+        }
+    }
+    if plan.is_empty() {
+        let aim = if keys.asked { Aim::Even } else { Aim::Leave };
+        plan = requested_plan(image, aim, free);
+    }
+    if !plan.moves.is_empty() {
+        Some(begin(broker, image, gone, asks(image, &plan.moves)).await)
+    } else if moving > 0 {
+        Some(BUSY)
+    } else if !plan.leaders.is_empty() {
+        Some(begin(broker, image, gone, asks(image, &plan.leaders)).await)
+    } else {
+        if keys.asked {
+            finish(broker, image).await;
+        }
+        // A leaving broker may have replicas that no other broker can take: see `check_leaving`.
+        None
+    }
+}
+
+/// The space for the moves that nobody has requested.
+async fn measure(
+    broker: &Broker,
+    image: &ClusterImage,
+    members: &[Member],
+    aim: Aim,
+    percent_max: usize,
+) -> Space {
+    let racks = Racks::new(members);
+    let may_move = |state: &PartitionImage| match aim {
+        Aim::Back => moves_back(&racks, state),
+        Aim::Leave | Aim::Even => can_be_replaced(members, state),
+    };
+    Space::measure(broker, image, may_move, percent_max).await
+}
+
+/// The plan for what an operator has requested.
+pub(super) fn requested_plan(image: &ClusterImage, aim: Aim, most: usize) -> Plan {
+    let leaves = &|id| is_leaving(image, id);
+    balance::plan(&members(image, &BTreeSet::new(), leaves), &placed(image, leaves), aim, most)
+}
+
+/// Starts or cancels reassignments that were planned in the image `planned`. Returns the time until the next round.
+async fn begin(
+    broker: &Broker,
+    planned: &ClusterImage,
+    gone: &BTreeSet<BrokerId>,
+    asks: Vec<Reassign>,
+) -> Duration {
+    let decide = |image: &ClusterImage, ask: &Reassign| {
+        let state = |image| find_partition(image, &ask.topic, ask.partition).map(|(_, state)| state);
+        let (before, now) = (state(planned)?, state(image)?);
+        // What a client has requested since the plan was made must not be undone.
+        if !has_same_assignment(before, now) {
+            return Ok(None);
+        }
+        let is_unasked = |id| gone.contains(&id) && !is_leaving(image, id);
+        let mut change = broker.decide_reassignment(image, ask, false)?;
+        if let Some(change) = &mut change {
+            change.value.value.displaced = displaced(now, ask.target.as_deref(), is_unasked);
+        }
+        Ok(change)
+    };
+    let outcomes = broker.reassign_by(&asks, TIMEOUT, WHO, decide).await;
+    let refused: Vec<_> =
+        asks.iter().zip(outcomes).filter_map(|(ask, outcome)| Some((ask, outcome.err()?))).collect();
+    if let Some((ask, cause)) = refused.first() {
+        let partitions = refused.len();
+        warn!(partitions, topic = %ask.topic, partition = ask.partition, %cause, "replicas do not move yet");
+    }
+    if refused.len() < asks.len() { BUSY } else { REFUSED }
+}
+
+fn has_same_assignment(a: &PartitionImage, b: &PartitionImage) -> bool {
+    (&a.replicas, &a.adding, &a.removing, &a.displaced) == (&b.replicas, &b.adding, &b.removing, &b.displaced)
+}
+
+/// Ends a rebalance: elects the preferred leaders and clears [`REBALANCE`].
+async fn finish(broker: &Broker, image: &ClusterImage) {
+    let elect: Vec<Elect> = image
+        .partitions()
+        .filter(|(_, _, state)| is_imbalanced(image, state))
+        .map(|(topic, partition, _)| Elect { topic: topic.name.as_str().into(), partition })
+        .collect();
+    if !elect.is_empty() {
+        // `auto.leader.rebalance.enable` retries the elections that fail now.
+        drop(broker.elect(ElectionKind::Preferred, &elect, TIMEOUT, WHO).await);
+    }
+    let end = |entries: &mut BTreeMap<String, String>| drop(entries.remove(REBALANCE));
+    match broker.edit_config(ConfigEntity::ClusterDefault, end).await {
+        Ok(()) => info!("rebalance finished"),
+        Err(cause) => warn!(%cause, "cannot mark the rebalance as finished yet"),
+    }
+}
+
+/// Unregisters brokers that gave away all of their replicas and are gone, so that the cluster's health does not list them.
+async fn unregister(broker: &Broker, left: BTreeSet<BrokerId>) {
+    for id in left {
+        let unregistered = match broker.unregister(id, WHO).await {
+            // Clear the mark last: while it is set, this is tried again. A broker that returns with this id is an ordinary one.
+            Ok(()) | Err(MetadataError::NotFound { .. }) => {
+                broker.edit_config(ConfigEntity::Broker(id), clear_marks).await
+            }
+            Err(cause) => Err(cause),
+        };
+        match unregistered {
+            Ok(()) => info!(broker = %id, "unregistered a broker that left the cluster"),
+            Err(cause) => warn!(broker = %id, %cause, "cannot unregister the broker yet"),
+        }
+    }
+}
+
+/// Clears what the configuration of a broker that left says about that machine. The next broker with the same id takes leaderships and
+/// replicas.
+fn clear_marks(entries: &mut BTreeMap<String, String>) {
+    entries.retain(|key, _| ![LEAVING, DRAINING, CORDONED_LOG_DIRS].contains(&key.as_str()));
+}
+
+/// The brokers with a configuration of their own, which may mark them as leaving.
+fn marked(image: &ClusterImage) -> impl Iterator<Item = BrokerId> {
+    image.configs.range(ConfigEntity::Broker(BrokerId(0))..).map_while(|(entity, _)| match entity {
+        ConfigEntity::Broker(id) => Some(*id),
+        _ => None,
+    })
+}
+
+/// Whether a broker is marked as leaving the cluster.
+pub fn is_leaving(image: &ClusterImage, id: BrokerId) -> bool {
+    let marks = image.config(&ConfigEntity::Broker(id));
+    marks.and_then(|entries| entries.get(LEAVING)).is_some_and(|value| value == "true")
+}
+
+/// Whether a broker has left the cluster: it is marked, is not registered, and has neither replicas nor logs that a deleted topic needs.
+pub fn has_left(image: &ClusterImage, id: BrokerId) -> bool {
+    !image.brokers.contains_key(&id)
+        && is_leaving(image, id)
+        && image.partitions().all(|(_, _, state)| !state.replicas.contains(&id))
+        && !kept_logs::is_needed(image, id)
+}
+
+/// Number of reassignments that make progress. One that waits for a broker that is away, or for a leader, does not count.
+fn under_way(image: &ClusterImage) -> usize {
+    let goes_on = |state: &PartitionImage| {
+        election::leader_now(image, state).is_some()
+            && state.adding.iter().all(|id| takes_records(image, *id))
+            && !waits_for_others(state)
+    };
+    image.partitions().filter(|(_, _, state)| reassignment::in_progress(state) && goes_on(state)).count()
+}
+
+/// Whether a broker is registered and can store records: its disks may have failed or be full.
+fn takes_records(image: &ClusterImage, id: BrokerId) -> bool {
+    image.brokers.get(&id).is_some_and(|live| live.takes_records())
+}
+
+/// Whether the new replicas of a reassignment are in sync, but too few of the replicas that stay.
+fn waits_for_others(state: &PartitionImage) -> bool {
+    let is_in_sync = |id: &BrokerId| state.isr.iter().any(|entry| entry.id == *id);
+    reassignment::in_progress(state)
+        && state.adding.iter().all(is_in_sync)
+        && !target_replicas(state).iter().all(is_in_sync)
+}
+
+/// Cancels moves from a leaving broker or a substitute to a broker that is away or takes no records, so that the next plan chooses another
+/// target; and moves to a broker that has left before they were complete.
+fn unreachable_additions(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Reassign> {
+    image
+        .partitions()
+        .filter(|(_, _, state)| {
+            let is_substitute =
+                |id: &BrokerId| state.substitutes(&original_replicas(state)).any(|one| one.id == *id);
+            let is_left = state.removing.iter().any(|id| leaves(*id) || is_substitute(id));
+            // Otherwise the next plan would choose the full disk again, as soon as the incomplete copy is deleted.
+            let has_other_target = || {
+                image.brokers.values().any(|live| {
+                    live.takes_replicas() && !leaves(live.id) && !state.replicas.contains(&live.id)
+                })
+            };
+            let is_away = |id: &&BrokerId| {
+                !image.brokers.contains_key(*id) || (!takes_records(image, **id) && has_other_target())
+            };
+            state.adding.iter().filter(is_away).any(|id| is_left || leaves(*id))
+        })
+        .map(|(topic, partition, _)| Reassign { topic: topic.name.as_str().into(), partition, target: None })
+        .collect()
+}
+
+/// All known brokers, and the `gone` ones, which may be known only by their replicas.
+pub(in crate::broker) fn members(
+    image: &ClusterImage,
+    gone: &BTreeSet<BrokerId>,
+    leaves: Leaves<'_>,
+) -> Vec<Member> {
+    let ids: BTreeSet<_> =
+        image.brokers.keys().chain(image.broker_meta.keys()).chain(gone).copied().collect();
+    let member = |id| {
+        let live = image.brokers.get(&id);
+        let rack = live.map(|live| &live.rack).or(image.broker_meta.get(&id).map(|meta| &meta.rack));
+        let part = match (leaves(id), live.is_some_and(|live| live.takes_replicas())) {
+            (true, _) => Part::Leaves,
+            (false, true) => Part::Takes,
+            (false, false) => Part::Keeps,
+        };
+        Member { id, rack: rack.cloned().flatten(), part, room_bytes: u64::MAX }
+    };
+    ids.into_iter().map(member).collect()
+}
+
+fn placed(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Placed> {
+    let place = |(topic, partition, state): (&TopicImage, i32, &PartitionImage)| {
+        let replicas = target_replicas(state);
+        // If one of the brokers that it waits for leaves too, another target completes the reassignment.
+        let is_stuck = waits_for_others(state) && replicas.iter().any(|id| leaves(*id));
+        let is_moving = (reassignment::in_progress(state) && !is_stuck)
+            // Without a leader, no new replica can get the records.
+            || election::leader_now(image, state).is_none();
+        let substitutes = state.substitutes(&replicas).collect();
+        Placed { topic: topic.id, partition, replicas, substitutes, is_moving, size_bytes: 0 }
+    };
+    image.partitions().map(place).collect()
+}
+
+fn asks(image: &ClusterImage, moves: &[Move]) -> Vec<Reassign> {
+    let ask = |one: &Move| {
+        let topic = image.topics.get(&one.topic)?.name.as_str().into();
+        Some(Reassign { topic, partition: one.partition, target: Some(one.replicas.clone()) })
+    };
+    moves.iter().filter_map(ask).collect()
+}
+
+/// Checks that the remaining brokers can hold all replicas of the partitions that `id` has.
+pub fn check_leaving(image: &ClusterImage, id: BrokerId) -> Result<(), Refusal> {
+    let others = image.brokers.keys().filter(|other| **other != id && !is_leaving(image, **other)).count();
+    let needs = image.partitions().filter(|(_, _, state)| state.replicas.contains(&id));
+    let too_many = needs
+        .map(|(topic, _, state)| (target_replicas(state).len(), topic.name.as_str()))
+        .filter(|(size, _)| *size > others);
+    let topics: BTreeSet<(usize, &str)> = too_many.collect();
+    let Some((replicas, topic)) = topics.last() else { return Ok(()) };
+    let topics = topics.iter().map(|(_, topic)| topic).collect::<BTreeSet<_>>().len();
+    let message = format!(
+        "broker {id} cannot leave: {topics} topics need {replicas} brokers, such as {topic}, and only {others} others would stay: start \
+         another broker first, or give those topics fewer replicas while this one drains (ketcd cluster drain {id})"
+    );
+    Err(Refusal::new(ErrorCode::PolicyViolation, message))
+}

@@ -1,0 +1,78 @@
+//! What a rebalance would move, for `ketcd cluster rebalance`.
+
+use serde::{Deserialize, Serialize};
+
+use super::balance::requested_plan;
+use crate::broker::Broker;
+use crate::controller::balance::{Aim, Plan};
+use crate::controller::substitutes::target_replicas;
+use crate::metadata::image::ClusterImage;
+use crate::replication::reassignment;
+use crate::types::BrokerId;
+
+/// The broker configuration entry that shows what a rebalance would move: an [`Outlook`] as JSON. Returned only if requested by name.
+pub const OUTLOOK_ENTRY: &str = "ketcd.rebalance.plan";
+/// Most bytes of the moves in an [`Outlook`]: strings in Kafka's protocol hold at most 32,767.
+const MOVES_BYTES_MAX: usize = 24_000;
+
+/// The moves that a rebalance would make, or still has to make.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outlook {
+    /// A rebalance was requested and is not finished.
+    pub asked: bool,
+    /// Partitions with a reassignment in progress.
+    pub moving: usize,
+    /// Partitions that get other replicas.
+    pub partitions: usize,
+    /// Replicas that must be copied.
+    pub copies: usize,
+    /// Partitions that only get another preferred leader.
+    pub leaders: usize,
+    /// Some of the partitions that get other replicas.
+    pub moves: Vec<Change>,
+}
+
+/// A partition and its replicas.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The current replicas.
+    pub from: Vec<i32>,
+    /// The planned replicas.
+    pub to: Vec<i32>,
+}
+
+impl Broker {
+    /// What a rebalance would move in the current image. Cost: as [`crate::controller::balance::plan`] for the whole cluster.
+    pub fn outlook(&self) -> Outlook {
+        let image = self.image();
+        let asked = self.config().balancing(&self.dynamic(&image)).asked;
+        let plan = requested_plan(&image, Aim::Even, usize::MAX);
+        outlook(&image, &plan, asked)
+    }
+}
+
+pub(in crate::broker) fn outlook(image: &ClusterImage, plan: &Plan, asked: bool) -> Outlook {
+    let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.get()).collect::<Vec<i32>>();
+    let mut bytes_left = MOVES_BYTES_MAX;
+    let changes = plan.moves.iter().filter_map(|one| {
+        let topic = image.topics.get(&one.topic)?;
+        let from = topic.partition(one.partition).map(|state| target_replicas(state))?;
+        let topic = topic.name.to_string();
+        Some(Change { topic, partition: one.partition, from: ids(&from), to: ids(&one.replicas) })
+    });
+    let fits = |change: &Change| {
+        let size = serde_json::to_string(change).map_or(usize::MAX, |text| text.len() + 1);
+        bytes_left.checked_sub(size).inspect(|left| bytes_left = *left).is_some()
+    };
+    Outlook {
+        asked,
+        moving: image.partitions().filter(|(_, _, state)| reassignment::in_progress(state)).count(),
+        partitions: plan.moves.len(),
+        copies: plan.copies(),
+        leaders: plan.leaders.len(),
+        moves: changes.take_while(fits).collect(),
+    }
+}

@@ -1,0 +1,188 @@
+//! Lag of consumer groups: their committed offsets compared with the ends of the partitions. Only the coordinator of a group reports its
+//! lag, so that the metrics of all brokers can be summed. For a share group that is the share coordinator of each partition.
+//!
+//! [`Broker::ask_for_ranges`] requests the ranges of partitions from their leaders before each scrape.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use crate::broker::Broker;
+use crate::broker::partitions::PartitionId;
+use crate::broker::peers::ANSWER_LIMIT;
+use crate::client::PeerError;
+use crate::client::inter_broker::{Partitions, Range};
+use crate::coordinator::group::command::{GroupKind, GroupState, Name};
+use crate::coordinator::share::ShareKey;
+use crate::coordinator::share::progress::Progress;
+use crate::replication::election;
+use crate::types::{BrokerId, LeaderEpoch};
+
+/// Most committed offsets that one scrape reports: it must stay small however many groups there are.
+pub const OFFSETS_MAX: usize = 10_000;
+/// Client id of these connections.
+const CLIENT_ID: &str = "ketcd-lag";
+
+/// Ranges that the leaders returned at the last scrape, by topic and partition.
+#[derive(Debug, Default)]
+pub(in crate::broker) struct RemoteRanges(Mutex<BTreeMap<(String, i32), Range>>);
+
+/// A committed offset, or the start offset of a share group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Committed {
+    pub group: Name,
+    pub topic: Name,
+    pub partition: i32,
+    /// The next offset to consume.
+    pub offset: i64,
+    /// What a share group has finished from there on.
+    pub progress: Option<Progress>,
+    /// Log start offset and high watermark of the partition; `None` until its leader has returned them.
+    pub range: Option<Range>,
+}
+
+impl Committed {
+    /// Number of unfinished records between the committed offset and the high watermark. A share group skips deleted ones.
+    pub fn lag(&self) -> Option<i64> {
+        self.range.map(|Range { start, end }| match &self.progress {
+            Some(progress) => progress.unfinished(start..end),
+            None => end.saturating_sub(self.offset).max(0),
+        })
+    }
+}
+
+/// The groups that this broker coordinates.
+#[derive(Debug, Clone, Default)]
+pub struct GroupNumbers {
+    pub states: BTreeMap<(GroupKind, GroupState), usize>,
+    /// Their committed offsets, at most [`OFFSETS_MAX`].
+    pub committed: Vec<Committed>,
+    /// Some committed offsets were left out.
+    pub cut: bool,
+}
+
+impl GroupNumbers {
+    fn add(&mut self, mut committed: impl Iterator<Item = Committed>) {
+        self.committed.extend(committed.by_ref().take(OFFSETS_MAX - self.committed.len()));
+        self.cut |= committed.next().is_some();
+    }
+}
+
+impl Broker {
+    /// Reads every group once. Costs nothing if there are none.
+    pub fn group_numbers(&self) -> GroupNumbers {
+        let mut numbers = GroupNumbers::default();
+        let image = self.image();
+        self.groups().look(|shard| {
+            for group in shard.listed() {
+                *numbers.states.entry((group.kind, group.state)).or_default() += 1;
+            }
+            numbers.add(shard.offsets().iter(&image).map(|(group, topic, partition, offset)| Committed {
+                group: group.clone(),
+                topic: topic.clone(),
+                partition,
+                offset,
+                progress: None,
+                range: None,
+            }));
+        });
+        self.shares().look(|shard| {
+            numbers.add(shard.progress().filter_map(|(key, progress)| {
+                let (group, topic) = (key.group.clone(), image.topic_by_id(key.topic)?.name.as_str().into());
+                let (offset, progress) = (progress.start(), Some(progress.clone()));
+                Some(Committed { group, topic, partition: key.index, offset, progress, range: None })
+            }));
+        });
+        // After the locks of the shards are released.
+        let remote = self.remote_ranges.0.lock();
+        for committed in &mut numbers.committed {
+            let partition = (committed.topic.to_string(), committed.partition);
+            committed.range = self.own_range(&partition).or_else(|| remote.get(&partition).copied());
+        }
+        numbers
+    }
+
+    /// Requests the ranges of the partitions that groups of this coordinator read. Costs nothing if there are none.
+    pub async fn ask_for_ranges(&self) {
+        let committed = self.group_numbers().committed;
+        let wanted = committed.iter().map(|one| (one.topic.to_string(), one.partition)).collect();
+        let answered = self.ranges(&wanted).await;
+        let image = self.image();
+        let beyond_the_log = committed.iter().filter_map(|one| {
+            let (range, topic) =
+                (answered.get(&(one.topic.to_string(), one.partition))?, image.topic(&one.topic)?.id);
+            (one.progress.as_ref()?.start() > range.end).then(|| ShareKey {
+                group: one.group.clone(),
+                topic,
+                index: one.partition,
+            })
+        });
+        for key in beyond_the_log.collect::<Vec<_>>() {
+            // Its lag would stay 0 until a member fetches, which may wait for a lag. The next scrape tries again.
+            let _ = tokio::time::timeout(ANSWER_LIMIT, self.stored_progress(&key, true)).await;
+        }
+        let mut ranges = self.remote_ranges.0.lock();
+        // Keep the earlier ranges of leaders that did not respond: those leaders have at least these records.
+        ranges.retain(|partition, _| wanted.contains(partition));
+        ranges.extend(answered);
+    }
+
+    /// The ranges of those of these partitions whose leaders respond.
+    pub async fn ranges(&self, partitions: &BTreeSet<(String, i32)>) -> BTreeMap<(String, i32), Range> {
+        let image = self.image();
+        let mut remote: BTreeMap<BrokerId, Partitions> = BTreeMap::new();
+        for (topic, index) in partitions {
+            let state = image.topic(topic).and_then(|topic| topic.partition(*index));
+            let leader = state.and_then(|state| election::leader_now(&image, state));
+            if let Some(leader) = leader.filter(|leader| *leader != self.id()) {
+                remote.entry(leader).or_default().entry(topic.clone()).or_default().insert(*index);
+            }
+        }
+        let answers = remote.iter().map(|(leader, partitions)| async {
+            let answer = tokio::time::timeout(ANSWER_LIMIT, self.ranges_of(*leader, partitions)).await;
+            answer.ok()?.ok()
+        });
+        let answers = join_all(answers).await.into_iter().flatten().flatten();
+        answers.chain(partitions.iter().filter_map(|one| Some((one.clone(), self.own_range(one)?)))).collect()
+    }
+
+    async fn ranges_of(
+        &self,
+        leader: BrokerId,
+        partitions: &Partitions,
+    ) -> Result<BTreeMap<(String, i32), Range>, PeerError> {
+        match self.connect(leader, CLIENT_ID).await? {
+            Some(mut peer) => peer.ranges(partitions).await,
+            None => Ok(BTreeMap::new()),
+        }
+    }
+
+    /// Where the records of a leader epoch end in the log of a later leader; `None` if there is none, or it does not respond.
+    pub(in crate::broker) async fn end_of_past_epoch(
+        &self,
+        (topic, index): PartitionId,
+        epoch: LeaderEpoch,
+    ) -> Option<i64> {
+        let image = self.image();
+        let state =
+            image.partition(topic, index).filter(|now| (0..now.leader_epoch.get()).contains(&epoch.get()))?;
+        let (name, leader) = (image.topic_by_id(topic)?.name.as_str(), election::leader_now(&image, state)?);
+        if leader == self.id() {
+            let partition = self
+                .replica(name, index)
+                .ok()
+                .filter(|it| it.check_leader(Some(state.leader_epoch)).is_ok())?;
+            return Some(partition.log().end_offset_for_epoch(epoch)?.1.get());
+        }
+        let mut peer = self.connect(leader, CLIENT_ID).await.ok()??;
+        peer.end_of_epoch(name, index, state.leader_epoch.get(), epoch.get()).await.ok()?
+    }
+
+    /// `None` unless this broker leads the partition.
+    fn own_range(&self, (topic, index): &(String, i32)) -> Option<Range> {
+        let topic = self.partitions().topic(topic)?;
+        let log = topic.partition(*index).filter(|partition| partition.check_leader(None).is_ok())?.log();
+        Some(Range { start: log.log_start_offset().get(), end: log.high_watermark().get() })
+    }
+}

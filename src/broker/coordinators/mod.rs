@@ -1,0 +1,148 @@
+//! The coordinators of this broker: their logs, the partitions that this broker leads, and the search for the coordinator of a key.
+
+pub mod group_lag;
+pub mod internal_topics;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::Broker;
+use super::errors::Refusal;
+use crate::coordinator::runtime::{AnyCoordinator, CoordinatorLog, Led, LogRefused};
+use crate::log::{AppendError, ReadOptions};
+use crate::metadata::image::{BrokerImage, ClusterImage};
+use crate::protocol::error::ErrorCode;
+use crate::replication::{Partition, PartitionError, Role};
+use crate::types::{LeaderEpoch, MaybeFuture, Offset};
+
+impl Broker {
+    /// Every coordinator of this broker.
+    pub fn coordinators(&self) -> [Arc<dyn AnyCoordinator>; 3] {
+        [self.groups.clone(), self.transactions.clone(), self.shares.clone()]
+    }
+
+    /// Gives the coordinators the partitions that this broker leads in `image`. Call it after the partitions took their roles.
+    pub(super) fn lead_coordinators(&self, image: &Arc<ClusterImage>) {
+        self.creating.count_brokers(image, self.clock.elapsed());
+        for coordinator in self.coordinators() {
+            let name = coordinator.options().topic.name;
+            let count = image.topic(name).map_or(0, |topic| topic.partitions.len());
+            let held = self.partitions().topic(name);
+            let led = held.iter().flat_map(|topic| topic.partitions()).filter_map(|partition| {
+                let Role::Leader { epoch } = partition.role() else { return None };
+                Some(Led {
+                    index: partition.name().partition,
+                    topic: partition.topic_id(),
+                    epoch,
+                    log: Arc::new(LedLog(Arc::clone(partition))),
+                })
+            });
+            coordinator.lead(i32::try_from(count).unwrap_or(i32::MAX), led.collect());
+            coordinator.image_changed(image);
+        }
+    }
+
+    /// Creates the topic of a coordinator if it does not exist, and waits for it.
+    pub async fn ensure_coordinator_topic(
+        self: &Arc<Self>,
+        coordinator: &Arc<dyn AnyCoordinator>,
+    ) -> Result<(), Refusal> {
+        let topic = coordinator.options().topic.name;
+        if self.image().topic(topic).is_some() {
+            return Ok(());
+        }
+        self.make_internal_topic(coordinator).await.map_err(|cause| no_topic(topic, &cause))
+    }
+
+    /// The broker with the coordinator of `key`. Refusals are temporary: clients retry.
+    pub fn coordinator_now(
+        &self,
+        coordinator: &Arc<dyn AnyCoordinator>,
+        key: &str,
+    ) -> Result<Arc<BrokerImage>, Refusal> {
+        let (image, name) = (self.image(), coordinator.options().topic.name);
+        let topic = image.topic(name).ok_or_else(|| no_topic(name, "it does not exist yet"))?;
+        let index = coordinator.partition_of(key);
+        topic
+            .partition(index)
+            .and_then(|partition| partition.leader)
+            .and_then(|leader| image.brokers.get(&leader.id).cloned())
+            .ok_or_else(|| {
+                let message = format!("{name}-{index} has no leader now");
+                Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
+            })
+    }
+}
+
+fn no_topic(name: &str, cause: &str) -> Refusal {
+    Refusal::new(ErrorCode::CoordinatorNotAvailable, format!("{name} cannot be created: {cause}"))
+}
+
+/// A partition that this broker leads, as the coordinator's log.
+struct LedLog(Arc<Partition>);
+
+impl CoordinatorLog for LedLog {
+    fn ready(&self) -> MaybeFuture<Result<(), LogRefused>> {
+        self.0
+            .ready()
+            .map(|ready| ready.map_err(|unusable| LogRefused::Unusable(unusable.to_string().into())))
+    }
+
+    fn start_offset(&self) -> Offset {
+        self.0.log().log_start_offset()
+    }
+
+    fn end_offset(&self) -> Offset {
+        self.0.log().log_end_offset()
+    }
+
+    fn batch_bytes_max(&self) -> usize {
+        usize::try_from(self.0.log().config().segment_bytes).unwrap_or(usize::MAX)
+    }
+
+    fn accepts_records(&self) -> bool {
+        self.0.has_min_isr()
+    }
+
+    fn append(&self, batch: Bytes, epoch: LeaderEpoch) -> MaybeFuture<Result<Offset, LogRefused>> {
+        self.0.append_as_coordinator(batch, epoch).map(move |appended| match appended {
+            Ok(info) => Ok(info.last_offset.advance(1)),
+            Err(error) => Err(refused(&error, epoch)),
+        })
+    }
+
+    fn read(
+        &self,
+        from: Offset,
+        end: Offset,
+        max_bytes: usize,
+    ) -> MaybeFuture<Result<Vec<Bytes>, LogRefused>> {
+        let options = ReadOptions { max_bytes, min_one_batch: true, end, cursor: None };
+        self.0.log().read(from, options).map(|read| match read {
+            Ok(read) => Ok(read.chunks.into_vec()),
+            Err(error) => Err(LogRefused::Unusable(error.to_string().into())),
+        })
+    }
+
+    fn committed(&self, end: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), LogRefused>> {
+        self.0.committed(end, epoch).map(move |committed| committed.map_err(|error| refused(&error, epoch)))
+    }
+}
+
+fn refused(error: &PartitionError, epoch: LeaderEpoch) -> LogRefused {
+    match error {
+        PartitionError::NotLeader { .. }
+        | PartitionError::NotBegun { .. }
+        | PartitionError::NotFollowing { .. }
+        | PartitionError::Follower(_)
+        | PartitionError::FencedLeaderEpoch { .. }
+        | PartitionError::UnknownLeaderEpoch { .. }
+        | PartitionError::Append(AppendError::StaleLeaderEpoch { .. }) => LogRefused::NotLeader(epoch),
+        PartitionError::NotEnoughReplicas { .. }
+        | PartitionError::NotEnoughReplicasAfterAppend { .. }
+        | PartitionError::TimedOut { .. } => LogRefused::NotEnoughReplicas,
+        PartitionError::Append(error) => LogRefused::Unusable(error.to_string().into()),
+        PartitionError::Read(error) => LogRefused::Unusable(error.to_string().into()),
+    }
+}

@@ -1,0 +1,227 @@
+//! What brokers tell each other about their logs after a restore of etcd, as read-only entries of their configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use tracing::debug;
+
+use crate::broker::Broker;
+use crate::broker::partitions::PartitionId;
+use crate::broker::replicas::strays::{self, StrayLog};
+use crate::log::Extent;
+use crate::metadata::image::ClusterImage;
+use crate::replication::restored::{ComparedLog, ComparedLogs};
+use crate::replication::{Partition, Role, Withdrawal};
+use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId};
+
+/// The entry with a JSON array that has the broker's [`Report`], or `null` while it cannot give one. Earlier versions lack the entry.
+pub const CONFIG_ENTRY: &str = "ketcd.restored.report";
+/// The entry that earlier versions write and read: a JSON array with the [`HeldLog`] of each replica whose record comes from a backup.
+pub const REPLICAS_ENTRY: &str = "ketcd.restored";
+/// Name of this client in requests to other brokers.
+const CLIENT_ID: &str = "ketcd-restored";
+
+/// A log that may decide an election.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct HeldLog {
+    topic_id: TopicId,
+    partition: i32,
+    leader_epoch: LeaderEpoch,
+    end_offset: Offset,
+    may_lead: bool,
+}
+
+impl HeldLog {
+    const fn new((topic_id, partition): PartitionId, ComparedLog { extent, may_lead }: ComparedLog) -> Self {
+        Self { topic_id, partition, leader_epoch: extent.leader_epoch, end_offset: extent.end, may_lead }
+    }
+}
+
+/// All that a broker has of the partitions that wait for logs, and of those that etcd lacks.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// The restore that it is about.
+    restore: (u32, i64),
+    logs: Vec<HeldLog>,
+    /// Partitions whose logs may still grow, or cannot be read.
+    unknown: BTreeSet<PartitionId>,
+    /// It has no log of any other such partition. With a directory that cannot be read, it does not know that.
+    is_complete: bool,
+}
+
+/// The reports of the brokers that have answered.
+#[derive(Debug, Default)]
+pub struct Reports {
+    logs: BTreeMap<PartitionId, ComparedLogs>,
+    /// The brokers with complete reports, and their unknown partitions.
+    complete: BTreeMap<BrokerId, BTreeSet<PartitionId>>,
+    /// Brokers that do not elect themselves by these reports.
+    pub of_earlier_versions: BTreeSet<BrokerId>,
+}
+
+impl Reports {
+    fn add(&mut self, broker: BrokerId, report: Report) {
+        for HeldLog { topic_id, partition, leader_epoch, end_offset: end, may_lead } in report.logs {
+            let log = ComparedLog { extent: Extent { leader_epoch, end }, may_lead };
+            self.logs.entry((topic_id, partition)).or_default().insert(broker, log);
+        }
+        self.complete.extend(report.is_complete.then_some((broker, report.unknown)));
+    }
+
+    /// The answers about one partition.
+    pub fn of(&self, image: &ClusterImage, partition: PartitionId) -> ComparedLogs {
+        // An earlier version does not list every log that has moved to it. If no log is found, it may have the only one.
+        let is_found = self.logs.get(&partition).is_some_and(|logs| logs.values().any(|log| log.exists()));
+        let is_sure = |broker| is_found || !self.of_earlier_versions.contains(broker);
+        let answered = self
+            .complete
+            .iter()
+            .filter(|(broker, unknown)| is_sure(*broker) && !unknown.contains(&partition));
+        let mut logs: ComparedLogs = answered.map(|(broker, _)| (*broker, ComparedLog::NONE)).collect();
+        // A replica of the backup may be on a broker that has been removed since.
+        let replicas =
+            image.partition(partition.0, partition.1).into_iter().flat_map(|state| &state.replicas);
+        logs.extend(replicas.filter(|id| !image.knows(**id)).map(|id| (*id, ComparedLog::NONE)));
+        logs.extend(self.logs.get(&partition).into_iter().flatten());
+        logs
+    }
+
+    /// How many partitions a topic has at least, by the logs with records.
+    pub fn partitions_of(&self, topic: TopicId) -> i32 {
+        let mut partitions = self.logs.range((topic, 0)..=(topic, i32::MAX)).rev();
+        let last = partitions.find(|(_, logs)| logs.values().any(|log| log.extent.end > Offset::ZERO));
+        last.map_or(0, |((_, index), _)| index.saturating_add(1))
+    }
+}
+
+impl Broker {
+    /// Whether this broker has applied the restore in `image`, and renamed the logs that it does not assign here. Until then, a log may be
+    /// under neither of its names.
+    pub(super) fn has_set_logs_aside(&self, image: &ClusterImage) -> bool {
+        *self.set_aside_after.lock() == Some(image.position().restore())
+    }
+
+    /// This broker's report. Waits for the disks.
+    pub fn report_logs(&self) -> Option<Report> {
+        let image = self.image();
+        if self.metadata().is_fenced() || !self.has_set_logs_aside(&image) {
+            return None;
+        }
+        let is_complete = self.log_dirs().directories().iter().all(|directory| directory.failed.is_none());
+        let mut report = Report { restore: image.position().restore(), is_complete, ..Report::default() };
+        let mut logs = self.logs_of_replicas(&image);
+        let strays = self.renamed_strays().into_iter();
+        for (partition, stray) in strays.filter(|((id, _), _)| image.topic_by_id(*id).is_some()) {
+            let log = match logs.get(&partition) {
+                None => {
+                    self.log_dirs().extent(&stray).ok().map(|extent| ComparedLog { extent, may_lead: true })
+                }
+                // Only a restart puts a stray in the place of a new, empty log.
+                Some(Some(log)) if !log.exists() => None,
+                Some(_) => continue,
+            };
+            logs.insert(partition, log);
+        }
+        for (partition, log) in logs {
+            match log {
+                Some(log) => report.logs.push(HeldLog::new(partition, log)),
+                None => report.unknown.extend([partition]),
+            }
+        }
+        Some(report)
+    }
+
+    /// The value of [`REPLICAS_ENTRY`].
+    pub fn report_replicas(&self) -> Vec<HeldLog> {
+        let logs = self.logs_of_replicas(&self.image()).into_iter().filter(|_| !self.metadata().is_fenced());
+        logs.filter_map(|(partition, log)| Some(HeldLog::new(partition, log?))).collect()
+    }
+
+    /// The logs of the partitions that restored records assign to this broker; `None` for those that cannot be compared now.
+    fn logs_of_replicas(&self, image: &Arc<ClusterImage>) -> BTreeMap<PartitionId, Option<ComparedLog>> {
+        let log =
+            |(id, index): PartitionId| compared_log(self.partitions().topic_by_id(id)?.partition(index)?);
+        self.restored_replicas(image, self.id()).map(|partition| (partition, log(partition))).collect()
+    }
+
+    /// The reports of all registered brokers about the restore in `image`.
+    pub(in crate::broker) async fn reports(&self, image: &Arc<ClusterImage>) -> Reports {
+        let here = self.me.clone();
+        let own = self.log_dirs().on_storage_thread(move || here.upgrade()?.report_logs()).await;
+        let others = self.lists_of_others::<Option<Report>>(CLIENT_ID, CONFIG_ENTRY).await;
+        let mut reports = Reports::default();
+        for (broker, list) in others.into_iter().chain([(self.id(), Ok(vec![own]))]) {
+            match list.map(|mut list| list.pop()) {
+                Ok(Some(Some(report))) if report.restore == image.position().restore() => {
+                    reports.add(broker, report)
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => reports.of_earlier_versions.extend([broker]),
+                Err(why) => debug!(why, "elections after the restore of etcd wait for a broker"),
+            }
+        }
+        if !reports.of_earlier_versions.is_empty() {
+            self.add_earlier_versions(image, &mut reports).await;
+        }
+        reports
+    }
+
+    /// Makes reports of what brokers of earlier versions list: their replicas and their strays.
+    async fn add_earlier_versions(&self, image: &Arc<ClusterImage>, reports: &mut Reports) {
+        let mut strays: BTreeMap<_, _> =
+            self.lists_of_others::<StrayLog>(CLIENT_ID, strays::CONFIG_ENTRY).await.into_iter().collect();
+        let mut replicas = self.lists_of_others::<HeldLog>(CLIENT_ID, REPLICAS_ENTRY).await;
+        replicas.retain(|(broker, _)| reports.of_earlier_versions.contains(broker));
+        for (broker, replicas) in replicas {
+            let (Ok(replicas), Some(Ok(strays))) = (replicas, strays.remove(&broker)) else { continue };
+            let mut unknown: BTreeSet<_> = self.restored_replicas(image, broker).collect();
+            let strays = strays.iter().filter_map(|stray| {
+                let partition = (stray.topic_id?, stray.partition);
+                let log = ComparedLog { extent: stray.extent(), may_lead: true };
+                (!unknown.contains(&partition)).then(|| HeldLog::new(partition, log))
+            });
+            let logs: Vec<HeldLog> = strays.chain(replicas).collect();
+            for log in &logs {
+                unknown.remove(&(log.topic_id, log.partition));
+            }
+            reports.add(broker, Report { logs, unknown, is_complete: true, ..Report::default() });
+        }
+    }
+
+    /// The partitions that restored records assign to `broker`.
+    fn restored_replicas(
+        &self,
+        image: &Arc<ClusterImage>,
+        broker: BrokerId,
+    ) -> impl Iterator<Item = PartitionId> {
+        let is_replica = move |(id, index): &PartitionId| {
+            image.partition(*id, *index).is_some_and(|state| state.replicas.contains(&broker))
+        };
+        self.restored_partitions(image).into_iter().filter(is_replica)
+    }
+}
+
+/// `None` while the log may still grow, or is being recovered.
+fn compared_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
+    if matches!(partition.withdrawn(), Some((Withdrawal::Gone, _))) {
+        return Some(ComparedLog { may_lead: false, ..ComparedLog::NONE });
+    }
+    let log = partition.log();
+    if !(matches!(partition.role(), Role::NotLeader { leader: None, .. })
+        && log.is_ready()
+        && log.is_settled())
+    {
+        return None;
+    }
+    let damaged = log.damaged_records().map(|damaged| damaged.from);
+    let leader_epoch = match damaged {
+        Some(from) => Offset::new(from.get() - 1).and_then(|last| log.epoch_of(last)),
+        None => log.latest_epoch(),
+    };
+    let extent = Extent {
+        leader_epoch: leader_epoch.unwrap_or(LeaderEpoch(-1)),
+        end: damaged.unwrap_or_else(|| log.log_end_offset()),
+    };
+    Some(ComparedLog { extent, may_lead: partition.withdrawn().is_none() })
+}

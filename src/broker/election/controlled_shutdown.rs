@@ -1,0 +1,91 @@
+//! A broker that is asked to stop waits while its partitions need it (rule U6). On Kubernetes, nothing else keeps a rolling update from stopping
+//! a broker while the node of another one is dead.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tracing::{info, warn};
+
+use crate::broker::Broker;
+use crate::broker::reports::problems::Kind;
+use crate::metadata::MetadataError;
+use crate::metadata::image::ClusterImage;
+use crate::replication::members;
+use crate::types::TopicPartition;
+
+/// The wait in a pod if none is configured. It leaves 10 s of Kubernetes' default grace period for the stop itself.
+const WAIT_IN_POD: Duration = Duration::from_secs(20);
+/// Pause between two looks at the partitions.
+const LOOK_AGAIN: Duration = Duration::from_millis(200);
+
+/// Returns when this broker may stop, or after `controlled.shutdown.wait.ms`. It serves as before meanwhile.
+pub async fn wait_until_dispensable(broker: &Broker) {
+    let keys = broker.broker_config();
+    let limit = keys.replication.shutdown_wait.or(keys.pod.as_ref().map(|_| WAIT_IN_POD)).unwrap_or_default();
+    if limit.is_zero() || !keys.replication.controlled_shutdown || !has_replicas_to_spare(broker) {
+        return;
+    }
+    let wait = async {
+        let mut has_waited = false;
+        while let Some((count, why)) = try_to_leave(broker).await {
+            let text = format!("it was asked to stop, and waits at most {} s because {why}", limit.as_secs());
+            broker.set_problem(Kind::Draining, Some((count, text)));
+            has_waited = true;
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        has_waited
+    };
+    match tokio::time::timeout(limit, wait).await {
+        Ok(true) => info!("the other brokers can go on without this one"),
+        Ok(false) => {}
+        Err(_) => warn!(
+            "controlled.shutdown.wait.ms has passed: stopping although writes may fail without this broker"
+        ),
+    }
+    broker.set_problem(Kind::Draining, None);
+}
+
+/// Whether waiting can help any partition of this broker.
+fn has_replicas_to_spare(broker: &Broker) -> bool {
+    let image = broker.image();
+    image.partitions().any(|(topic, _, state)| {
+        let min = || broker.election_rules(&image, topic).min_insync_replicas;
+        state.replicas.contains(&broker.id()) && members::has_replicas_to_spare(state, min())
+    })
+}
+
+/// Announces that this broker stops, or returns how many partitions speak against it, and why.
+async fn try_to_leave(broker: &Broker) -> Option<(usize, String)> {
+    loop {
+        let image = broker.image();
+        if let Some(needed) = needed_by(broker, &image) {
+            return Some(needed);
+        }
+        let _turn = broker.elections.flags.lock().await;
+        match broker.metadata().stop_if_brokers_are_as_in(Arc::clone(&image)).await {
+            Ok(false) => {}
+            // Without a registration, no partition counts on this broker.
+            Ok(true) | Err(MetadataError::NotFound { .. }) => {
+                broker.elections.leaving.store(true, Ordering::Release);
+                return None;
+            }
+            Err(error) => return Some((1, format!("no other broker can take over without etcd: {error}"))),
+        }
+    }
+}
+
+fn needed_by(broker: &Broker, image: &ClusterImage) -> Option<(usize, String)> {
+    let mut needing = image.partitions().filter(|(topic, _, state)| {
+        members::needs(image, state, broker.id(), broker.election_rules(image, topic).min_insync_replicas)
+    });
+    let (topic, index, state) = needing.next()?;
+    let (first, count) = (TopicPartition::new(topic.name.clone(), index), 1 + needing.count());
+    let staying: Vec<_> = members::staying(image, state).collect();
+    let missing = state.replicas.iter().filter(|id| !staying.contains(id)).map(ToString::to_string);
+    let why = format!(
+        "{count} partitions would have fewer than min.insync.replicas in sync without it; the first is {first}, which waits for broker {}",
+        missing.collect::<Vec<_>>().join(" or ")
+    );
+    Some((count, why))
+}

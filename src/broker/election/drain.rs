@@ -1,0 +1,251 @@
+//! Hands leaderships over to other brokers while `ketcd.draining` is set, and before this broker stops (rule U5).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::super::Broker;
+use super::super::metadata::image_updates::Images;
+use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry, SelectedTopics};
+use crate::metadata::txn::partitions::{PartitionChange, Precondition};
+use crate::metadata::{MetadataError, PartitionOutcome};
+use crate::replication::election::{self, HandOver};
+use crate::telemetry::events;
+use crate::telemetry::labels::Won;
+use crate::types::BrokerId;
+
+/// Most hand-overs of one batch. The next batch uses the newest image.
+const HAND_OVERS_MAX: usize = 4_096;
+/// How many times the limit of [`leave`] may pass while hand-overs are written.
+const LIMITS_MAX: usize = 12;
+/// Pause before failed hand-overs and failed flag changes are tried again.
+const RETRY: Duration = Duration::from_secs(1);
+/// Pause between two hand-over attempts during shutdown, when other brokers change the same partitions.
+const RETRY_AT_THE_END: Duration = Duration::from_millis(20);
+/// How long this broker still responds to clients after it has handed over all leaderships. A client that is between two requests then gets
+/// the new leader; a closed connection would leave a producer in doubt about its last request.
+const REDIRECTED_WITHIN: Duration = Duration::from_millis(300);
+
+/// Copies `ketcd.draining` into the flag of the registration, and hands leaderships over while it is set, until `stop`.
+pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+    let mut images = Images::new(&broker, stop);
+    let (mut busy, mut led) = (false, led_by(broker.id()));
+    while let Some(image) = images.next(busy.then_some(RETRY)).await {
+        busy = follow_configuration(&broker, &image, &mut led).await;
+        if busy {
+            // Partitions without a successor are examined in each round.
+            images.rest(RETRY / 10).await;
+        }
+    }
+}
+
+/// Runs one round. Returns whether there may be more to do without a new image.
+async fn follow_configuration(broker: &Broker, image: &Arc<ClusterImage>, led: &mut SelectedTopics) -> bool {
+    let me = broker.replica_entry();
+    let wanted = broker.config().is_draining(&broker.dynamic(image));
+    let Some(live) = image.brokers.get(&me.id).filter(|live| live.epoch == me.epoch) else { return wanted };
+    if live.draining != wanted {
+        let _turn = broker.elections.flags.lock().await;
+        if broker.elections.is_leaving() {
+            return false;
+        }
+        match broker.metadata().set_flags(wanted, false).await {
+            Ok(_) if wanted => info!("draining: leaderships are handed over, none are taken"),
+            Ok(_) => info!("no longer draining: leaderships are taken again"),
+            Err(error) => debug!(%error, "draining is not announced, trying again"),
+        }
+        return true;
+    }
+    if wanted && !broker.elections.is_leaving() {
+        let changes = hand_overs(broker, image, led, false);
+        if !changes.is_empty() {
+            send(broker, changes).await;
+        }
+    }
+    wanted
+}
+
+/// Whether `ketcd.draining` is set but the registration does not show it yet, as after a start. This broker takes no leaderships until
+/// then.
+pub(super) fn is_to_be_announced(broker: &Broker) -> bool {
+    let image = broker.image();
+    let announced = image.brokers.get(&broker.id()).is_some_and(|live| live.draining);
+    !announced && broker.config().is_draining(&broker.dynamic(&image))
+}
+
+/// Before the process ends: hands leaderships over, removes this broker from every ISR, and waits until its own image shows it. Clients
+/// still get responses, with the new leaders. Ends when nothing was handed over for `limit`, and at once if no other broker can take over.
+pub async fn leave(broker: &Broker, limit: Duration) {
+    broker.elections.leaving.store(true, Ordering::Release);
+    let me = broker.replica_entry();
+    let image = broker.image();
+    let alone = !image.brokers.values().any(|other| other.id != me.id && !other.stopping);
+    let enabled = broker.broker_config().replication.controlled_shutdown;
+    let reachable = broker.metadata().session().reachable;
+    if alone || !enabled || !reachable || broker.metadata().is_fenced() {
+        debug!(alone, enabled, reachable, "leaderships are not handed over");
+        return;
+    }
+    let begun = broker.clock.elapsed();
+    let progress = AtomicUsize::new(0);
+    match while_it_progresses(limit, &progress, leave_in_order(broker, &progress)).await {
+        Some(Ok(handed_over)) => {
+            let took_ms = broker.clock.elapsed().saturating_sub(begun).as_millis();
+            info!(handed_over, took_ms, "handed over all leaderships and left every ISR");
+            if handed_over > 0 {
+                tokio::time::sleep(REDIRECTED_WITHIN).await;
+            }
+        }
+        Some(Err(error)) => warn!(%error, "stopping without having handed over all leaderships"),
+        None => warn!(
+            limit_ms = limit.as_millis(),
+            partitions = left_behind(&broker.image(), me),
+            "stopping although some partitions still rely on this broker"
+        ),
+    }
+}
+
+/// Runs `work` until `progress` has not changed for `limit`. Returns `None` then.
+async fn while_it_progresses<T>(
+    limit: Duration,
+    progress: &AtomicUsize,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::pin!(work);
+    for _ in 0..LIMITS_MAX {
+        let before = progress.load(Ordering::Acquire);
+        match tokio::time::timeout(limit, &mut work).await {
+            Ok(done) => return Some(done),
+            Err(_) if progress.load(Ordering::Acquire) == before => return None,
+            Err(_) => {}
+        }
+    }
+    None
+}
+
+/// Adds each hand-over to `progress`.
+async fn leave_in_order(broker: &Broker, progress: &AtomicUsize) -> Result<usize, MetadataError> {
+    let _turn = broker.elections.flags.lock().await;
+    // Set both flags first, in one change: no broker hands leaderships to this broker, all other leaders remove it from their ISRs, and no
+    // new leader adds it again (KIP-841).
+    broker.metadata().set_flags(true, true).await?;
+    let (mut handed_over, mut led) = (0, led_by(broker.id()));
+    loop {
+        let changes = hand_overs(broker, &broker.image(), &mut led, true);
+        if changes.is_empty() {
+            break;
+        }
+        let asked = changes.len();
+        let written = send(broker, changes).await;
+        handed_over += written;
+        progress.store(handed_over, Ordering::Release);
+        if written < asked {
+            tokio::time::sleep(RETRY_AT_THE_END).await;
+        }
+    }
+    let mut images = broker.metadata().images();
+    let id = broker.id();
+    let mut joined = replicated_with(move |state| state.isr.iter().any(|entry| entry.id == id));
+    let gone = images.wait_for(|image| {
+        let mut partitions = joined.of(image).flat_map(|topic| &topic.partitions);
+        !partitions.any(|state| relies_on(image, state, broker.replica_entry()))
+    });
+    gone.await.map_err(|_| MetadataError::Closed)?;
+    let revision = broker.image().revision;
+    // Wait until the roles have ended here too, so that every delayed request gets the new leader.
+    broker.wait_until_applied(revision, RETRY).await?;
+    Ok(handed_over)
+}
+
+/// The topics with a replicated partition in such a state.
+fn replicated_with(is_such: impl Fn(&PartitionImage) -> bool + Send + Sync + 'static) -> SelectedTopics {
+    SelectedTopics::new(move |_, topic| {
+        !topic.deleting && topic.partitions.iter().any(|state| state.replicas.len() > 1 && is_such(state))
+    })
+}
+
+fn led_by(id: BrokerId) -> SelectedTopics {
+    replicated_with(move |state| state.leader.is_some_and(|leader| leader.id == id))
+}
+
+/// Returns the changes that hand over the partitions that this broker leads and another broker can lead. If it `stops`, it also leaves their ISRs.
+fn hand_overs(
+    broker: &Broker,
+    image: &Arc<ClusterImage>,
+    led: &mut SelectedTopics,
+    stops: bool,
+) -> Vec<PartitionChange> {
+    let (mut changes, me) = (Vec::new(), broker.replica_entry());
+    let why = format!("broker {} is {}", me.id, if stops { "stopping" } else { "draining" });
+    for topic in led.of(image) {
+        let mut min_insync_replicas = None;
+        for (index, state) in (0..).zip(&topic.partitions) {
+            let Some(to) = successor(image, state, me) else { continue };
+            if changes.len() == HAND_OVERS_MAX {
+                return changes;
+            }
+            let min_insync_replicas = *min_insync_replicas
+                .get_or_insert_with(|| broker.election_rules(image, topic).min_insync_replicas);
+            let hand_over = HandOver {
+                to,
+                sender: Precondition::BrokerEpochCurrent(me),
+                leaving: stops.then_some(me.id),
+                min_insync_replicas,
+                why: &why,
+            };
+            changes.extend(election::hand_over(image.at(topic.id, index), hand_over));
+        }
+    }
+    changes
+}
+
+/// Returns the broker that takes a partition over from `me`, if `me` leads it under this broker epoch.
+fn successor(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> Option<BrokerId> {
+    (state.leader == Some(me)).then(|| election::successor(image, state, me.id)).flatten()
+}
+
+/// Sends hand-overs and returns how many were written.
+async fn send(broker: &Broker, changes: Vec<PartitionChange>) -> usize {
+    let asked = changes.len();
+    let outcomes = broker.metadata().change_partitions(changes).await;
+    let written = outcomes.iter().filter(|outcome| matches!(outcome, PartitionOutcome::Written(_))).count();
+    (0..written).for_each(|_| events::elected(Won::HandOver));
+    if written > 0 {
+        info!(partitions = written, asked, "handed leaderships over");
+    }
+    written
+}
+
+/// Whether a partition still depends on `me` although it need not: `me` leads and another broker could, or `me` is in the ISR of a live leader.
+fn relies_on(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> bool {
+    let led_elsewhere = state.leader.is_some_and(|leader| leader.id != me.id && image.is_registered(leader));
+    (led_elsewhere && state.isr.iter().any(|entry| entry.id == me.id))
+        || successor(image, state, me).is_some()
+}
+
+/// How many partitions do.
+fn left_behind(image: &ClusterImage, me: ReplicaEntry) -> usize {
+    image.partitions().filter(|(.., state)| relies_on(image, state, me)).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Poll;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn limit_counts_from_the_last_progress() {
+        let (limit, progress) = (Duration::from_millis(1), AtomicUsize::new(0));
+        // Nothing wakes it: it continues only when a limit has passed.
+        let works = std::future::poll_fn(|_| {
+            let is_done = progress.fetch_add(1, Ordering::AcqRel) >= LIMITS_MAX;
+            if is_done { Poll::Ready("done") } else { Poll::Pending }
+        });
+        assert_eq!(while_it_progresses(limit, &progress, works).await, Some("done"));
+        assert_eq!(while_it_progresses(limit, &progress, std::future::pending::<()>()).await, None);
+    }
+}

@@ -1,0 +1,378 @@
+//! Detects dead broker processes before their lease in etcd ends: a process is dead if its connections close *and* its port refuses new
+//! ones.
+//!
+//! Every broker keeps one idle connection to each of the next [`WATCHED_MAX`] live brokers in the circle of ids. In a cluster of any size,
+//! each broker is therefore watched by as many others as it watches. A time-out is never evidence: a silent host stays registered until its
+//! lease ends. Nor is a refusal at a remembered address, because the name may have another one now. A wrong decision costs the deposed broker
+//! a new registration, nothing else.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{debug, warn};
+
+use super::super::Broker;
+use super::super::metadata::image_updates::Images;
+use super::super::replica_fetcher::address_of;
+use super::suspected::{AbsentBrokers, HOLD_MAX};
+use crate::client::{Peer, PeerError};
+use crate::metadata::image::{BrokerImage, ClusterImage, ReplicaEntry};
+use crate::security::client::ClientSecurity;
+use crate::telemetry::events;
+use crate::types::{BrokerId, TopicId};
+
+/// Most brokers that one broker watches.
+const WATCHED_MAX: usize = 8;
+/// How long a connection may take to be made.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time until a broker that could not be reached is tried again.
+const RETRY: Duration = Duration::from_secs(1);
+/// Most probes of a port after a connection closed: a dying process may close its connections before its port.
+const PROBES: u32 = 20;
+/// Pause between two probes.
+const PROBE_PAUSE: Duration = Duration::from_millis(5);
+/// Most attempts to end the session of a dead broker in etcd, and the pause between them.
+const END_TRIES: u32 = 20;
+const END_PAUSE: Duration = Duration::from_millis(250);
+/// Client id of these connections.
+const CLIENT_ID: &str = "ketcd-evidence";
+/// How long a response that names a leader waits for that leader to respond to a check. A dead process is detected within this time.
+const CHECK_TIMEOUT: Duration = Duration::from_millis(20);
+/// Most checks that wait for one broker. Further requests do not wait.
+const CHECKS_MAX: usize = 1_024;
+/// Time limit of a check on the connection. It is long because a paused process responds when it continues, and only a closed connection is
+/// evidence.
+const NO_LIMIT: Duration = Duration::from_secs(86_400);
+/// How long clients still get the address of a dead broker, unless the session timeout is shorter.
+const LISTED_MAX: Duration = Duration::from_secs(5);
+
+/// Brokers that are dead or may be. Shared with the request handlers.
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    absent: Mutex<AbsentBrokers>,
+    /// Notified when a broker is suspected or cleared.
+    changed: watch::Sender<()>,
+    /// Channels to the tasks that watch other brokers. A check gets a value if the broker responds, and a closed channel if its connection
+    /// ends.
+    checks: Mutex<BTreeMap<ReplicaEntry, mpsc::Sender<oneshot::Sender<()>>>>,
+}
+
+impl Evidence {
+    fn suspect(&self, entry: ReplicaEntry) {
+        self.absent.lock().suspect(entry);
+        self.changed.send_replace(());
+    }
+
+    fn clear(&self, entry: ReplicaEntry) {
+        self.absent.lock().clear(entry);
+        self.changed.send_replace(());
+    }
+
+    /// Checks whether a watched broker is alive. Returns when it responds, is suspected, or does not respond in time.
+    async fn check_broker(&self, entry: ReplicaEntry) {
+        let (answer, answered) = oneshot::channel();
+        let asked = self.checks.lock().get(&entry).is_some_and(|to| to.try_send(answer).is_ok());
+        if asked {
+            let _ = tokio::time::timeout(CHECK_TIMEOUT, answered).await;
+        }
+    }
+}
+
+/// A watched broker registration and its address.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Watched {
+    entry: ReplicaEntry,
+    address: String,
+}
+
+/// Watches other brokers until `stop`.
+pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+    let mut images = Images::new(&broker, stop);
+    let mut watches: BTreeMap<Watched, AbortOnDropHandle<()>> = BTreeMap::new();
+    while let Some(image) = images.next(None).await {
+        drop(broker.absent_brokers());
+        let wanted = neighbours(&image, broker.id(), broker.inter_broker_listener());
+        watches.retain(|watched, _| wanted.contains(watched));
+        for watched in wanted {
+            let begin = |watched: &Watched| {
+                AbortOnDropHandle::new(tokio::spawn(watch(Arc::clone(&broker), watched.clone())))
+            };
+            watches.entry(watched).or_insert_with_key(begin);
+        }
+    }
+}
+
+/// Returns the brokers that `me` watches: the next ones in the circle of live ids.
+fn neighbours(image: &ClusterImage, me: BrokerId, listener: Option<&str>) -> Vec<Watched> {
+    let after = image.brokers.range(me..).map(|(_, broker)| broker);
+    let before = image.brokers.range(..me).map(|(_, broker)| broker);
+    let others = after.chain(before).filter(|broker| broker.id != me);
+    others
+        .take(WATCHED_MAX)
+        .filter_map(|broker| {
+            let entry = ReplicaEntry { id: broker.id, epoch: broker.epoch };
+            Some(Watched { entry, address: address_of(broker, listener)? })
+        })
+        .collect()
+}
+
+/// Watches one broker registration for as long as the image contains it.
+async fn watch(broker: Arc<Broker>, watched: Watched) {
+    let evidence = &broker.elections.evidence;
+    let mut connected = None;
+    loop {
+        let peer = match connected.take() {
+            Some(peer) => Ok(peer),
+            None => Peer::connect_as(&broker.security, &watched.address, CLIENT_ID, CONNECT_TIMEOUT).await,
+        };
+        if let Ok(peer) = peer
+            && let PeerError::Closed { .. } = watch_connection(evidence, watched.entry, peer).await
+        {
+            match probe(&broker.security, &watched.address).await {
+                Ok(peer) => {
+                    connected = Some(peer);
+                    continue;
+                }
+                // In a separate task: this one ends as soon as the image shows that the session ended.
+                Err(PeerError::Refused { .. }) => {
+                    let ended = tokio::spawn(end_dead_session(Arc::clone(&broker), watched.clone()));
+                    let _ = ended.await;
+                }
+                Err(_) => evidence.clear(watched.entry),
+            }
+        }
+        // Without an established connection before it, a refusal proves nothing: the port may belong to another process, or not be open
+        // yet.
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// Sends the requested checks to the broker until the connection ends. The broker is marked as suspected before the waiting requests
+/// continue.
+async fn watch_connection(evidence: &Evidence, entry: ReplicaEntry, mut peer: Peer) -> PeerError {
+    evidence.clear(entry);
+    let (checks, mut asked) = mpsc::channel(CHECKS_MAX);
+    {
+        let mut open = evidence.checks.lock();
+        open.retain(|_, to| !to.is_closed());
+        open.insert(entry, checks);
+    }
+    let mut waiting = Vec::new();
+    let error = loop {
+        tokio::select! {
+            biased;
+            error = peer.closed() => break error,
+            Some(check) = asked.recv() => waiting.push(check),
+        }
+        while let Ok(check) = asked.try_recv() {
+            waiting.push(check);
+        }
+        match peer.is_there(NO_LIMIT).await {
+            Ok(()) => {
+                for check in waiting.drain(..) {
+                    // The receiver may have stopped waiting.
+                    let _ = check.send(());
+                }
+            }
+            Err(error) => break error,
+        }
+    };
+    if let PeerError::Closed { .. } = error {
+        evidence.suspect(entry);
+    }
+    evidence.checks.lock().remove(&entry);
+    error
+}
+
+/// Tries to connect again to a broker whose connection closed. [`PeerError::Refused`]: its process is dead. Other errors say nothing.
+async fn probe(security: &ClientSecurity, address: &str) -> Result<Peer, PeerError> {
+    for _ in 1..PROBES {
+        match Peer::probe(security, address, CLIENT_ID, CONNECT_TIMEOUT).await {
+            // Accepted by a port that is about to close, or by a server at its connection limit.
+            Err(PeerError::Closed { .. }) => tokio::time::sleep(PROBE_PAUSE).await,
+            probed => return probed,
+        }
+    }
+    Peer::probe(security, address, CLIENT_ID, CONNECT_TIMEOUT).await
+}
+
+/// Ends the session of a dead broker, unless it has ended already or the broker is shutting down in order.
+async fn end_dead_session(broker: Arc<Broker>, watched: Watched) {
+    let entry = watched.entry;
+    for _ in 0..END_TRIES {
+        let image = broker.image();
+        // A broker that shuts down in order has handed over its leaderships, and ends its session itself after it closed its logs.
+        let stops = image.brokers.get(&entry.id).is_none_or(|live| live.stopping);
+        if stops || !image.is_registered(entry) || broker.elections.is_leaving() {
+            return;
+        }
+        if !broker.metadata().is_fenced() {
+            match broker.metadata().end_session_of(entry).await {
+                Ok(true) => {
+                    events::SESSIONS_ENDED.count();
+                    warn!(
+                        dead = %entry.id, broker_epoch = %entry.epoch, address = watched.address,
+                        "broker is dead: its connection closed and its port refuses; its session is ended"
+                    );
+                    return;
+                }
+                Ok(false) => return,
+                Err(error) => debug!(%error, dead = %entry.id, "session of a dead broker is not ended"),
+            }
+        }
+        tokio::time::sleep(END_PAUSE).await;
+    }
+}
+
+impl Broker {
+    /// Applies the newest image and returns the brokers that are dead or may be.
+    fn absent_brokers(&self) -> AbsentBrokers {
+        let mut absent = self.elections.evidence.absent.lock();
+        // Read the image under the lock, so that images are applied in order.
+        let kept = LISTED_MAX.min(self.broker_config().etcd.session_ttl);
+        absent.observe(&self.image(), self.clock.elapsed(), kept);
+        absent.clone()
+    }
+
+    /// Number of other brokers to which this one has an open connection, so that it notices the end of their processes at once.
+    pub fn watched_brokers(&self) -> usize {
+        self.elections.evidence.checks.lock().values().filter(|checks| !checks.is_closed()).count()
+    }
+
+    /// Brokers that died recently. Clients still get their addresses.
+    pub fn brokers_that_died(&self) -> Vec<Arc<BrokerImage>> {
+        self.absent_brokers().died().cloned().collect()
+    }
+
+    /// Other brokers that lead partitions of `topics` (`None`: all topics) and could be replaced. Any of them may just have died.
+    pub fn replaceable_leaders(&self, topics: Option<&[TopicId]>) -> Vec<ReplicaEntry> {
+        self.absent_brokers().replaceable_leaders(topics, self.id()).into_iter().collect()
+    }
+
+    /// Waits while a leader of `topics` is dead or may be and its successor is being elected. Then the image names the new leader.
+    /// `leaders` are the brokers to check. Waits at most [`HOLD_MAX`].
+    pub async fn until_leaders_are_known(&self, topics: Option<&[TopicId]>, leaders: Vec<ReplicaEntry>) {
+        let evidence = &self.elections.evidence;
+        let begun = self.clock.elapsed();
+        let mut images = self.metadata().images();
+        let mut changed = evidence.changed.subscribe();
+        join_all(leaders.into_iter().map(|leader| evidence.check_broker(leader))).await;
+        let mut held = false;
+        loop {
+            images.mark_unchanged();
+            changed.mark_unchanged();
+            let waited = self.clock.elapsed().saturating_sub(begun);
+            let reachable = self.metadata().session().reachable;
+            if !self.absent_brokers().is_held(topics, waited, reachable) {
+                break;
+            }
+            held = true;
+            tokio::select! {
+                changed = images.changed() => if changed.is_err() { return },
+                _ = changed.changed() => {}
+                () = tokio::time::sleep(HOLD_MAX.saturating_sub(waited)) => {}
+            }
+        }
+        if held {
+            // If this broker is the new leader, it can then serve the client's next request.
+            let waited = self.clock.elapsed().saturating_sub(begun);
+            let _ = self.wait_until_applied(self.image().revision, HOLD_MAX.saturating_sub(waited)).await;
+        }
+    }
+
+    fn inter_broker_listener(&self) -> Option<&str> {
+        self.broker_config().replication.inter_broker_listener.as_deref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::image::{BrokerImage, Endpoint};
+    use crate::types::BrokerEpoch;
+    use harness::Ports;
+
+    fn broker(id: i32, endpoints: &[(&str, &str, u16)]) -> Arc<BrokerImage> {
+        let endpoint = |(listener, host, port): &(&str, &str, u16)| Endpoint {
+            listener: (*listener).into(),
+            host: (*host).into(),
+            port: *port,
+            security_protocol: "PLAINTEXT".into(),
+        };
+        Arc::new(BrokerImage {
+            endpoints: endpoints.iter().map(endpoint).collect(),
+            ..BrokerImage::of(BrokerId(id), BrokerEpoch(1))
+        })
+    }
+
+    #[test]
+    fn each_broker_is_watched_by_as_many_brokers_as_it_watches() {
+        let mut image = ClusterImage::default();
+        for id in 0..30 {
+            image.brokers.insert(BrokerId(id * 7), broker(id * 7, &[("PLAINTEXT", "h", 1)]));
+        }
+        let mut watched: BTreeMap<BrokerId, usize> = BTreeMap::new();
+        for id in image.brokers.keys() {
+            let chosen = neighbours(&image, *id, None);
+            assert_eq!(chosen.len(), WATCHED_MAX);
+            for other in chosen {
+                assert_ne!(other.entry.id, *id);
+                *watched.entry(other.entry.id).or_default() += 1;
+            }
+        }
+        assert!(watched.len() == 30 && watched.values().all(|by| *by == WATCHED_MAX), "{watched:?}");
+        // In a small cluster every broker watches all others.
+        image.brokers = image.brokers.into_iter().filter(|(id, _)| id.get() < 21).collect();
+        assert_eq!(neighbours(&image, BrokerId(7), None).len(), 2);
+        image.brokers = image.brokers.into_iter().filter(|(id, _)| id.get() < 7).collect();
+        assert_eq!(neighbours(&image, BrokerId(0), None), []);
+    }
+
+    #[test]
+    fn address_is_that_of_inter_broker_listener_or_else_of_first_listener() {
+        let both = broker(1, &[("PUBLIC", "a.example", 9092), ("REPLICATION", "::1", 9093)]);
+        assert_eq!(address_of(&both, Some("replication")).as_deref(), Some("[::1]:9093"));
+        assert_eq!(address_of(&both, Some("OTHER")), None, "only the end of its lease shows its death");
+        assert_eq!(address_of(&both, None).as_deref(), Some("a.example:9092"));
+        assert_eq!(address_of(&broker(1, &[]), None), None);
+    }
+
+    #[tokio::test]
+    async fn port_that_refuses_is_distinguished_from_port_that_accepts_and_closes() {
+        // No process listens: refused at once.
+        let port = Ports::reserve();
+        let address = port.address();
+        assert!(matches!(probe(&ClientSecurity::default(), &address).await, Err(PeerError::Refused { .. })));
+        // A port that accepts connections and closes them is neither dead nor alive.
+        let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let closing = tokio::spawn(async move {
+            loop {
+                drop(listener.accept().await);
+            }
+        });
+        let probed = probe(&ClientSecurity::default(), &address).await;
+        assert!(!matches!(probed, Ok(_) | Err(PeerError::Refused { .. })), "{probed:?}");
+        closing.abort();
+    }
+
+    #[tokio::test]
+    async fn port_that_closes_connections_before_it_stops_listening_is_detected_as_dead() {
+        let port = Ports::reserve();
+        let listener = tokio::net::TcpListener::bind(port.address()).await.unwrap();
+        let address = port.address();
+        let dying = tokio::spawn(async move {
+            for _ in 0..3 {
+                drop(listener.accept().await);
+            }
+        });
+        assert!(matches!(probe(&ClientSecurity::default(), &address).await, Err(PeerError::Refused { .. })));
+        dying.await.unwrap();
+    }
+}

@@ -1,0 +1,185 @@
+//! Leaderships of this broker: it campaigns for partitions whose leader is gone, and hands its own over when it drains or stops.
+//!
+//! [`run`] watches the images for partitions without a leader ([`leaderless`], pure), and sends the ballots that
+//! [`crate::replication::election`] decides. No controller is needed: the first valid ballot wins in etcd, and the broker takes
+//! the role from the image that shows it, never from the response to the ballot. [`failure_detector`] detects dead processes before their
+//! lease ends, [`suspected`] delays responses that would name a dead leader, [`drain`] hands leaderships over, and
+//! [`controlled_shutdown`] delays a stop until that is safe.
+
+pub mod after_restore;
+pub mod controlled_shutdown;
+pub mod drain;
+pub mod failure_detector;
+mod leaderless;
+pub mod suspected;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::Broker;
+use super::metadata::image_updates::Images;
+use crate::metadata::PartitionOutcome;
+use crate::metadata::image::{ClusterImage, ReplicaEntry, TopicImage};
+use crate::replication::election::{Ballot, ElectionRules, Grounds};
+use crate::telemetry::events;
+use crate::telemetry::labels::Won;
+use crate::types::{TopicId, random};
+use leaderless::Vacancies;
+
+/// Pause before a broker that may not campaign now (fenced, stopping, or without etcd) checks again.
+const HELD_BACK_RETRY: Duration = Duration::from_millis(200);
+/// Steps of the random part of a pause.
+const CHANCES: u32 = 1_000;
+
+/// State of elections that several tasks share.
+#[derive(Debug, Default)]
+pub struct Elections {
+    /// This process is stopping: it sends no ballots, and the flags of its registration no longer follow the configuration.
+    leaving: AtomicBool,
+    /// Held while the flags of the registration are changed.
+    flags: tokio::sync::Mutex<()>,
+    /// Held while this broker has ballots to send: changes of idle partitions wait for it.
+    pub(super) campaign: tokio::sync::Mutex<()>,
+    /// Brokers that are dead or may be.
+    evidence: failure_detector::Evidence,
+}
+
+impl Elections {
+    /// Whether this process is stopping.
+    pub fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::Acquire)
+    }
+}
+
+const fn won_by(grounds: Grounds) -> Won {
+    match grounds {
+        Grounds::InSync => Won::InSync,
+        Grounds::Eligible => Won::Eligible,
+        Grounds::LastKnownLeader => Won::LastKnownLeader,
+        Grounds::Unclean => Won::Unclean,
+    }
+}
+
+/// Sends ballots for partitions without a leader until `stop`.
+pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+    let mut images = Images::new(&broker, stop);
+    let mut vacancies = Vacancies::default();
+    let (mut pause, mut campaigns) = (None, None);
+    while let Some(image) = images.next(pause).await {
+        vacancies.observe(&image, broker.replica_entry(), broker.clock.elapsed());
+        campaigns = campaigns.or_else(|| broker.elections.campaign.try_lock().ok());
+        pause = campaign(&broker, &mut vacancies).await;
+        campaigns = campaigns.filter(|_| pause == Some(Duration::ZERO));
+    }
+}
+
+/// Sends the ballots that are due. Returns the time until the next ones, if no new image arrives before.
+async fn campaign(broker: &Broker, vacancies: &mut Vacancies) -> Option<Duration> {
+    let now = broker.clock.elapsed();
+    let next = vacancies.next_look()?;
+    if next > now {
+        return Some(next - now);
+    }
+    // Rule E6: a fenced broker does not campaign, and no broker does during an outage of etcd.
+    let reachable = broker.metadata().session().reachable;
+    let held_back = broker.metadata().is_fenced() || broker.elections.is_leaving() || !reachable;
+    if held_back || drain::is_to_be_announced(broker) {
+        return Some(HELD_BACK_RETRY);
+    }
+    let ballots = vacancies.ballots(
+        now,
+        |image, topic| broker.election_rules(image, topic),
+        |topic, partition| broker.can_serve(topic, partition),
+    );
+    if !ballots.is_empty() {
+        let changes = ballots.iter().map(|ballot| ballot.change.clone()).collect();
+        let outcomes = broker.metadata().change_partitions(changes).await;
+        let then = broker.clock.elapsed();
+        for (ballot, outcome) in ballots.iter().zip(&outcomes) {
+            let chance =
+                f64::from(u32::try_from(random::below(CHANCES.into())).unwrap_or(0)) / f64::from(CHANCES);
+            vacancies.outcome(ballot, outcome, then, chance);
+        }
+        report_outcomes(broker, &ballots, &outcomes, then.saturating_sub(now));
+    }
+    let now = broker.clock.elapsed();
+    vacancies.next_look().map(|at| at.saturating_sub(now))
+}
+
+/// Counts and logs the outcomes of ballots: one line for all normal elections, one per topic for elections that may lose records.
+fn report_outcomes(broker: &Broker, ballots: &[Ballot], outcomes: &[PartitionOutcome], took: Duration) {
+    let mut won = 0_usize;
+    let mut lost = 0_usize;
+    let mut failed: Option<String> = None;
+    let mut doubtful: BTreeMap<(Grounds, TopicId), Vec<i32>> = BTreeMap::new();
+    for (ballot, outcome) in ballots.iter().zip(outcomes) {
+        match outcome {
+            PartitionOutcome::Written(_) => {
+                won += 1;
+                events::elected(won_by(ballot.grounds));
+                if ballot.grounds >= Grounds::LastKnownLeader {
+                    let topic = doubtful.entry((ballot.grounds, ballot.change.topic)).or_default();
+                    topic.push(ballot.change.partition);
+                }
+            }
+            PartitionOutcome::Rejected => {
+                lost += 1;
+                events::BALLOTS_LOST.count();
+            }
+            PartitionOutcome::Unknown { why } => failed = Some(why.clone()),
+            PartitionOutcome::NotSent(error) => failed = Some(error.to_string()),
+        }
+    }
+    if won > 0 {
+        info!(won, lost, took_ms = took.as_millis(), "elected leader of partitions whose leader is gone");
+    } else if lost > 0 {
+        debug!(lost, "ballots lost: other brokers were faster");
+    }
+    if let Some(why) = failed {
+        warn!(why, "ballots failed, trying again");
+    }
+    for ((grounds, topic), partitions) in doubtful {
+        let image = broker.image();
+        let topic = image.topics.get(&topic).map_or_else(String::new, |topic| topic.name.to_string());
+        match grounds {
+            Grounds::LastKnownLeader => warn!(
+                topic,
+                ?partitions,
+                "elected as the last known leader: all in-sync replicas may have lost data"
+            ),
+            _ => warn!(topic, ?partitions, "UNCLEAN election: records may be lost"),
+        }
+    }
+}
+
+impl Broker {
+    /// Id and broker epoch of this broker by its own session. The image may show another epoch, or none.
+    pub fn replica_entry(&self) -> ReplicaEntry {
+        let session = self.metadata().session();
+        ReplicaEntry { id: session.broker_id, epoch: session.broker_epoch }
+    }
+
+    /// Returns the settings that elections of a topic use under `image`.
+    pub fn election_rules(&self, image: &ClusterImage, topic: &TopicImage) -> ElectionRules {
+        let config = self.topic_config(image, &topic.name);
+        ElectionRules {
+            min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(usize::MAX),
+            unclean: config.unclean_leader_election_enable,
+        }
+    }
+
+    /// Whether this broker holds the partition with a recovered log that is in service, in a working directory (rule B3).
+    fn can_serve(&self, topic: TopicId, partition: i32) -> bool {
+        let Some(topic) = self.partitions().topic_by_id(topic) else { return false };
+        topic.partition(partition).is_some_and(|partition| {
+            let log = partition.log();
+            // This starts the recovery, if it was not started yet.
+            log.is_ready() && partition.withdrawn().is_none() && partition.rolled_back().is_none()
+        })
+    }
+}

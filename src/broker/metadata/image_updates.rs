@@ -1,0 +1,47 @@
+//! The rounds of the tasks that follow the cluster's metadata.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::broker::Broker;
+use crate::metadata::image::ClusterImage;
+
+/// The images that a task looks at until it must stop.
+pub(in crate::broker) struct Images {
+    images: watch::Receiver<Arc<ClusterImage>>,
+    stop: CancellationToken,
+}
+
+impl Images {
+    pub fn new(broker: &Broker, stop: CancellationToken) -> Self {
+        let mut images = broker.metadata().images();
+        images.mark_changed();
+        Self { images, stop }
+    }
+
+    /// The newest image: at once if it is new, or else after `pause` (`None`: not before the next one). `None` if the task must stop.
+    pub async fn next(&mut self, pause: Option<Duration>) -> Option<Arc<ClusterImage>> {
+        let paused = async {
+            match pause {
+                // A task whose next round is always due must let others run.
+                Some(pause) => tokio::time::sleep(pause.max(Duration::from_millis(1))).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.stop.cancelled() => return None,
+            changed = self.images.changed() => changed.ok()?,
+            () = paused => {}
+        }
+        Some(Arc::clone(&self.images.borrow_and_update()))
+    }
+
+    /// Leaves time between two rounds.
+    pub async fn rest(&self, time: Duration) {
+        self.stop.run_until_cancelled(tokio::time::sleep(time)).await;
+    }
+}

@@ -1,0 +1,278 @@
+//! Fetchers copy the logs of leaders to the replicas of this broker (Kafka's `ReplicaFetcherManager`).
+//!
+//! There is one [`worker`] for each leader and each of `num.replica.fetchers` parts of its partitions. Workers run on separate threads.
+//! Each has one connection, one fetch session ([`session`]) and one long poll that a change interrupts. [`response`] applies a response to a
+//! partition, and the [`Partition`] decides what is allowed in a leader epoch.
+//!
+//! Reconciliation sets the leaders to follow ([`Fetchers::follow`]) and the addresses of brokers ([`Fetchers::set_brokers`]). A partition
+//! whose role ends needs no notification: it rejects everything that belongs to an earlier epoch.
+
+mod failures;
+mod response;
+mod session;
+#[cfg(test)]
+mod tests;
+mod worker;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::partitions::PartitionId;
+use crate::config::ReplicationConfig;
+use crate::metadata::image::{BrokerImage, ClusterImage, PartitionImage, ReplicaEntry};
+use crate::replication::Partition;
+use crate::security::client::ClientSecurity;
+use crate::types::throttle::SharedThrottle;
+use crate::types::{BrokerId, LeaderEpoch};
+
+use self::failures::{Failure, Failures};
+use self::worker::Worker;
+
+/// Most threads that the fetchers share. One thread can append the records of several leaders at the speed of a network.
+const THREADS_MAX: usize = 4;
+
+/// All fetchers of this broker.
+pub struct Fetchers {
+    shared: Arc<FetcherContext>,
+    state: Mutex<Following>,
+}
+
+/// State that all workers share.
+struct FetcherContext {
+    keys: ReplicationConfig,
+    security: Arc<ClientSecurity>,
+    me: BrokerId,
+    /// The current broker epoch of this broker. Every fetch contains it: positions of an earlier process do not count.
+    epoch: AtomicI64,
+    /// Replicas that are not fetched again until a restart, because their leaders lack committed records.
+    stopped: Mutex<HashSet<PartitionId>>,
+    /// Limits the fetches of partitions with [`Followed::is_throttled`]. One response may exceed the rate; the next fetch waits.
+    throttle: SharedThrottle,
+    /// The throttle's clock begins here.
+    started: Instant,
+}
+
+#[derive(Default)]
+struct Following {
+    /// Started when the first partition is followed.
+    runtime: Option<Runtime>,
+    /// The partitions that are followed.
+    followed: HashMap<PartitionId, Followed>,
+    workers: HashMap<(BrokerId, usize), Arc<Inbox>>,
+    addresses: BTreeMap<BrokerId, Arc<str>>,
+    stopped: bool,
+}
+
+/// A partition that this broker follows.
+#[derive(Clone)]
+struct Followed {
+    partition: Weak<Partition>,
+    leader: BrokerId,
+    epoch: LeaderEpoch,
+    /// The partition record lists this broker in the ISR.
+    in_sync: bool,
+    /// It is copied at `follower.replication.throttled.rate`: it is not in sync, and a reassignment adds it or its topic lists it.
+    is_throttled: bool,
+}
+
+impl PartialEq for Followed {
+    fn eq(&self, other: &Self) -> bool {
+        self.partition.ptr_eq(&other.partition)
+            && (self.leader, self.epoch, self.in_sync, self.is_throttled)
+                == (other.leader, other.epoch, other.in_sync, other.is_throttled)
+    }
+}
+
+/// Changes for a worker, and its failures.
+#[derive(Default)]
+struct Inbox {
+    failures: Mutex<Failures>,
+    changes: Mutex<Changes>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct Changes {
+    /// Partitions to follow; `None`: stop following. At most the partitions of this broker.
+    partitions: BTreeMap<PartitionId, Option<Followed>>,
+    /// Address of the leader; `None` while it is not registered.
+    address: Option<Arc<str>>,
+}
+
+impl Fetchers {
+    /// Starts no thread before a partition is followed.
+    pub fn new(me: BrokerId, keys: ReplicationConfig, security: Arc<ClientSecurity>) -> Self {
+        let shared = FetcherContext {
+            keys,
+            security,
+            me,
+            epoch: AtomicI64::new(-1),
+            stopped: Mutex::new(HashSet::new()),
+            throttle: SharedThrottle::default(),
+            started: tokio::time::Instant::now(),
+        };
+        Self { shared: Arc::new(shared), state: Mutex::default() }
+    }
+
+    /// Applies the addresses of all brokers, and the broker epoch of this one. Cost without changes: one comparison for each broker.
+    pub fn set_brokers(&self, image: &ClusterImage, me: ReplicaEntry) {
+        self.shared.epoch.store(me.epoch.get(), Ordering::Release);
+        let listener = self.shared.keys.inter_broker_listener.as_deref();
+        let addresses: BTreeMap<BrokerId, Arc<str>> = image
+            .brokers
+            .values()
+            .filter_map(|broker| Some((broker.id, address_of(broker, listener)?.into())))
+            .collect();
+        let mut state = self.state.lock();
+        if state.addresses == addresses {
+            return;
+        }
+        for ((leader, _), inbox) in &state.workers {
+            // A broker that is away may return before its new address is known: keep the old one until then.
+            if let Some(address) = addresses.get(leader) {
+                inbox.update(|changes| changes.address = Some(Arc::clone(address)));
+            }
+        }
+        state.addresses = addresses;
+    }
+
+    /// Limits the bytes per second that are fetched for throttled replicas.
+    pub fn set_copy_rate(&self, bytes_per_second: f64) {
+        self.shared.throttle.set_rate(bytes_per_second);
+    }
+
+    /// Applies the leader that `partition` follows now. `record` is the state that the partition has applied. Cheap if nothing changed.
+    pub fn follow(&self, partition: &Arc<Partition>, record: &PartitionImage) {
+        let key = (partition.topic_id(), partition.name().partition);
+        let me = self.shared.me;
+        let is_in_isr = record.isr.iter().any(|entry| entry.id == me);
+        let is_listed = || partition.log().config().throttled_followers.include(key.1, me);
+        let now = partition.following().map(|(leader, epoch)| Followed {
+            partition: Arc::downgrade(partition),
+            leader,
+            epoch,
+            in_sync: !record.recovering && is_in_isr,
+            is_throttled: !is_in_isr && (record.adding.contains(&me) || is_listed()),
+        });
+        let mut state = self.state.lock();
+        if state.stopped || state.followed.get(&key) == now.as_ref() {
+            return;
+        }
+        let before = match &now {
+            Some(now) => state.followed.insert(key, now.clone()),
+            None => state.followed.remove(&key),
+        };
+        let shard = shard_of(key, self.shared.keys.fetchers);
+        if let Some(before) = before
+            && now.as_ref().is_none_or(|now| now.leader != before.leader)
+            && let Some(inbox) = state.workers.get(&(before.leader, shard))
+        {
+            inbox.update(|changes| {
+                changes.partitions.insert(key, None);
+            });
+        }
+        if let Some(now) = now {
+            let inbox = self.worker(&mut state, now.leader, shard);
+            inbox.update(|changes| {
+                changes.partitions.insert(key, Some(now));
+            });
+        }
+    }
+
+    /// Returns the worker for one part of a leader's partitions, and starts it if there is none.
+    fn worker(&self, state: &mut Following, leader: BrokerId, shard: usize) -> Arc<Inbox> {
+        if let Some(inbox) = state.workers.get(&(leader, shard)) {
+            return Arc::clone(inbox);
+        }
+        let inbox = Arc::new(Inbox::default());
+        inbox.update(|changes| changes.address = state.addresses.get(&leader).cloned());
+        let runtime = state.runtime.get_or_insert_with(|| {
+            Builder::new_multi_thread()
+                .worker_threads(self.shared.keys.fetchers.clamp(1, THREADS_MAX))
+                .thread_name("ketcd-fetcher")
+                .enable_all()
+                .build()
+                .expect("threads can be started")
+        });
+        let worker = Worker::new(leader, Arc::clone(&self.shared), Arc::clone(&inbox));
+        runtime.spawn(worker.run());
+        state.workers.insert((leader, shard), Arc::clone(&inbox));
+        inbox
+    }
+
+    /// The failures that have lasted for at least `time`.
+    pub fn failures(&self, time: Duration) -> Vec<Failure> {
+        self.state.lock().workers.values().flat_map(|inbox| inbox.failures.lock().lasting(time)).collect()
+    }
+
+    /// Continues all fetches on new threads, because the present ones may be blocked on a disk that hangs. A blocked worker ends when it
+    /// continues; the partitions reject what is outdated by then.
+    pub fn restart(&self) {
+        let mut state = self.state.lock();
+        state.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+        state.workers.clear();
+        for (key, followed) in state.followed.clone() {
+            let inbox = self.worker(&mut state, followed.leader, shard_of(key, self.shared.keys.fetchers));
+            inbox.update(|changes| {
+                changes.partitions.insert(key, Some(followed));
+            });
+        }
+    }
+
+    /// Stops all fetchers permanently. Appends in progress are completed or rejected.
+    pub fn stop(&self) {
+        let runtime = {
+            let mut state = self.state.lock();
+            state.stopped = true;
+            state.workers.clear();
+            state.followed.clear();
+            state.runtime.take()
+        };
+        if let Some(runtime) = runtime {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl Drop for Fetchers {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+impl Inbox {
+    fn update(&self, change: impl FnOnce(&mut Changes)) {
+        change(&mut self.changes.lock());
+        self.changed.notify_one();
+    }
+
+    fn take_partitions(&self) -> BTreeMap<PartitionId, Option<Followed>> {
+        std::mem::take(&mut self.changes.lock().partitions)
+    }
+
+    fn address(&self) -> Option<Arc<str>> {
+        self.changes.lock().address.clone()
+    }
+}
+
+/// Returns the fetcher that handles a partition of a leader: always the same one.
+fn shard_of((topic, partition): PartitionId, fetchers: usize) -> usize {
+    let (high, low) = topic.uuid().as_u64_pair();
+    let hash = (high ^ low).wrapping_mul(31).wrapping_add(u64::from(partition.unsigned_abs()));
+    let shards = u64::try_from(fetchers).unwrap_or(1).max(1);
+    usize::try_from(hash % shards).unwrap_or(0)
+}
+
+/// Returns the address at which other brokers reach `broker`.
+pub(super) fn address_of(broker: &BrokerImage, listener: Option<&str>) -> Option<String> {
+    let endpoint = broker.inter_broker_endpoint(listener)?;
+    let (host, port) = (&endpoint.host, endpoint.port);
+    Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+}

@@ -1,0 +1,96 @@
+//! Pending disk accesses of partitions, their results, and retries after errors.
+
+use futures_util::stream::StreamExt as _;
+use tokio::time::Instant;
+use tracing::{debug, error, warn};
+
+use super::super::Followed;
+use super::super::response::{FetchFailure, ResponseApplied};
+use super::{DISK_GRACE, FetchState, Worker};
+use crate::broker::partitions::PartitionId;
+
+impl Worker {
+    pub(super) fn begin_job(&mut self, key: PartitionId, step: ResponseApplied) {
+        let Some(part) = self.parts.get_mut(&key) else { return };
+        part.state = FetchState::Busy;
+        self.moved.insert(key);
+        let followed = part.followed.clone();
+        self.jobs.push(Box::pin(async move { (key, followed, step.await) }));
+    }
+
+    /// Waits briefly for pending disk accesses: most take less time than a request. The session leaves out the partitions that are still
+    /// busy.
+    pub(super) async fn wait_for_disks(&mut self) {
+        let until = tokio::time::Instant::now() + DISK_GRACE;
+        while !self.jobs.is_empty() {
+            tokio::select! {
+                biased;
+                Some((key, followed, done)) = self.jobs.next() => self.finish(key, &followed, done),
+                () = tokio::time::sleep_until(until) => break,
+            }
+        }
+    }
+
+    /// Applies the result of a response or of a disk access.
+    pub(super) fn finish(&mut self, key: PartitionId, followed: &Followed, done: Result<(), FetchFailure>) {
+        let Some(part) = self.parts.get_mut(&key) else { return };
+        let same =
+            part.followed.epoch == followed.epoch && part.followed.partition.ptr_eq(&followed.partition);
+        if !same {
+            return;
+        }
+        self.moved.insert(key);
+        match done {
+            Ok(()) => {
+                part.state = FetchState::Ready;
+                if std::mem::take(&mut part.failures) > 0 {
+                    self.inbox.failures.lock().forget_partition(key);
+                }
+            }
+            Err(trouble) => self.trouble(key, &trouble),
+        }
+    }
+
+    fn trouble(&mut self, key: PartitionId, trouble: &FetchFailure) {
+        let Some(part) = self.parts.get_mut(&key) else { return };
+        let role = Some((part.followed.leader, part.followed.epoch));
+        let partition = part.followed.partition.upgrade().filter(|partition| partition.following() == role);
+        let Some(partition) = partition else {
+            // The role has changed: reconciliation reports the new leader to its worker.
+            self.leave(key);
+            return;
+        };
+        part.failures += 1;
+        let (failures, epoch) = (part.failures, part.followed.epoch);
+        let name = partition.name();
+        let is_final = matches!(trouble, FetchFailure::CommittedDataMissing { .. });
+        let repair = if is_final {
+            "copy its directory to keep the records that the leader lacks, then restart this broker"
+        } else {
+            "it is tried again; see also the problems of that broker"
+        };
+        let text = format!("the first is {name} of broker {} ({trouble}): {repair}", self.leader);
+        self.inbox.failures.lock().partition_failed(key, text);
+        if is_final {
+            error!(partition = %name, leader = %self.leader, error = %trouble, "replica is stopped");
+            part.state = FetchState::Stopped;
+            self.shared.stopped.lock().insert(key);
+            return;
+        }
+        if failures == 1 && !trouble.is_expected() {
+            warn!(partition = %name, leader = %self.leader, %epoch, error = %trouble, "partition cannot be fetched: trying again");
+        } else {
+            debug!(partition = %name, leader = %self.leader, %epoch, failures, error = %trouble, "partition cannot be fetched");
+        }
+        self.rest(key, tokio::time::Instant::now() + self.pause_after(failures));
+    }
+
+    /// Does not fetch a partition before `until`.
+    pub(super) fn rest(&mut self, key: PartitionId, until: Instant) {
+        if let Some(part) = self.parts.get_mut(&key) {
+            part.state = FetchState::Pausing(until);
+        }
+        self.pausing.insert((until, key));
+        self.session.forget(key);
+    }
+}

@@ -1,0 +1,151 @@
+//! Takes replicas whose disk or log fails out of service as soon as other replicas can serve their partitions, and back into service after
+//! the failure (rule B5). The broker's registration lists the directories that take no records, so that they get no new replicas, and the
+//! cordoned directories.
+//!
+//! A log that is full, hangs or cannot be written may still be read: it stays in service if no other replica can take over.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+use uuid::Uuid;
+
+use crate::broker::Broker;
+use crate::log::LogHealth;
+use crate::metadata::Directories;
+use crate::metadata::image::{ClusterImage, ReplicaEntry, TopicImage};
+use crate::replication::Partition;
+use crate::replication::offline::{self, Decision, Stage, Withdrawal};
+
+/// Interval of the checks while replicas fail: other replicas may be able to take over by then, and logs may work again.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// Takes the replicas of this broker out of service and back, until `stop`.
+pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+    let (mut known, mut announced) = (Vec::new(), Directories::default());
+    loop {
+        let any_fails = check_replicas(&broker);
+        let offline = broker.log_dirs().offline();
+        if offline != known {
+            report(&offline);
+            known.clone_from(&offline);
+        }
+        let directories = Directories { offline, cordoned: broker.log_dirs().cordoned() };
+        let announcing = directories != announced;
+        if announcing {
+            match broker.metadata().set_directories(directories.clone()).await {
+                Ok(_) => announced = directories,
+                Err(cause) => {
+                    debug!(%cause, "the state of the log directories cannot be registered, retrying")
+                }
+            }
+        }
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            () = broker.log_dirs().health_changed() => {}
+            () = tokio::time::sleep(LOOK_AGAIN), if any_fails || announcing => {}
+        }
+    }
+}
+
+fn report(directories: &[Uuid]) {
+    if directories.is_empty() {
+        info!("all log directories take records again");
+    } else {
+        warn!(
+            ?directories,
+            "log directories take no records: other brokers lead their partitions where possible"
+        );
+    }
+}
+
+/// Takes failing replicas out of service, and working ones back. Returns whether any replica fails.
+fn check_replicas(broker: &Broker) -> bool {
+    let (image, me) = (broker.image(), broker.replica_entry());
+    let mut any_fails = false;
+    for held in broker.partitions().topics() {
+        let Some(topic) = image.topic_by_id(held.id) else { continue };
+        for partition in held.partitions() {
+            let health = partition.log().health();
+            let is_out = partition.withdrawn().is_some_and(|(reason, _)| reason.is_temporary());
+            if partition.log().has_failed() && health != LogHealth::Offline {
+                any_fails = true;
+                try_again(partition);
+            }
+            if health == LogHealth::Works && !is_out {
+                continue;
+            }
+            any_fails |= health != LogHealth::Works;
+            match (serves_better_without(broker, &image, topic, partition, me, health), is_out) {
+                (true, false) => drop(partition.withdraw(reason_for(health))),
+                (false, true) => partition.rejoin(),
+                _ => {}
+            }
+        }
+    }
+    any_fails
+}
+
+/// Repeats the operation that failed on a log. The next check sees the result.
+fn try_again(partition: &Arc<Partition>) {
+    let is_replaceable = matches!(partition.withdrawn(), Some((_, Stage::Replaceable)));
+    let (works, partition) = (partition.log().try_again(is_replaceable), Arc::clone(partition));
+    tokio::spawn(async move {
+        // The partition's role may have waited for the log.
+        if works.await
+            && let Err(cause) = partition.ready().await
+        {
+            debug!(partition = %partition.name(), %cause, "a log still cannot be used");
+        }
+    });
+}
+
+const fn reason_for(health: LogHealth) -> Withdrawal {
+    match health {
+        LogHealth::NotOpened => Withdrawal::NotOpened,
+        LogHealth::NotWritten => Withdrawal::NotWritten,
+        LogHealth::Hangs => Withdrawal::Hangs,
+        LogHealth::Works | LogHealth::Offline => Withdrawal::Offline,
+    }
+}
+
+/// Whether the partition should be served by other replicas only.
+fn serves_better_without(
+    broker: &Broker,
+    image: &ClusterImage,
+    topic: &TopicImage,
+    partition: &Partition,
+    me: ReplicaEntry,
+    health: LogHealth,
+) -> bool {
+    let index = partition.name().partition;
+    let Some(state) = topic.partition(index) else { return false };
+    match health {
+        LogHealth::Works => false,
+        // Without etcd no other replica can take over, and clients could no longer read.
+        LogHealth::NotWritten | LogHealth::Hangs => {
+            broker.metadata().session().reachable
+                && offline::is_served_by_another(image, state, me.id, reason_for(health))
+        }
+        LogHealth::NotOpened | LogHealth::Offline => {
+            let rules = broker.election_rules(image, topic);
+            let (reason, last_role) = (reason_for(health), partition.role().epoch());
+            let decision = offline::decide(image.at(topic.id, index), me, reason, last_role, rules);
+            decision != Decision::Reached(Stage::LastCopy)
+        }
+    }
+}
+
+impl Broker {
+    /// Continues all fetches of followers on new threads.
+    pub fn restart_fetchers(&self) {
+        self.fetchers.restart();
+    }
+
+    /// Fails all appends that wait, so that no producer has to wait for a task on a blocked thread.
+    pub fn cancel_waiting_appends(&self) {
+        self.partitions().all().iter().for_each(|partition| partition.cancel_waiting_appends());
+    }
+}

@@ -1,0 +1,172 @@
+//! Removes replicas of this broker that are out of service from their partition records. [`crate::replication::offline`] decides the
+//! changes; the task that sends ISR changes runs this module.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio_util::task::TaskTracker;
+use tracing::{debug, info, warn};
+
+use crate::broker::Broker;
+use crate::client::{Peer, PeerError};
+use crate::coordinator::group::OFFSETS_TOPIC;
+use crate::coordinator::group::command::{GroupKind, Name};
+use crate::coordinator::runtime::AnyCoordinator as _;
+use crate::metadata::PartitionOutcome;
+use crate::metadata::txn::partitions::PartitionChange;
+use crate::replication::{Partition, Stage, Withdrawal};
+use crate::types::Offset;
+
+/// Pause before a partition is checked again whose change was rejected or has an unknown outcome.
+pub(in crate::broker) const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// Client id of connections to other coordinators.
+const CLIENT_ID: &str = "ketcd-lost-log";
+/// How long to wait for coordinators: the offsets that groups committed show how far a lost log reached.
+const GROUPS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait until this broker has applied the written changes.
+const APPLIED_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the changes for those of `partitions` that are withdrawn.
+pub(super) fn take_changes(
+    broker: &Broker,
+    partitions: &[Arc<Partition>],
+) -> Vec<(Arc<Partition>, PartitionChange)> {
+    let image = broker.image();
+    let me = broker.replica_entry();
+    let take = |partition: &Arc<Partition>| {
+        let topic = image.topics.get(&partition.topic_id())?;
+        // A restored record does not tell whether this is the last copy: the election does.
+        if image.is_from_backup(topic, topic.partition(partition.name().partition)?) {
+            return None;
+        }
+        let rules = broker.election_rules(&image, topic);
+        let change = partition.take_withdrawal(&image, me, rules)?;
+        Some((Arc::clone(partition), change))
+    };
+    partitions.iter().filter(|partition| partition.withdrawn().is_some()).filter_map(take).collect()
+}
+
+/// Recovers those of `partitions` whose damaged logs may be truncated now, and returns them to service.
+pub(in crate::broker) fn repair(broker: &Arc<Broker>, partitions: &[Arc<Partition>], tasks: &TaskTracker) {
+    for partition in partitions.iter().filter(|partition| partition.withdrawn().is_some()) {
+        let Some(stage) = partition.take_repair() else { continue };
+        let (broker, partition) = (Arc::clone(broker), Arc::clone(partition));
+        tasks.spawn(async move {
+            // Followers of a replicated partition compare the epochs of the remaining records. A single replica skips offsets, so that none
+            // is used twice.
+            let record = broker.image().partition(partition.topic_id(), partition.name().partition).cloned();
+            let is_single = record.is_some_and(|record| record.replicas.len() == 1);
+            let skip_to = if stage == Stage::LastCopy && is_single {
+                Some(largest_committed(&broker, &partition).await)
+            } else {
+                None
+            };
+            match partition.log().accept_damage(skip_to).await {
+                Ok(missing) => {
+                    match missing {
+                        Some(missing) if stage == Stage::LastCopy => partition.note_lost(missing),
+                        _ if matches!(partition.withdrawn(), Some((Withdrawal::Gone, _))) => {}
+                        _ => info!(
+                            partition = %partition.name(),
+                            from = missing.map(|missing| missing.from.get()),
+                            to = missing.map(|missing| missing.to.get()),
+                            "the log is truncated before its damage; the rest is fetched from the leader"
+                        ),
+                    }
+                    partition.rejoin();
+                }
+                Err(error) => {
+                    warn!(partition = %partition.name(), %error, "a damaged log cannot be recovered")
+                }
+            }
+            partition.withdrawal_answered();
+        });
+    }
+}
+
+/// Returns the largest offset that a group committed for a partition, or that a share group has reached: the log reached at least that far.
+async fn largest_committed(broker: &Broker, replica: &Partition) -> Offset {
+    let partition = replica.name();
+    // Wait for the roles of the current image, so that the partitions of the offsets topic are known.
+    let _ = broker.wait_until_applied(broker.image().revision, GROUPS_TIMEOUT).await;
+    let (topic, index) = (partition.topic.as_str(), partition.partition);
+    if topic == OFFSETS_TOPIC {
+        return Offset::default();
+    }
+    let loaded = async {
+        while broker.groups().shard_counts().0 != broker.groups().shard_counts().1 {
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    };
+    let mut is_complete = tokio::time::timeout(GROUPS_TIMEOUT, loaded).await.is_ok();
+    let (mut largest, mut share_groups) = (0, Vec::new());
+    let image = broker.image();
+    broker.groups().look(|shard| {
+        let all = shard.offsets().iter(&image);
+        let of_this = all.filter(|(_, name, at, _)| ***name == *topic && *at == index);
+        largest = of_this.map(|(.., offset)| offset).fold(largest, i64::max);
+        share_groups.extend(shard.listed().filter(|it| it.kind == GroupKind::Share).map(|it| it.group));
+    });
+    let peers = broker.connect_to_others(CLIENT_ID).await;
+    let answers = join_all(peers.into_iter().map(|(_, peer)| async move {
+        let answer = committed_there(peer.ok()?, topic, index);
+        tokio::time::timeout(GROUPS_TIMEOUT, answer).await.ok()?.ok()
+    }));
+    for answer in answers.await {
+        is_complete &= answer.is_some();
+        let (offset, groups) = answer.unwrap_or_default();
+        largest = largest.max(offset);
+        share_groups.extend(groups);
+    }
+    let reached = share_groups
+        .iter()
+        .map(|group| tokio::time::timeout(GROUPS_TIMEOUT, broker.share_progress_end(group, replica)));
+    for end in join_all(reached.collect::<Vec<_>>()).await {
+        let end = end.ok().flatten();
+        is_complete &= end.is_some();
+        largest = largest.max(end.unwrap_or_default());
+    }
+    if !is_complete {
+        warn!(%partition, "committed offsets of some groups are unknown: new records may get offsets that were already consumed");
+    }
+    Offset::new(largest).unwrap_or_default()
+}
+
+/// Returns the largest committed offset and the share groups, once the coordinator has loaded its groups.
+async fn committed_there(
+    mut coordinator: Peer,
+    topic: &str,
+    partition: i32,
+) -> Result<(i64, Vec<Name>), PeerError> {
+    loop {
+        if let Some(offset) = coordinator.largest_committed(topic, partition).await? {
+            return Ok((offset, coordinator.share_groups().await?));
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+/// Sends the changes. Whatever the outcome, the partitions are checked again: the image shows their stage.
+pub(in crate::broker) async fn send(broker: Arc<Broker>, taken: Vec<(Arc<Partition>, PartitionChange)>) {
+    let (partitions, changes): (Vec<_>, Vec<_>) = taken.into_iter().unzip();
+    let outcomes = broker.metadata().change_partitions(changes).await;
+    let revisions = outcomes.iter().filter_map(|outcome| match outcome {
+        PartitionOutcome::Written(epoch) => Some(epoch.get()),
+        _ => None,
+    });
+    let written = revisions.clone().count();
+    if let Some(revision) = revisions.max() {
+        info!(partitions = written, "replicas of this broker are withdrawn from their partitions' records");
+        // A late image only causes another check.
+        let _ = broker.wait_until_applied(revision, APPLIED_TIMEOUT).await;
+    }
+    if written < partitions.len() {
+        debug!(?outcomes, "some replicas could not be withdrawn, trying again");
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+    for partition in partitions {
+        partition.withdrawal_answered();
+        broker.isr_checks.busy.add(&partition);
+    }
+}

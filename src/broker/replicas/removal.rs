@@ -1,0 +1,413 @@
+//! Deletes the logs of replicas that this broker no longer hosts.
+//!
+//! A log is deleted only if its topic is marked as deleted, or if a partition record newer than the one the log was used under assigns the
+//! partition to other brokers. A missing record, an unreadable record or an unknown topic never causes a deletion, nor does a restore of
+//! etcd (rule E18). Before a deletion, etcd
+//! is queried once more: an image that missed a change could otherwise delete the log of a replica that was assigned here again, perhaps
+//! the only one in sync.
+//!
+//! Nothing here waits. Work that waits for a disk or for etcd is returned as [`Work`], and its result comes back as [`WorkDone`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tracing::{error, info, warn};
+
+use crate::broker::Broker;
+use crate::broker::partitions::PartitionId;
+use crate::controller::housekeeping::{self, Ending};
+use crate::log::{MAY_COME_BACK, Unusable};
+use crate::metadata::image::{ClusterImage, PartitionImage, SelectedTopics, TopicImage};
+use crate::metadata::keys::Key;
+use crate::replication::Partition;
+use crate::types::mutation::{Bug, seeded};
+use crate::types::{MaybeFuture, PartitionEpoch, TopicId, TopicPartition};
+
+/// Pause before a failed etcd request is tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Why a log is kept after a restore.
+const WENT_BACK: &str = "etcd went back to a state in which this broker does not have this partition";
+
+/// Most reports to etcd that are on their way.
+const REPORTS_AT_ONCE: usize = 32;
+
+/// Work that follows from an image and waits for a disk or for etcd.
+pub type Work = BoxFuture<'static, WorkDone>;
+
+/// Result of [`Work`].
+pub enum WorkDone {
+    /// Whether all of the logs are deleted.
+    Deletion(TopicId, bool),
+    /// Whether etcd still holds the records that were read.
+    Confirmation(TopicId, Vec<(i32, PartitionEpoch)>, bool),
+    /// The report was written, or has to be tried again.
+    Report,
+}
+
+/// A replica that its partition record no longer assigns to this broker.
+struct Departing {
+    /// `None`: the log was found on disk and never opened.
+    partition: Option<Arc<Partition>>,
+    /// Partition epoch of the record that is being checked with etcd.
+    asked: Option<PartitionEpoch>,
+}
+
+/// Replicas that this broker no longer hosts, and the deletions of their logs.
+pub struct Departed {
+    /// Closed, but not to be deleted yet.
+    replicas: BTreeMap<PartitionId, Departing>,
+    /// Number of deletions in progress, by topic.
+    deletions: BTreeMap<TopicId, usize>,
+    /// Those of them with logs that a restore has made strays.
+    being_kept: BTreeSet<TopicId>,
+    /// Topics whose deletion has begun.
+    deleted: SelectedTopics,
+    /// Those of them for which a report to etcd may be due.
+    unreported: BTreeSet<TopicId>,
+    reporting: bool,
+}
+
+impl Default for Departed {
+    fn default() -> Self {
+        Self {
+            replicas: BTreeMap::new(),
+            deletions: BTreeMap::new(),
+            being_kept: BTreeSet::new(),
+            deleted: SelectedTopics::new(|_, topic| topic.deleting),
+            unreported: BTreeSet::new(),
+            reporting: false,
+        }
+    }
+}
+
+impl Departed {
+    /// Closes a replica that was assigned to other brokers. Its log stays until etcd confirms the assignment.
+    pub fn add(&mut self, partition: &Arc<Partition>) {
+        partition.close();
+        let departing = Departing { partition: Some(Arc::clone(partition)), asked: None };
+        self.replicas.insert((partition.topic_id(), partition.name().partition), departing);
+    }
+
+    /// Removes and returns a replica that is assigned to this broker again, with its log.
+    pub fn take_back(&mut self, topic: TopicId, index: i32) -> Option<Arc<Partition>> {
+        self.replicas.remove(&(topic, index))?.partition
+    }
+
+    /// Applies `image`, which follows `before`: deletes the local logs of topics that are marked as deleted. Other topics can use their names
+    /// at once.
+    pub fn delete_topics(
+        &mut self,
+        broker: &Broker,
+        image: &Arc<ClusterImage>,
+        before: &ClusterImage,
+        changed: &BTreeSet<TopicId>,
+    ) -> Vec<Work> {
+        let (mut work, mut names) = (Vec::new(), Vec::new());
+        let mut unopened: BTreeMap<Option<TopicId>, Vec<TopicPartition>> = BTreeMap::new();
+        for (name, id) in broker.log_dirs().unopened() {
+            unopened.entry(id).or_default().push(name);
+        }
+        for topic in image.topics_or_all(Some(changed)).filter(|topic| topic.deleting) {
+            self.unreported.insert(topic.id);
+            let logs =
+                self.delete_logs(broker, image, topic, unopened.remove(&Some(topic.id)).unwrap_or_default());
+            if !logs.is_empty() {
+                names.push(topic.name.as_str());
+                work.push(self.delete(topic.id, logs));
+            }
+        }
+        if !names.is_empty() {
+            info!(topics = names.join(", "), "topics are deleted: their logs are being removed");
+        }
+        if image.controller != before.controller
+            || image.brokers != before.brokers
+            || image.broker_meta != before.broker_meta
+        {
+            // A deletion may have waited for a broker that is unregistered now.
+            self.unreported.extend(self.deleted.of(image).map(|topic| topic.id));
+        }
+        for (topic, names) in unopened {
+            let topic = topic.and_then(|id| image.topics.get(&id)).filter(|topic| !topic.deleting);
+            work.extend(topic.and_then(|topic| self.add_unopened(broker, image, topic, &names)));
+        }
+        work
+    }
+
+    fn delete_logs(
+        &mut self,
+        broker: &Broker,
+        image: &ClusterImage,
+        topic: &TopicImage,
+        unopened: Vec<TopicPartition>,
+    ) -> Vec<Deleted> {
+        let (dirs, is_kept) = (broker.log_dirs(), image.undo(topic.id).is_some());
+        let mut logs = Vec::new();
+        let held = broker.partitions().topic_by_id(topic.id);
+        let held = held.iter().flat_map(|held| held.partitions().cloned());
+        let departing = self.take_topic(topic.id).into_iter().filter_map(|replica| replica.partition);
+        for partition in held.chain(departing) {
+            partition.close();
+            let removal = if is_kept {
+                dirs.keep_log(partition.log(), MAY_COME_BACK)
+            } else {
+                dirs.delete_log(partition.log())
+            };
+            logs.push((partition.name().clone(), removal));
+        }
+        for name in unopened {
+            let removal =
+                if is_kept { dirs.keep_unopened(&name, MAY_COME_BACK) } else { dirs.delete_unopened(&name) };
+            logs.push((name, removal));
+        }
+        logs.extend(delete_strays(broker, image, topic.id));
+        logs
+    }
+
+    /// Adds those of these logs on the disk whose partitions other brokers have. After a restore, they are kept as strays instead.
+    fn add_unopened(
+        &mut self,
+        broker: &Broker,
+        image: &ClusterImage,
+        topic: &TopicImage,
+        names: &[TopicPartition],
+    ) -> Option<Work> {
+        let is_after_restore = broker.metadata().is_after_restore();
+        let mut kept = Vec::new();
+        for name in names {
+            // The record may be older than the log, which may be the only one with the records.
+            let is_kept = match readable(image, topic.id, name.partition) {
+                Some(state) if state.replicas.contains(&broker.id()) => continue,
+                Some(state) => {
+                    (is_after_restore || image.is_from_backup(topic, state)) && !seeded(Bug::E18Deletes)
+                }
+                None if topic.partition(name.partition).is_none() => true,
+                None => continue,
+            };
+            if is_kept {
+                kept.push((name.clone(), broker.log_dirs().keep_unopened(name, WENT_BACK)));
+            } else {
+                self.replicas
+                    .entry((topic.id, name.partition))
+                    .or_insert(Departing { partition: None, asked: None });
+            }
+        }
+        (!kept.is_empty()).then(|| self.delete(topic.id, kept))
+    }
+
+    /// Whether [`Departed::keep`] is still renaming logs of the topic.
+    pub fn is_being_kept(&self, topic: TopicId) -> bool {
+        self.being_kept.contains(&topic)
+    }
+
+    /// Keeps the logs of the departed replicas of some topics as strays: etcd was restored, so no record shows that other brokers have their
+    /// records.
+    pub fn keep(&mut self, broker: &Broker, is_meant: impl Fn(TopicId) -> bool) -> Vec<Work> {
+        let meant: Vec<_> = self.replicas.extract_if(.., |(topic, _), _| is_meant(*topic)).collect();
+        let open = meant.into_iter().filter_map(|(_, replica)| replica.partition);
+        let keep = |partition: Arc<Partition>| {
+            self.being_kept.insert(partition.topic_id());
+            let kept = broker.log_dirs().keep_log(partition.log(), WENT_BACK);
+            self.delete(partition.topic_id(), vec![(partition.name().clone(), kept)])
+        };
+        open.map(keep).collect()
+    }
+
+    fn take_topic(&mut self, id: TopicId) -> Vec<Departing> {
+        let keys: Vec<_> =
+            self.replicas.range((id, i32::MIN)..=(id, i32::MAX)).map(|(key, _)| *key).collect();
+        keys.iter().filter_map(|key| self.replicas.remove(key)).collect()
+    }
+
+    /// Waits until the logs are deleted.
+    fn delete(&mut self, topic: TopicId, logs: Vec<Deleted>) -> Work {
+        *self.deletions.entry(topic).or_default() += 1;
+        Box::pin(async move {
+            let mut all = true;
+            for (partition, deleted) in logs {
+                if let Err(cause) = deleted.await {
+                    error!(%partition, %cause, "cannot delete the log of a replica that this broker no longer hosts");
+                    all = false;
+                }
+            }
+            WorkDone::Deletion(topic, all)
+        })
+    }
+
+    /// Returns the confirmations and reports that follow from `image`, whose roles are already applied.
+    pub fn next(&mut self, broker: &Arc<Broker>, image: &Arc<ClusterImage>) -> Vec<Work> {
+        let open = self.replicas.values().filter_map(|replica| replica.partition.as_ref());
+        *broker.unused_logs.lock() = open.map(|partition| partition.name().clone()).collect();
+        if self.deletions.is_empty() {
+            *broker.set_aside_after.lock() = Some(image.position().restore());
+        }
+        let mut records: BTreeMap<TopicId, Vec<(i32, PartitionEpoch)>> = BTreeMap::new();
+        for ((topic, index), replica) in &mut self.replicas {
+            let used = replica.partition.as_ref().map_or(PartitionEpoch(0), |held| held.partition_epoch());
+            let state = readable(image, *topic, *index);
+            if let Some(state) =
+                state.filter(|state| replica.asked.is_none() && takes_away(state, broker, used))
+            {
+                replica.asked = Some(state.partition_epoch);
+                records.entry(*topic).or_default().push((*index, state.partition_epoch));
+            }
+        }
+        let confirm =
+            |(id, records)| Some(confirm(Arc::clone(broker), image.topics.get(&id)?.clone(), records));
+        let mut work: Vec<Work> = records.into_iter().filter_map(confirm).collect();
+        if !self.reporting {
+            let endings = self.endings(broker, image);
+            self.reporting = !endings.is_empty();
+            work.extend(self.reporting.then(|| report(Arc::clone(broker), endings)));
+        }
+        work
+    }
+
+    /// What etcd must be told about deleted topics. Forgets those with nothing to tell: they may wait for another broker for days.
+    fn endings(&mut self, broker: &Broker, image: &ClusterImage) -> Vec<Ending> {
+        let mut endings = Vec::new();
+        self.unreported.retain(|id| {
+            let has_logs = self.deletions.contains_key(id) || broker.partitions().topic_by_id(*id).is_some();
+            let ending = housekeeping::ending(image, *id, broker.id()).filter(|_| !has_logs);
+            endings.extend(ending);
+            ending.is_some()
+        });
+        endings
+    }
+
+    /// Applies the result of some work and returns the work that follows. `image` is the newest one whose roles are applied.
+    pub fn done(&mut self, done: WorkDone, broker: &Arc<Broker>, image: &Arc<ClusterImage>) -> Vec<Work> {
+        let mut work = Vec::new();
+        match done {
+            // A log that remains is on a failed disk: it is deleted after a restart, and reported to etcd then.
+            WorkDone::Deletion(_, false) => {}
+            WorkDone::Deletion(topic, true) => {
+                let left = self.deletions.remove(&topic).unwrap_or_default();
+                if left > 1 {
+                    self.deletions.insert(topic, left - 1);
+                } else {
+                    self.being_kept.remove(&topic);
+                }
+                self.unreported.insert(topic);
+                // The deletion may have become final while the logs were renamed.
+                let strays = delete_strays(broker, image, topic);
+                if !strays.is_empty() {
+                    work.push(self.delete(topic, strays));
+                }
+            }
+            WorkDone::Report => self.reporting = false,
+            WorkDone::Confirmation(topic, records, is_current) => {
+                let gone = self.confirmed(topic, &records, is_current, image);
+                let logs: Vec<_> = gone.into_iter().map(|name| delete_replica(broker, name)).collect();
+                if !logs.is_empty() {
+                    work.push(self.delete(topic, logs));
+                }
+            }
+        }
+        work.extend(self.next(broker, image));
+        work
+    }
+
+    /// Returns the replicas whose logs may be deleted: etcd confirmed the record, and the image has no newer one.
+    fn confirmed(
+        &mut self,
+        topic: TopicId,
+        records: &[(i32, PartitionEpoch)],
+        is_current: bool,
+        image: &ClusterImage,
+    ) -> Vec<(TopicPartition, Option<Arc<Partition>>)> {
+        let Some(source) = image.topic_by_id(topic) else {
+            return Vec::new();
+        };
+        let mut gone = Vec::new();
+        for (index, epoch) in records {
+            let key = (topic, *index);
+            let Some(replica) = self.replicas.get_mut(&key).filter(|replica| replica.asked == Some(*epoch))
+            else {
+                continue;
+            };
+            replica.asked = None;
+            if is_current && source.partition(*index).is_some_and(|state| state.partition_epoch == *epoch) {
+                let name = TopicPartition::new(source.name.clone(), *index);
+                gone.extend(self.replicas.remove(&key).map(|replica| (name, replica.partition)));
+            }
+        }
+        gone
+    }
+}
+
+/// The state of a partition, unless its record is unreadable: then the image shows replicas of an earlier record, or as first assigned, but
+/// the epoch of the present one.
+fn readable(image: &ClusterImage, topic: TopicId, index: i32) -> Option<&Arc<PartitionImage>> {
+    image.partition(topic, index).filter(|_| !image.unreadable.contains(&Key::Partition(topic, index)))
+}
+
+/// Whether the record is newer than `used` and assigns the partition to other brokers.
+fn takes_away(state: &PartitionImage, broker: &Broker, used: PartitionEpoch) -> bool {
+    state.partition_epoch > used && !state.replicas.contains(&broker.id())
+}
+
+type Deleted = (TopicPartition, MaybeFuture<Result<(), Unusable>>);
+
+/// Deletes the strays of a topic whose deletion is final.
+fn delete_strays(broker: &Broker, image: &ClusterImage, id: TopicId) -> Vec<Deleted> {
+    let Some(topic) = image.topics.get(&id).filter(|topic| topic.deleting && image.undo(id).is_none()) else {
+        return Vec::new();
+    };
+    let deletions = broker.log_dirs().delete_renamed_strays(id).into_iter();
+    deletions.map(|(index, deletion)| (TopicPartition::new(topic.name.clone(), index), deletion)).collect()
+}
+
+fn delete_replica(broker: &Broker, (name, partition): (TopicPartition, Option<Arc<Partition>>)) -> Deleted {
+    info!(partition = %name, "replica was moved away: its log is being removed");
+    let step = match partition {
+        Some(partition) => broker.log_dirs().delete_log(partition.log()),
+        None => broker.log_dirs().delete_unopened(&name),
+    };
+    (name, step)
+}
+
+/// Checks that etcd still holds the records that assign the replicas to other brokers: partition indexes and the epochs that were read.
+fn confirm(broker: Arc<Broker>, topic: Arc<TopicImage>, records: Vec<(i32, PartitionEpoch)>) -> Work {
+    Box::pin(async move {
+        let stand = broker.metadata().partitions_stand(topic.id, records.clone()).await;
+        match &stand {
+            Ok(true) => {}
+            Ok(false) => {
+                warn!(topic = %topic.name, "etcd does not confirm that replicas were moved away: their logs stay");
+            }
+            Err(cause) => {
+                info!(topic = %topic.name, %cause, "replicas were moved away: their logs stay until etcd confirms it");
+            }
+        }
+        let is_current = stand.unwrap_or(false);
+        if !is_current {
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+        WorkDone::Confirmation(topic.id, records, is_current)
+    })
+}
+
+/// Reports the progress of topic deletions to etcd.
+fn report(broker: Arc<Broker>, endings: Vec<Ending>) -> Work {
+    Box::pin(async move {
+        let metadata = broker.metadata();
+        let write = |ending| async move {
+            let (topic, reported) = match ending {
+                Ending::Removed(id) => (id, metadata.note_topic_removed(id).await),
+                Ending::Kept(id) => (id, metadata.note_topic_kept(id).await),
+                Ending::Finish(id) => (id, metadata.finish_topic_deletion(id).await),
+            };
+            reported.map(drop).map_err(|cause| (topic, cause))
+        };
+        let written = stream::iter(endings).map(Ok).try_for_each_concurrent(REPORTS_AT_ONCE, write);
+        if let Err((topic, cause)) = written.await {
+            warn!(%topic, %cause, "deletion of a topic could not be finished: trying again");
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+        WorkDone::Report
+    })
+}

@@ -1,0 +1,117 @@
+//! Replaces damaged records with those of another replica (rule S9).
+//!
+//! The log detects the damage and does not serve the damaged records ([`crate::log::DamagedLog`]). This module withdraws the replica from
+//! its partition record, truncates the log before the damage, and lets the replica return as a follower. While no other replica is in sync,
+//! all undamaged records stay in service. The same holds during an outage of etcd: a withdrawal that cannot be written would hold back the
+//! high watermark.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, error, info};
+
+use crate::broker::Broker;
+use crate::log::DamagedLog;
+use crate::replication::Partition;
+use crate::replication::offline::{self, Stage, Withdrawal};
+use crate::types::TopicPartition;
+use crate::types::mutation::{Bug, seeded};
+
+/// Interval of the checks.
+const PACE: Duration = Duration::from_secs(1);
+
+/// Repairs damaged logs until `stop`.
+pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+    let mut repairs = JoinSet::new();
+    let mut under_way: BTreeSet<TopicPartition> = BTreeSet::new();
+    loop {
+        for damaged in broker.log_dirs().damaged() {
+            let Some(partition) = find(&broker, &damaged) else { continue };
+            let (topic, index) = (partition.topic_id(), partition.name().partition);
+            let is_possible = is_etcd_reachable(&broker)
+                && offline::has_other_in_sync(broker.image().at(topic, index), broker.id());
+            if is_possible && under_way.insert(damaged.partition.clone()) {
+                let broker = Arc::clone(&broker);
+                repairs.spawn(async move {
+                    repair(&broker, &partition, &damaged).await;
+                    damaged.partition
+                });
+            }
+        }
+        tokio::select! {
+            () = stop.cancelled() => return,
+            Some(ended) = repairs.join_next() => match ended {
+                Ok(partition) => drop(under_way.remove(&partition)),
+                // The partition of a repair that panicked is unknown: allow new repairs of all partitions.
+                Err(_) => under_way.clear(),
+            },
+            () = tokio::time::sleep(PACE) => {}
+        }
+    }
+}
+
+fn find(broker: &Broker, damaged: &DamagedLog) -> Option<Arc<Partition>> {
+    let topic = broker.partitions().topic(damaged.partition.topic.as_str())?;
+    topic.partition(damaged.partition.partition).cloned()
+}
+
+fn is_etcd_reachable(broker: &Broker) -> bool {
+    broker.metadata().session().reachable
+}
+
+/// Truncates the log only when the record no longer counts on this replica.
+pub(in crate::broker) async fn repair(broker: &Broker, partition: &Partition, damaged: &DamagedLog) {
+    let name = partition.name();
+    let mut stages = partition.withdraw(Withdrawal::Damaged);
+    let reached = loop {
+        if seeded(Bug::S9CutInService) {
+            break Ok(Stage::Replaceable);
+        }
+        let reached = stages.wait_for(|stage| *stage != Stage::Pending);
+        match tokio::time::timeout(PACE, reached).await {
+            Ok(reached) => break reached.map(|stage| *stage),
+            // The topic was deleted.
+            Err(_) if broker.partitions().topic_by_id(partition.topic_id()).is_none() => return,
+            Err(_) if is_etcd_reachable(broker) => {}
+            Err(_) => break Ok(Stage::Pending),
+        }
+    };
+    match reached {
+        Ok(Stage::Replaceable) => {}
+        // The other replicas or etcd have gone meanwhile: serve the undamaged records again.
+        Ok(Stage::LastCopy | Stage::Pending) => return partition.rejoin(),
+        Err(_) => return,
+    }
+    match partition.log().cut_damage().await {
+        Ok(end) => {
+            info!(partition = %name, from = %damaged.from, %end, "damaged records are truncated and fetched again from the leader");
+            partition.rejoin();
+        }
+        Err(cause) => {
+            error!(partition = %name, %cause, "damaged records cannot be truncated, trying again");
+            truncate_later(broker, partition, damaged).await;
+        }
+    }
+}
+
+/// Truncates the log when that is possible again, e.g. because the disk has space. The replica stays out of service until then. The log may
+/// have been opened again meanwhile, and then it does not know the damage any more.
+async fn truncate_later(broker: &Broker, partition: &Partition, damaged: &DamagedLog) {
+    loop {
+        tokio::time::sleep(PACE).await;
+        let is_held = broker.partitions().topic_by_id(partition.topic_id()).is_some();
+        // If the log was found damaged when it was opened again, its withdrawal ends with another repair.
+        if !is_held || partition.withdrawn().is_none() || partition.log().damage().is_some() {
+            return;
+        }
+        match partition.log().cut_from(damaged.segment).await {
+            Ok(_) => return partition.rejoin(),
+            Err(cause) => {
+                debug!(partition = %partition.name(), %cause, "damaged records still cannot be truncated")
+            }
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! `ketcd acl`: access rules, over Kafka's protocol.
+
+use std::convert::Infallible;
+
+use crate::cli::prelude::*;
+use crate::client::admin::acls::{self, Filter};
+use crate::security::Principal;
+use crate::security::authorizer::{
+    ANY, AclEntry, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,
+};
+
+commands! {
+    /// The commands of `ketcd acl`.
+    AclCommand {
+        /// Allow or deny operations on a topic, a group, a transactional id or the cluster
+        Add(AddArgs) => add,
+        /// List access rules
+        List(ListArgs) => list,
+        /// Delete access rules
+        Delete(DeleteArgs) => delete,
+    }
+}
+
+/// The resource of a rule.
+#[derive(Debug, Clone, clap::Args)]
+#[group(multiple = false)]
+struct ResourceArgs {
+    /// Topic; * for all
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Group; * for all
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+    /// Transactional id; * for all
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// The cluster
+    #[arg(long)]
+    cluster: bool,
+}
+
+impl ResourceArgs {
+    fn get(&self) -> Option<(ResourceType, &str)> {
+        let named = [
+            (ResourceType::Topic, &self.topic),
+            (ResourceType::Group, &self.group),
+            (ResourceType::TransactionalId, &self.transactional_id),
+        ];
+        let named = named.into_iter().find_map(|(kind, name)| Some((kind, name.as_deref()?)));
+        named.or(self.cluster.then_some((ResourceType::Cluster, CLUSTER)))
+    }
+}
+
+/// The name of a user; `User:NAME`, as Kafka's tools write it, is the same.
+fn user(text: &str) -> Result<String, Infallible> {
+    Ok(text.strip_prefix("User:").unwrap_or(text).to_owned())
+}
+
+/// Options of `ketcd acl add`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ketcd acl add --user alice --topic orders --operation read,write
+  ketcd acl add --user alice --group billing- --prefixed --operation read
+  ketcd acl add --user '*' --topic secret --operation all --deny
+
+Operations: all, read, write, create, delete, alter, describe, cluster-action, describe-configs, alter-configs,
+idempotent-write. A consumer needs read on its topics and its group, a producer write on its topics.")]
+pub struct AddArgs {
+    /// User; * for all
+    #[arg(long, value_name = "USER", value_parser = user)]
+    user: String,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    /// The name is the beginning of the resources' names
+    #[arg(long)]
+    prefixed: bool,
+    /// Operations, separated by commas
+    #[arg(long, value_name = "OPERATION", required = true, value_delimiter = ',', value_parser = operation)]
+    operation: Vec<Operation>,
+    /// Deny instead of allow
+    #[arg(long)]
+    deny: bool,
+    /// Only for clients with this IP address
+    #[arg(long, value_name = "ADDRESS", default_value = ANY)]
+    host: String,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Options of `ketcd acl list`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  ketcd acl list\n  ketcd acl list --user alice\n  ketcd acl list --topic orders"
+)]
+pub struct ListArgs {
+    /// Only rules for this user
+    #[arg(long, value_name = "USER", value_parser = user)]
+    user: Option<String>,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Options of `ketcd acl delete`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  ketcd acl delete --user alice\n  ketcd acl delete --user alice --topic orders --yes"
+)]
+pub struct DeleteArgs {
+    /// Delete rules for this user
+    #[arg(long, value_name = "USER", value_parser = user)]
+    user: String,
+    #[command(flatten)]
+    resource: ResourceArgs,
+    /// Do not ask for confirmation
+    #[arg(short = 'y', long)]
+    yes: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// One rule, as `-o json` prints it.
+#[derive(Debug, Serialize)]
+struct AccessRule {
+    principal: String,
+    permission: String,
+    operation: String,
+    resource: String,
+    name: String,
+    pattern: String,
+    host: String,
+}
+
+fn operation(text: &str) -> Result<Operation, String> {
+    let found = Operation::ALL.iter().find(|operation| word(operation) == text.to_ascii_lowercase());
+    found.copied().ok_or_else(|| {
+        format!("operations are {}", Operation::ALL.iter().map(word).collect::<Vec<_>>().join(", "))
+    })
+}
+
+/// The serialized form in lower case with hyphens: `describe-configs`.
+fn word(value: &impl Serialize) -> String {
+    let text = serde_json::to_value(value).ok().and_then(|value| Some(value.as_str()?.to_owned()));
+    text.unwrap_or_default().to_ascii_lowercase().replace('_', "-")
+}
+
+fn principal(user: &str) -> String {
+    Principal::user(user).to_string()
+}
+
+async fn add(args: AddArgs) -> Outcome {
+    let Some((kind, name)) = args.resource.get() else {
+        return Err(CliError::usage("the resource is missing")
+            .help("add --topic, --group, --transactional-id or --cluster"));
+    };
+    let mut cluster = Cluster::connect(&args.connect).await?;
+    let pattern = if args.prefixed { PatternType::Prefixed } else { PatternType::Literal };
+    let permission = if args.deny { Permission::Deny } else { Permission::Allow };
+    let resource = ResourcePattern { kind, pattern, name: name.to_owned() };
+    for operation in args.operation.iter().copied() {
+        let entry =
+            AclEntry { principal: principal(&args.user), host: args.host.clone(), operation, permission };
+        acls::create(&mut cluster.first, &(resource.clone(), entry)).await?;
+    }
+    let operations = args.operation.iter().map(word).collect::<Vec<_>>().join(", ");
+    output::line(format!("{} {operations} on {} {name} for {}", word(&permission), word(&kind), args.user))
+}
+
+async fn list(args: ListArgs) -> Outcome {
+    let mut cluster = Cluster::connect(&args.common.connect).await?;
+    let filter = Filter { resource: args.resource.get(), principal: args.user.as_deref().map(principal) };
+    let rules =
+        acls::list(&mut cluster.first, &filter).await?.into_iter().map(|(resource, entry)| AccessRule {
+            principal: entry.principal,
+            permission: word(&entry.permission),
+            operation: word(&entry.operation),
+            resource: word(&resource.kind),
+            name: resource.name,
+            pattern: word(&resource.pattern),
+            host: entry.host,
+        });
+    let table = Table::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
+    args.common.output.list(
+        &rules.collect::<Vec<_>>(),
+        table.wide(&["HOST"]).if_empty("no access rules"),
+        |it| json!([it.principal, it.permission, it.operation, it.resource, it.name, it.pattern, it.host]),
+    )
+}
+
+async fn delete(args: DeleteArgs) -> Outcome {
+    let resource = args.resource.get();
+    let of = resource.map_or_else(String::new, |(kind, name)| format!(" on {} {name}", word(&kind)));
+    confirm(args.yes, &format!("delete the access rules for {}{of}", args.user))?;
+    let mut cluster = Cluster::connect(&args.connect).await?;
+    let filter = Filter { resource, principal: Some(principal(&args.user)) };
+    let deleted = acls::delete_all(&mut cluster.first, &filter).await?;
+    output::line(format!("deleted {}", output::count(deleted, "rule")))
+}

@@ -1,0 +1,198 @@
+//! `ketcd topic consume`: prints the records of a topic to stdout.
+
+pub mod format;
+mod member;
+pub mod reading;
+
+use std::io::{IsTerminal as _, Write as _};
+
+use self::format::{Pattern, RecordFormat, Shown};
+use self::member::Member;
+use self::reading::{Reading, Sink};
+use super::meter::Meter;
+use crate::cli::client::records::FETCH_BYTES_MAX;
+use crate::cli::client::start::Start;
+use crate::cli::prelude::*;
+use crate::cli::runtime::StopSignals;
+use crate::cli::terminal::output::{Stdout, json_line};
+
+/// Options of `ketcd topic consume`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ketcd topic consume hello --from start
+  ketcd topic consume orders --group readers
+  ketcd topic consume orders --from 10m --exit-at-end -o json
+  ketcd topic consume orders --from -5 -e -f '%p:%o %T %k=%s\\n'
+
+-f supports %t topic %p partition %o offset %T timestamp %k key %K its length %s value %S its length
+%h headers %%, and \\n \\t \\r \\0 \\\\ \\xHH. A null key or value is printed as nothing and has length -1.
+On a terminal, control characters in records are escaped; a pipe or a file gets the bytes as they are.")]
+pub struct ConsumeArgs {
+    /// Name of the topic
+    #[arg(value_name = "TOPIC")]
+    topic: String,
+    /// Where to start: start, end, OFFSET, -N (the last N), @MILLIS, RFC 3339 time, or an age such as 10m
+    #[arg(long, value_name = "WHERE", default_value = "end", allow_hyphen_values = true)]
+    from: Start,
+    /// The same as --from start
+    #[arg(long, conflicts_with = "from")]
+    from_beginning: bool,
+    /// Read as a member of this group, and commit what is printed; --from applies where it has no offset
+    #[arg(short = 'g', long, value_name = "GROUP", conflicts_with = "partition", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    group: Option<String>,
+    /// Only this partition (repeatable)
+    #[arg(long, value_name = "N")]
+    partition: Vec<i32>,
+    /// Stop after this many records
+    #[arg(short = 'n', long, value_name = "N")]
+    count: Option<u64>,
+    /// Stop at the offsets that are the end when the command starts
+    #[arg(short = 'e', long)]
+    exit_at_end: bool,
+    /// Format of a record
+    #[arg(short = 'f', long, value_name = "FORMAT", default_value = "%s\\n", value_parser = Pattern::parse)]
+    format: Pattern,
+    /// Output format
+    #[arg(
+        short = 'o',
+        long = "output",
+        value_name = "plain|json",
+        value_enum,
+        hide_possible_values = true,
+        default_value_t = RecordFormat::Plain
+    )]
+    output: RecordFormat,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Runs the command.
+pub async fn run(args: ConsumeArgs) -> Outcome {
+    let mut cluster = Cluster::connect(&args.connect).await?;
+    let topic = cluster.topic(&args.topic).await?;
+    let from = if args.from_beginning { Start::Start } else { args.from };
+    let places = from.resolve(&mut cluster, &topic, &args.partition).await?;
+    let ends = places.iter().map(|(partition, place)| (*partition, place.end)).collect();
+    let next = places.into_iter().map(|(partition, place)| (partition, place.offset)).collect();
+    let printer = Printer {
+        left: args.count.unwrap_or(u64::MAX),
+        pattern: args.format,
+        format: args.output,
+        out: output::stdout(),
+        is_terminal: std::io::stdout().is_terminal(),
+        records: 0,
+        bytes: 0,
+        // The records themselves show the progress on a terminal.
+        meter: Meter::start("consumed", std::io::stderr().is_terminal() && !std::io::stdout().is_terminal()),
+        says_that_it_waits: std::io::stderr().is_terminal() && !args.exit_at_end,
+    };
+    let mut consumer = Reading::new(topic, next, args.exit_at_end.then_some(ends), printer);
+    if let Some(group) = args.group {
+        return in_group(consumer, Member::new(group, from), &mut cluster).await;
+    }
+    while !consumer.is_done() {
+        consumer.print(&mut cluster).await?;
+    }
+    Ok(())
+}
+
+/// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that the others take over at once.
+async fn in_group(mut consumer: Reading<Printer>, mut member: Member, cluster: &mut Cluster) -> Outcome {
+    let mut stop = StopSignals::new()?;
+    let reading = async {
+        loop {
+            if let Some(offsets) = member.keep_up(cluster, &consumer.name).await? {
+                // The topic may have new partitions.
+                (consumer.next, consumer.topic) = (offsets, cluster.topic(&consumer.name).await?);
+            }
+            if consumer.is_done() {
+                return Ok(());
+            }
+            consumer.print(cluster).await?;
+            member.has_read(&consumer.next);
+        }
+    };
+    let read: Outcome = tokio::select! {
+        read = reading => read,
+        _ = stop.recv() => Ok(()),
+    };
+    // A request may have been cut off.
+    let left = async { member.leave(cluster.connect_again().await?, &consumer.name).await }.await;
+    read.and(left)
+}
+
+/// Prints records, and counts them.
+struct Printer {
+    pattern: Pattern,
+    format: RecordFormat,
+    out: Stdout,
+    is_terminal: bool,
+    /// Records left to print.
+    left: u64,
+    records: u64,
+    /// Of keys and values.
+    bytes: u64,
+    meter: Meter,
+    /// Until it has said so.
+    says_that_it_waits: bool,
+}
+
+impl Sink for Printer {
+    const RESPONSE_BYTES: i32 = FETCH_BYTES_MAX;
+
+    fn is_full(&self) -> bool {
+        self.left == 0
+    }
+
+    fn take(&mut self, record: &Shown<'_>) -> Outcome {
+        match self.format {
+            RecordFormat::Plain => self.pattern.write(record, self.is_terminal, &mut self.out)?,
+            RecordFormat::Json => json_line(record, &mut self.out)?,
+        }
+        self.left -= 1;
+        self.records += 1;
+        self.bytes +=
+            [record.key, record.value].iter().flatten().map(|part| part.0.len() as u64).sum::<u64>();
+        Ok(())
+    }
+}
+
+impl Reading<Printer> {
+    /// Prints what the leaders return. A broker that restarts is back soon; the offsets are kept in this process.
+    async fn print(&mut self, cluster: &mut Cluster) -> Outcome {
+        retry(Some(cluster.timeout), async || {
+            let read = self.round(cluster).await;
+            self.sink.out.flush()?;
+            match &read {
+                Ok(()) => self.report(),
+                Err(error) if error.exit == Exit::Unreachable => {
+                    message!("{}; looking for another leader", error.cause);
+                }
+                Err(_) => {}
+            }
+            read
+        })
+        .await
+    }
+
+    /// Tells a terminal how far the end is.
+    fn report(&mut self) {
+        let Printer { records, bytes, left, .. } = self.sink;
+        let ends = self.ends.as_ref().unwrap_or(&self.high_watermarks);
+        let unread = self
+            .next
+            .iter()
+            .map(|(partition, next)| Some((ends.get(partition)? - next).max(0).unsigned_abs()));
+        let unread = unread.sum::<Option<u64>>().map(|unread| unread.min(left));
+        self.sink.meter.show(
+            records,
+            bytes,
+            unread.filter(|unread| *unread > 0).map(|unread| (records, records + unread)),
+        );
+        if unread == Some(0) && left > 0 && std::mem::take(&mut self.sink.says_that_it_waits) {
+            let hint = if records == 0 { "; --from start reads earlier ones" } else { "" };
+            message!("at the end of {}: waiting for new records, until Ctrl-C{hint}", self.name);
+        }
+    }
+}

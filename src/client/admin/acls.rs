@@ -1,0 +1,112 @@
+//! Lists, creates and deletes access rules.
+
+use super::{AdminError, text};
+use crate::client::Peer;
+use crate::client::messages::create_acls_request::AclCreation;
+use crate::client::messages::delete_acls_request::DeleteAclsFilter;
+use crate::client::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use crate::security::authorizer::{
+    Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType,
+};
+
+/// In filters: every value.
+const ANY: i8 = 1;
+
+/// The rules for a resource and a principal; `None` stands for all.
+#[derive(Debug, Clone, Default)]
+pub struct Filter<'a> {
+    pub resource: Option<(ResourceType, &'a str)>,
+    pub principal: Option<String>,
+}
+
+impl Filter<'_> {
+    fn on_the_wire(&self) -> DeleteAclsFilter {
+        DeleteAclsFilter::default()
+            .with_resource_type_filter(self.resource.map_or(ANY, |(kind, _)| kind.code()))
+            .with_resource_name_filter(self.resource.map(|(_, name)| text(name)))
+            .with_pattern_type_filter(ANY)
+            .with_principal_filter(self.principal.as_deref().map(text))
+            .with_host_filter(None)
+            .with_operation(ANY)
+            .with_permission_type(ANY)
+    }
+}
+
+pub async fn list(peer: &mut Peer, filter: &Filter<'_>) -> Result<Vec<Acl>, AdminError> {
+    let filter = filter.on_the_wire();
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(filter.resource_type_filter)
+        .with_resource_name_filter(filter.resource_name_filter)
+        .with_pattern_type_filter(ANY)
+        .with_principal_filter(filter.principal_filter)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    let answer = peer.call(&request).await?;
+    peer.check("the rules cannot be listed", answer.error_code, &answer.error_message)?;
+    let rules = answer.resources.iter().flat_map(|of| {
+        // A broker sends only the codes that the version of the request has.
+        of.acls.iter().filter_map(|acl| {
+            let resource = ResourcePattern {
+                kind: ResourceType::from_code(of.resource_type)?,
+                pattern: PatternType::from_code(of.pattern_type)?,
+                name: of.resource_name.to_string(),
+            };
+            let entry = AclEntry {
+                principal: acl.principal.to_string(),
+                host: acl.host.to_string(),
+                operation: Operation::from_code(acl.operation)?,
+                permission: Permission::from_code(acl.permission_type)?,
+            };
+            Some((resource, entry))
+        })
+    });
+    Ok(rules.collect())
+}
+
+pub async fn create(peer: &mut Peer, (resource, entry): &Acl) -> Result<(), AdminError> {
+    let creation = AclCreation::default()
+        .with_resource_type(resource.kind.code())
+        .with_resource_name(text(&resource.name))
+        .with_resource_pattern_type(resource.pattern.code())
+        .with_principal(text(&entry.principal))
+        .with_host(text(&entry.host))
+        .with_operation(entry.operation.code())
+        .with_permission_type(entry.permission.code());
+    let answer = peer.call(&CreateAclsRequest::default().with_creations(vec![creation])).await?;
+    answer
+        .results
+        .iter()
+        .try_for_each(|it| peer.check("the rule was not added", it.error_code, &it.error_message))
+}
+
+/// Deletes exactly this rule.
+pub async fn delete(peer: &mut Peer, (resource, entry): &Acl) -> Result<(), AdminError> {
+    let filter =
+        Filter { resource: Some((resource.kind, &resource.name)), principal: Some(entry.principal.clone()) };
+    let filter = filter
+        .on_the_wire()
+        .with_pattern_type_filter(resource.pattern.code())
+        .with_host_filter(Some(text(&entry.host)))
+        .with_operation(entry.operation.code())
+        .with_permission_type(entry.permission.code());
+    send_deletion(peer, filter).await.map(drop)
+}
+
+/// Returns how many rules were deleted.
+pub async fn delete_all(peer: &mut Peer, filter: &Filter<'_>) -> Result<usize, AdminError> {
+    send_deletion(peer, filter.on_the_wire()).await
+}
+
+async fn send_deletion(peer: &mut Peer, filter: DeleteAclsFilter) -> Result<usize, AdminError> {
+    let answer = peer.call(&DeleteAclsRequest::default().with_filters(vec![filter])).await?;
+    let mut deleted = 0;
+    for result in &answer.filter_results {
+        peer.check("the rules were not deleted", result.error_code, &result.error_message)?;
+        for rule in &result.matching_acls {
+            peer.check("a rule was not deleted", rule.error_code, &rule.error_message)?;
+            deleted += 1;
+        }
+    }
+    Ok(deleted)
+}

@@ -1,0 +1,63 @@
+//! An admin client: Kafka's requests for topics, configurations, users, access rules and quotas, with plain types. They work with any Kafka
+//! broker. The commands send them over a connection, the controller to its own handlers.
+
+pub mod acls;
+pub mod configs;
+pub mod quotas;
+pub mod replicas;
+pub mod topics;
+pub mod users;
+
+use std::fmt::Display;
+
+use crate::client::messages::TopicName;
+use crate::client::{Peer, PeerError, StrBytes};
+use crate::protocol::error::ErrorCode;
+
+impl Peer {
+    /// Fails with `what` if an answer has an error code.
+    pub fn check(&self, what: impl Display, code: i16, message: &Option<StrBytes>) -> Result<(), AdminError> {
+        if code == ErrorCode::None.code() {
+            return Ok(());
+        }
+        let message = message.as_ref().map(ToString::to_string).filter(|message| !message.is_empty());
+        Err(AdminError::Refused { what: what.to_string(), code, message, by: self.address().to_owned() })
+    }
+}
+
+/// Why an admin request has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum AdminError {
+    /// There was no answer.
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    /// The broker `by` has answered with an error code.
+    #[error("{what}: {}", reason(*code, message.as_deref()))]
+    Refused { what: String, code: i16, message: Option<String>, by: String },
+}
+
+impl AdminError {
+    /// Whether the broker has answered with this error.
+    pub fn is(&self, error: ErrorCode) -> bool {
+        matches!(self, Self::Refused { code, .. } if *code == error.code())
+    }
+}
+
+/// An error code in words. The broker's message takes precedence over Kafka's default message.
+pub fn reason(code: i16, message: Option<&str>) -> String {
+    let Some(error) = ErrorCode::from_code(code) else {
+        return format!("error {code}, which Kafka 4.3 does not know");
+    };
+    let detail = message.filter(|text| !text.is_empty()).unwrap_or_else(|| error.message());
+    format!("{} ({detail})", error.name())
+}
+
+/// A topic name as a protocol type.
+pub fn topic_name(name: &str) -> TopicName {
+    TopicName(text(name))
+}
+
+/// A string as a protocol type.
+pub fn text(value: &str) -> StrBytes {
+    StrBytes::from_string(value.to_owned())
+}

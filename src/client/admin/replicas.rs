@@ -1,0 +1,127 @@
+//! Chooses the replicas of a topic's partitions for another replication factor or other brokers.
+
+use std::collections::BTreeMap;
+
+use crate::client::messages::MetadataResponse;
+
+pub const MIN_IN_SYNC: &str = "min.insync.replicas";
+
+/// A broker that may get replicas.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidate {
+    pub id: i32,
+    pub rack: Option<String>,
+}
+
+impl Candidate {
+    pub fn all_in(metadata: &MetadataResponse) -> Vec<Self> {
+        let brokers = metadata.brokers.iter();
+        brokers
+            .map(|broker| Self { id: broker.node_id.0, rack: broker.rack.as_ref().map(ToString::to_string) })
+            .collect()
+    }
+}
+
+/// Returns the new replicas of each partition. Replicas on one of `brokers` stay, as far as `factor` allows. The others are placed on the
+/// brokers with the fewest replicas of the topic, in racks without a replica first. Without `factor` each partition keeps its number.
+pub fn place(
+    current: &BTreeMap<i32, Vec<i32>>,
+    brokers: &[Candidate],
+    factor: Option<usize>,
+) -> Result<BTreeMap<i32, Vec<i32>>, String> {
+    let is_candidate = |id: &i32| brokers.iter().any(|broker| broker.id == *id);
+    let mut placed: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
+    for (partition, replicas) in current {
+        let wanted = factor.unwrap_or(replicas.len());
+        if wanted > brokers.len() {
+            return Err(format!("{wanted} replicas need {wanted} brokers, and there are {}", brokers.len()));
+        }
+        placed.insert(*partition, replicas.iter().copied().filter(is_candidate).take(wanted).collect());
+    }
+    let partitions: Vec<i32> = placed.keys().copied().collect();
+    for partition in partitions {
+        let before = current.get(&partition).map_or(&[][..], Vec::as_slice);
+        let wanted = factor.unwrap_or(before.len());
+        let mut replicas = placed.remove(&partition).unwrap_or_default();
+        while replicas.len() < wanted {
+            let Some(next) = next_replica(&placed, &replicas, brokers) else { break };
+            replicas.push(next);
+        }
+        if replicas.first() != before.first() {
+            // The preferred leader is new: choose the broker that leads the fewest partitions.
+            let leads = |id: &i32| placed.values().filter(|replicas| replicas.first() == Some(id)).count();
+            if let Some((position, _)) = replicas.iter().enumerate().min_by_key(|(_, id)| leads(id)) {
+                replicas.swap(0, position);
+            }
+        }
+        placed.insert(partition, replicas);
+    }
+    Ok(placed)
+}
+
+/// A warning if a partition with so many replicas needs all of them for a write. Without a minimum above 1 there is none: whoever asks for
+/// one replica knows that it has no other.
+pub fn without_spare(replicas: usize, min_in_sync: usize) -> Option<String> {
+    (min_in_sync > 1 && replicas <= min_in_sync).then(|| {
+        format!(
+            "with replication factor {replicas} and {MIN_IN_SYNC}={min_in_sync}, writes with acks=all fail while one of its brokers is down \
+             or restarts; give it {} replicas, or lower {MIN_IN_SYNC}",
+            min_in_sync + 1
+        )
+    })
+}
+
+/// The best broker for one more replica of a partition that has `replicas`.
+fn next_replica(placed: &BTreeMap<i32, Vec<i32>>, replicas: &[i32], brokers: &[Candidate]) -> Option<i32> {
+    let rack_of =
+        |id: i32| brokers.iter().find(|broker| broker.id == id).and_then(|broker| broker.rack.as_ref());
+    let racks: Vec<&String> = replicas.iter().filter_map(|id| rack_of(*id)).collect();
+    let load = |id: i32| placed.values().flatten().filter(|replica| **replica == id).count();
+    let free = brokers.iter().filter(|broker| !replicas.contains(&broker.id));
+    free.min_by_key(|broker| {
+        let same_rack = broker.rack.as_ref().is_some_and(|rack| racks.contains(&rack));
+        (same_rack, load(broker.id), broker.id)
+    })
+    .map(|broker| broker.id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn brokers(racks: &[Option<&str>]) -> Vec<Candidate> {
+        (1..).zip(racks).map(|(id, rack)| Candidate { id, rack: rack.map(str::to_owned) }).collect()
+    }
+
+    fn replicas(lists: &[&[i32]]) -> BTreeMap<i32, Vec<i32>> {
+        (0..).zip(lists).map(|(partition, ids)| (partition, ids.to_vec())).collect()
+    }
+
+    #[test]
+    fn added_replicas_go_to_other_racks_and_to_brokers_with_the_fewest() {
+        let current = replicas(&[&[1], &[2], &[3]]);
+        let after =
+            place(&current, &brokers(&[Some("a"), Some("a"), Some("b"), Some("b")]), Some(2)).unwrap();
+        assert_eq!(after, replicas(&[&[1, 4], &[2, 3], &[3, 1]]));
+        let all = place(&current, &brokers(&[None; 4]), Some(4)).unwrap();
+        assert!(all.values().all(|replicas| replicas.len() == 4));
+        assert!(all.iter().all(|(partition, replicas)| replicas[0] == current[partition][0]));
+    }
+
+    #[test]
+    fn removed_brokers_are_replaced_and_leaderships_are_spread() {
+        let current = replicas(&[&[9, 1], &[9, 2], &[1, 9], &[9, 8]]);
+        let after = place(&current, &brokers(&[None; 3]), None).unwrap();
+        assert!(after.values().all(|replicas| replicas.len() == 2 && replicas.iter().all(|id| *id <= 3)));
+        assert!(after[&0].contains(&1) && after[&1].contains(&2) && after[&2][0] == 1);
+        let leads = |id: i32| after.values().filter(|replicas| replicas[0] == id).count();
+        assert!((1..=3).all(|id| leads(id) <= 2), "{after:?}");
+    }
+
+    #[test]
+    fn fewer_replicas_keep_the_first_and_too_many_are_refused() {
+        let current = replicas(&[&[3, 2, 1]]);
+        assert_eq!(place(&current, &brokers(&[None; 3]), Some(1)).unwrap(), replicas(&[&[3]]));
+        assert!(place(&current, &brokers(&[None; 3]), Some(4)).unwrap_err().contains("there are 3"));
+    }
+}

@@ -1,0 +1,140 @@
+//! The client's side of a SASL login, and of the next one before its session expires (KIP-368).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
+use super::{Peer, PeerError, StrBytes};
+use crate::protocol::error::ErrorCode;
+use crate::security::client::ClientSecurity;
+use crate::security::sasl::scram::ClientExchange;
+use crate::security::sasl::{Credentials, Mechanism};
+use crate::types::random;
+
+/// The version of SaslHandshake after which tokens are sent in SaslAuthenticate.
+const HANDSHAKE_VERSION: i16 = 1;
+
+/// The next login of a connection whose session expires.
+#[derive(Debug)]
+pub(super) struct NextLogin {
+    credentials: Credentials,
+    due: Instant,
+}
+
+impl NextLogin {
+    /// `None` if the session does not expire. Half of the session is left for a request that is delayed on its way.
+    fn of_session(credentials: &Credentials, begun: Instant, lifetime_ms: i64) -> Option<Self> {
+        let lifetime = Duration::from_millis(u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0)?);
+        Some(Self { credentials: credentials.clone(), due: begun.checked_add(lifetime / 2)? })
+    }
+}
+
+impl Peer {
+    /// Logs in, if `security` has a user.
+    ///
+    /// Errors: [`PeerError::Login`] if the broker refuses the user, else see [`PeerError`].
+    pub async fn log_in(&mut self, security: &ClientSecurity) -> Result<(), PeerError> {
+        let Some(credentials) = security.credentials() else { return Ok(()) };
+        self.log_in_with(credentials).await
+    }
+
+    /// The time until the connection has to log in again; `None`: never.
+    pub(super) fn until_next_login(&self) -> Option<Duration> {
+        self.next_login.as_ref().map(|next| next.due.saturating_duration_since(tokio::time::Instant::now()))
+    }
+
+    /// No request may be in flight. A broker also accepts a login after the session has expired, so an idle connection needs none.
+    pub(super) async fn log_in_again_if_due(&mut self) -> Result<(), PeerError> {
+        match self.next_login.take_if(|next| next.due <= tokio::time::Instant::now()) {
+            // Boxed, so that the future of every call does not grow by that of a login.
+            Some(next) => Box::pin(self.log_in_with(&next.credentials)).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn log_in_with(&mut self, credentials: &Credentials) -> Result<(), PeerError> {
+        let begun = tokio::time::Instant::now();
+        self.choose(credentials.mechanism).await?;
+        let lifetime_ms = self.authenticate(credentials).await?.session_lifetime_ms;
+        self.next_login = NextLogin::of_session(credentials, begun, lifetime_ms).map(Box::new);
+        Ok(())
+    }
+
+    /// Whether the broker accepts a login, on a connection without one. `None` if its listener does not offer the mechanism.
+    pub async fn accepts(&mut self, credentials: &Credentials) -> Result<Option<bool>, PeerError> {
+        match self.choose(credentials.mechanism).await {
+            Err(PeerError::Login { .. }) => return Ok(None),
+            chosen => chosen?,
+        }
+        match self.authenticate(credentials).await {
+            Err(PeerError::Login { .. }) => Ok(Some(false)),
+            accepted => accepted.map(|_| Some(true)),
+        }
+    }
+
+    async fn choose(&mut self, mechanism: Mechanism) -> Result<(), PeerError> {
+        let request =
+            SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism.name()));
+        let answer = self.request(&request, HANDSHAKE_VERSION, self.timeout).await?;
+        if answer.error_code != 0 {
+            let offered: Vec<&str> = answer.mechanisms.iter().map(StrBytes::as_str).collect();
+            return Err(self.login_failed(mechanism, format!("the broker offers {}", offered.join(", "))));
+        }
+        Ok(())
+    }
+
+    /// Returns the broker's last response.
+    async fn authenticate(
+        &mut self,
+        credentials: &Credentials,
+    ) -> Result<SaslAuthenticateResponse, PeerError> {
+        let Credentials { mechanism, user, password } = credentials;
+        match mechanism {
+            Mechanism::Plain => {
+                let message = format!("\0{user}\0{}", password.reveal());
+                self.send_token(*mechanism, message).await
+            }
+            Mechanism::OauthBearer => {
+                let message = format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", password.reveal());
+                self.send_token(*mechanism, message).await
+            }
+            Mechanism::Scram(hash) => {
+                let nonce = random::uuid().simple().to_string();
+                let (exchange, first) = ClientExchange::begin(*hash, user, password, &nonce);
+                let challenge = self.send_token(*mechanism, first).await?;
+                let answered = exchange.answer(&challenge.auth_bytes);
+                let (last, expected) =
+                    answered.map_err(|why| self.login_failed(*mechanism, why.to_owned()))?;
+                let response = self.send_token(*mechanism, last).await?;
+                if response.auth_bytes != expected {
+                    let why = "the broker does not know the password: it may be another one than it claims";
+                    return Err(self.login_failed(*mechanism, why.to_owned()));
+                }
+                Ok(response)
+            }
+        }
+    }
+
+    async fn send_token(
+        &mut self,
+        mechanism: Mechanism,
+        token: String,
+    ) -> Result<SaslAuthenticateResponse, PeerError> {
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(token));
+        let answer =
+            self.request(&request, self.version_of::<SaslAuthenticateRequest>()?, self.timeout).await?;
+        if answer.error_code == 0 {
+            return Ok(answer);
+        }
+        let reason = answer.error_message.map(|text| text.to_string());
+        let code = || ErrorCode::from_code(answer.error_code).map_or("an unknown error", ErrorCode::name);
+        Err(self.login_failed(mechanism, reason.unwrap_or_else(|| code().to_owned())))
+    }
+
+    fn login_failed(&self, mechanism: Mechanism, reason: String) -> PeerError {
+        PeerError::Login { address: Arc::clone(&self.address), mechanism: mechanism.name(), reason }
+    }
+}

@@ -1,0 +1,108 @@
+//! A follower's connection to a leader: pipelined Fetch requests, with responses in the order of the requests.
+//!
+//! A request may be sent before the response to an earlier one has arrived. A new login needs a connection without requests in
+//! flight, so no request waits at the leader beyond the time at which one is due.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::error::PeerError;
+use super::{Answerer, Peer, messages};
+use crate::protocol::codec::apis;
+use crate::protocol::messages::fetch_request::FetchRequest;
+use crate::protocol::messages::fetch_response::{FETCH_KEY, FetchResponse};
+use crate::security::client::ClientSecurity;
+
+/// First version with the broker epoch of the follower (KIP-903). Without it a fetch must not advance the high
+/// watermark or the ISR.
+const VERSION_MIN: i16 = 15;
+
+/// A connection on which only Fetch is sent.
+#[derive(Debug)]
+pub struct ReplicaConnection {
+    peer: Peer,
+    address: Arc<str>,
+    client_id: Arc<str>,
+    version: i16,
+    last_correlation_id: i32,
+    /// Correlation ids of the requests in flight. The caller bounds their number, because it waits for responses.
+    under_way: VecDeque<i32>,
+    /// The responses to the oldest of them, if they had to be read before a login.
+    arrived: VecDeque<Bytes>,
+}
+
+impl ReplicaConnection {
+    /// Connects to `address` (`host:port`) and selects the newest version of Fetch that both sides support. `timeout`
+    /// applies to both steps.
+    ///
+    /// Errors: [`PeerError`]; [`PeerError::NotServed`] if the leader supports no version from 15 on.
+    pub async fn connect(
+        security: &ClientSecurity,
+        address: &str,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Result<Self, PeerError> {
+        let peer = Peer::connect_as(security, address, client_id, timeout).await?;
+        let version = peer.version_of::<messages::FetchRequest>()?;
+        let address: Arc<str> = peer.address().into();
+        if version < VERSION_MIN {
+            return Err(PeerError::NotServed { address, api: apis::name(FETCH_KEY) });
+        }
+        Ok(Self {
+            peer,
+            address,
+            client_id: client_id.into(),
+            version,
+            last_correlation_id: 0,
+            under_way: VecDeque::new(),
+            arrived: VecDeque::new(),
+        })
+    }
+
+    /// Number of requests without a response.
+    pub fn under_way(&self) -> usize {
+        self.under_way.len()
+    }
+
+    pub async fn send(&mut self, request: &FetchRequest) -> Result<(), PeerError> {
+        self.peer.check_remote()?;
+        if self.peer.until_next_login() == Some(Duration::ZERO) {
+            self.log_in_again().await?;
+        }
+        let shortened = self.waiting_until_next_login(request);
+        let request = shortened.as_ref().unwrap_or(request);
+        self.last_correlation_id = self.last_correlation_id.checked_add(1).unwrap_or(0);
+        let frame = request.encode_frame(self.version, self.last_correlation_id, &self.client_id);
+        self.peer.halves().1.send(&frame).await?;
+        self.under_way.push_back(self.last_correlation_id);
+        Ok(())
+    }
+
+    async fn log_in_again(&mut self) -> Result<(), PeerError> {
+        while self.arrived.len() < self.under_way.len() {
+            self.arrived.push_back(self.peer.halves().0.recv().await?);
+        }
+        self.peer.log_in_again_if_due().await
+    }
+
+    /// `request` with a wait that ends when the next login is due; `None` if its own wait ends before.
+    fn waiting_until_next_login(&self, request: &FetchRequest) -> Option<FetchRequest> {
+        let left_ms = i32::try_from(self.peer.until_next_login()?.as_millis() + 1).ok()?;
+        (left_ms < request.max_wait_ms).then(|| FetchRequest { max_wait_ms: left_ms, ..request.clone() })
+    }
+
+    /// The response to the oldest request in flight. Cancel-safe.
+    pub async fn receive(&mut self) -> Result<FetchResponse, PeerError> {
+        let frame = match self.arrived.pop_front() {
+            Some(frame) => frame,
+            None => self.peer.halves().0.recv().await?,
+        };
+        let expected = self.under_way.pop_front().unwrap_or(-1);
+        let from = Answerer { address: &self.address, api_key: FETCH_KEY, version: self.version };
+        let body = from.body(&frame, expected, apis::is_flexible(FETCH_KEY, self.version))?;
+        FetchResponse::decode(&body, self.version).map_err(|error| from.undecodable(&error))
+    }
+}

@@ -1,0 +1,400 @@
+//! Computes reassignments that balance replicas and leaders over the brokers. Pure.
+//!
+//! The steps, in order: move replicas away from brokers that leave, spread partitions over as many racks as possible, even out the
+//! number of replicas, then the number of preferred leaders. Each step uses only the current assignment, so a plan can be applied a
+//! few moves at a time and computed again in between. This terminates, because every move makes the numbers more even.
+//!
+//! The number of replicas is balanced, not their size: if partitions differ much in size, so does the disk usage of brokers.
+
+mod leaders;
+#[cfg(test)]
+mod tests;
+
+use std::collections::binary_heap::PeekMut;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+use super::racks::Racks;
+use crate::metadata::keys::Substitute;
+use crate::types::{BrokerId, TopicId};
+
+/// The part of a broker in the plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// It may get and lose replicas.
+    Takes,
+    /// It keeps its replicas: it is not registered, drains, or its disks are full.
+    Keeps,
+    /// It leaves the cluster: all its replicas move away.
+    Leaves,
+}
+
+/// A broker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    pub id: BrokerId,
+    /// Its rack, if it has one.
+    pub rack: Option<String>,
+    /// Its part in the plan.
+    pub part: Part,
+    /// It takes replicas of leaving brokers and of substitutes while their bytes stay below this.
+    pub room_bytes: u64,
+}
+
+/// A partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Placed {
+    pub topic: TopicId,
+    /// Its index.
+    pub partition: i32,
+    /// Its replicas in preference order; during a reassignment, the target.
+    pub replicas: Vec<BrokerId>,
+    /// Those of its replicas that the controller has moved without being asked.
+    pub substitutes: Vec<Substitute>,
+    /// It is being reassigned: its replicas count, and the plan does not change them.
+    pub is_moving: bool,
+    /// Size of one replica; 0 if it does not matter.
+    pub size_bytes: u64,
+}
+
+/// New replicas of a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Move {
+    pub topic: TopicId,
+    /// The partition's index.
+    pub partition: i32,
+    /// Its new replicas, in preference order.
+    pub replicas: Vec<BrokerId>,
+    /// The number of replicas that must be copied.
+    pub copies: usize,
+}
+
+/// The computed changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// Partitions whose replicas change.
+    pub moves: Vec<Move>,
+    /// Partitions whose preferred leader changes without a copy. Empty while [`Plan::moves`] is limited by `most`.
+    pub leaders: Vec<Move>,
+    /// Partitions with a replica on a leaving broker that no other broker can take.
+    pub stuck: Vec<(TopicId, i32)>,
+}
+
+impl Plan {
+    /// Whether there is nothing to change.
+    pub fn is_empty(&self) -> bool {
+        self.moves.is_empty() && self.leaders.is_empty()
+    }
+
+    /// The number of replicas that must be copied.
+    pub fn copies(&self) -> usize {
+        self.moves.iter().map(|one| one.copies).sum()
+    }
+}
+
+/// The goal of a plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Aim {
+    /// Only move replicas away from leaving brokers.
+    Leave,
+    /// Also balance all brokers.
+    Even,
+    /// Only move the replicas of substitutes back.
+    Back,
+}
+
+/// Computes the next moves, for at most `most` partitions, in the order of topics and partitions. Deterministic.
+///
+/// # Cost
+/// 10,000 partitions: some milliseconds for a few moves, up to 20 for all (release build, five brokers).
+pub fn plan(members: &[Member], partitions: &[Placed], aim: Aim, most: usize) -> Plan {
+    let mut draft = Draft::new(members, partitions, most);
+    match aim {
+        Aim::Leave | Aim::Even => draft.empty_leaving(),
+        Aim::Back => draft.move_back(),
+    }
+    if aim == Aim::Even {
+        draft.spread_over_racks();
+        draft.even_replicas();
+        if !draft.is_full() {
+            return draft.with_even_leaders();
+        }
+    }
+    draft.into_plan()
+}
+
+/// For a pair of brokers and a topic: how many more replicas of the topic the first broker has, and the partitions that may move to
+/// the second. The last partition moves first.
+type OfTopic = (isize, TopicId, Vec<usize>);
+type Movable = BTreeMap<(BrokerId, BrokerId), BinaryHeap<OfTopic>>;
+
+struct Draft<'a> {
+    members: BTreeMap<BrokerId, &'a Member>,
+    partitions: &'a [Placed],
+    /// The current replicas of each partition.
+    replicas: Vec<Vec<BrokerId>>,
+    /// The number of replicas per broker, in total and per topic.
+    counts: BTreeMap<BrokerId, usize>,
+    topic_counts: BTreeMap<(TopicId, BrokerId), usize>,
+    /// Bytes that this plan gives to each broker.
+    given_bytes: BTreeMap<BrokerId, u64>,
+    changed: BTreeSet<usize>,
+    most: usize,
+    stuck: Vec<(TopicId, i32)>,
+}
+
+impl<'a> Draft<'a> {
+    fn new(members: &'a [Member], partitions: &'a [Placed], most: usize) -> Self {
+        let mut draft = Self {
+            members: members.iter().map(|member| (member.id, member)).collect(),
+            partitions,
+            replicas: partitions.iter().map(|placed| placed.replicas.clone()).collect(),
+            counts: members.iter().map(|member| (member.id, 0)).collect(),
+            topic_counts: BTreeMap::new(),
+            given_bytes: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            most,
+            stuck: Vec::new(),
+        };
+        for placed in partitions {
+            for id in &placed.replicas {
+                draft.count(placed.topic, *id, 1);
+            }
+        }
+        draft
+    }
+
+    fn count(&mut self, topic: TopicId, id: BrokerId, change: isize) {
+        for count in [self.counts.entry(id).or_default(), self.topic_counts.entry((topic, id)).or_default()] {
+            *count = count.saturating_add_signed(change);
+        }
+    }
+
+    fn count_of(&self, id: BrokerId) -> usize {
+        self.counts.get(&id).copied().unwrap_or(0)
+    }
+
+    fn topic_count(&self, topic: TopicId, id: BrokerId) -> usize {
+        self.topic_counts.get(&(topic, id)).copied().unwrap_or(0)
+    }
+
+    fn part(&self, id: BrokerId) -> Part {
+        // An unknown broker is not registered.
+        self.members.get(&id).map_or(Part::Keeps, |member| member.part)
+    }
+
+    fn rack(&self, id: BrokerId) -> Option<&'a str> {
+        self.members.get(&id).and_then(|member| member.rack.as_deref())
+    }
+
+    fn takers(&self) -> impl Iterator<Item = BrokerId> {
+        self.members.values().filter(|member| member.part == Part::Takes).map(|member| member.id)
+    }
+
+    fn racks(&self, replicas: impl IntoIterator<Item = BrokerId>) -> BTreeSet<Option<&'a str>> {
+        replicas.into_iter().map(|id| self.rack(id)).collect()
+    }
+
+    fn is_full(&self) -> bool {
+        self.changed.len() >= self.most
+    }
+
+    /// Whether this plan may still change the partition.
+    fn is_open(&self, index: usize) -> bool {
+        let is_moving = self.partitions.get(index).is_none_or(|placed| placed.is_moving);
+        !is_moving && (!self.is_full() || self.changed.contains(&index))
+    }
+
+    fn replicas_of(&self, index: usize) -> &[BrokerId] {
+        self.replicas.get(index).map_or(&[], Vec::as_slice)
+    }
+
+    /// Replaces the replica on `from` by one on `to`.
+    fn replace(&mut self, index: usize, from: BrokerId, to: BrokerId) {
+        let (Some(placed), Some(replicas)) = (self.partitions.get(index), self.replicas.get_mut(index))
+        else {
+            return;
+        };
+        if let Some(replica) = replicas.iter_mut().find(|id| **id == from) {
+            *replica = to;
+            self.changed.insert(index);
+            *self.given_bytes.entry(to).or_default() += placed.size_bytes;
+            self.count(placed.topic, from, -1);
+            self.count(placed.topic, to, 1);
+        }
+    }
+
+    /// The best broker to replace `from`: in a rack without another replica of the partition if possible, then with the fewest
+    /// replicas in total, then of the topic.
+    fn taker(&self, index: usize, from: BrokerId) -> Option<BrokerId> {
+        let Placed { topic, size_bytes, .. } = *self.partitions.get(index)?;
+        let replicas = self.replicas_of(index);
+        let racks = self.racks(replicas.iter().copied().filter(|id| *id != from));
+        let others = self.takers().filter(|id| !replicas.contains(id) && self.has_room(*id, size_bytes));
+        others.min_by_key(|id| {
+            (racks.contains(&self.rack(*id)), self.count_of(*id), self.topic_count(topic, *id), *id)
+        })
+    }
+
+    fn has_room(&self, id: BrokerId, size_bytes: u64) -> bool {
+        let needed = self.given_bytes.get(&id).copied().unwrap_or(0).saturating_add(size_bytes);
+        self.members.get(&id).is_some_and(|member| needed < member.room_bytes)
+    }
+
+    fn empty_leaving(&mut self) {
+        for index in 0..self.partitions.len() {
+            let leaving: Vec<BrokerId> =
+                self.replicas_of(index).iter().copied().filter(|id| self.part(*id) == Part::Leaves).collect();
+            for from in leaving {
+                if !self.is_open(index) {
+                    continue;
+                }
+                match (self.taker(index, from), self.partitions.get(index)) {
+                    (Some(to), _) => self.replace(index, from, to),
+                    (None, Some(placed)) => self.stuck.push((placed.topic, placed.partition)),
+                    (None, None) => {}
+                }
+            }
+        }
+    }
+
+    fn move_back(&mut self) {
+        let racks = Racks::new(self.members.values().copied());
+        for (index, placed) in self.partitions.iter().enumerate() {
+            for substitute in &placed.substitutes {
+                let replicas = self.replicas_of(index);
+                let ways = racks.ways_back(replicas, *substitute);
+                let ways = ways.filter(|id| !replicas.contains(id) && self.has_room(*id, placed.size_bytes));
+                let best = ways.min_by_key(|id| (*id != substitute.replaces, self.count_of(*id), *id));
+                if let Some(to) = best.filter(|_| self.is_open(index)) {
+                    self.replace(index, substitute.id, to);
+                }
+            }
+        }
+    }
+
+    /// Moves replicas that share a rack to racks that the partition does not use.
+    fn spread_over_racks(&mut self) {
+        let all = self.racks(self.takers());
+        for index in 0..self.partitions.len() {
+            while self.is_open(index) {
+                let replicas = self.replicas_of(index);
+                let used = self.racks(replicas.iter().copied());
+                if used.len() >= replicas.len() || all.is_subset(&used) {
+                    break;
+                }
+                let shares = |id: &BrokerId| {
+                    // A broker that is away for a moment keeps its replicas.
+                    self.part(*id) != Part::Keeps
+                        && replicas.iter().any(|other| other != id && self.rack(*other) == self.rack(*id))
+                };
+                let from = replicas.iter().copied().filter(shares).max_by_key(|id| (self.count_of(*id), *id));
+                let Some((from, to)) = from.and_then(|from| Some((from, self.taker(index, from)?))) else {
+                    break;
+                };
+                self.replace(index, from, to);
+            }
+        }
+    }
+
+    /// Moves replicas from brokers with many to brokers with few, as long as that makes them more even.
+    fn even_replicas(&mut self) {
+        // A move may make others possible, so this repeats until a round finds none.
+        while self.even_round() {}
+    }
+
+    fn even_round(&mut self) -> bool {
+        let (mut movable, mut moved) = (Movable::new(), false);
+        while let Some((index, from, to)) = self.next_even(&mut movable) {
+            self.replace(index, from, to);
+            moved = true;
+        }
+        moved
+    }
+
+    fn next_even(&self, movable: &mut Movable) -> Option<(usize, BrokerId, BrokerId)> {
+        let mut brokers: Vec<(usize, BrokerId)> = self.takers().map(|id| (self.count_of(id), id)).collect();
+        brokers.sort_unstable();
+        let pairs = brokers.iter().rev().flat_map(|from| brokers.iter().map(move |to| (*from, *to)));
+        let mut uneven = pairs.filter(|((many, _), (few, _))| *many >= few + 2);
+        uneven.find_map(|((_, from), (_, to))| {
+            let movable = movable.entry((from, to)).or_insert_with(|| self.movable(from, to));
+            Some((self.best_to_move(movable, from, to)?, from, to))
+        })
+    }
+
+    fn movable(&self, from: BrokerId, to: BrokerId) -> BinaryHeap<OfTopic> {
+        let mut topics: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
+        for (index, placed) in self.partitions.iter().enumerate().rev() {
+            if self.may_move(index, from, to) {
+                topics.entry(placed.topic).or_default().push(index);
+            }
+        }
+        topics.into_iter().map(|(topic, indexes)| (self.excess(topic, from, to), topic, indexes)).collect()
+    }
+
+    /// The best partition to move: from the topic with the largest excess of replicas on `from` over `to`.
+    fn best_to_move(&self, movable: &mut BinaryHeap<OfTopic>, from: BrokerId, to: BrokerId) -> Option<usize> {
+        while let Some(mut best) = movable.peek_mut() {
+            let (noted, topic, indexes) = &mut *best;
+            let excess = self.excess(*topic, from, to);
+            if excess < *noted {
+                // Partitions of this topic have moved since: update its position in the heap.
+                *noted = excess;
+                continue;
+            }
+            match indexes.pop() {
+                Some(index) if self.may_move(index, from, to) => return Some(index),
+                Some(_) => {}
+                None => drop(PeekMut::pop(best)),
+            }
+        }
+        None
+    }
+
+    /// Whether a replica may move from `from` to `to`: `to` has no replica of the partition, and the number of racks does not shrink.
+    fn may_move(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
+        let replicas = self.replicas_of(index);
+        if !replicas.contains(&from) || replicas.contains(&to) || !self.is_open(index) {
+            return false;
+        }
+        let (old, new) = (self.rack(from), self.rack(to));
+        let is_used = |rack| replicas.iter().any(|id| *id != from && self.rack(*id) == rack);
+        old == new || !is_used(new) || is_used(old)
+    }
+
+    /// How many more replicas of a topic one broker has than another.
+    fn excess(&self, topic: TopicId, from: BrokerId, to: BrokerId) -> isize {
+        self.topic_count(topic, from).cast_signed() - self.topic_count(topic, to).cast_signed()
+    }
+
+    fn with_even_leaders(self) -> Plan {
+        let takers: BTreeSet<BrokerId> = self.takers().collect();
+        let is_moving = |index| self.partitions.get(index).is_none_or(|placed: &Placed| placed.is_moving);
+        let after = leaders::even(&takers, self.replicas.clone(), is_moving);
+        let other_order = |(index, replicas): (usize, Vec<BrokerId>)| {
+            let placed = self.partitions.get(index)?;
+            (self.replicas_of(index) != replicas).then_some(Move {
+                topic: placed.topic,
+                partition: placed.partition,
+                replicas,
+                copies: 0,
+            })
+        };
+        let leaders = after.into_iter().enumerate().filter_map(other_order).collect();
+        Plan { leaders, ..self.into_plan() }
+    }
+
+    fn into_plan(self) -> Plan {
+        let changed = self.changed.iter().filter_map(|index| {
+            let (placed, replicas) = (self.partitions.get(*index)?, self.replicas_of(*index));
+            let copies = replicas.iter().filter(|id| !placed.replicas.contains(id)).count();
+            (replicas != placed.replicas).then(|| Move {
+                topic: placed.topic,
+                partition: placed.partition,
+                replicas: replicas.to_vec(),
+                copies,
+            })
+        });
+        Plan { moves: changed.collect(), leaders: Vec::new(), stuck: self.stuck }
+    }
+}

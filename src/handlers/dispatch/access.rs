@@ -1,0 +1,112 @@
+//! What the client of a request may do (rule X9).
+
+use std::sync::Arc;
+
+use super::endpoint::RequestContext;
+use crate::broker::auth::permissions::Rights;
+use crate::protocol::error::ErrorCode;
+use crate::types::TopicId;
+
+pub use crate::security::authorizer::{CLUSTER, Operation, ResourceType};
+
+/// The rights of the client of one request. Every handler gets them as an argument, and refuses what the client may not do: a part of the
+/// request that is refused has an error like any other. Without an authorizer, every client may do everything.
+#[derive(Clone)]
+pub struct Access(Option<Arc<Restricted>>);
+
+struct Restricted {
+    rights: Rights,
+    context: RequestContext,
+    api: &'static str,
+}
+
+impl Access {
+    /// The rights for a request of `api`.
+    pub fn new(context: &RequestContext, api: &'static str) -> Self {
+        let restricted = |rights| Arc::new(Restricted { rights, context: context.clone(), api });
+        Self(context.rights().map(restricted))
+    }
+
+    /// Whether the broker has no authorizer.
+    pub const fn is_unrestricted(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Whether the client may describe a resource that it has not asked for. A denial is not logged.
+    pub fn sees(&self, kind: ResourceType, name: &str) -> bool {
+        self.quietly(|rights| rights.allows(Operation::Describe, kind, name))
+    }
+
+    /// As [`Access::sees`], for one of many topics.
+    pub fn sees_topic(&self, name: &str) -> bool {
+        self.quietly(|rights| rights.sees_topic(name))
+    }
+
+    /// As [`Access::may`], but logs nothing.
+    pub fn quietly(&self, has: impl FnOnce(&Rights) -> bool) -> bool {
+        self.0.as_deref().is_none_or(|restricted| has(&restricted.rights))
+    }
+
+    /// Whether the client has the rights that `has` looks for. Logs the first denial of the request.
+    pub fn may(&self, has: impl FnOnce(&Rights) -> bool) -> bool {
+        let Some(Restricted { rights, context, api }) = self.0.as_deref() else { return true };
+        let is_logged = rights.denied().is_some();
+        let may = has(rights);
+        if !is_logged {
+            context.log_denied(api, rights);
+        }
+        may
+    }
+
+    /// Errors: the one for resources of this type, such as TOPIC_AUTHORIZATION_FAILED.
+    pub fn check(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), ErrorCode> {
+        if self.may(|rights| rights.allows(operation, kind, name)) { Ok(()) } else { Err(refused(kind)) }
+    }
+
+    pub fn cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
+        self.check(operation, ResourceType::Cluster, CLUSTER)
+    }
+
+    pub fn topic(&self, operation: Operation, name: &str) -> Result<(), ErrorCode> {
+        self.check(operation, ResourceType::Topic, name)
+    }
+
+    /// As [`Access::topic`], for a topic that a request names or identifies. An unknown id is no error here.
+    pub fn topic_or_id(&self, operation: Operation, name: &str, id: TopicId) -> Result<(), ErrorCode> {
+        if !name.is_empty() || id == TopicId::ZERO {
+            return self.topic(operation, name);
+        }
+        let is_allowed = self.may(|rights| rights.topic_by_id(operation, id));
+        if is_allowed { Ok(()) } else { Err(refused(ResourceType::Topic)) }
+    }
+
+    pub fn group(&self, operation: Operation, name: &str) -> Result<(), ErrorCode> {
+        self.check(operation, ResourceType::Group, name)
+    }
+
+    pub fn transactional_id(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+        self.check(operation, ResourceType::TransactionalId, id)
+    }
+
+    /// The operations in the bit field `all` that the client may do on a resource.
+    pub fn operations(&self, all: i32, kind: ResourceType, name: &str) -> i32 {
+        self.0.as_deref().map_or(all, |restricted| restricted.rights.operations(all, kind, name))
+    }
+}
+
+const fn refused(kind: ResourceType) -> ErrorCode {
+    match kind {
+        ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
+        ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
+        ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
+        ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        ResourceType::DelegationToken | ResourceType::User => ErrorCode::DelegationTokenAuthorizationFailed,
+    }
+}
+
+impl RequestContext {
+    /// The rights of the client; `None` if every client may do everything.
+    pub fn rights(&self) -> Option<Rights> {
+        self.broker.rights(&self.connection.login, self.connection.peer.ip())
+    }
+}

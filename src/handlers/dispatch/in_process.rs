@@ -1,0 +1,64 @@
+//! A broker's connection to its own handlers. Requests are checked and logged like those of a client, but need no listener and no rights.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream;
+use tokio::io::{AsyncReadExt as _, DuplexStream};
+use tokio_util::io::StreamReader;
+
+use super::refused_batches::RefusedBatches;
+use crate::broker::Broker;
+use crate::broker::share::sessions::ShareConnection;
+use crate::client::{Peer, PeerError};
+use crate::handlers::{BrokerService, Connection, Service as _};
+use crate::security::sasl::login::Login;
+
+/// Connects to `broker`. `client_id` stands in the audit trail. Handlers run on the caller's thread, while it waits for the response.
+pub async fn connect(broker: &Arc<Broker>, client_id: &str, timeout: Duration) -> Result<Peer, PeerError> {
+    // Without a limit, because a request is read only when the caller waits for its response.
+    let (requests, received) = tokio::io::duplex(usize::MAX);
+    let server = OwnServer {
+        received,
+        service: BrokerService::new(Arc::clone(broker)),
+        connection: Arc::new(connection(broker)),
+    };
+    let responses = stream::unfold(server, |mut server| async { Some((server.respond().await, server)) });
+    let transport = tokio::io::join(StreamReader::new(Box::pin(responses)), requests);
+    let mut peer =
+        Peer::over(Box::new(transport), format!("broker {}", broker.id()).into(), client_id, timeout);
+    peer.negotiate().await?;
+    Ok(peer)
+}
+
+fn connection(broker: &Broker) -> Connection {
+    // Metadata lists the brokers that have this listener.
+    let keys = broker.broker_config();
+    let first = keys.listeners.first().map(|listener| listener.name.as_str());
+    Connection {
+        listener: keys.replication.inter_broker_listener.as_deref().or(first).unwrap_or_default().into(),
+        peer: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+        refused_batches: RefusedBatches::default(),
+        share_sessions: ShareConnection::default(),
+        login: Login::of_this_broker(),
+    }
+}
+
+struct OwnServer {
+    received: DuplexStream,
+    service: BrokerService,
+    connection: Arc<Connection>,
+}
+
+impl OwnServer {
+    /// The response to the next request.
+    async fn respond(&mut self) -> io::Result<Bytes> {
+        let mut frame = vec![0; self.received.read_u32().await? as usize];
+        self.received.read_exact(&mut frame).await?;
+        let response = self.service.call(&self.connection, frame.into()).await;
+        Ok(response.map_err(|reason| io::Error::other(reason.to_string()))?.chunks.concat().into())
+    }
+}

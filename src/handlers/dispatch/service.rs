@@ -1,0 +1,87 @@
+//! Passes a frame to its handler: header, guard, registry.
+
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka_protocol::messages::ApiKey;
+
+use super::endpoint::{RequestContext, malformed};
+use super::reply::{CloseReason, Concurrency, Connection, Reply, Service};
+use crate::broker::Broker;
+use crate::handlers::{api_versions, find, sasl_authenticate};
+use crate::protocol::codec::{apis, guard, header};
+use crate::telemetry::events;
+use crate::types::memory::Share;
+
+/// The only requests before a login (rule X6).
+const BEFORE_LOGIN: [i16; 3] =
+    [ApiKey::SaslHandshake as i16, ApiKey::ApiVersions as i16, ApiKey::SaslAuthenticate as i16];
+
+/// Serves the registry over one broker.
+pub struct BrokerService {
+    broker: Arc<Broker>,
+}
+
+impl BrokerService {
+    /// Serves `broker`.
+    pub const fn new(broker: Arc<Broker>) -> Self {
+        Self { broker }
+    }
+
+    fn dispatch(&self, connection: &Arc<Connection>, frame: &Bytes) -> Result<Reply, CloseReason> {
+        let context = |version, correlation_id, client_id| {
+            let (broker, connection) = (Arc::clone(&self.broker), Arc::clone(connection));
+            RequestContext { broker, connection, version, correlation_id, client_id }
+        };
+        if connection.login.has_bare_tokens() {
+            return Ok(sasl_authenticate::bare_token(&context(0, 0, None), frame));
+        }
+        let (header, body) =
+            header::parse(frame).map_err(|cause| CloseReason::Malformed(cause.to_string()))?;
+        let context = context(header.api_version, header.correlation_id, header.client_id);
+        if !BEFORE_LOGIN.contains(&header.api_key)
+            && !connection.login.admits_requests(|| self.broker.clock().elapsed())
+        {
+            return Err(CloseReason::NotAuthenticated { api: apis::name(header.api_key) });
+        }
+        let unsupported = CloseReason::Unsupported { key: header.api_key, version: header.api_version };
+        let endpoint = find(header.api_key).ok_or_else(|| unsupported.clone())?;
+        if !(endpoint.min..=endpoint.max).contains(&header.api_version) {
+            if header.api_key == api_versions::KEY {
+                return Ok(api_versions::unsupported_version(&context));
+            }
+            return Err(unsupported);
+        }
+        let malformed = |cause: &dyn Display| malformed(endpoint.key, cause);
+        let checked = guard::check(header.api_key, header.api_version, &body);
+        let checked = checked.map_err(|cause| malformed(&cause))?;
+        // A decoded request may use as much memory as the largest frame, but only a small part of the memory limit (rule X3).
+        let config = self.broker.broker_config();
+        let memory_bytes_max =
+            config.socket_request_max_bytes.min(Share::DecodedRequest.of(config.memory_limit_bytes));
+        if checked.memory_bytes() > memory_bytes_max {
+            return Err(malformed(&format!("its {} elements are too many", checked.elements)));
+        }
+        if checked.trailing_bytes > 0 {
+            events::TRAILING_BYTES_REQUESTS.count();
+        }
+        (endpoint.call)(context, body)
+    }
+}
+
+impl Service for BrokerService {
+    fn concurrency(&self, frame: &[u8]) -> Concurrency {
+        let endpoint = frame.first_chunk().and_then(|key| find(i16::from_be_bytes(*key)));
+        endpoint.map_or(Concurrency::Exclusive, |endpoint| endpoint.concurrency)
+    }
+
+    fn admits_connection(&self, address: IpAddr) -> bool {
+        self.broker.admits_connection(address)
+    }
+
+    fn call(&self, connection: &Arc<Connection>, frame: Bytes) -> Reply {
+        self.dispatch(connection, &frame).unwrap_or_else(|reason| Reply::Ready(Err(reason)))
+    }
+}

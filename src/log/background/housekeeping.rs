@@ -1,0 +1,332 @@
+//! Periodic work: retention, checkpoints, timed syncs, closing idle logs, unmapping pages, expiring producers, the canary file.
+//!
+//! Each directory has a thread, so that a disk that hangs stops only its own work. It decides what is due; work on a log goes through the log's
+//! queue. One more thread verifies sealed segments, and one looks for disks that hang.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crate::sys::host::mapped_file_bytes;
+use crate::types::Millis;
+
+use super::io_threads::join;
+use super::stop_signal::Stop;
+use crate::log::dirs::LogDirsInner;
+use crate::log::dirs::hang;
+use crate::log::dirs::log_dir::Home;
+use crate::log::dirs::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
+use crate::log::error::Unusable;
+use crate::log::partition_log::Log;
+use crate::log::recovery::scrub;
+use crate::log::write::writer_queue::WriterState;
+
+/// Interval of the rounds.
+const ROUND: Duration = Duration::from_secs(1);
+/// Kafka's checkpoints can only be written whole. Those that may lag wait a round for so many lines, so that their cost has a limit.
+const LINES_PER_ROUND: usize = 5_000;
+/// Housekeeping checks that a log still has its active file until this number of seconds after its last append or read.
+const IN_USE_S: u64 = 2;
+/// Rounds between two checks whether too many bytes of files are mapped. Mapping them again costs a third of reading them.
+const UNMAP_ROUNDS: u64 = 10;
+/// If more bytes of files are mapped, the pages of all logs are unmapped.
+const MAPPED_BYTES_MAX: u64 = 64 << 20;
+
+/// The checkpoints that [`checkpoint`] writes.
+pub(in crate::log) const WRITTEN: [Checkpoint; 3] =
+    [Checkpoint::RecoveryPoint, Checkpoint::LogStart, Checkpoint::HighWatermark];
+
+type Serve = dyn FnOnce(&Weak<LogDirsInner>, &Stop) + Send;
+
+/// The threads.
+#[derive(Debug)]
+pub(in crate::log) struct Housekeeper {
+    stop: Arc<Stop>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Housekeeper {
+    pub fn start(shared: &Arc<LogDirsInner>) -> Self {
+        let stop = Arc::new(Stop::default());
+        let start = |name: &str, serve: Box<Serve>| {
+            let (stop, weak) = (Arc::clone(&stop), Arc::downgrade(shared));
+            std::thread::Builder::new()
+                .name(name.to_owned())
+                .spawn(move || serve(&weak, &stop))
+                .expect("a thread can be started at start-up")
+        };
+        let of_directory = |at| start("housekeeping", Box::new(move |shared, stop| serve(shared, at, stop)));
+        let mut threads: Vec<_> = (0..shared.homes.len()).map(of_directory).collect();
+        threads.extend([start("scrub", Box::new(scrub::serve)), start("hang", Box::new(hang::serve))]);
+        Self { stop, threads }
+    }
+
+    /// Signals the threads to end after their current work.
+    pub fn request_stop(&self) {
+        self.stop.set();
+    }
+
+    /// Waits for the end of the threads.
+    pub fn stop(self) {
+        self.request_stop();
+        self.threads.into_iter().for_each(join);
+    }
+}
+
+/// The thread of the directory number `at`.
+fn serve(shared: &Weak<LogDirsInner>, at: usize, stop: &Stop) {
+    while !stop.wait(ROUND) {
+        let Some(shared) = shared.upgrade() else { return };
+        let Some((home, rounds)) = shared.homes.iter().zip(&shared.rounds).nth(at) else { return };
+        rounds.lock().next(&shared, home);
+    }
+}
+
+/// The state of the periodic work in one directory.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Rounds {
+    number: u64,
+    next_retention: Millis,
+    /// Next check for expired producers, on [`crate::types::Clock::elapsed_ms`].
+    next_expiry: Millis,
+    /// Next write of the high watermarks, on [`crate::types::Clock::elapsed`]. Checked once per round: at most a second late.
+    next_high_watermarks: Duration,
+    /// The same for the recovery points.
+    next_recovery_points: Duration,
+    /// Logs with open files, or with offsets that a checkpoint lacks. A round costs nothing for the others.
+    active: Vec<Arc<Log>>,
+}
+
+impl Rounds {
+    /// Makes all work due that the next round would leave to a later one.
+    pub fn make_all_due(&mut self) {
+        *self =
+            Self { next_retention: Millis::MIN, active: std::mem::take(&mut self.active), ..Self::default() };
+    }
+
+    /// Gives the logs that have moved to another directory to the rounds of that one.
+    pub fn pass_moved_logs_on(&mut self, home: &Arc<Home>) {
+        for moved in self.active.extract_if(.., |log| !log.is_in(home)) {
+            moved.home().activated.lock().push(Arc::downgrade(&moved));
+        }
+    }
+
+    pub fn next(&mut self, shared: &LogDirsInner, home: &Arc<Home>) {
+        let now = shared.clock.now_ms();
+        // The wall clock can be set back.
+        let elapsed_ms = shared.clock.elapsed_ms();
+        if elapsed_ms >= self.next_retention {
+            // The first check runs one interval after the start, unless a caller requested a round.
+            let first = self.next_retention == 0;
+            self.next_retention = elapsed_ms.saturating_add(shared.options.retention_check_interval_ms);
+            if !first {
+                retain(shared, home, now);
+            }
+        }
+        // ORDER: first, so that a directory counts as settled only if this round sees all of its recovered logs.
+        shared.settle(home);
+        self.pass_moved_logs_on(home);
+        self.active.extend(home.activated.lock().drain(..).filter_map(|log| log.upgrade()));
+        self.active.iter().for_each(tend);
+        if self.number.is_multiple_of(UNMAP_ROUNDS) && mapped_file_bytes() > MAPPED_BYTES_MAX {
+            unmap_pages(&self.active);
+        }
+        if elapsed_ms >= self.next_expiry {
+            self.next_expiry =
+                elapsed_ms.saturating_add(shared.options.producer_id_expiration_check_interval_ms);
+            expire_producers(&self.active, now);
+        }
+        let due = self.take_due(home);
+        home.write_canary();
+        home.look_at_space();
+        if checkpoint(home, self.active.iter().filter(|log| log.is_in(home)), &due) {
+            home.delete_due_files(elapsed_ms);
+        }
+        home.resume_removals();
+        self.active.retain(stays_active);
+        self.number += 1;
+    }
+
+    /// Those of the checkpoints that may lag whose time has come.
+    fn take_due(&mut self, home: &Home) -> Vec<Checkpoint> {
+        let (now, mut due) = (home.clock.elapsed(), Vec::new());
+        for (kind, next, interval) in [
+            (Checkpoint::RecoveryPoint, &mut self.next_recovery_points, Duration::ZERO),
+            (
+                Checkpoint::HighWatermark,
+                &mut self.next_high_watermarks,
+                home.options.high_watermark_checkpoint_interval,
+            ),
+        ] {
+            if now >= *next {
+                let lines = home.checkpoints.lock().lines(kind);
+                *next = now.saturating_add(interval.max(pause_after(lines)));
+                due.push(kind);
+            }
+        }
+        due
+    }
+}
+
+fn pause_after(lines: usize) -> Duration {
+    ROUND.saturating_mul(u32::try_from(lines / LINES_PER_ROUND).unwrap_or(u32::MAX))
+}
+
+/// Whether housekeeping must look at the log again, also if nobody changes it until then. See [`Log::activate`].
+fn stays_active(log: &Arc<Log>) -> bool {
+    let has_work = || {
+        let home = log.home();
+        let is_written =
+            |written: &OffsetCheckpoints| WRITTEN.iter().all(|kind| !is_behind(written, *kind, log));
+        !log.removed.load(Ordering::Acquire)
+            && (log.is_open() || !log.is_recovered() || !is_written(&home.checkpoints.lock()))
+    };
+    if has_work() {
+        return true;
+    }
+    log.is_active.store(false, Ordering::Release);
+    // It may have changed in between. If another thread has activated it, it will be back with the next round.
+    has_work() && !log.is_active.swap(true, Ordering::AcqRel)
+}
+
+/// Applies retention to logs that have something to delete. Idle logs stay closed.
+fn retain(shared: &LogDirsInner, home: &Arc<Home>, now: Millis) {
+    let logs: Vec<Arc<Log>> = shared.logs.lock().values().filter(|log| log.is_in(home)).cloned().collect();
+    for log in logs.iter().filter(|log| log.may_be_retained(now)) {
+        // Runs on the log's queue, where failures are reported.
+        drop(log.apply_retention(now));
+    }
+}
+
+/// Without this, everything that consumers ever read counts as memory of this process.
+fn unmap_pages(logs: &[Arc<Log>]) {
+    for log in logs {
+        log.segments().iter().flat_map(|segments| segments.iter()).for_each(|segment| segment.unmap_pages());
+    }
+}
+
+/// Checks that a log in use still has its file, syncs it when its flush interval is over, and closes it when it is idle.
+fn tend(log: &Arc<Log>) {
+    if !log.is_open() {
+        return;
+    }
+    let idle_s = log.home().clock.elapsed().as_secs().saturating_sub(log.last_used_s());
+    if idle_s <= IN_USE_S && !log.has_failed() {
+        // The log keeps the failure. One that is only due to a rename at this moment ends when the log looks again, in its queue.
+        let _ = log.look_for_active_file();
+    }
+    let is_synced = log.recovery_point() >= log.log_end_offset();
+    let flush_ms = log.config_ref().flush_ms;
+    if !is_synced && flush_ms.is_some_and(|flush_ms| log.unsynced_for(flush_ms)) {
+        log.sync_soon();
+    }
+    let idle_close_s = u64::try_from(log.home().options.idle_close_ms).unwrap_or(u64::MAX) / 1000;
+    // Closing the segments would drop the list of their damaged records. A log that cannot be written may not open again.
+    if idle_s >= idle_close_s && log.damaged_records().is_none() && !log.has_failed() {
+        // Runs on the log's queue; the next use opens the log again.
+        drop(log.close_files());
+    }
+}
+
+fn expire_producers(logs: &[Arc<Log>], now: Millis) {
+    for log in logs {
+        let before = log.producers_expire_before(now);
+        if log.with_open_writer(|writer| writer.producers.expire(before)).is_none() && log.is_busy() {
+            // A storage thread has the writer, and on a slow disk it would have it at the next check too.
+            drop(log.submit(move |_, state| {
+                if let WriterState::Open(writer) = state {
+                    writer.producers.expire(before);
+                }
+                Ok::<_, Unusable>(())
+            }));
+        }
+    }
+}
+
+impl Log {
+    /// Producers that last wrote before this time have expired at `now`.
+    pub(in crate::log) fn producers_expire_before(&self, now: Millis) -> Millis {
+        now.saturating_sub(self.home().options.producer_id_expiration_ms.load(Ordering::Relaxed))
+    }
+}
+
+impl crate::log::LogDirs {
+    /// Changes `producer.id.expiration.ms`. The next check applies it.
+    pub fn set_producer_id_expiration(&self, expiration_ms: Millis) {
+        self.shared.options.producer_id_expiration_ms.store(expiration_ms, Ordering::Relaxed);
+    }
+}
+
+/// Writes the log start offsets of a directory, and the other checkpoints that are `due`, if they are out of date.
+/// Returns whether deleted files may be removed: until the new log start
+/// offsets are on the disk, a start needs the files to know that they were deleted. Only a full disk does not wait.
+pub(in crate::log) fn checkpoint<'a>(
+    home: &Home,
+    logs: impl Iterator<Item = &'a Arc<Log>> + Clone,
+    due: &[Checkpoint],
+) -> bool {
+    if home.check().is_err() {
+        return false;
+    }
+    let fill = |kind: Checkpoint| {
+        let behind: Vec<_> = {
+            let written = home.checkpoints.lock();
+            let known = logs.clone().filter(|log| log.is_recovered());
+            known.filter(|log| is_behind(&written, kind, log)).collect()
+        };
+        if behind.is_empty() {
+            return true;
+        }
+        let stored = home.store(kind, |offsets| {
+            // A log that was moved or removed in the meantime has no offsets here.
+            let here = behind.into_iter().filter(|log| {
+                log.home().directory_id == home.directory_id && !log.removed.load(Ordering::Acquire)
+            });
+            offsets.extend(here.map(|log| (log.partition().clone(), offset_for(kind, log))));
+        });
+        if let Err(error) = &stored {
+            tracing::warn!(directory = %home.path().display(), file = kind.file(), %error, "checkpoint cannot be written");
+        }
+        matches!(stored, Ok(()) | Err(Unusable::DiskFull { .. }))
+    };
+    if due.contains(&Checkpoint::RecoveryPoint) {
+        fill(Checkpoint::RecoveryPoint);
+    }
+    let may_remove = fill(Checkpoint::LogStart);
+    // Settled before this round: all logs whose log start offset may be missing are among `logs`.
+    if home.is_settled.load(Ordering::Acquire)
+        && let Err(error) = home.checkpoints.lock().certify_log_starts(&home.volume)
+    {
+        tracing::debug!(directory = %home.path().display(), %error, "checksum of the log start offsets cannot be written");
+    }
+    if due.contains(&Checkpoint::HighWatermark) {
+        fill(Checkpoint::HighWatermark);
+    }
+    may_remove
+}
+
+/// The present offset of a log for one of the checkpoints in [`WRITTEN`].
+fn offset_for(kind: Checkpoint, log: &Log) -> i64 {
+    let offset = match kind {
+        Checkpoint::RecoveryPoint => log.recovery_point(),
+        Checkpoint::LogStart => log.log_start_offset(),
+        Checkpoint::HighWatermark | Checkpoint::Cleaner => log.high_watermark(),
+    };
+    offset.get()
+}
+
+fn is_behind(written: &OffsetCheckpoints, kind: Checkpoint, log: &Log) -> bool {
+    offset_for(kind, log) != written.get(kind, log.partition())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_long_checkpoints_are_written_less_often() {
+        assert_eq!(pause_after(4_999), Duration::ZERO);
+        assert_eq!(pause_after(100_000), Duration::from_secs(20));
+    }
+}

@@ -1,0 +1,213 @@
+//! Filters one batch during compaction, and encodes the kept records (Kafka's `Cleaner`, `MemoryRecords.filterTo`).
+//!
+//! Pure functions on bytes. Offsets never change; a batch keeps its base and last offset, so that its sequences do not change.
+
+use std::collections::HashMap;
+
+use crate::protocol::codec::varint;
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use crate::protocol::records::compression::{self, Codec, Decompressed};
+use crate::protocol::records::marker::Marker;
+use crate::protocol::records::{self, RecordView};
+use crate::types::Millis;
+
+use super::offset_map::OffsetMap;
+use super::transactions::CleanedTransactions;
+
+const ATTRIBUTE_CODEC: i16 = 0x07;
+const ATTRIBUTE_DELETE_HORIZON: i16 = 0x40;
+
+/// The last record of a producer that is still active (`LastRecord`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LastOfProducer {
+    /// Offset of its last record; `None` if the log has only a marker of it.
+    pub last_offset: Option<i64>,
+    pub epoch: i16,
+}
+
+/// The rules of one cleaning.
+#[derive(Debug, Clone)]
+pub struct Filter<'a> {
+    pub map: &'a OffsetMap,
+    pub now: Millis,
+    pub delete_retention_ms: Millis,
+    /// Active producers: the batch with the last sequence of each is kept, if necessary as an empty batch.
+    pub producers: &'a HashMap<i64, LastOfProducer>,
+    /// The end of the part that may be cleaned: its last batch is kept, if necessary as an empty batch, and later ones do not change.
+    pub upper: i64,
+    pub transactions: CleanedTransactions,
+    /// Records that should be gone may stay in the log. Tombstones and markers are then kept, and get no delete horizon.
+    pub has_left_records: bool,
+}
+
+/// The result for one batch.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Kept {
+    /// The batch is removed.
+    Nothing,
+    /// The batch is kept unchanged.
+    Whole,
+    /// The batch is replaced by one with this header and these bytes.
+    Part(Box<BatchHeader>, Vec<u8>),
+}
+
+/// The uncompressed records of a batch.
+pub fn plain<'a>(header: &BatchHeader, bytes: &'a [u8]) -> Result<Decompressed<'a>, String> {
+    let codec = header.codec().ok_or("the codec is unknown")?;
+    let body = bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
+    // An emptied batch has no compressed data.
+    let codec = if header.record_count == 0 { Codec::None } else { codec };
+    compression::decompress(codec, body, compression::DECOMPRESSED_BYTES_MAX)
+        .map_err(|error| error.to_string())
+}
+
+/// Reads the marker of a control batch; `None` if its record was removed.
+pub fn marker(header: &BatchHeader, plain: &[u8]) -> Result<Option<Marker>, String> {
+    match records::walk(plain, header.record_count).next() {
+        None => Ok(None),
+        Some(Ok(record)) => Ok(Some(Marker::of_key(record.key.unwrap_or_default()))),
+        Some(Err(error)) => Err(error.to_string()),
+    }
+}
+
+impl Filter<'_> {
+    /// Decides what to keep of the next batch of the log. `bytes` is the whole batch; its CRC was checked.
+    pub fn keep(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<Kept, String> {
+        if header.last_offset() >= self.upper {
+            return Ok(Kept::Whole);
+        }
+        let plain = plain(header, bytes)?;
+        let is_control = header.is_control();
+        let discardable = if is_control {
+            self.transactions.marker(header, marker(header, &plain)?) && !self.has_left_records
+        } else {
+            self.transactions.batch(header)
+        };
+        // Markers are removed like tombstones: a fixed time after the last batch of their transaction was removed (KIP-534).
+        let past_horizon = header.delete_horizon_ms().is_some_and(|horizon| horizon <= self.now);
+        let discard = discardable && (!is_control || past_horizon);
+
+        // One flag for each record: a list of the records themselves can be ten times as large as the batch.
+        let mut is_kept = Vec::new();
+        let mut has_tombstone = false;
+        if !discard {
+            for record in records::walk(&plain, header.record_count) {
+                let record = record.map_err(|error| error.to_string())?;
+                let keeps = is_control || self.keeps_record(header, &record);
+                has_tombstone |= keeps && record.value.is_none();
+                is_kept.push(keeps);
+            }
+        }
+        if !is_kept.contains(&true) {
+            let stays = self.is_last_of_producer(header) || header.next_offset() == self.upper;
+            if !stays {
+                return Ok(Kept::Nothing);
+            }
+            if header.record_count == 0 {
+                return Ok(Kept::Whole);
+            }
+            return Ok(empty(header));
+        }
+        let starts_horizon = (has_tombstone || (discardable && is_control))
+            && header.delete_horizon_ms().is_none()
+            && !self.has_left_records;
+        let is_whole = !is_kept.contains(&false);
+        if is_whole && !starts_horizon {
+            return Ok(Kept::Whole);
+        }
+        let horizon = starts_horizon.then(|| self.now.saturating_add(self.delete_retention_ms));
+        let all = records::walk(&plain, header.record_count).map_while(Result::ok);
+        rebuild(header, all.zip(is_kept).filter_map(|(record, keeps)| keeps.then_some(record)), horizon)
+    }
+
+    /// `Cleaner.shouldRetainRecord`.
+    fn keeps_record(&self, header: &BatchHeader, record: &RecordView<'_>) -> bool {
+        let offset = header.base_offset + i64::from(record.offset_delta);
+        if offset > self.map.latest_offset() {
+            return true;
+        }
+        // A record without a key is older than the topic's compaction policy.
+        let Some(key) = record.key else { return false };
+        let is_newest = self.map.get(key).is_none_or(|newest| offset >= newest);
+        let is_kept_tombstone =
+            || self.has_left_records || header.delete_horizon_ms().is_none_or(|horizon| self.now < horizon);
+        is_newest && (record.value.is_some() || is_kept_tombstone())
+    }
+
+    /// Whether the batch contains the last sequence of a producer, or the last epoch of a producer that has only a marker.
+    fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
+        if !header.has_producer_id() {
+            return false;
+        }
+        self.producers.get(&header.producer_id).is_some_and(|last| match last.last_offset {
+            Some(offset) => header.last_offset() == offset,
+            None => header.is_control() && header.producer_epoch == last.epoch,
+        })
+    }
+}
+
+/// Encodes the batch without records (`DefaultRecordBatch.writeEmptyHeader`).
+fn empty(header: &BatchHeader) -> Kept {
+    let header = BatchHeader {
+        attributes: header.attributes & !ATTRIBUTE_CODEC & !ATTRIBUTE_DELETE_HORIZON,
+        base_timestamp: -1,
+        record_count: 0,
+        ..*header
+    };
+    finished(header, &[])
+}
+
+/// Encodes the batch with the records `kept` only. `horizon` becomes its base timestamp, and the records' deltas are relative to it.
+fn rebuild<'a>(
+    header: &BatchHeader,
+    kept: impl Iterator<Item = RecordView<'a>>,
+    horizon: Option<Millis>,
+) -> Result<Kept, String> {
+    let base_timestamp = horizon.unwrap_or(header.base_timestamp);
+    let shift = header.base_timestamp.wrapping_sub(base_timestamp);
+    let (mut plain, mut record_count, mut max_timestamp) = (Vec::new(), 0, -1);
+    for record in kept {
+        record_count += 1;
+        max_timestamp = max_timestamp.max(header.base_timestamp.wrapping_add(record.timestamp_delta));
+        if shift == 0 {
+            plain.extend_from_slice(record.raw);
+        } else {
+            put_shifted(&mut plain, &record, shift).ok_or("a record cannot be read")?;
+        }
+    }
+    let attributes = header.attributes | if horizon.is_some() { ATTRIBUTE_DELETE_HORIZON } else { 0 };
+    let header = BatchHeader {
+        attributes,
+        base_timestamp,
+        max_timestamp: if header.has_log_append_time() { header.max_timestamp } else { max_timestamp },
+        record_count,
+        ..*header
+    };
+    let codec = header.codec().ok_or("the codec is unknown")?;
+    Ok(match codec {
+        Codec::None => finished(header, &plain),
+        codec => finished(header, &compression::compress(codec, None, &plain)),
+    })
+}
+
+/// Writes a record and adds `shift` to its timestamp delta. Everything else is copied, also repeated header keys.
+fn put_shifted(output: &mut Vec<u8>, record: &RecordView<'_>, shift: i64) -> Option<()> {
+    let mut rest = record.raw;
+    varint::take_i32(&mut rest)?;
+    let (attributes, tail) = rest.split_first()?;
+    rest = tail;
+    let delta = varint::take_i64(&mut rest)?.wrapping_add(shift);
+    let mut head = Vec::with_capacity(11);
+    head.push(*attributes);
+    varint::put_i64(&mut head, delta);
+    varint::put_i32(output, i32::try_from(head.len() + rest.len()).ok()?);
+    output.extend_from_slice(&head);
+    output.extend_from_slice(rest);
+    Some(())
+}
+
+/// Encodes header and records as one batch, with length and CRC.
+fn finished(mut header: BatchHeader, body: &[u8]) -> Kept {
+    let bytes = header.write(body);
+    Kept::Part(Box::new(header), bytes)
+}

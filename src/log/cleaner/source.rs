@@ -1,0 +1,165 @@
+//! Reads a segment for the cleaner: batch by batch, from a separate map of the file, at the configured rate.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use crate::log::format::names::SegmentFile;
+use crate::log::partition_log::Log;
+use crate::log::segment::Segment;
+use crate::log::segment::scan::{bring_in, next_position};
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use crate::sys::Map;
+
+use super::Stopped;
+use super::threads::Control;
+
+/// Bytes between two checks whether the cleaning should continue.
+const STRETCH_BYTES: usize = 256 << 10;
+
+/// Counts the bytes that a cleaning reads and writes, limits its rate, and stops it.
+pub struct Pace<'a> {
+    log: &'a Arc<Log>,
+    control: &'a Control,
+    /// A segment that the cleaning needs. The cleaning is aborted if the log loses it.
+    needed: Cell<Option<Arc<Segment>>>,
+    pub read: Cell<u64>,
+    pub written: Cell<u64>,
+    since_look: Cell<usize>,
+}
+
+impl<'a> Pace<'a> {
+    pub const fn new(log: &'a Arc<Log>, control: &'a Control) -> Self {
+        Self {
+            log,
+            control,
+            needed: Cell::new(None),
+            read: Cell::new(0),
+            written: Cell::new(0),
+            since_look: Cell::new(0),
+        }
+    }
+
+    /// Sets the segment that the cleaning needs.
+    pub fn needs(&self, segment: &Arc<Segment>) {
+        self.needed.set(Some(Arc::clone(segment)));
+    }
+
+    /// Counts bytes that were read.
+    pub fn did_read(&self, bytes: usize) -> Result<(), Stopped> {
+        self.read.set(self.read.get() + bytes as u64);
+        self.did_move(bytes)
+    }
+
+    /// Counts bytes that were written.
+    pub fn did_write(&self, bytes: usize) -> Result<(), Stopped> {
+        self.written.set(self.written.get() + bytes as u64);
+        self.did_move(bytes)
+    }
+
+    fn did_move(&self, bytes: usize) -> Result<(), Stopped> {
+        let since = self.since_look.get() + bytes;
+        self.since_look.set(since);
+        if since < STRETCH_BYTES {
+            return Ok(());
+        }
+        self.since_look.set(0);
+        self.look()?;
+        self.control.wait_for_turn(since, self.log.home().clock.elapsed());
+        Ok(())
+    }
+
+    /// Fails if the cleaning was stopped or the log lost the needed segment.
+    pub fn look(&self) -> Result<(), Stopped> {
+        // Keeps the log open: it would be closed as idle.
+        self.log.touch();
+        let needed = self.needed.take();
+        let is_there = needed.as_ref().is_none_or(|segment| has_segment(self.log, segment));
+        self.needed.set(needed);
+        if self.control.is_stopped() || !is_there { Err(Stopped::Aborted) } else { Ok(()) }
+    }
+}
+
+pub fn has_segment(log: &Log, segment: &Arc<Segment>) -> bool {
+    log.segments_ref().as_ref().is_some_and(|all| {
+        let at = all.partition_point(|other| other.base_offset() < segment.base_offset());
+        all.get(at).is_some_and(|other| Arc::ptr_eq(other, segment))
+    })
+}
+
+/// One segment, mapped.
+pub struct Source {
+    pub segment: Arc<Segment>,
+    map: Map,
+    end_position: u32,
+}
+
+impl Source {
+    /// Maps a segment of the log. Of the active segment, maps the current content.
+    pub fn open(log: &Arc<Log>, segment: &Arc<Segment>) -> Result<Self, Stopped> {
+        // A concurrent swap renames files and replaces the segment.
+        let _no_swap = log.swapping.read();
+        if segment.is_replaced() {
+            return Err(Stopped::Aborted);
+        }
+        let end_position = segment.size_bytes();
+        let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
+        let bad = |position, reason: &str| Stopped::Bad {
+            segment: segment.base_offset(),
+            position,
+            reason: reason.to_owned(),
+        };
+        let failed = |error: std::io::Error| match error.kind() {
+            std::io::ErrorKind::NotFound => bad(0, "the file of the segment is missing"),
+            _ => Stopped::Unusable(log.home().write_error("cleaning", error)),
+        };
+        let file = match segment.file() {
+            Some(file) => file,
+            None => Arc::new(log.home().volume.open_file(&path).map_err(failed)?),
+        };
+        if file.size().map_err(failed)? < u64::from(end_position) {
+            return Err(bad(end_position, "the segment is shorter than it was"));
+        }
+        let map = file.map(end_position as usize).map_err(failed)?;
+        Ok(Self { segment: Arc::clone(segment), map, end_position })
+    }
+
+    /// Calls `each` with every batch in order, until it returns false. Checks CRCs, so that damaged data never gets a valid CRC.
+    pub fn batches(
+        &self,
+        pace: &Pace<'_>,
+        mut each: impl FnMut(u32, &BatchHeader, &[u8]) -> Result<bool, Stopped>,
+    ) -> Result<(), Stopped> {
+        let io = |error| Stopped::Unusable(crate::log::error::Unusable::Io(Arc::new(error)));
+        let (mut position, mut present) = (0u32, 0usize);
+        let size = self.end_position as usize;
+        while position < self.end_position {
+            let start = position as usize;
+            let head = start..(start + BATCH_HEADER_BYTES).min(size);
+            if head.end > present {
+                pace.look()?;
+            }
+            present = bring_in(&self.map, present, head.end).map_err(io)?;
+            let header = BatchHeader::parse(self.map.get(head).unwrap_or_default())
+                .map_err(|error| self.bad(position, error.to_string()))?;
+            let end = start + header.size_bytes();
+            if end > size {
+                return Err(self.bad(position, "the batch is longer than the segment".to_owned()));
+            }
+            present = bring_in(&self.map, present, end).map_err(io)?;
+            let bytes = self.map.get(start..end).unwrap_or_default();
+            header.verify_crc(bytes).map_err(|error| self.bad(position, error.to_string()))?;
+            let goes_on = each(position, &header, bytes)?;
+            pace.did_read(bytes.len())?;
+            if !goes_on {
+                return Ok(());
+            }
+            position = next_position(position, &header);
+        }
+        Ok(())
+    }
+
+    /// The error for a damaged batch at `position`.
+    pub fn bad(&self, position: u32, reason: String) -> Stopped {
+        Stopped::Bad { segment: self.segment.base_offset(), position, reason }
+    }
+}

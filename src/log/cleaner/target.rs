@@ -1,0 +1,101 @@
+//! Writes a cleaned segment to `<base>.log.cleaned`. Its indexes stay in memory until the swap.
+
+use std::sync::Arc;
+
+use crate::log::error::Unusable;
+use crate::log::format::index::{self, OffsetIndex};
+use crate::log::format::names::{CLEANED_SUFFIX, SegmentFile};
+use crate::log::partition_log::Log;
+use crate::log::segment::scan::Scan;
+use crate::protocol::records::batch::BatchHeader;
+use crate::sys::DataFile;
+
+use super::Stopped;
+use super::source::Pace;
+use super::swap::Finished;
+
+/// The segment that a cleaning writes. Only the cleaner uses it before the swap.
+pub struct Target {
+    base_offset: i64,
+    file: DataFile,
+    /// Bytes that are not written to the file yet.
+    buffer: Vec<u8>,
+    buffer_bytes: usize,
+    /// Number of bytes written to the file.
+    written: u64,
+    scan: Scan,
+    interval_bytes: u32,
+}
+
+impl Target {
+    /// Creates an empty segment. The caller must hold the log's slot, so that the directory belongs to this log.
+    pub fn create(log: &Log, base_offset: i64, buffer_bytes: usize) -> Result<Self, Unusable> {
+        let path = format!("{}{CLEANED_SUFFIX}", SegmentFile::Log.path(&log.directory(), base_offset));
+        let open = || {
+            let file = log.home().volume.create_file(&path)?;
+            // Discards the file of an aborted cleaning.
+            file.set_size(0)?;
+            Ok(file)
+        };
+        let file = open().map_err(|error| log.home().write_error("cleaning", error))?;
+        let interval_bytes = log.config_ref().index_interval_bytes;
+        Ok(Self {
+            base_offset,
+            file,
+            buffer: Vec::new(),
+            buffer_bytes,
+            written: 0,
+            scan: Scan::of_empty(base_offset),
+            interval_bytes,
+        })
+    }
+
+    /// Adds a batch.
+    pub fn add(
+        &mut self,
+        log: &Log,
+        pace: &Pace<'_>,
+        header: &BatchHeader,
+        bytes: &[u8],
+    ) -> Result<(), Stopped> {
+        if u64::from(self.scan.end.position) + bytes.len() as u64 > u64::from(u32::MAX) {
+            // Possible only if recompression makes the records larger by gigabytes.
+            return Err(Stopped::Bad {
+                segment: self.base_offset,
+                position: self.scan.end.position,
+                reason: "the cleaned segment is larger than 4 GiB".to_owned(),
+            });
+        }
+        self.buffer.extend_from_slice(bytes);
+        self.scan.add(header, self.interval_bytes);
+        if self.buffer.len() >= self.buffer_bytes {
+            self.flush(log, pace)?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, log: &Log, pace: &Pace<'_>) -> Result<(), Stopped> {
+        let failed = |error| log.home().write_error("cleaning", error);
+        self.file.write_at(&self.buffer, self.written).map_err(failed)?;
+        self.written += self.buffer.len() as u64;
+        pace.did_write(self.buffer.len())?;
+        self.buffer.clear();
+        Ok(())
+    }
+
+    /// Writes and syncs all bytes.
+    pub fn finish(mut self, log: &Arc<Log>, pace: &Pace<'_>) -> Result<Finished, Stopped> {
+        self.flush(log, pace)?;
+        // ORDER: sync the file before it is renamed.
+        self.file.sync().map_err(|error| log.home().fail("cleaning", &error))?;
+        self.scan.finish_times();
+        Ok(Finished {
+            base_offset: self.base_offset,
+            size_bytes: self.scan.end.position,
+            largest_timestamp: self.scan.end.largest.0,
+            index: OffsetIndex::Memory(self.scan.index).encode(),
+            times: index::encode_times(&self.scan.times),
+            keeps_txn_index: false,
+        })
+    }
+}

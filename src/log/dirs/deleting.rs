@@ -1,0 +1,114 @@
+//! The names of logs that are being deleted, and the queue of their removals.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use crate::types::mutation::{Bug, seeded};
+use crate::types::{Millis, Offset, TopicPartition};
+
+use crate::log::error::Unusable;
+use crate::log::partition_log::Log;
+use crate::log::write::writer_queue::Closed;
+
+/// The names of logs that are being deleted.
+#[derive(Debug, Default)]
+pub(super) struct Names {
+    taken: Mutex<HashMap<TopicPartition, Taken>>,
+    /// Tracks the existing [`TakenName`]s.
+    deletions: TaskTracker,
+}
+
+/// The state of one name.
+#[derive(Debug, Default)]
+struct Taken {
+    /// Logs of this name that are being deleted.
+    deletions: usize,
+    /// Logs that were opened since. Each waits for the deletion of the one before it.
+    waiting: VecDeque<(Arc<Log>, Closed)>,
+}
+
+/// Keeps a name taken until it is dropped.
+#[derive(Debug)]
+pub(super) struct TakenName {
+    names: Arc<Names>,
+    pub partition: TopicPartition,
+    _counted: TaskTrackerToken,
+}
+
+impl Names {
+    /// Takes the name of a log that is to be deleted.
+    pub fn take(self: &Arc<Self>, partition: &TopicPartition) -> TakenName {
+        self.taken.lock().entry(partition.clone()).or_default().deletions += 1;
+        TakenName { names: Arc::clone(self), partition: partition.clone(), _counted: self.deletions.token() }
+    }
+
+    /// Makes a new log wait if its name is taken. Must be called before the first request to the log.
+    pub fn wait_for_name(&self, log: &Arc<Log>) {
+        if let Some(name) = self.taken.lock().get_mut(log.partition())
+            && !seeded(Bug::S10NameTooEarly)
+        {
+            name.waiting.push_back((Arc::clone(log), log.hold()));
+        }
+    }
+
+    /// Waits until no log is being deleted.
+    pub async fn all_free(&self) {
+        self.deletions.close();
+        self.deletions.wait().await;
+    }
+}
+
+impl Drop for TakenName {
+    fn drop(&mut self) {
+        let mut taken = self.names.taken.lock();
+        let Some(name) = taken.get_mut(&self.partition) else { return };
+        name.deletions -= 1;
+        let next = name.waiting.pop_front();
+        if name.deletions == 0 {
+            taken.remove(&self.partition);
+        }
+        drop(taken);
+        if let Some((next, closed)) = next {
+            next.release(closed);
+        }
+    }
+}
+
+/// What happens to a log's directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// Removed after this delay.
+    Deleted(Millis),
+    /// Kept as a stray with this log start offset, for this reason.
+    Stray(Offset, &'static str),
+}
+
+/// A log whose files are closed and wait for their removal.
+#[derive(Debug)]
+pub(super) struct Removal {
+    pub name: TakenName,
+    pub fate: Fate,
+    pub done: oneshot::Sender<Result<(), Unusable>>,
+}
+
+impl Removal {
+    pub fn finish(self, result: Result<(), Unusable>) {
+        let Self { name, done, .. } = self;
+        // ORDER: free the name before the caller gets the result.
+        drop(name);
+        // The caller may have dropped the receiver.
+        let _ = done.send(result);
+    }
+}
+
+/// The pending removals of one log directory. One thread at a time runs them, in batches.
+#[derive(Debug, Default)]
+pub(super) struct Removals {
+    pub queue: Vec<Removal>,
+    pub running: bool,
+}

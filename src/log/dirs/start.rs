@@ -1,0 +1,201 @@
+//! Reads the log directories at the start of a broker.
+
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::log::format::names::KRAFT_DIRECTORY;
+use crate::sys::volume::Entry;
+use crate::sys::{DirectoryLock, Volume};
+use crate::types::TopicPartition;
+
+use super::identity::{self, Identity, Lost};
+use super::log_dir::{Home, LogDirsOptions, Renamed};
+use super::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
+use super::on_disk::{Found, read_topic_id};
+use super::strays;
+use crate::log::error::OpenError;
+use crate::log::format::clean_shutdown::UNKNOWN;
+use crate::log::format::names::{
+    DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, STRAY_DIRECTORY_SUFFIX,
+    SegmentFile,
+};
+use crate::log::moves::Interrupted;
+
+/// The state that [`LogDirs::open`] collects from all directories.
+#[derive(Default)]
+pub(in crate::log) struct Opened {
+    pub homes: Vec<Arc<Home>>,
+    pub broken: Vec<(PathBuf, String)>,
+    pub found: HashMap<TopicPartition, Found>,
+    pub missing: HashMap<TopicPartition, Found>,
+    /// A directory was not stopped cleanly.
+    pub unclean: bool,
+    /// A directory may have lost records.
+    pub lost: bool,
+    /// Ids of the directories in the last run.
+    pub last_directories: BTreeSet<Uuid>,
+    /// Moves of logs that a crash interrupted.
+    pub moves: Interrupted,
+    /// Incarnations of this broker since which no directory has lost data; `None` before the first directory is read.
+    pub intact_incarnations: Option<Vec<Uuid>>,
+}
+
+/// A directory that this broker may use, locked.
+pub(in crate::log) struct Locked {
+    path: PathBuf,
+    volume: Arc<Volume>,
+    directory_lock: DirectoryLock,
+    identity: Identity,
+}
+
+impl Locked {
+    /// Locks a directory and checks whose it is.
+    ///
+    /// Errors: [`OpenError::Io`] if the disk fails. Any other error means that this broker must not use the directory.
+    pub fn new(path: &Path, options: &LogDirsOptions) -> Result<Self, OpenError> {
+        let failed = |source| OpenError::Io { path: path.to_owned(), source };
+        let volume = Volume::open(path).map_err(failed)?;
+        let Some(directory_lock) = DirectoryLock::take(path).map_err(failed)? else {
+            return Err(OpenError::Locked { directory: path.to_owned() });
+        };
+        let identity = identity::identify(&volume, options.node_id, options.cluster_id.as_deref());
+        let identity = identity.map_err(|error| match error {
+            OpenError::Io { source, .. } => failed(source),
+            other => other,
+        })?;
+        Ok(Self { path: path.to_owned(), volume, directory_lock, identity })
+    }
+}
+
+impl Opened {
+    /// Notes the directory of an I/O error as broken, and returns any other error.
+    pub fn usable<T>(&mut self, result: Result<T, OpenError>) -> Result<Option<T>, OpenError> {
+        match result {
+            Err(OpenError::Io { path, source }) => {
+                tracing::error!(directory = %path.display(), error = %source, "log directory cannot be used");
+                self.broken.push((path, source.to_string()));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+
+    /// Reads a directory. From now on its last clean stop does not count any more.
+    pub fn add(&mut self, locked: Locked, options: &LogDirsOptions) -> Result<(), OpenError> {
+        let Locked { path, volume, directory_lock, identity } = locked;
+        let failed = |source| OpenError::Io { path: path.clone(), source };
+        let directory_id = identity.meta.directory_id;
+        let mut ends = identity::take_clean_ends(&volume, directory_id).map_err(failed)?;
+        let clean = ends.is_some();
+        let last_run = identity::last_run(&volume, options.node_id);
+        if last_run.was_earlier_version && OffsetCheckpoints::forget_sums(&volume).map_err(failed)? {
+            // That version kept the open transactions of the run before it, but not in the ends.
+            ends.iter_mut().flat_map(HashMap::values_mut).for_each(|end| end.first_undecided = Some(UNKNOWN));
+        }
+        self.last_directories.extend(&last_run.directories);
+        let intact = clean || last_run.lost_nothing;
+        let is_proven_here = |incarnation: &Uuid| last_run.incarnations.contains(incarnation);
+        self.intact_incarnations = Some(match self.intact_incarnations.take() {
+            None => last_run.incarnations,
+            Some(others) => others.into_iter().filter(is_proven_here).collect(),
+        });
+        let lost = Lost {
+            pages: (!intact && !identity.is_new) || last_run.lost.pages,
+            logs: identity.is_new || last_run.lost.logs,
+        };
+        if identity.is_new || !intact {
+            identity::revoke_proof(&volume, options.node_id, &last_run.directories, lost).map_err(failed)?;
+            self.lost = true;
+        }
+        // ORDER: a start that ends before this finds the directory new again.
+        identity.store(&volume).map_err(failed)?;
+        self.unclean |= !clean;
+        let checkpoints = OffsetCheckpoints::read(&volume).map_err(failed)?;
+        let storage = if self.homes.is_empty() {
+            options.storage.clone()
+        } else {
+            options.storage.for_another_directory()
+        };
+        let own = LogDirsOptions { storage, ..options.clone() };
+        let home =
+            Home::new(Arc::clone(&volume), directory_lock, directory_id, lost, (&path, &own), checkpoints);
+        for entry in volume.list("").map_err(failed)?.unwrap_or_default() {
+            if !entry.is_directory || is_outdated_export(&volume, &entry.name).map_err(failed)? {
+                continue;
+            }
+            if entry.name.ends_with(DELETE_DIRECTORY_SUFFIX) {
+                home.schedule_delete(vec![entry.name], 0);
+            } else if entry.name.ends_with(STRAY_DIRECTORY_SUFFIX) {
+                home.renamed_strays.lock().push(Renamed::read(&volume, entry.name));
+            } else if entry.name.ends_with(FUTURE_DIRECTORY_SUFFIX)
+                || entry.name.ends_with(MOVED_DIRECTORY_SUFFIX)
+            {
+                self.moves.add(&home, entry.name);
+            } else if let Some(partition) = TopicPartition::from_directory_name(&entry.name) {
+                let end = ends.as_mut().and_then(|ends| ends.remove(&partition));
+                let topic_id = match &end {
+                    Some(end) => Some(end.topic_id),
+                    None => read_topic_id(&volume, &entry.name),
+                };
+                let found = Found { home: Arc::clone(&home), topic_id, end };
+                match self.found.remove(&partition) {
+                    None => drop(self.found.insert(partition, found)),
+                    Some(first) => {
+                        let uses_second = set_one_aside(&partition, &first, &found);
+                        self.found.insert(partition, if uses_second { found } else { first });
+                    }
+                }
+            }
+        }
+        let left = ends.into_iter().flatten().filter(|(_, end)| end.log_end > 0);
+        let missing = left.map(|(partition, end)| (partition, Some(end)));
+        let committed = home.checkpoints.lock().partitions_with(Checkpoint::HighWatermark);
+        for (partition, end) in missing.chain(committed.into_iter().map(|partition| (partition, None))) {
+            if !self.found.contains_key(&partition) {
+                let topic_id = end.as_ref().map(|end| end.topic_id);
+                self.missing.entry(partition).or_insert_with(|| Found {
+                    home: Arc::clone(&home),
+                    topic_id,
+                    end,
+                });
+            }
+        }
+        self.homes.push(home);
+        Ok(())
+    }
+}
+
+/// Two log directories have a log of the partition, for example because a disk was away for some time. The one with more records is used, the
+/// other one is kept as a stray. If they belong to different topics, the right one is known later: its topic finds it among the strays. Returns
+/// whether the second one is used.
+fn set_one_aside(partition: &TopicPartition, first: &Found, second: &Found) -> bool {
+    let name = partition.to_string();
+    let extent = |found: &Found| strays::extent_on_disk(&found.home.volume, &name).ok();
+    let uses_second = first.topic_id == second.topic_id && extent(second) > extent(first);
+    let surplus = if uses_second { first } else { second };
+    if let Err(error) = strays::keep(&surplus.home, partition, surplus.log_start(partition), strays::TWO_LOGS)
+    {
+        tracing::error!(%partition, directory = %surplus.home.path().display(), %error, "two log directories have a log of this partition: move this one away");
+    }
+    uses_second
+}
+
+/// Whether the directory is the metadata of `ketcd export-kraft`, which Kafka has not used. The logs are newer from now on, and Kafka would
+/// set aside those of topics that the metadata lacks. A file with this name prevents its start.
+fn is_outdated_export(volume: &Volume, name: &str) -> io::Result<bool> {
+    let is_segment = |entry: &Entry| SegmentFile::Log.base_offset(&entry.name).is_some();
+    if name != KRAFT_DIRECTORY || volume.list(name)?.unwrap_or_default().iter().any(is_segment) {
+        return Ok(false);
+    }
+    tracing::warn!(directory = %volume.root().display(), "the metadata for Apache Kafka in this directory is outdated: run `ketcd export-kraft` again before you start Kafka");
+    volume.remove_directory(name)?;
+    volume.write_unless_full(
+        name,
+        b"Outdated, because ketcd ran again: stop it, and run `ketcd export-kraft`.\n",
+    )?;
+    Ok(true)
+}

@@ -1,0 +1,463 @@
+//! The handle of one log: the interface that the other modules use.
+//!
+//! A log is *closed* (no file, no map, a few hundred bytes) or *open*, with a writer in its [`slot`](super::write::writer_queue).
+
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::{Mutex, RwLock};
+
+use crate::config::TopicConfig;
+use crate::types::{LeaderEpoch, MaybeFuture, Offset, TopicId, TopicPartition};
+
+use super::callbacks::Listener;
+use super::dirs::failing::Failure;
+use super::dirs::log_dir::Home;
+use super::dirs::offset_checkpoints::offset;
+use super::error::Unusable;
+use super::format::clean_shutdown::{LogEnd, UNKNOWN};
+use super::format::leader_epochs::Epochs;
+use super::producers::ProducerEntry;
+use super::producers::transactions::Undecided;
+use super::segment::Segment;
+use super::write::sync::SyncQueue;
+use super::write::writer_queue::{Closed, Slot, WriterState};
+
+/// One partition's log. Cheap while idle; shared by all readers and writers of the partition.
+#[derive(Debug)]
+pub struct Log {
+    /// See [`Log::home`].
+    pub(super) home: ArcSwap<Home>,
+    partition: TopicPartition,
+    topic_id: TopicId,
+    config: ArcSwap<TopicConfig>,
+    log_start: AtomicI64,
+    log_end: AtomicI64,
+    pub(super) high_watermark: AtomicI64,
+    pub(super) recovery_point: AtomicI64,
+    pub(super) size_bytes: AtomicU64,
+    /// Largest timestamp of the first segment, as of the last retention check or close; [`Millis::MIN`] before the first.
+    pub(super) first_largest_timestamp: AtomicI64,
+    /// Seconds of [`crate::types::Clock::elapsed`] when the log was last used.
+    last_used_s: AtomicU64,
+    /// Whether the offsets above and the open transactions are known. Otherwise the log must be opened first, for example after an unclean
+    /// stop.
+    pub(super) recovered: AtomicBool,
+    pub(super) undecided: Mutex<Undecided>,
+    /// A lower bound of the first offset in `undecided`; `i64::MAX` if it is empty.
+    pub(super) undecided_from: AtomicI64,
+    epochs: Mutex<Epochs>,
+    /// The newest epoch in `epochs`, -1 if there is none.
+    latest_epoch: AtomicI32,
+    /// Why the last attempt to open or write the log's files failed.
+    pub(super) failure: Mutex<Option<Box<Failure>>>,
+    /// Whether that failure is the lasting lack of the active segment's file.
+    pub(super) lacks_active_file: AtomicBool,
+    /// Whether housekeeping looks at the log each second: see [`Log::activate`].
+    pub(super) is_active: AtomicBool,
+    /// This log, for [`Log::activate`].
+    me: Weak<Self>,
+    /// The log's key in [`OpenLogs`](super::dirs::open_logs::OpenLogs).
+    pub(super) open_number: AtomicU64,
+    /// Whether `leader-epoch-checkpoint` lacks changes of `epochs`.
+    pub(super) epochs_dirty: AtomicBool,
+    /// Whether the partition's directory has file names that are not synced.
+    pub(super) directory_dirty: AtomicBool,
+    /// Whether the log was removed: its directory's name may belong to another log. Changes under the lock `syncing`.
+    pub(super) removed: AtomicBool,
+    segments: ArcSwapOption<Vec<Arc<Segment>>>,
+    pub(super) slot: Mutex<Slot>,
+    /// Held by a [`QuickWriter`](super::write::writer_queue::QuickWriter). Lock order: this one, then `slot`.
+    pub(super) quick_writes: Mutex<()>,
+    pub(super) sync: Mutex<SyncQueue>,
+    /// Held while files are synced and while the log is truncated, so that the recovery point never covers truncated records.
+    pub(super) syncing: Mutex<()>,
+    /// Write-locked while segment files are renamed, read-locked while one is opened by name.
+    pub(super) swapping: RwLock<()>,
+    /// Bytes appended with `ketcd.flush=ack` that are not synced yet.
+    pub(super) unsynced_bytes: AtomicUsize,
+    /// When writes no longer count as delayed, on [`crate::types::Clock::elapsed_ms`].
+    pub(super) delayed_until_ms: AtomicI64,
+    /// Called after every append; see [`Log::on_append`].
+    appended: Listener<dyn Fn(Offset, usize) + Send + Sync>,
+    /// Called when the log is found damaged; see [`Log::on_damage`].
+    damaged: Listener<dyn Fn() + Send + Sync>,
+}
+
+impl Log {
+    pub(super) fn new(
+        home: Arc<Home>,
+        partition: TopicPartition,
+        topic_id: TopicId,
+        config: Arc<TopicConfig>,
+        Known { closed, recovery_point, end }: Known,
+    ) -> Arc<Self> {
+        let recovered = !matches!(closed, Closed::Unclean) && end.first_undecided != Some(UNKNOWN);
+        let epochs = Epochs::new(end.epochs);
+        let log = Arc::new_cyclic(|me| Self {
+            me: Weak::clone(me),
+            is_active: AtomicBool::new(false),
+            last_used_s: AtomicU64::new(home.clock.elapsed().as_secs()),
+            home: ArcSwap::new(home),
+            partition,
+            topic_id,
+            config: ArcSwap::new(config),
+            log_start: AtomicI64::new(end.log_start),
+            log_end: AtomicI64::new(end.log_end),
+            high_watermark: AtomicI64::new(end.high_watermark),
+            recovery_point: AtomicI64::new(recovery_point),
+            size_bytes: AtomicU64::new(end.size_bytes),
+            first_largest_timestamp: AtomicI64::new(end.first_largest_timestamp),
+            recovered: AtomicBool::new(recovered),
+            latest_epoch: AtomicI32::new(epochs.latest().unwrap_or(-1)),
+            undecided_from: AtomicI64::new(end.first_undecided.unwrap_or(i64::MAX)),
+            undecided: Mutex::new(Undecided::new(end.first_undecided)),
+            epochs: Mutex::new(epochs),
+            failure: Mutex::new(None),
+            lacks_active_file: AtomicBool::new(false),
+            open_number: AtomicU64::new(0),
+            epochs_dirty: AtomicBool::new(false),
+            directory_dirty: AtomicBool::new(false),
+            removed: AtomicBool::new(false),
+            segments: ArcSwapOption::empty(),
+            slot: Mutex::new(Slot::new(closed)),
+            quick_writes: Mutex::new(()),
+            sync: Mutex::new(SyncQueue::default()),
+            syncing: Mutex::new(()),
+            swapping: RwLock::new(()),
+            unsynced_bytes: AtomicUsize::new(0),
+            delayed_until_ms: AtomicI64::new(0),
+            appended: Listener::default(),
+            damaged: Listener::default(),
+        });
+        log.activate();
+        log
+    }
+
+    pub const fn partition(&self) -> &TopicPartition {
+        &self.partition
+    }
+
+    /// The topic's id.
+    pub const fn topic_id(&self) -> TopicId {
+        self.topic_id
+    }
+
+    pub fn directory_id(&self) -> uuid::Uuid {
+        self.home().directory_id
+    }
+
+    /// Offset of the first record that may be read. Grows by retention and DeleteRecords.
+    pub fn log_start_offset(&self) -> Offset {
+        offset(self.log_start.load(Ordering::Acquire))
+    }
+
+    /// Offset that the next record gets. Only a lower bound before [`Log::ready`] has succeeded once.
+    pub fn log_end_offset(&self) -> Offset {
+        offset(self.log_end.load(Ordering::Acquire))
+    }
+
+    /// End of the committed records, as last set by [`Log::update_high_watermark`].
+    pub fn high_watermark(&self) -> Offset {
+        offset(self.high_watermark.load(Ordering::Acquire))
+    }
+
+    /// Moves the high watermark forward to `to`, at most to the log's end. The caller ensures that the records are committed.
+    /// Returns the new high watermark.
+    ///
+    /// Several threads may call this at once: only a truncation moves it back.
+    pub fn update_high_watermark(&self, to: Offset) -> Offset {
+        let to = to.get().min(self.log_end.load(Ordering::Acquire));
+        let before = self.high_watermark.fetch_max(to, Ordering::AcqRel);
+        self.activate();
+        offset(before.max(to))
+    }
+
+    /// All records below this offset are synced.
+    pub fn recovery_point(&self) -> Offset {
+        offset(self.recovery_point.load(Ordering::Acquire))
+    }
+
+    /// Bytes of all segments, without the zeros after the last record.
+    pub fn size_bytes(&self) -> u64 {
+        self.size_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The current configuration.
+    pub fn config(&self) -> Arc<TopicConfig> {
+        self.config.load_full()
+    }
+
+    /// Changes the configuration, from the next operation on.
+    pub fn update_config(&self, config: Arc<TopicConfig>) {
+        // A store visits every thread.
+        if !Arc::ptr_eq(&self.config.load(), &config) {
+            self.config.store(config);
+        }
+    }
+
+    /// Whether the log's offsets are known. Otherwise the log must be opened first, for example after an unclean stop.
+    pub fn is_recovered(&self) -> bool {
+        self.recovered.load(Ordering::Acquire)
+    }
+
+    /// Waits until the log's offsets are known, recovering it after an unclean shutdown. After a clean start
+    /// it is ready at once, without file access.
+    pub fn ready(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
+        if let Err(error) = self.home().check() {
+            return MaybeFuture::Ready(Err(error));
+        }
+        if self.is_recovered() {
+            return MaybeFuture::Ready(Ok(()));
+        }
+        self.settled()
+    }
+
+    /// Whether the log can be used now. Otherwise this starts its recovery, unless that is queued already: callers may ask again and again.
+    pub fn is_ready(self: &Arc<Self>) -> bool {
+        if self.home().check().is_err() {
+            return false;
+        }
+        if !self.is_recovered() && !self.is_busy() {
+            drop(self.settled());
+        }
+        self.is_recovered()
+    }
+
+    /// Whether all requested changes of the log are done and, with `ketcd.flush=ack`, synced.
+    pub fn is_settled(&self) -> bool {
+        !self.is_busy() && self.durable_end_offset() == self.log_end_offset()
+    }
+
+    /// Waits until all earlier operations on the log are done, recovering it first if needed: no operation of an earlier role is in
+    /// progress then. With `ketcd.flush=ack` also waits until they are synced, because only synced records count.
+    pub fn settled(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
+        let settled = self.submit(|log, state| log.writer(state).map(drop));
+        if !self.config_ref().flush_ack {
+            return settled;
+        }
+        let log = Arc::clone(self);
+        MaybeFuture::Pending(Box::pin(async move {
+            settled.await?;
+            log.flush().await
+        }))
+    }
+
+    /// The newest leader epoch in the log.
+    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
+        let latest = self.latest_epoch.load(Ordering::Acquire);
+        (latest >= 0).then_some(LeaderEpoch(latest))
+    }
+
+    /// Starts leader epoch `epoch` at the log's end. Call before the first append of the epoch.
+    /// An epoch that is not newer than the latest changes nothing. Writes no file: the next sync writes the checkpoint, and recovery
+    /// rebuilds lost entries from the batches.
+    pub fn begin_epoch(&self, epoch: LeaderEpoch) {
+        self.assign_epoch(epoch, self.log_end.load(Ordering::Acquire));
+    }
+
+    pub(super) fn assign_epoch(&self, epoch: LeaderEpoch, start_offset: i64) {
+        self.change_epochs(|epochs| epochs.assign(epoch.get(), start_offset));
+    }
+
+    /// Changes the epochs; `change` returns whether it changed them.
+    pub(super) fn change_epochs(&self, change: impl FnOnce(&mut Epochs) -> bool) {
+        let mut epochs = self.epochs.lock();
+        if change(&mut epochs) {
+            self.latest_epoch.store(epochs.latest().unwrap_or(-1), Ordering::Release);
+            self.epochs_dirty.store(true, Ordering::Release);
+        }
+    }
+
+    /// The end of `epoch` in this log (`OffsetForLeaderEpoch`): the largest epoch not above it, and the offset where the next one
+    /// begins. `None` if the epoch is newer than the log's latest, or the log has none.
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        self.epochs.lock().end_offset_for(epoch, self.log_end_offset())
+    }
+
+    /// The leader epoch of the record at `offset`.
+    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.epochs.lock().epoch_of(offset.get()).map(LeaderEpoch)
+    }
+
+    /// The state of the log's idempotent producers, by id.
+    pub fn producers(self: &Arc<Self>) -> MaybeFuture<Result<Vec<ProducerEntry>, Unusable>> {
+        if let WriterState::Open(writer) = &self.slot.lock().state {
+            return MaybeFuture::Ready(Ok(writer.producers.describe()));
+        }
+        self.submit(|log, state| log.writer(state).map(|writer| writer.producers.describe()))
+    }
+
+    /// All epochs and their start offsets, for checkpoints.
+    pub(super) fn epoch_entries(&self) -> Vec<(i32, i64)> {
+        self.epochs.lock().entries().to_vec()
+    }
+
+    /// Name of the partition's directory, relative to the volume.
+    pub(super) fn directory(&self) -> String {
+        self.partition.to_string()
+    }
+
+    pub(super) fn config_ref(&self) -> arc_swap::Guard<Arc<TopicConfig>> {
+        self.config.load()
+    }
+
+    /// The segments in order, the active one last; `None` while the log is closed.
+    pub(super) fn segments(&self) -> Option<Arc<Vec<Arc<Segment>>>> {
+        self.segments.load_full()
+    }
+
+    pub(super) fn segments_ref(&self) -> arc_swap::Guard<Option<Arc<Vec<Arc<Segment>>>>> {
+        self.segments.load()
+    }
+
+    pub(super) fn set_segments(&self, segments: Option<Vec<Arc<Segment>>>) {
+        self.segments.store(segments.map(Arc::new));
+        self.activate();
+    }
+
+    pub(super) fn push_segment(&self, segment: Arc<Segment>) {
+        let mut segments: Vec<_> = self.segments().map(|all| all.as_ref().clone()).unwrap_or_default();
+        segments.push(segment);
+        self.set_segments(Some(segments));
+    }
+
+    /// Sets the listener that is called after every append, in order, before the append returns. Other appends wait meanwhile: it must
+    /// be short and must not append. Only the first call of `on_append` has an effect. With `ketcd.flush=ack` the listener is called
+    /// after each sync, once for all appends that the sync covers.
+    pub fn on_append(&self, listener: impl Fn(Offset, usize) + Send + Sync + 'static) {
+        self.appended.set(Box::new(listener));
+    }
+
+    /// Sets the listener that is called each time the log's files are opened and found damaged. It runs before the error is returned,
+    /// on a storage thread that holds no lock. Only the first call of `on_damage` has an effect.
+    pub fn on_damage(&self, report: impl Fn() + Send + Sync + 'static) {
+        self.damaged.set(Box::new(report));
+    }
+
+    pub(super) fn report_damage(&self) {
+        if let Some(report) = self.damaged.get() {
+            report();
+        }
+    }
+
+    pub(super) fn publish_end(&self, end_offset: i64, size_bytes: usize, config: &TopicConfig) {
+        self.log_end.store(end_offset, Ordering::Release);
+        if config.flush_ack {
+            self.unsynced_bytes.fetch_add(size_bytes, Ordering::AcqRel);
+            return;
+        }
+        if let Some(listener) = self.appended.get() {
+            listener(offset(end_offset), size_bytes);
+        }
+    }
+
+    /// Reports `size_bytes` of appends to the listener: everything before `end` is synced.
+    pub(super) fn publish_synced(&self, end: Offset, size_bytes: usize) {
+        if size_bytes > 0
+            && let Some(listener) = self.appended.get()
+        {
+            listener(end.max(self.high_watermark()), size_bytes);
+        }
+    }
+
+    pub(super) fn set_log_start(&self, start_offset: i64) {
+        self.log_start.fetch_max(start_offset, Ordering::AcqRel);
+        self.high_watermark.fetch_max(start_offset, Ordering::AcqRel);
+        self.activate();
+    }
+
+    /// Sets the offsets after the log was opened or truncated.
+    pub(super) fn set_offsets(&self, start: i64, end: i64, recovery_point: i64) {
+        self.log_start.store(start, Ordering::Release);
+        self.log_end.store(end, Ordering::Release);
+        self.recovery_point.store(recovery_point, Ordering::Release);
+        let high_watermark = self.high_watermark.load(Ordering::Acquire);
+        self.high_watermark.store(high_watermark.max(start).min(end), Ordering::Release);
+        self.recovered.store(true, Ordering::Release);
+        self.activate();
+    }
+
+    pub(super) fn touch(&self) {
+        self.touch_in(&self.home());
+    }
+
+    fn touch_in(&self, home: &Home) {
+        let now = home.clock.elapsed().as_secs();
+        if self.last_used_s.load(Ordering::Relaxed) != now {
+            self.last_used_s.store(now, Ordering::Relaxed);
+        }
+    }
+
+    /// The home of the log for a read. It fails while the directory is offline.
+    pub(super) fn home_in_use(&self) -> Result<arc_swap::Guard<Arc<Home>>, Unusable> {
+        let home = self.home();
+        home.check()?;
+        self.touch_in(&home);
+        Ok(home)
+    }
+
+    /// The home of the log for an append.
+    pub(super) fn home_to_write(&self) -> Result<arc_swap::Guard<Arc<Home>>, Unusable> {
+        let home = self.home_in_use()?;
+        home.check_answers()?;
+        // The open file would take the records, but no restart would find them.
+        if self.lacks_active_file.load(Ordering::Relaxed) {
+            return Err(self.active_file_removed());
+        }
+        Ok(home)
+    }
+
+    /// Fails while the disk hangs. Appends must not wait then: they would hold up their connections, and use up the memory for requests.
+    pub fn check_answers(&self) -> Result<(), Unusable> {
+        self.home().check_answers()
+    }
+
+    pub(super) fn last_used_s(&self) -> u64 {
+        self.last_used_s.load(Ordering::Relaxed)
+    }
+
+    /// Gives the log to housekeeping, which looks at it each second until its files are closed and all checkpoints have its offsets. To be
+    /// called after every change of these: the other logs cost nothing.
+    pub(super) fn activate(&self) {
+        if !self.is_active.load(Ordering::Acquire) && !self.is_active.swap(true, Ordering::AcqRel) {
+            self.home().activated.lock().push(Weak::clone(&self.me));
+        }
+    }
+
+    /// Whether files of the log are open.
+    pub fn is_open(&self) -> bool {
+        self.segments.load().is_some()
+    }
+}
+
+/// The state of a log before its files are opened.
+#[derive(Debug)]
+pub(super) struct Known {
+    pub closed: Closed,
+    pub recovery_point: i64,
+    pub end: LogEnd,
+}
+
+impl Known {
+    pub fn new_log() -> Self {
+        Self { closed: Closed::New, recovery_point: 0, end: LogEnd::of_new_log() }
+    }
+
+    /// The state of a log that was closed cleanly.
+    pub const fn clean(end: LogEnd) -> Self {
+        let closed = Closed::Clean { active_base: end.active_base, active_position: end.active_position };
+        Self { closed, recovery_point: end.log_end, end }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_log_handle_takes_at_most_512_bytes() {
+        assert!(size_of::<Log>() <= 512, "{}", size_of::<Log>());
+    }
+}

@@ -1,0 +1,485 @@
+//! The state of idempotent producers in a log: their epochs and last batches (`ProducerStateManager`, KIP-98).
+//!
+//! Derived from the log alone (rule T10): appends and recovery both use
+//! [`Producers::record`].
+
+pub(super) mod replay;
+pub(super) mod transactions;
+
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
+
+use crate::protocol::records::batch::BatchHeader;
+use crate::protocol::records::marker::EndMarker;
+use crate::types::mutation::{Bug, seeded};
+use crate::types::{LeaderEpoch, Millis, Offset, Producer, ProducerEpoch, ProducerId};
+
+use self::transactions::Change;
+use super::error::AppendError;
+use super::write::validate::{AppendOptions, Origin, VerificationGuard};
+
+/// Batches kept per producer: the most that a client may repeat. Clients have five in flight on a connection, and after an election up to five
+/// more to the new leader before the old one has answered. Kafka keeps five: once the new leader has stored another batch, it refuses the first
+/// one each time the client repeats it. The Java client then gives up after `delivery.timeout.ms`; librdkafka causes a second copy of the records.
+const BATCHES: usize = 10;
+
+/// The producers of one log. Limited to those that wrote within `producer.id.expiration.ms`.
+#[derive(Debug, Default, Clone)]
+pub struct Producers {
+    entries: HashMap<i64, ProducerState, BuildHasherDefault<IdHasher>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProducerState {
+    /// Newest epoch seen.
+    pub epoch: i16,
+    /// Epoch of the coordinator that wrote the last marker, -1 if none.
+    pub coordinator_epoch: i32,
+    /// Time of the last batch.
+    pub last_timestamp: Millis,
+    /// The time of this broker's clock when it processed the last batch. Expiry uses it instead of record timestamps: a mirrored or
+    /// replayed topic has old records, and its producers still need duplicate detection.
+    pub seen_ms: Millis,
+    /// First offset of the open transaction, if any.
+    pub transaction_start: Option<i64>,
+    /// Offset of the last marker, -1 if none is known. Not in snapshots.
+    last_marker: i64,
+    batches: [Batch; BATCHES],
+    count: u8,
+}
+
+/// A batch, as kept for the detection of duplicates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Batch {
+    /// Sequence of its last record.
+    pub last_sequence: i32,
+    /// Offset of its last record.
+    pub last_offset: i64,
+    /// Last offset minus first offset.
+    pub offset_delta: i32,
+    /// Its largest timestamp.
+    pub timestamp: Millis,
+}
+
+/// One producer, as returned by DescribeProducers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProducerEntry {
+    pub producer_id: ProducerId,
+    /// Newest epoch seen.
+    pub epoch: ProducerEpoch,
+    /// Sequence of its last record; `None` if no batch is kept.
+    pub last_sequence: Option<i32>,
+    /// Time of its last batch.
+    pub last_timestamp: Millis,
+    /// Epoch of the coordinator that wrote the last marker.
+    pub coordinator_epoch: Option<LeaderEpoch>,
+    /// First offset of the open transaction.
+    pub transaction_start: Option<Offset>,
+}
+
+impl Batch {
+    /// Offset of the first record.
+    pub const fn first_offset(&self) -> i64 {
+        self.last_offset - self.offset_delta as i64
+    }
+
+    /// Sequence of the first record.
+    pub const fn first_sequence(&self) -> i32 {
+        self.last_sequence.wrapping_sub(self.offset_delta) & i32::MAX
+    }
+}
+
+impl ProducerState {
+    /// Creates a producer with one batch or none.
+    pub fn new(epoch: i16, coordinator_epoch: i32, last_timestamp: Millis, last: Option<Batch>) -> Self {
+        let mut state = Self {
+            epoch,
+            coordinator_epoch,
+            last_timestamp,
+            seen_ms: last_timestamp,
+            transaction_start: None,
+            last_marker: -1,
+            batches: [Batch::default(); BATCHES],
+            count: 0,
+        };
+        if let Some(batch) = last {
+            state.push(batch);
+        }
+        state
+    }
+
+    /// The kept batches, oldest first.
+    pub fn batches(&self) -> &[Batch] {
+        self.batches.get(..usize::from(self.count)).unwrap_or_default()
+    }
+
+    fn push(&mut self, batch: Batch) {
+        let count = usize::from(self.count);
+        if count == BATCHES {
+            self.batches.copy_within(1.., 0);
+        } else {
+            self.count += 1;
+        }
+        if let Some(place) = self.batches.get_mut(count.min(BATCHES - 1)) {
+            *place = batch;
+        }
+    }
+}
+
+impl Producers {
+    /// Checks a batch that is to be appended by the leader of `epoch`; `body` is what follows its header. `Some` is the stored batch that it
+    /// repeats.
+    pub(super) fn admit(
+        &self,
+        header: &BatchHeader,
+        body: &[u8],
+        epoch: LeaderEpoch,
+        options: AppendOptions,
+    ) -> Result<Option<Batch>, AppendError> {
+        match options.origin {
+            Origin::Client if header.has_producer_id() => {
+                let repeated = self.check(header, options.begins_at)?;
+                if repeated.is_none() && header.is_transactional() && !seeded(Bug::T2Unverified) {
+                    let needed = self.verification_guard(header.producer(), epoch);
+                    let is_verified = if seeded(Bug::T2OldGuard) {
+                        options.verified.is_some()
+                    } else {
+                        needed == options.verified
+                    };
+                    if needed.is_some() && !is_verified {
+                        return Err(AppendError::UnverifiedTransaction);
+                    }
+                }
+                Ok(repeated)
+            }
+            Origin::Marker { has_new_epoch } => {
+                let marker = EndMarker::read(header, body);
+                let marker = marker.ok_or(AppendError::InvalidRecord { reason: "a marker is malformed" })?;
+                self.check_marker(header, marker, has_new_epoch).map(|()| None)
+            }
+            Origin::Client | Origin::Coordinator => Ok(None),
+        }
+    }
+
+    /// Checks the sequence of a client's batch (`ProducerAppendInfo`). `Some` contains the earlier batch that it repeats: then
+    /// nothing must be appended.
+    ///
+    /// An unknown producer may begin with any sequence, because its state may have expired. But if an earlier batch of it was
+    /// rejected, it may not begin after the sequence `begins_at` of that batch: otherwise the following batch would be stored first,
+    /// and the rejected one could never be stored (KAFKA-14359).
+    pub fn check(&self, header: &BatchHeader, begins_at: Option<i32>) -> Result<Option<Batch>, AppendError> {
+        let first = header.base_sequence;
+        let out_of_order = |expected| AppendError::OutOfOrderSequence {
+            producer: ProducerId(header.producer_id),
+            expected,
+            got: first,
+        };
+        let Some(state) = self.entries.get(&header.producer_id) else {
+            return begins_at
+                .filter(|begin| first > *begin)
+                .map_or(Ok(None), |begin| Err(out_of_order(begin)));
+        };
+        if header.producer_epoch < state.epoch {
+            return Err(AppendError::InvalidProducerEpoch {
+                producer: ProducerId(header.producer_id),
+                current: ProducerEpoch(state.epoch),
+                got: ProducerEpoch(header.producer_epoch),
+            });
+        }
+        if header.producer_epoch > state.epoch {
+            return if first == 0 { Ok(None) } else { Err(out_of_order(0)) };
+        }
+        // Without a batch, the state comes from a marker or a snapshot entry; Kafka's "last sequence" is then -1.
+        let expected =
+            state.batches().last().map_or(0, |batch| batch.last_sequence.wrapping_add(1) & i32::MAX);
+        if first == expected {
+            return Ok(None);
+        }
+        let last = header.last_sequence();
+        let repeats = |batch: &&Batch| batch.last_sequence == last && batch.first_sequence() == first;
+        state.batches().iter().find(repeats).map_or(Err(out_of_order(expected)), |batch| Ok(Some(*batch)))
+    }
+
+    /// What the coordinator must confirm before the next transactional batch of a producer (rule T2); `None` if its transaction is open in
+    /// this log.
+    pub fn verification_guard(
+        &self,
+        producer: Producer,
+        leader_epoch: LeaderEpoch,
+    ) -> Option<VerificationGuard> {
+        let state = self.entries.get(&producer.id.get());
+        let is_open = state
+            .is_some_and(|state| state.transaction_start.is_some() && state.epoch == producer.epoch.get());
+        let last_marker = state.map_or(-1, |state| state.last_marker);
+        (!is_open).then_some(VerificationGuard { leader_epoch, last_marker })
+    }
+
+    /// Checks a marker of a transaction coordinator (`ProducerAppendInfo.appendEndTxnMarker`). A repeated marker is accepted (rule T7),
+    /// except if its transaction is over and a later one is open.
+    ///
+    /// Without a new epoch, the two cannot be distinguished. If a connection fails while a request for a marker is on its way, the marker is
+    /// written again, and the first request may arrive after the next transaction has begun: then it ends that one. Apache Kafka 4.3 has the
+    /// same gap in the older protocol (below transaction version 2, `ProducerAppendInfo.checkProducerEpoch` refuses only lower epochs), and
+    /// KIP-890 closes it with the new epoch.
+    fn check_marker(
+        &self,
+        header: &BatchHeader,
+        marker: EndMarker,
+        has_new_epoch: bool,
+    ) -> Result<(), AppendError> {
+        let Some(state) = self.entries.get(&header.producer_id) else { return Ok(()) };
+        if marker.coordinator_epoch < state.coordinator_epoch && !seeded(Bug::T6AnyCoordinator) {
+            return Err(AppendError::CoordinatorFenced {
+                current: LeaderEpoch(state.coordinator_epoch),
+                got: LeaderEpoch(marker.coordinator_epoch),
+            });
+        }
+        let is_late = has_new_epoch
+            && state.transaction_start.is_some()
+            && header.producer_epoch == state.epoch
+            && !seeded(Bug::T7EndsNext);
+        if header.producer_epoch < state.epoch || is_late {
+            return Err(AppendError::InvalidProducerEpoch {
+                producer: ProducerId(header.producer_id),
+                current: ProducerEpoch(state.epoch),
+                got: ProducerEpoch(header.producer_epoch),
+            });
+        }
+        Ok(())
+    }
+
+    /// Records a batch that was appended, with its offsets assigned. Batches without a producer id are ignored. `marker` is the record of
+    /// a control batch; `now` is the broker's time. Returns how the batch changes the producer's transaction.
+    pub(super) fn record(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<EndMarker>,
+        now: Millis,
+    ) -> Option<Change> {
+        if !header.has_producer_id() {
+            return None;
+        }
+        let state = self
+            .entries
+            .entry(header.producer_id)
+            .or_insert_with(|| ProducerState::new(header.producer_epoch, -1, header.max_timestamp, None));
+        if state.epoch != header.producer_epoch {
+            state.epoch = header.producer_epoch;
+            state.count = 0;
+        }
+        state.last_timestamp = header.max_timestamp;
+        state.seen_ms = now;
+        if header.is_control() {
+            let marker = marker?;
+            state.coordinator_epoch = marker.coordinator_epoch;
+            state.last_marker = header.base_offset;
+            return state.transaction_start.take().map(|first_offset| Change::Ended {
+                producer_id: header.producer_id,
+                first_offset,
+                last_offset: header.last_offset(),
+                commits: marker.commits,
+            });
+        }
+        let batch = Batch {
+            last_sequence: header.last_sequence(),
+            last_offset: header.last_offset(),
+            offset_delta: header.last_offset_delta,
+            timestamp: header.max_timestamp,
+        };
+        state.push(batch);
+        // Compaction empties only batches of decided transactions, and may have removed their marker.
+        let begins =
+            header.is_transactional() && header.record_count > 0 && state.transaction_start.is_none();
+        begins.then(|| {
+            state.transaction_start = Some(header.base_offset);
+            Change::Began(header.base_offset)
+        })
+    }
+
+    /// As [`Producers::record`], for a batch that recovery reads (rule T10).
+    pub(super) fn replay(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<EndMarker>,
+        now: Millis,
+    ) -> Option<Change> {
+        if seeded(Bug::T10NotRebuilt) { None } else { self.record(header, marker, now) }
+    }
+
+    /// Adds a producer from a snapshot, or the next batch of an existing one.
+    pub fn insert(&mut self, producer_id: i64, state: ProducerState) {
+        match self.entries.get_mut(&producer_id) {
+            Some(known) if known.epoch == state.epoch => {
+                state.batches().iter().for_each(|batch| known.push(*batch));
+            }
+            _ => drop(self.entries.insert(producer_id, state)),
+        }
+    }
+
+    /// Removes producers that last wrote before `before`, unless they have an open transaction. Returns the number of removed ones.
+    pub fn expire(&mut self, before: Millis) -> usize {
+        let count = self.entries.len();
+        self.entries.retain(|_, state| state.transaction_start.is_some() || state.seen_ms >= before);
+        // The table of a flood of producers would otherwise keep its size.
+        self.entries.shrink_to(self.entries.len() * 2);
+        count - self.entries.len()
+    }
+
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// All producers, in any order.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (i64, &ProducerState)> {
+        self.entries.iter().map(|(id, state)| (*id, state))
+    }
+
+    /// All producers for DescribeProducers, sorted by id.
+    pub fn describe(&self) -> Vec<ProducerEntry> {
+        let mut all: Vec<_> = self
+            .iter()
+            .map(|(id, state)| ProducerEntry {
+                producer_id: ProducerId(id),
+                epoch: ProducerEpoch(state.epoch),
+                last_sequence: state.batches().last().map(|batch| batch.last_sequence),
+                last_timestamp: state.last_timestamp,
+                coordinator_epoch: (state.coordinator_epoch >= 0)
+                    .then_some(LeaderEpoch(state.coordinator_epoch)),
+                transaction_start: state.transaction_start.and_then(Offset::new),
+            })
+            .collect();
+        all.sort_unstable_by_key(|entry| entry.producer_id);
+        all
+    }
+}
+
+/// Hashes producer ids. The cluster assigns them in sequence, so an attacker cannot choose ids that collide.
+#[derive(Debug, Default)]
+struct IdHasher(u64);
+
+impl Hasher for IdHasher {
+    fn finish(&self) -> u64 {
+        self.0
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.write_i64(i64::from(*byte));
+        }
+    }
+
+    fn write_i64(&mut self, id: i64) {
+        // Fibonacci hashing; the high bits are folded into the low ones, which the table uses as index.
+        let mixed = (self.0 ^ id.cast_unsigned()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.0 = mixed ^ (mixed >> 32);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Much later than the timestamps of the records.
+    const SEEN: Millis = 1_000_000;
+
+    fn batch(producer_epoch: i16, base_sequence: i32, records: i32, base_offset: i64) -> BatchHeader {
+        BatchHeader {
+            base_offset,
+            batch_length: 49,
+            partition_leader_epoch: 0,
+            magic: 2,
+            crc: 0,
+            attributes: 0,
+            last_offset_delta: records - 1,
+            base_timestamp: 100,
+            max_timestamp: 100 + base_offset,
+            producer_id: 7,
+            producer_epoch,
+            base_sequence,
+            record_count: records,
+        }
+    }
+
+    fn fill(batches: &[BatchHeader]) -> Producers {
+        let mut producers = Producers::default();
+        for header in batches {
+            assert!(producers.check(header, None).unwrap().is_none());
+            producers.record(header, None, SEEN);
+        }
+        producers
+    }
+
+    #[test]
+    fn unknown_producer_cannot_begin_after_its_rejected_batch() {
+        let mut producers = Producers::default();
+        let (first, second) = (batch(0, 5, 3, 1), batch(0, 8, 1, 4));
+        assert!(producers.check(&second, None).unwrap().is_none(), "its state may have expired");
+        let error = producers.check(&second, Some(5)).unwrap_err();
+        assert!(matches!(error, AppendError::OutOfOrderSequence { expected: 5, got: 8, .. }), "{error}");
+        assert!(producers.check(&first, Some(5)).unwrap().is_none());
+        producers.record(&first, None, SEEN);
+        assert!(producers.check(&second, Some(5)).unwrap().is_none(), "the producer is known now");
+    }
+
+    #[test]
+    fn batches_in_flight_to_two_leaders_are_duplicates_and_older_ones_are_out_of_order() {
+        let batches: Vec<_> = (0..11).map(|i| batch(0, i * 2, 2, i64::from(i) * 2)).collect();
+        let producers = fill(&batches);
+        for header in &batches[1..] {
+            let found = producers.check(header, None).unwrap().unwrap();
+            assert_eq!((found.first_offset(), found.last_offset), (header.base_offset, header.last_offset()));
+        }
+        let error = producers.check(&batches[0], None).unwrap_err();
+        assert!(matches!(error, AppendError::OutOfOrderSequence { expected: 22, got: 0, .. }), "{error}");
+        let half = batch(0, 20, 1, 0);
+        assert!(producers.check(&half, None).is_err(), "a part of a batch is no duplicate");
+    }
+
+    #[test]
+    fn unknown_producer_begins_at_any_sequence_but_new_epoch_begins_at_zero() {
+        let producers = fill(&[batch(3, 41, 1, 0)]);
+        assert!(matches!(
+            producers.check(&batch(4, 42, 1, 1), None),
+            Err(AppendError::OutOfOrderSequence { expected: 0, got: 42, .. })
+        ));
+        assert!(producers.check(&batch(4, 0, 1, 1), None).unwrap().is_none());
+        assert!(matches!(
+            producers.check(&batch(2, 42, 1, 1), None),
+            Err(AppendError::InvalidProducerEpoch { current: ProducerEpoch(3), got: ProducerEpoch(2), .. })
+        ));
+    }
+
+    #[test]
+    fn sequences_wrap_after_largest_number() {
+        let mut producers = fill(&[batch(0, i32::MAX - 1, 2, 0)]);
+        let next = batch(0, 0, 3, 2);
+        assert!(producers.check(&next, None).unwrap().is_none());
+        producers.record(&next, None, SEEN);
+        let across = fill(&[batch(0, i32::MAX, 3, 0)]);
+        assert!(across.check(&batch(0, i32::MAX, 3, 0), None).unwrap().is_some());
+        assert!(across.check(&batch(0, 2, 1, 3), None).unwrap().is_none());
+        assert!(across.check(&batch(0, 3, 1, 3), None).is_err());
+    }
+
+    #[test]
+    fn new_epoch_drops_batches_of_old_epoch() {
+        let mut producers = fill(&[batch(0, 0, 1, 0)]);
+        producers.record(&batch(1, 0, 1, 1), None, SEEN);
+        let found = producers.check(&batch(1, 0, 1, 9), None).unwrap().unwrap();
+        assert_eq!(found.first_offset(), 1);
+        assert_eq!(producers.describe()[0].epoch, ProducerEpoch(1));
+    }
+
+    #[test]
+    fn producers_expire_by_broker_time_not_by_record_timestamps() {
+        let mut producers = fill(&[batch(0, 0, 1, 0)]);
+        assert_eq!(producers.expire(SEEN), 0);
+        assert_eq!(producers.expire(SEEN + 1), 1);
+        assert!(producers.is_empty());
+    }
+}

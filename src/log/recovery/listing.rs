@@ -1,0 +1,101 @@
+//! Lists the files of a partition's directory.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::log::format::index;
+use crate::log::format::names::{DELETED_SUFFIX, SegmentFile};
+use crate::log::partition_log::Log;
+use crate::log::segment::Segment;
+use crate::log::segment::scan::{map_segment, next_position};
+use crate::protocol::records::batch::BatchHeader;
+use crate::sys::Volume;
+
+/// Suffixes of files that an interrupted operation left behind.
+const LEFT_BEHIND: [&str; 4] = [DELETED_SUFFIX, ".cleaned", ".swap", ".tmp"];
+
+/// The files of a partition's directory.
+#[derive(Debug, Clone, Default)]
+pub(in crate::log) struct Listing {
+    /// Base offsets of the segments, ascending.
+    pub bases: Vec<i64>,
+    /// Offsets of the producer snapshots, ascending.
+    pub snapshots: Vec<i64>,
+    /// Base offsets of the segments with an index of aborted transactions.
+    pub aborted: Vec<i64>,
+    /// Names of files that an interrupted operation left behind.
+    pub left_behind: Vec<String>,
+}
+
+impl Listing {
+    /// `None` if there is no such directory.
+    pub fn read(volume: &Volume, directory: &str) -> io::Result<Option<Self>> {
+        let Some(entries) = volume.list(directory)? else { return Ok(None) };
+        let mut listing = Self::default();
+        for entry in entries {
+            if let Some(base) = SegmentFile::Log.base_offset(&entry.name) {
+                listing.bases.push(base);
+            } else if let Some(at) = SegmentFile::Snapshot.base_offset(&entry.name) {
+                listing.snapshots.push(at);
+            } else if let Some(base) = SegmentFile::TxnIndex.base_offset(&entry.name) {
+                listing.aborted.push(base);
+            } else if LEFT_BEHIND.iter().any(|suffix| entry.name.ends_with(suffix)) {
+                listing.left_behind.push(entry.name);
+            }
+        }
+        listing.bases.sort_unstable();
+        listing.snapshots.sort_unstable();
+        Ok(Some(listing))
+    }
+
+    /// The first `count` segments, closed. Each ends where the next begins.
+    pub fn sealed_before(&self, log: &Log, count: usize) -> std::io::Result<Vec<Arc<Segment>>> {
+        let (directory, volume) = (log.directory(), &log.home().volume);
+        let ends = self.bases.iter().skip(1);
+        let mut segments = Vec::with_capacity(count + 1);
+        for (base, end) in self.bases.iter().zip(ends).take(count) {
+            remove_foreign_batches(log, *base, *end)?;
+            let path = SegmentFile::Log.path(&directory, *base);
+            let size = u32::try_from(volume.file_size(&path)?.unwrap_or_default()).unwrap_or(u32::MAX);
+            segments.push(Arc::new(Segment::sealed(*base, size, *end)));
+        }
+        Ok(segments)
+    }
+}
+
+/// Removes batches that another broker appended to the segment at `base`, which ends where the one at `end` begins. On a file system without
+/// reflinks, an adopted log has the same files as the old directory ([`crate::log::adopt`]). If a broker uses that directory again, it appends to
+/// the last one of them.
+pub(super) fn remove_foreign_batches(log: &Log, base: i64, end: i64) -> io::Result<()> {
+    let (directory, volume) = (log.directory(), &log.home().volume);
+    let path = SegmentFile::Log.path(&directory, base);
+    let is_last_shared =
+        volume.is_shared(&path)? && !volume.is_shared(&SegmentFile::Log.path(&directory, end))?;
+    if !is_last_shared {
+        return Ok(());
+    }
+    if let Some(position) = start_of_foreign(volume, &directory, base, end)? {
+        tracing::warn!(partition = %log.partition(), segment = base, end, "another broker appended to this segment after the log was adopted: its records are removed here");
+        // Without the old directory, the file would not be recognized as shared.
+        volume.keep_start(&path, u64::from(position))?;
+        log.directory_dirty.store(true, Ordering::Release);
+    }
+    Ok(())
+}
+
+/// The position of the first batch that follows the offset `end` in the segment at `base`. `None` if no batch follows exactly there: then the
+/// base offset of a batch may be damaged.
+fn start_of_foreign(volume: &Arc<Volume>, directory: &str, base: i64, end: i64) -> io::Result<Option<u32>> {
+    let map = map_segment(volume, directory, base)?;
+    let mut position = index::last_position_before(volume, directory, base, map.len(), end)?;
+    let mut next = None;
+    while let Ok(header) = BatchHeader::parse(map.get(position as usize..map.len()).unwrap_or_default()) {
+        if header.base_offset >= end {
+            return Ok((next == Some(end)).then_some(position));
+        }
+        next = Some(header.next_offset());
+        position = next_position(position, &header);
+    }
+    Ok(None)
+}

@@ -1,0 +1,452 @@
+//! One segment of a log: a `.log` file, its map, its sparse index. Readers and the writer share it; reads of bytes take no lock.
+
+mod extension;
+pub(super) mod scan;
+pub(super) mod verified_ranges;
+
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+
+use crate::protocol::records::batch::BatchHeader;
+use crate::sys::{DataFile, Map};
+use crate::types::{Millis, Offset};
+
+use self::scan::{SegmentEnd, next_position};
+use self::verified_ranges::{CheckedRanges, Damage};
+use super::error::{ReadError, Unusable};
+use super::format::index::{OffsetEntry, OffsetIndex, TimeEntry};
+use super::producers::transactions::AbortedTransaction;
+
+pub(super) use extension::step;
+
+/// Marks a largest timestamp that was not read yet.
+const UNKNOWN: Millis = Millis::MIN;
+/// The last bytes of the active segment were written recently and are assumed to be in memory, without a check.
+const HOT_BYTES: u32 = 32 << 20;
+/// The next segment's id. It wraps after four billion segments, when no cursor with an equal id exists any more.
+static NEXT_ID: AtomicU32 = AtomicU32::new(0);
+
+/// A segment. Its end grows while it is active; after that it does not change until it is deleted.
+#[derive(Debug)]
+pub(super) struct Segment {
+    base_offset: i64,
+    /// Distinguishes segments with the same base offset, before and after compaction.
+    id: u32,
+    /// Another segment has replaced this one and uses its file names.
+    replaced: AtomicBool,
+    /// End offset minus base offset in the high half, end position in the low half: one atomic value, so that they always match.
+    tail: AtomicU64,
+    largest_timestamp: AtomicI64,
+    /// Positions from here on were written recently by this process. `u32::MAX` once the segment is sealed, because it may be read
+    /// weeks later.
+    written_from: AtomicU32,
+    map: ArcSwapOption<Map>,
+    /// `None` for a sealed segment whose index is not loaded.
+    index: RwLock<Option<OffsetIndex>>,
+    /// The time index while the segment is active.
+    times: Mutex<Vec<TimeEntry>>,
+    /// Aborted transactions whose marker is in this segment; `None` while they are only in its `.txnindex`.
+    aborted: Mutex<Option<Vec<AbortedTransaction>>>,
+    /// Open while the segment is active or has bytes that are not synced.
+    file: Mutex<Option<Arc<DataFile>>>,
+    /// The size of the file: the records, and zeros while the segment is active.
+    file_bytes: AtomicU32,
+    /// Whether an extension of the file is queued or running.
+    extending: AtomicBool,
+    /// Whether the file has its final size. Locked while the size changes.
+    sealed: Mutex<bool>,
+    /// Used since the last check of the map budget.
+    used: AtomicBool,
+    checked: Mutex<CheckedRanges>,
+    /// Whether the index was rebuilt from the batches since it was loaded.
+    index_checked: AtomicBool,
+    damage: OnceLock<Damage>,
+}
+
+/// Work for a storage thread that a reader has to wait for.
+#[derive(Debug)]
+pub(super) enum Need {
+    /// The log's files must be opened.
+    Open,
+    /// The segment must be opened.
+    Segment(Arc<Segment>),
+    /// These bytes of the map must be read into memory.
+    Pages(Arc<Segment>, std::ops::Range<u32>),
+    /// These batches must be checked, because this process did not write them recently.
+    Check(Arc<Segment>, std::ops::Range<u32>),
+    Failed(ReadError),
+}
+
+impl Segment {
+    /// Creates an active segment without indexes that continues after `end`.
+    pub fn active(file: Arc<DataFile>, end: &SegmentEnd, file_bytes: u32) -> Self {
+        Self {
+            largest_timestamp: AtomicI64::new(end.largest.0),
+            index: RwLock::new(Some(OffsetIndex::default())),
+            file: Mutex::new(Some(file)),
+            file_bytes: AtomicU32::new(file_bytes),
+            sealed: Mutex::new(false),
+            used: AtomicBool::new(true),
+            ..Self::sealed(end.base_offset, end.position, end.offset)
+        }
+    }
+
+    /// Creates a sealed segment that ends at `position` and `end_offset` (exclusive). Does not access the file.
+    pub fn sealed(base_offset: i64, position: u32, end_offset: i64) -> Self {
+        Self {
+            base_offset,
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            replaced: AtomicBool::new(false),
+            tail: AtomicU64::new(pack(end_offset - base_offset, position)),
+            largest_timestamp: AtomicI64::new(UNKNOWN),
+            written_from: AtomicU32::new(position),
+            map: ArcSwapOption::empty(),
+            index: RwLock::new(None),
+            times: Mutex::new(Vec::new()),
+            aborted: Mutex::new(Some(Vec::new())),
+            file: Mutex::new(None),
+            file_bytes: AtomicU32::new(position),
+            extending: AtomicBool::new(false),
+            sealed: Mutex::new(true),
+            used: AtomicBool::new(false),
+            checked: Mutex::default(),
+            index_checked: AtomicBool::new(false),
+            damage: OnceLock::new(),
+        }
+    }
+
+    pub const fn base_offset(&self) -> i64 {
+        self.base_offset
+    }
+
+    pub const fn id(&self) -> u32 {
+        self.id
+    }
+
+    /// Marks the segment as replaced: another segment will use its file names.
+    pub fn set_replaced(&self) {
+        self.replaced.store(true, Ordering::Release);
+    }
+
+    /// Whether another segment uses the file names. The caller holds the lock `swapping` of [`super::Log`].
+    pub fn is_replaced(&self) -> bool {
+        self.replaced.load(Ordering::Acquire)
+    }
+
+    /// End offset (exclusive) and end position, read atomically.
+    pub fn tail(&self) -> (i64, u32) {
+        let (relative, position) = unpack(self.tail.load(Ordering::Acquire));
+        (self.base_offset + i64::from(relative), position)
+    }
+
+    pub fn end_offset(&self) -> i64 {
+        self.tail().0
+    }
+
+    pub fn size_bytes(&self) -> u32 {
+        self.tail().1
+    }
+
+    /// Moves the end: readers may read the bytes before it from now on.
+    pub fn publish(&self, end_offset: i64, position: u32) {
+        // ORDER: the bytes are in the page cache before the end is published.
+        self.tail.store(pack(end_offset - self.base_offset, position), Ordering::Release);
+    }
+
+    /// The largest timestamp, or `None` if it must be read from the file first.
+    pub fn largest_timestamp(&self) -> Option<Millis> {
+        let timestamp = self.largest_timestamp.load(Ordering::Relaxed);
+        (timestamp != UNKNOWN).then_some(timestamp)
+    }
+
+    pub fn set_largest_timestamp(&self, timestamp: Millis) {
+        self.largest_timestamp.store(timestamp, Ordering::Relaxed);
+    }
+
+    /// The start of the damage, if any was found.
+    pub fn damage(&self) -> Option<&Damage> {
+        self.damage.get()
+    }
+
+    /// Stores the first damage. Returns whether it is the first.
+    pub fn set_damage(&self, damage: Damage) -> bool {
+        self.damage.set(damage).is_ok()
+    }
+
+    /// Whether the batches in `range` may be read: appended by this process to the active segment, or checked.
+    pub fn is_checked(&self, range: &std::ops::Range<u32>) -> bool {
+        let end = range.end.min(self.written_from.load(Ordering::Relaxed));
+        range.start >= end || self.checked.lock().contains(&(range.start..end))
+    }
+
+    /// Marks the batches in `range` as checked.
+    pub fn note_checked(&self, range: std::ops::Range<u32>) {
+        self.checked.lock().add(range);
+    }
+
+    /// The open file, if the segment is active or not synced.
+    pub fn file(&self) -> Option<Arc<DataFile>> {
+        self.file.lock().clone()
+    }
+
+    /// Closes the file, when all its bytes are synced.
+    pub fn close_file(&self) {
+        *self.file.lock() = None;
+    }
+
+    /// Adds index entries for the batch at `position` that ends before `end_offset`.
+    pub fn add_index_entries(&self, offset: OffsetEntry, time: Option<TimeEntry>) {
+        let mut index = self.index.write();
+        if let Some(OffsetIndex::Memory(entries)) = index.as_mut() {
+            entries.push(offset);
+        }
+        drop(index);
+        if let Some(entry) = time {
+            self.times.lock().push(entry);
+        }
+    }
+
+    /// Sets the indexes of an active segment.
+    pub fn set_indexes(&self, index: Vec<OffsetEntry>, times: Vec<TimeEntry>) {
+        *self.index.write() = Some(OffsetIndex::Memory(index));
+        *self.times.lock() = times;
+    }
+
+    /// Adds a time index entry.
+    pub fn add_time_entry(&self, entry: TimeEntry) {
+        self.times.lock().push(entry);
+    }
+
+    /// Sets an index that was rebuilt from the batches of a sealed segment.
+    pub fn set_checked_index(&self, index: OffsetIndex) {
+        *self.index.write() = Some(index);
+        self.index_checked.store(true, Ordering::Release);
+    }
+
+    /// Whether the segment is sealed.
+    pub fn is_sealed(&self) -> bool {
+        *self.sealed.lock()
+    }
+
+    /// Calls `look` with the index, if it is loaded.
+    pub fn with_index<T>(&self, look: impl FnOnce(&OffsetIndex) -> T) -> Option<T> {
+        self.index.read().as_ref().map(look)
+    }
+
+    /// The time index entries of an active segment.
+    pub fn times(&self) -> Vec<TimeEntry> {
+        self.times.lock().clone()
+    }
+
+    /// Adds an aborted transaction whose marker was appended.
+    pub fn add_aborted(&self, transaction: AbortedTransaction) {
+        self.aborted.lock().get_or_insert_default().push(transaction);
+    }
+
+    /// Sets the aborted transactions; `None` if they are only in the segment's `.txnindex`.
+    pub fn set_aborted(&self, transactions: Option<Vec<AbortedTransaction>>) {
+        *self.aborted.lock() = transactions;
+    }
+
+    /// Calls `look` with the aborted transactions, if they are loaded.
+    pub fn with_aborted<T>(&self, look: impl FnOnce(&[AbortedTransaction]) -> T) -> Option<T> {
+        self.aborted.lock().as_deref().map(look)
+    }
+
+    /// Sets the map and the index of a sealed segment.
+    pub fn set_opened(&self, map: Map, index: OffsetIndex) {
+        self.index_checked.store(false, Ordering::Release);
+        *self.index.write() = Some(index);
+        self.map.store(Some(Arc::new(map)));
+        self.used.store(true, Ordering::Relaxed);
+    }
+
+    /// Drops map and index of a sealed segment, unless they were used since the last call. Slices that readers hold stay valid.
+    pub fn close_if_unused(&self) -> bool {
+        if self.used.swap(false, Ordering::Relaxed) || self.file.lock().is_some() {
+            return false;
+        }
+        self.map.store(None);
+        *self.index.write() = None;
+        self.times.lock().clear();
+        let mut aborted = self.aborted.lock();
+        if aborted.as_ref().is_some_and(|transactions| !transactions.is_empty()) {
+            *aborted = None;
+        }
+        true
+    }
+
+    /// The map, at least `length` bytes long.
+    ///
+    /// Errors: [`Need::Segment`] if the segment is closed; [`Need::Failed`] if it cannot be mapped.
+    pub fn map(self: &Arc<Self>, length: u32, capacity: u32) -> Result<Arc<Map>, Need> {
+        if !self.used.load(Ordering::Relaxed) {
+            self.used.store(true, Ordering::Relaxed);
+        }
+        if let Some(map) = self.map.load_full()
+            && map.len() >= length as usize
+        {
+            return Ok(map);
+        }
+        let file = self.file().ok_or_else(|| Need::Segment(Arc::clone(self)))?;
+        let map = file
+            .map(capacity.max(length) as usize)
+            .map_err(|error| Need::Failed(ReadError::Unusable(Unusable::Io(Arc::new(error)))))?;
+        let map = Arc::new(map);
+        self.map.store(Some(Arc::clone(&map)));
+        Ok(map)
+    }
+
+    /// Unmaps the pages that readers touched; see [`Map::unmap_pages`].
+    pub fn unmap_pages(&self) {
+        if let Some(map) = self.map.load().as_deref() {
+            map.unmap_pages();
+        }
+    }
+
+    /// Whether the bytes from `position` on were written so recently that they are in memory.
+    fn is_hot(&self, position: u32) -> bool {
+        position >= self.written_from.load(Ordering::Relaxed)
+            && position.saturating_add(HOT_BYTES) >= self.size_bytes()
+    }
+
+    /// Returns [`Need::Pages`] if `range` is not in memory.
+    pub fn probe(self: &Arc<Self>, map: &Map, range: std::ops::Range<u32>) -> Result<(), Need> {
+        if self.is_hot(range.start) || map.is_resident(range.start as usize..range.end as usize) {
+            return Ok(());
+        }
+        Err(Need::Pages(Arc::clone(self), range))
+    }
+
+    /// The position of the batch with `offset`, or the end of the segment if all batches end before it.
+    pub fn position_of(self: &Arc<Self>, map: &Map, offset: i64) -> Result<u32, Need> {
+        let (end_offset, end_position) = self.tail();
+        if offset >= end_offset {
+            return Ok(end_position);
+        }
+        self.walk(map, self.floor(offset)?, offset)
+    }
+
+    /// The position from the index where a search for `offset` begins.
+    fn floor(self: &Arc<Self>, offset: i64) -> Result<u32, Need> {
+        let relative = u32::try_from((offset - self.base_offset).max(0)).unwrap_or(u32::MAX);
+        let floor = self.with_index(|index| index.floor_by_offset(relative));
+        Ok(floor.ok_or_else(|| Need::Segment(Arc::clone(self)))?.map_or(0, |entry| entry.position))
+    }
+
+    /// The first batch at or after `position` that ends at or after `offset`.
+    fn walk(self: &Arc<Self>, map: &Map, mut position: u32, offset: i64) -> Result<u32, Need> {
+        let end_position = self.size_bytes();
+        while position < end_position {
+            let header = self.header_at(map, position, end_position)?;
+            if header.last_offset() >= offset {
+                return Ok(position);
+            }
+            position = next_position(position, &header);
+        }
+        Ok(end_position)
+    }
+
+    /// The position of the batch with `offset`, which must be in the segment. If index and headers do not lead to that batch, they
+    /// are checked first: base offsets have no checksum, and a wrong one could hide a batch. With `is_compacted` the batch may be
+    /// missing; then this returns the next one.
+    pub fn position_with(self: &Arc<Self>, map: &Map, offset: i64, is_compacted: bool) -> Result<u32, Need> {
+        let floor = self.floor(offset)?;
+        let position = self.walk(map, floor, offset)?;
+        let (end_offset, end_position) = self.tail();
+        let leads_there = position < end_position
+            && self.header_at(map, position, end_position)?.base_offset <= offset.max(self.base_offset);
+        // A correct entry leads to a batch before the offset.
+        let is_gap = is_compacted && (position > floor || floor == 0);
+        if leads_there || is_gap || offset >= end_offset {
+            return Ok(position);
+        }
+        let is_sealed = self.is_sealed();
+        let is_certain = if is_sealed {
+            self.index_checked.load(Ordering::Acquire)
+        } else {
+            self.is_checked(&(0..end_position))
+        };
+        match (is_certain, is_sealed) {
+            (false, _) => Err(Need::Check(Arc::clone(self), 0..end_position)),
+            (true, true) => Ok(position),
+            // The index may have been loaded from a file.
+            (true, false) => self.walk(map, 0, offset),
+        }
+    }
+
+    /// The last batch boundary at or before `limit`, searched from the boundary `from`, and the offset at that boundary.
+    pub fn boundary_before(
+        self: &Arc<Self>,
+        map: &Map,
+        from: u32,
+        limit: u32,
+    ) -> Result<(u32, Option<i64>), Need> {
+        let (_, end_position) = self.tail();
+        let floor = self
+            .with_index(|index| index.floor_by_position(limit))
+            .ok_or_else(|| Need::Segment(Arc::clone(self)))?;
+        let mut position = floor.map_or(0, |entry| entry.position).max(from);
+        let mut next_offset = None;
+        while position < end_position {
+            let header = self.header_at(map, position, end_position)?;
+            let next = next_position(position, &header);
+            if next > limit {
+                return Ok((position, Some(header.base_offset)));
+            }
+            next_offset = Some(header.next_offset());
+            position = next;
+        }
+        Ok((position, next_offset))
+    }
+
+    /// The header of the batch at `position`, a boundary before `end_position`.
+    pub fn header_at(
+        self: &Arc<Self>,
+        map: &Map,
+        position: u32,
+        end_position: u32,
+    ) -> Result<BatchHeader, Need> {
+        let end = position.saturating_add(61).min(end_position);
+        if !self.is_hot(position) {
+            self.probe(map, position..end)?;
+        }
+        let bytes = map.get(position as usize..end as usize).unwrap_or_default();
+        let damaged = |reason: String| {
+            Need::Failed(ReadError::Damaged {
+                segment: Offset::new(self.base_offset).unwrap_or_default(),
+                position,
+                reason: reason.into(),
+            })
+        };
+        let header = BatchHeader::parse(bytes).map_err(|error| damaged(error.to_string()))?;
+        if next_position(position, &header) > end_position {
+            return Err(damaged("the batch is longer than the segment".to_owned()));
+        }
+        Ok(header)
+    }
+
+    /// The whole batch at `position` and its header. May block on the disk.
+    pub fn batch_at(&self, map: &Map, position: u32) -> Option<(BatchHeader, Bytes)> {
+        let end = self.size_bytes() as usize;
+        let start = position as usize;
+        let header = BatchHeader::parse(map.get(start..end)?).ok()?;
+        let bytes = map.slice(start..start.checked_add(header.size_bytes())?)?;
+        (start + bytes.len() <= end).then_some((header, bytes))
+    }
+}
+
+fn pack(relative_offset: i64, position: u32) -> u64 {
+    // Records can be missing for more than 2^32 offsets between two segments.
+    let relative = relative_offset.clamp(0, i64::from(u32::MAX)).cast_unsigned();
+    (relative << 32) | u64::from(position)
+}
+
+#[allow(clippy::cast_possible_truncation)] // the two halves
+const fn unpack(tail: u64) -> (u32, u32) {
+    ((tail >> 32) as u32, tail as u32)
+}

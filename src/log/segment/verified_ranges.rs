@@ -1,0 +1,69 @@
+//! What is known about the records of a segment: the ranges that were checked since it was opened, and its damage.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The most ranges per segment. With more readers at different positions, some ranges are checked again.
+const MOST: usize = 16;
+
+/// The first damage of a segment.
+#[derive(Debug, Clone)]
+pub(in crate::log) struct Damage {
+    /// Position in the segment's file.
+    pub position: u32,
+    /// The first offset that cannot be read.
+    pub offset: i64,
+    pub reason: Arc<str>,
+}
+
+/// Disjoint ranges of positions, the newest one last.
+#[derive(Debug, Default)]
+pub(in crate::log) struct CheckedRanges(Vec<Range<u32>>);
+
+impl CheckedRanges {
+    /// Adds a range and merges it with adjacent and overlapping ones. It is never the one that is dropped, because a reader waits for
+    /// it.
+    pub fn add(&mut self, mut range: Range<u32>) {
+        self.0.retain(|known| {
+            let touches = known.start <= range.end && range.start <= known.end;
+            if touches {
+                range = known.start.min(range.start)..known.end.max(range.end);
+            }
+            !touches
+        });
+        if self.0.len() == MOST {
+            self.0.remove(0);
+        }
+        self.0.push(range);
+    }
+
+    pub fn contains(&self, range: &Range<u32>) -> bool {
+        self.0.iter().rev().any(|known| known.start <= range.start && range.end <= known.end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn adjacent_ranges_are_merged() {
+        let mut checked = CheckedRanges::default();
+        for range in [0..10, 20..30, 40..50, 10..20] {
+            checked.add(range);
+        }
+        assert!(checked.contains(&(0..30)) && checked.contains(&(45..50)));
+        assert!(!checked.contains(&(0..31)) && !checked.contains(&(30..40)));
+    }
+
+    #[test]
+    fn newest_range_is_kept_even_if_small() {
+        let mut checked = CheckedRanges::default();
+        for at in 0..1_000 {
+            let range = at * 100..at * 100 + 99 - at % 90;
+            checked.add(range.clone());
+            assert!(checked.contains(&range));
+            assert!(checked.0.len() <= MOST);
+        }
+    }
+}

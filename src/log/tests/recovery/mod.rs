@@ -1,0 +1,7 @@
+//! Crashes and damaged files.
+
+mod bad_files;
+mod damaged;
+mod interrupted;
+mod recovering;
+mod verifying;

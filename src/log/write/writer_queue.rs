@@ -1,0 +1,372 @@
+//! The slot that passes a log's writer between threads, in order.
+//!
+//! The slot holds the [`Writer`] of an open log. Operations that may wait for a disk are queued: a storage thread takes the writer out of
+//! the slot until the queue is empty. All changes of the log therefore happen in the order of the calls. A write into the page cache takes the
+//! writer out too ([`QuickWriter`]): on a frozen file system it never returns, and must not keep a lock that other threads wait for.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use parking_lot::MutexGuard;
+
+use super::writer::{QUICK_WRITE_MAX, Writer};
+use crate::log::background::io_threads::Work;
+use crate::log::background::stop_signal::Stop;
+use crate::log::error::{ReadError, Unusable};
+use crate::log::moves::Switch;
+use crate::log::partition_log::Log;
+use crate::log::recovery::open;
+use crate::types::MaybeFuture;
+
+/// How often a blocked thread checks whether it should give up.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// Work on a log that may wait for a disk.
+type Job = Box<dyn FnOnce(&Arc<Log>, &mut WriterState) + Send + 'static>;
+
+/// A job that runs `work`, and its result.
+fn job_with_result<T: Send + 'static, E: From<Unusable> + Send + 'static>(
+    work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
+) -> (Job, MaybeFuture<Result<T, E>>) {
+    let (sender, result) = MaybeFuture::promise(|| Err(Unusable::Closed.into()));
+    (Box::new(move |log, state| drop(sender.send(work(log, state)))), result)
+}
+
+/// The state of a log's writer, and the queued jobs.
+pub(in crate::log) struct Slot {
+    pub state: WriterState,
+    /// Bound: requests in flight for this partition, which the server's memory budget bounds.
+    waiting: VecDeque<(Work, Job)>,
+}
+
+impl Slot {
+    pub const fn new(closed: Closed) -> Self {
+        Self { state: WriterState::Closed(closed), waiting: VecDeque::new() }
+    }
+}
+
+impl std::fmt::Debug for Slot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Slot").field("waiting", &self.waiting.len()).finish_non_exhaustive()
+    }
+}
+
+/// Where the writer is. What is large is boxed: most logs of a broker with many topics are closed.
+pub(in crate::log) enum WriterState {
+    Open(Box<Writer>),
+    Closed(Closed),
+    /// A thread has the writer, and will run the queued jobs.
+    Busy,
+    /// The log's files are damaged, and stay as they are: see [`Log::accept_damage`].
+    Damaged(Box<Unusable>),
+    /// The log moves to another log directory: its next use completes the move.
+    Moved(Box<Switch>),
+    /// The log has no writer any more and cannot be opened again.
+    Gone(Box<Unusable>),
+}
+
+/// The state of a log whose files are not open.
+#[derive(Debug, Clone)]
+pub(in crate::log) enum Closed {
+    /// Nothing is on the disk yet.
+    New,
+    /// The log was closed in order and has an active segment.
+    Clean {
+        /// Base offset of the active segment.
+        active_base: i64,
+        /// Size of the active segment's data in bytes.
+        active_position: u32,
+    },
+    /// The last run did not end in order: the log must be recovered.
+    Unclean,
+    /// As `Unclean`, but in this run: readers may still use the files.
+    Unfinished,
+}
+
+/// The writer, on a thread that serves connections. Jobs that are queued meanwhile run after it is dropped.
+pub(in crate::log) struct QuickWriter<'a> {
+    log: &'a Arc<Log>,
+    state: WriterState,
+    /// Other such threads wait a moment for the writer: that is cheaper than a storage thread.
+    _others_wait: MutexGuard<'a, ()>,
+}
+
+impl QuickWriter<'_> {
+    pub fn with<T>(&mut self, work: impl FnOnce(&mut Writer) -> T) -> Option<T> {
+        let WriterState::Open(writer) = &mut self.state else { return None };
+        Some(work(writer))
+    }
+
+    /// Leaves the rest of the operation to a storage thread, before all jobs that were queued since it began.
+    pub fn continue_with<T: Send + 'static, E: From<Unusable> + Send + 'static>(
+        self,
+        work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
+    ) -> MaybeFuture<Result<T, E>> {
+        let (job, step) = job_with_result(work);
+        self.log.slot.lock().waiting.push_front((Work::Append, job));
+        step
+    }
+}
+
+impl Drop for QuickWriter<'_> {
+    fn drop(&mut self) {
+        let state = std::mem::replace(&mut self.state, WriterState::Busy);
+        let mut slot = self.log.slot.lock();
+        if slot.waiting.is_empty() {
+            slot.state = state;
+            return;
+        }
+        drop(slot);
+        let log = Arc::clone(self.log);
+        self.log.home().storage.run(Work::Append, move || log.drain(Work::Append, state));
+    }
+}
+
+impl Log {
+    /// Runs `work`, which must not write, on the writer if the log is open and no storage thread has the writer.
+    pub(in crate::log) fn with_open_writer<T>(&self, work: impl FnOnce(&mut Writer) -> T) -> Option<T> {
+        let _others_wait = self.quick_writes.try_lock_for(QUICK_WRITE_MAX)?;
+        let WriterState::Open(writer) = &mut self.slot.lock().state else { return None };
+        Some(work(writer))
+    }
+
+    /// Takes the writer for this thread, if the log is open, no storage thread has the writer, and a write would probably not wait for the
+    /// disk, and with it all connections of this thread.
+    pub(super) fn quick_writer(self: &Arc<Self>) -> Option<QuickWriter<'_>> {
+        let others_wait = self.quick_writes.try_lock_for(QUICK_WRITE_MAX)?;
+        let mut slot = self.slot.lock();
+        if !matches!(&slot.state, WriterState::Open(writer) if !writer.may_wait(self)) {
+            return None;
+        }
+        let state = std::mem::replace(&mut slot.state, WriterState::Busy);
+        Some(QuickWriter { log: self, state, _others_wait: others_wait })
+    }
+
+    /// Whether a thread has the writer: changes of the log are in progress.
+    pub(in crate::log) fn is_busy(&self) -> bool {
+        matches!(self.slot.lock().state, WriterState::Busy)
+    }
+
+    /// Size of the active segment; `None` if only recovery can find it. Reads no file.
+    pub(in crate::log) fn active_bytes(&self) -> Option<u32> {
+        if let WriterState::Closed(Closed::Clean { active_position, .. }) = &self.slot.lock().state {
+            return Some(*active_position);
+        }
+        self.segments()?.last().map(|active| active.size_bytes())
+    }
+
+    /// Base offset of the active segment; `None` if there is none, or if only recovery can find it. Reads no file.
+    pub(in crate::log) fn active_base(&self) -> Option<i64> {
+        match &self.slot.lock().state {
+            WriterState::Open(writer) => Some(writer.segment.base_offset()),
+            WriterState::Closed(Closed::Clean { active_base, .. }) => Some(*active_base),
+            WriterState::Busy => self.segments()?.last().map(|active| active.base_offset()),
+            _ => None,
+        }
+    }
+
+    /// Queues `work` after all earlier jobs, on a storage thread. It is done also if the result is dropped.
+    pub(in crate::log) fn submit<T: Send + 'static, E: From<Unusable> + Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Arc<Self>, &mut WriterState) -> Result<T, E> + Send + 'static,
+    ) -> MaybeFuture<Result<T, E>> {
+        self.submit_as(Work::Append, work)
+    }
+
+    /// As [`Log::submit`], on a thread for this `kind` of work.
+    pub(super) fn submit_as<T: Send + 'static, E: From<Unusable> + Send + 'static>(
+        self: &Arc<Self>,
+        kind: Work,
+        work: impl FnOnce(&Arc<Self>, &mut WriterState) -> Result<T, E> + Send + 'static,
+    ) -> MaybeFuture<Result<T, E>> {
+        let (job, step) = job_with_result(work);
+        self.push(kind, job);
+        step
+    }
+
+    /// As [`Log::submit_as`], but blocks the calling thread until the result arrives or `stop` is set, since a stopping broker
+    /// may close its logs without a result. Returns `None` then; the work may still be done.
+    pub(in crate::log) fn run_and_wait<T: Send + 'static>(
+        self: &Arc<Self>,
+        kind: Work,
+        work: impl FnOnce(&Arc<Self>, &mut WriterState) -> T + Send + 'static,
+        stop: &Stop,
+    ) -> Option<T> {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        // The caller may have given up.
+        self.enqueue(kind, move |log, state| drop(sender.send(work(log, state))));
+        loop {
+            match receiver.recv_timeout(LOOK) {
+                Ok(answer) => return Some(answer),
+                Err(RecvTimeoutError::Timeout) if !stop.is_set() => {}
+                Err(_) => return None,
+            }
+        }
+    }
+
+    /// Opens the log's files if they are closed, as [`Log::run_and_wait`].
+    pub(in crate::log) fn open_and_wait(self: &Arc<Self>, stop: &Stop) -> Option<Result<(), Unusable>> {
+        self.run_and_wait(Work::Append, |log, state| log.writer(state).map(drop), stop)
+    }
+
+    /// Queues a job without a result, as [`Log::submit_as`].
+    pub(in crate::log) fn enqueue(
+        self: &Arc<Self>,
+        kind: Work,
+        job: impl FnOnce(&Arc<Self>, &mut WriterState) + Send + 'static,
+    ) {
+        self.push(kind, Box::new(job));
+    }
+
+    fn push(self: &Arc<Self>, kind: Work, job: Job) {
+        let mut slot = self.slot.lock();
+        slot.waiting.push_back((kind, job));
+        if matches!(slot.state, WriterState::Busy) {
+            return;
+        }
+        let state = std::mem::replace(&mut slot.state, WriterState::Busy);
+        drop(slot);
+        let (log, lane) = (Arc::clone(self), self.lane(kind));
+        self.home().storage.run(lane, move || log.drain(lane, state));
+    }
+
+    /// The threads for the next job, which is of this `kind`.
+    fn lane(&self, kind: Work) -> Work {
+        if kind == Work::Append && !self.is_recovered() { Work::Recover } else { kind }
+    }
+
+    /// The number of queued jobs.
+    #[cfg(test)]
+    pub(crate) fn jobs(&self) -> usize {
+        self.slot.lock().waiting.len()
+    }
+
+    /// Makes an unused log queue all jobs until [`Log::release`], which takes the returned value.
+    pub(in crate::log) fn hold(&self) -> Closed {
+        match std::mem::replace(&mut self.slot.lock().state, WriterState::Busy) {
+            WriterState::Closed(closed) => closed,
+            WriterState::Damaged(_) => Closed::Unclean,
+            _ => Closed::New,
+        }
+    }
+
+    /// Ends [`Log::hold`].
+    pub(in crate::log) fn release(self: Arc<Self>, closed: Closed) {
+        let storage = self.home().storage.clone();
+        storage.run(Work::Append, move || self.drain(Work::Append, WriterState::Closed(closed)));
+    }
+
+    /// Runs the queued jobs on this thread, which belongs to `lane`, then puts the state back.
+    fn drain(self: Arc<Self>, lane: Work, mut state: WriterState) {
+        loop {
+            let job = {
+                let mut slot = self.slot.lock();
+                match slot.waiting.pop_front() {
+                    Some((kind, job)) if ![Work::Append, lane].contains(&self.lane(kind)) => {
+                        // Other logs need this thread: checks and recoveries run on their own threads.
+                        let next = self.lane(kind);
+                        slot.waiting.push_front((kind, job));
+                        drop(slot);
+                        let storage = self.home().storage.clone();
+                        return storage.run(next, move || self.drain(next, state));
+                    }
+                    Some((_, job)) => job,
+                    None => {
+                        slot.state = state;
+                        return;
+                    }
+                }
+            };
+            if catch_unwind(AssertUnwindSafe(|| job(&self, &mut state))).is_err() {
+                tracing::error!(partition = %self.partition(), "a job on the log panicked; the log is recovered");
+                self.reopen_unfinished(&mut state);
+            }
+        }
+    }
+
+    /// Returns the writer. Opens the log's files first if they are closed. Waits for the disk.
+    pub(in crate::log) fn writer<'a>(
+        self: &Arc<Self>,
+        state: &'a mut WriterState,
+    ) -> Result<&'a mut Writer, Unusable> {
+        self.home().check()?;
+        if let WriterState::Moved(switch) = state
+            && !self.home().stopped.load(Ordering::Acquire)
+        {
+            let closed = switch.take_place(self).inspect_err(|error| {
+                tracing::warn!(partition = %self.partition(), %error, "the move of a log is not complete yet");
+                self.note_not_opened(error);
+            })?;
+            *state = WriterState::Closed(closed);
+        }
+        if let WriterState::Closed(closed) = state {
+            if self.home().stopped.load(Ordering::Acquire) {
+                return Err(Unusable::Closed);
+            }
+            match open::open(self, closed, false) {
+                Ok(writer) => self.opened(state, writer),
+                Err(error) if error.is_damage() => {
+                    // Another attempt would find the same damage.
+                    self.note_opened();
+                    tracing::error!(partition = %self.partition(), %error, "log is not served");
+                    *state = WriterState::Damaged(Box::new(error.clone()));
+                    self.report_damage();
+                    return Err(error);
+                }
+                Err(error) => {
+                    self.note_not_opened(&error);
+                    return Err(error);
+                }
+            }
+        }
+        match state {
+            WriterState::Open(writer) => Ok(writer),
+            WriterState::Damaged(error) | WriterState::Gone(error) => Err(Unusable::clone(error)),
+            _ => Err(Unusable::Closed),
+        }
+    }
+
+    pub(in crate::log) fn opened(self: &Arc<Self>, state: &mut WriterState, writer: Writer) {
+        self.note_opened();
+        *state = WriterState::Open(Box::new(writer));
+        self.home().opened_log(self);
+    }
+
+    /// Runs `work` on a storage thread for this `kind` of work once the log's files are open. Does not take the writer.
+    pub(in crate::log) fn when_open<T: Send + 'static>(
+        self: &Arc<Self>,
+        kind: Work,
+        work: impl FnOnce(&Arc<Self>) -> Result<T, ReadError> + Send + 'static,
+    ) -> MaybeFuture<Result<T, ReadError>> {
+        let (sender, step) = MaybeFuture::promise(|| Err(Unusable::Closed.into()));
+        let log = Arc::clone(self);
+        let run = move || drop(sender.send(work(&log)));
+        if self.is_open() {
+            self.home().storage.run(kind, run);
+        } else {
+            self.enqueue(Work::Append, move |log, state| {
+                // Without a writer there are no segments, and `work` returns the reason.
+                if let Err(error) = log.writer(state) {
+                    tracing::debug!(partition = %log.partition(), %error, "a log cannot be opened");
+                }
+                log.home().storage.run(kind, run);
+            });
+        }
+        step
+    }
+
+    /// Why the log has no segments.
+    pub(in crate::log) fn why_closed(&self) -> Unusable {
+        if let Err(error) = self.home().check() {
+            return error;
+        }
+        match &self.slot.lock().state {
+            WriterState::Damaged(error) | WriterState::Gone(error) => Unusable::clone(error),
+            _ => Unusable::Closed,
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! The classification of failed calls of etcd: passing trouble, an operator must act, or the request is wrong.
+
+use std::time::Duration;
+
+use etcd_client::Error;
+use tonic::{Code, Status};
+
+use crate::metadata::error::MetadataError;
+
+/// In the message for a lease that does not exist.
+const LEASE_GONE: &str = "lease not found";
+/// In the message for a login at an etcd without authentication.
+pub(super) const NO_LOGINS: &str = "authentication is not enabled";
+/// In the message for a request without a login.
+pub(super) const LOGIN_NEEDED: &str = "user name is empty";
+
+/// Why a call failed. Retries, waits and responses to clients follow from this classification alone.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    /// Passing trouble of one server or of the way to it: it is unreachable, frozen, overloaded, without a leader or not
+    /// a voting member, or the login has expired. The next endpoint or a later attempt may succeed.
+    #[error("{why}")]
+    Passing {
+        why: String,
+        /// Whether the request certainly changed nothing.
+        changed_nothing: bool,
+    },
+    /// etcd's NOSPACE alarm. Later attempts succeed, but no other endpoint helps.
+    #[error("etcd is out of space")]
+    NoSpace,
+    /// The lease has ended. An attempt with a new one may succeed.
+    #[error("the lease has ended")]
+    LeaseGone,
+    /// An operator must act: the password is wrong, or the user has no permission.
+    #[error("{0}")]
+    Operator(String),
+    /// The request is wrong: no endpoint ever accepts it.
+    #[error("{0}")]
+    Request(String),
+}
+
+impl CallError {
+    /// Classifies an error of the client. `not_sent`: the request was not sent.
+    ///
+    /// The messages matter too, because the codes of some of them depend on etcd's version.
+    pub fn of(error: Error, not_sent: bool) -> Self {
+        let status = match error {
+            Error::GRpcStatus(status) => status,
+            // The crate returns this error if the lease does not exist, and the same one if the stream ended.
+            Error::LeaseKeepAliveError(why) if why.contains(LEASE_GONE) => return Self::LeaseGone,
+            other => return Self::Passing { why: other.to_string(), changed_nothing: not_sent },
+        };
+        let why = explain(&status);
+        let says = |texts: &[&str]| texts.iter().any(|text| status.message().contains(text));
+        if says(&["database space exceeded"]) {
+            return Self::NoSpace;
+        }
+        if says(&[LEASE_GONE]) {
+            return Self::LeaseGone;
+        }
+        if says(&["authentication failed", NO_LOGINS, LOGIN_NEEDED]) {
+            return Self::Operator(why);
+        }
+        if says(&["not supported for learner", "too many requests", "auth store is old"]) {
+            return Self::Passing { why, changed_nothing: true };
+        }
+        match status.code() {
+            // The state of this server or of the login does not permit the request now.
+            Code::FailedPrecondition | Code::Unauthenticated => Self::Passing { why, changed_nothing: true },
+            Code::PermissionDenied | Code::Unimplemented => Self::Operator(why),
+            // The server ends the connection (GOAWAY), for example because of too many pings.
+            _ if says(&["h2 protocol error"]) => Self::Passing { why, changed_nothing: not_sent },
+            Code::InvalidArgument
+            | Code::OutOfRange
+            | Code::ResourceExhausted
+            | Code::NotFound
+            | Code::AlreadyExists => Self::Request(why),
+            _ => Self::Passing { changed_nothing: not_sent || connect_failed(&status), why },
+        }
+    }
+
+    /// Whether the requested revision is compacted.
+    pub fn is_compacted(&self) -> bool {
+        matches!(self, Self::Request(why) if why.contains("compacted"))
+    }
+
+    /// Whether nothing shows that the server runs.
+    pub fn is_silence(&self) -> bool {
+        matches!(self, Self::Passing { why, .. } if !why.contains("etcdserver:"))
+    }
+
+    /// Whether the answer exceeded the client's limit.
+    pub fn is_too_large(&self) -> bool {
+        matches!(self, Self::Request(why) if why.contains("too large") || why.contains("larger than max"))
+    }
+
+    /// The error of the operation `what`, which changed nothing.
+    pub fn about(self, what: &str) -> MetadataError {
+        let what = what.to_owned();
+        match self {
+            Self::Passing { .. } | Self::LeaseGone => {
+                MetadataError::Unreachable { why: self.to_string(), since: Duration::ZERO }
+            }
+            Self::NoSpace => MetadataError::NoSpace,
+            Self::Operator(why) => MetadataError::Refused { what, why },
+            Self::Request(why) => MetadataError::Invalid { what, why },
+        }
+    }
+}
+
+impl From<CallError> for MetadataError {
+    fn from(error: CallError) -> Self {
+        error.about("a request")
+    }
+}
+
+/// Whether no connection was established, so that the request was not sent.
+fn connect_failed(status: &Status) -> bool {
+    let mut source = std::error::Error::source(status);
+    while let Some(error) = source {
+        if error.is::<tonic::ConnectError>()
+            || error
+                .downcast_ref::<std::io::Error>()
+                .is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+        {
+            return true;
+        }
+        source = error.source();
+    }
+    false
+}
+
+/// The status with its innermost cause, e.g. `connection refused`, which the message of the status omits.
+fn explain(status: &Status) -> String {
+    let mut innermost = None;
+    let mut source = std::error::Error::source(status);
+    while let Some(error) = source {
+        innermost = Some(error.to_string());
+        source = error.source();
+    }
+    match innermost {
+        Some(cause) if !status.message().contains(&cause) => format!("{}: {cause}", status.message()),
+        _ => status.message().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(code: Code, text: &str) -> CallError {
+        CallError::of(Error::GRpcStatus(Status::new(code, text)), false)
+    }
+
+    #[test]
+    fn errors_of_etcd_are_classified() {
+        for (code, text, expected) in [
+            (Code::Unavailable, "etcdserver: leader changed", "passing, outcome unknown"),
+            (Code::Unavailable, "etcdserver: request timed out", "passing, outcome unknown"),
+            (Code::Unknown, "x", "passing, outcome unknown"),
+            (Code::ResourceExhausted, "h2 protocol error: too many pings", "passing, outcome unknown"),
+            // Until etcd 3.5 the code was UNAVAILABLE.
+            (Code::FailedPrecondition, "etcdserver: rpc not supported for learner", "passing"),
+            (Code::Unavailable, "etcdserver: rpc not supported for learner", "passing"),
+            (Code::FailedPrecondition, "etcdserver: not leader", "passing"),
+            (Code::ResourceExhausted, "etcdserver: too many requests", "passing"),
+            (Code::Unknown, "etcdserver: too many requests", "passing"),
+            (Code::Unauthenticated, "etcdserver: invalid auth token", "passing"),
+            (Code::InvalidArgument, "etcdserver: revision of auth store is old", "passing"),
+            (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded", "no space"),
+            (Code::NotFound, "etcdserver: requested lease not found", "lease gone"),
+            (
+                Code::InvalidArgument,
+                "etcdserver: authentication failed, invalid user ID or password",
+                "operator",
+            ),
+            (Code::FailedPrecondition, "etcdserver: authentication is not enabled", "operator"),
+            (Code::PermissionDenied, "etcdserver: permission denied", "operator"),
+            (Code::InvalidArgument, "etcdserver: request is too large", "request"),
+        ] {
+            let found = match of(code, text) {
+                CallError::Passing { changed_nothing: false, .. } => "passing, outcome unknown",
+                CallError::Passing { changed_nothing: true, .. } => "passing",
+                CallError::NoSpace => "no space",
+                CallError::LeaseGone => "lease gone",
+                CallError::Operator(_) => "operator",
+                CallError::Request(_) => "request",
+            };
+            assert_eq!(found, expected, "{code:?} {text}");
+        }
+    }
+
+    #[test]
+    fn reasons_of_refused_reads_are_recognized() {
+        assert!(
+            of(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted").is_compacted()
+        );
+        assert!(of(Code::ResourceExhausted, "trying to send message larger than max").is_too_large());
+        assert!(of(Code::OutOfRange, "decoded message length too large").is_too_large());
+    }
+}

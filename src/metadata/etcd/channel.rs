@@ -1,0 +1,69 @@
+//! The gRPC channel to one endpoint of etcd, over the connections of [`net`].
+
+use std::time::Duration;
+
+use etcd_client::{Channel, Error};
+use hyper::Uri;
+use hyper_util::rt::TokioIo;
+use tonic::transport::Endpoint;
+
+use super::tls;
+use crate::metadata::options::ConnectionOptions;
+use crate::net;
+
+/// Time between HTTP/2 pings. Not below 5 s: etcd closes connections that ping more often
+/// (`--grpc-keepalive-min-time`). Pings only detect dead connections; the deadlines of calls detect a frozen server.
+const PING_INTERVAL: Duration = Duration::from_secs(6);
+
+/// The `host:port` of an endpoint; `None` if it is malformed.
+pub(in crate::metadata) fn address(endpoint: &str) -> Option<String> {
+    Some(net::address_of_url(&endpoint.parse().ok()?))
+}
+
+/// A channel that connects with its first call.
+pub(in crate::metadata) fn open(endpoint: &str, options: &ConnectionOptions) -> Result<Channel, Error> {
+    let url: Uri = url(endpoint, options.tls.is_some()).parse()?;
+    let is_encrypted = url.scheme_str() == Some("https");
+    let timeout = options.request_timeout;
+    let mut endpoint = Endpoint::from(url)
+        .http2_keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(timeout)
+        .keep_alive_while_idle(false);
+    if is_encrypted {
+        endpoint =
+            endpoint.tls_config(options.tls.as_ref().map(tls::read).transpose()?.unwrap_or_default())?;
+    }
+    let connect = move |url: Uri| async move {
+        net::connect(&net::address_of_url(&url), timeout)
+            .await
+            .map(|connection| TokioIo::new(connection.socket))
+    };
+    Ok(Channel::Tonic(endpoint.connect_with_connector_lazy(tower::service_fn(connect))))
+}
+
+fn url(endpoint: &str, has_tls: bool) -> String {
+    if endpoint.starts_with("http://") || endpoint.starts_with("https://") {
+        endpoint.to_owned()
+    } else {
+        format!("{}://{endpoint}", if has_tls { "https" } else { "http" })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoint_without_a_scheme_is_encrypted_if_tls_is_set() {
+        assert_eq!(url("a:1", false), "http://a:1");
+        assert_eq!(url("a:1", true), "https://a:1");
+        assert_eq!(url("https://a:1", false), "https://a:1");
+    }
+
+    #[test]
+    fn each_form_of_an_endpoint_has_an_address() {
+        for (endpoint, expected) in [("a:1", "a:1"), ("http://[::1]:1/", "[::1]:1"), ("https://a", "a:443")] {
+            assert_eq!(address(endpoint).unwrap(), expected);
+        }
+    }
+}

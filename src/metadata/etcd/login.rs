@@ -1,0 +1,57 @@
+//! Enables authentication in an etcd that has none (`etcd.login.create`).
+
+use etcd_client::{Client, Error, GetOptions};
+use tracing::{info, warn};
+
+use super::call_error::CallError;
+use super::client::Connector;
+use crate::metadata::keys::{Key, Keys};
+use crate::metadata::options::Password;
+use crate::types::BrokerId;
+
+/// The user and the role that etcd requires.
+const ROOT: &str = "root";
+
+impl Connector {
+    /// Does nothing while brokers are registered: they may have no password. Several brokers may call this at once.
+    pub(in crate::metadata) async fn create_login(
+        &self,
+        keys: &Keys,
+        password: Option<&Password>,
+    ) -> Result<(), CallError> {
+        let Some(password) = password.and_then(Password::read) else {
+            warn!(
+                "etcd.login.create has no effect without etcd.user and etcd.password: any client that can connect to etcd can change the cluster"
+            );
+            return Ok(());
+        };
+        let all = GetOptions::new().with_prefix().with_count_only();
+        let registered = self.get(keys.family(&Key::BrokerLive(BrokerId(0))), Some(all)).await?.count();
+        if self.is_logged_in() {
+            return Ok(());
+        }
+        if registered > 0 {
+            warn!(
+                "etcd has no authentication, and other brokers use it: enable it when all have the password, as docs/kubernetes.md says"
+            );
+            return Ok(());
+        }
+        let password = password.as_str();
+        let enable = |mut client: Client| async move {
+            unless_it_exists(client.user_add(ROOT, password, None).await)?;
+            unless_it_exists(client.role_add(ROOT).await)?;
+            client.user_grant_role(ROOT, ROOT).await?;
+            client.auth_enable().await
+        };
+        self.call(enable).await?;
+        info!("authentication is enabled in etcd");
+        Ok(())
+    }
+}
+
+fn unless_it_exists<T>(added: Result<T, Error>) -> Result<(), Error> {
+    match added {
+        Err(error) if error.to_string().contains("already exists") => Ok(()),
+        added => added.map(drop),
+    }
+}

@@ -1,0 +1,131 @@
+//! The members of etcd: which of them are weak, and how one joins again after it has lost its data.
+
+use etcd_client::{Client, Member};
+use futures_util::future::join_all;
+
+use super::call_error::CallError;
+use super::client::Connector;
+use super::upkeep::or_refusal;
+use crate::metadata::error::MetadataError;
+use crate::metadata::options::ConnectionOptions;
+
+/// A member is behind if it has not applied this many entries that another one had before.
+const ENTRIES_BEHIND_MAX: u64 = 1_000;
+
+/// A connection to each configured endpoint. The addresses that members advertise may be of no use here.
+pub struct Members(Vec<(String, Connector)>);
+
+impl Members {
+    pub fn new(options: &ConnectionOptions) -> Result<Self, MetadataError> {
+        let connect = |endpoint: &String| {
+            let options = ConnectionOptions { endpoints: vec![endpoint.clone()], ..options.clone() };
+            Ok((endpoint.clone(), Connector::new(options)?))
+        };
+        options.endpoints.iter().map(connect).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// A sentence about each member that is missing, learning or behind. `working` reaches any member that works.
+    pub(super) async fn weak(&self, working: &Connector) -> Result<Vec<String>, CallError> {
+        let listed = or_refusal(working.members().await)?.unwrap_or_default();
+        let mut weak: Vec<String> = listed.iter().filter_map(without_vote).collect();
+        let applied = or_refusal(working.applied_index().await)?.unwrap_or_default();
+        let asked = self
+            .0
+            .iter()
+            .map(|(endpoint, connector)| async move { (endpoint, connector.applied_index().await) });
+        for (endpoint, index) in join_all(asked).await {
+            weak.extend(
+                fault(applied, index).map(|fault| format!("the member of etcd at {endpoint} {fault}")),
+            );
+        }
+        Ok(weak)
+    }
+}
+
+fn without_vote(member: &Member) -> Option<String> {
+    let state = match (member.client_urls().is_empty(), member.is_learner()) {
+        (true, _) => "was added and has not started",
+        (false, true) => "is a learner, and does not vote before etcdctl member promote",
+        (false, false) => return None,
+    };
+    Some(format!("the member {:x} of etcd ({}) {state}", member.id(), member.peer_urls().join(",")))
+}
+
+/// What is wrong with a member that has applied the entries up to `index`, after another one had those up to `applied`.
+fn fault(applied: u64, index: Result<u64, CallError>) -> Option<String> {
+    match index.map(|index| applied.saturating_sub(index)) {
+        Ok(behind) => (behind > ENTRIES_BEHIND_MAX).then(|| format!("is {behind} entries behind")),
+        // A member that refuses its status to this user runs.
+        Err(CallError::Operator(_)) => None,
+        Err(error) => Some(format!("does not answer ({error})")),
+    }
+}
+
+impl Connector {
+    async fn members(&self) -> Result<Vec<Member>, CallError> {
+        self.call(|mut client: Client| async move { Ok(client.member_list().await?.members().to_vec()) })
+            .await
+    }
+
+    async fn applied_index(&self) -> Result<u64, CallError> {
+        self.call(|mut client: Client| async move { Ok(client.status().await?.raft_applied_index()) }).await
+    }
+}
+
+/// etcd's `initial-cluster-state`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum InitialState {
+    New,
+    Existing,
+}
+
+impl Members {
+    /// Prepares the cluster for a member without data. If that member ran before, it is removed and added again: under its old id it would
+    /// break the promises of its votes. `has_started`: it has a log without entries of a leader, which is discarded if the cluster exists.
+    pub async fn admit(&self, peer_url: &str, has_started: bool) -> Result<InitialState, MetadataError> {
+        let asked =
+            self.0.iter().map(|(_, connector)| async move { Ok((connector, connector.members().await?)) });
+        let mut answers: Vec<Result<_, CallError>> = join_all(asked).await;
+        answers.retain(|answer| !answer.as_ref().is_err_and(CallError::is_silence));
+        answers.sort_by_key(Result::is_err);
+        // All members seem to begin now. If that is wrong, etcd refuses to start only if a peer answers it and knows its first id.
+        // Otherwise it writes a log with which it can never join, and `has_started` repairs that at the next start.
+        let Some(answer) = answers.into_iter().next() else { return Ok(InitialState::New) };
+        let (connector, members) = answer.map_err(|error| error.about("the list of etcd's members"))?;
+        match members.iter().find(|member| member.peer_urls().iter().any(|url| url == peer_url)) {
+            // Only `member add` makes one without a name.
+            Some(added) if added.name().is_empty() && !has_started => return Ok(InitialState::Existing),
+            Some(late) if !late.name().is_empty() && late.client_urls().is_empty() => {
+                return Ok(InitialState::New);
+            }
+            Some(lost) => {
+                let id = lost.id();
+                let removed =
+                    connector.call(|mut client: Client| async move { client.member_remove(id).await });
+                removed.await.map_err(|error| error.about("the removal of the old member"))?;
+            }
+            None => {}
+        }
+        let added =
+            connector.call(|mut client: Client| async move { client.member_add([peer_url], None).await });
+        added.await.map_err(|error| error.about("the addition of the member"))?;
+        Ok(InitialState::Existing)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn member_is_behind_only_by_many_entries() {
+        assert_eq!(fault(5_000, Ok(4_500)), None);
+        assert_eq!(fault(5_000, Ok(6_500)), None);
+        assert_eq!(fault(5_000, Ok(3_000)).unwrap(), "is 2000 entries behind");
+    }
+
+    #[test]
+    fn member_that_refuses_its_status_is_not_weak() {
+        assert_eq!(fault(5_000, Err(CallError::Operator("permission denied".to_owned()))), None);
+    }
+}

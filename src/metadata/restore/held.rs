@@ -1,0 +1,133 @@
+//! Holds the safer value where restored metadata would cost records or open access, and no operator has seen that (rule E16).
+//!
+//! A broker that knows more than the backup writes its own values into etcd before it uses the restored metadata, so they hold for all
+//! brokers. A [`Key::Held`] keeps each restored value until an operator confirms it, or changes that key.
+
+use std::collections::BTreeMap;
+
+use crate::metadata::backup::copy::batches;
+use crate::metadata::backup::difference::{Difference, Harm};
+use crate::metadata::image::{ClusterImage, ConfigEntity};
+use crate::metadata::keys::{HeldValue, Key, Keys, Record, Setting, TopicValue};
+use crate::metadata::txn::{Guard, GuardedTxn};
+use crate::types::TopicName;
+
+/// The changes that undo the harm among `lost`, the changes of `known` that `fresh` lacks. `source` names a file with the state `known`.
+pub(in crate::metadata) fn hold(
+    keys: &Keys,
+    (known, fresh): (&ClusterImage, &ClusterImage),
+    lost: &[Difference],
+    source: &str,
+) -> Vec<GuardedTxn> {
+    let change = |key: &Key| {
+        let unchanged = Guard::ChangedAt(keys.bytes(key), fresh.revision_of(key).unwrap_or(0));
+        GuardedTxn::new(format!("safer value of {key}")).when(unchanged)
+    };
+    let replaced: BTreeMap<&Key, _> =
+        lost.iter().filter_map(|one| Some((&one.key, replacement((known, fresh), one)?))).collect();
+    let replaced = replaced.into_iter().map(|(key, value)| change(key).set(keys.bytes(key), value));
+    let held = held_values((known, fresh), lost, source).into_iter().map(|(key, value)| {
+        let change = change(&key).set(keys.bytes(&key), value.safer.encode());
+        change.put(keys.bytes(&Key::Held(Box::new(key))), Record::new(value).encode())
+    });
+    batches(replaced.chain(held))
+}
+
+/// The value that replaces the restored one without a confirmation, because no operator could want the restored one. `Some(None)` deletes the key.
+fn replacement((known, fresh): (&ClusterImage, &ClusterImage), lost: &Difference) -> Option<Option<Vec<u8>>> {
+    match (&lost.key, &lost.harm) {
+        // Brokers would delete the logs of this topic. Without its key, they keep them as strays.
+        (Key::TopicById(id), Some(Harm::TopicVanishes)) => fresh.topics.contains_key(id).then_some(None),
+        // The time of an earlier deletion may be over.
+        (Key::TopicById(id), None) if known.undo(*id).is_some() && fresh.topics.get(id)?.deleting => {
+            let mut value = TopicValue::clone(known.topic_values.get(id)?);
+            // Their broker epochs may be revisions of another etcd.
+            value.undo.iter_mut().for_each(|undo| undo.isrs.clear());
+            Some(Some(Record::new(value).encode()))
+        }
+        // Elections must wait for the logs of a broker that is newer than the backup.
+        (Key::BrokerMeta(id), _) => Some(Some(Record::new(known.broker_meta.get(id)?.clone()).encode())),
+        // No restore brings earlier owners back.
+        (key, _) => key.is_of_owners().then(|| known.setting(key).and_then(|setting| setting.encode())),
+    }
+}
+
+/// The restored values that wait for an operator, each with the safer one.
+fn held_values(
+    (known, fresh): (&ClusterImage, &ClusterImage),
+    lost: &[Difference],
+    source: &str,
+) -> BTreeMap<Key, HeldValue> {
+    let unchanged = |restored: Setting| HeldValue {
+        safer: restored.clone(),
+        restored,
+        what: Vec::new(),
+        source: source.to_owned(),
+        keeps_name_free: false,
+    };
+    let mut held = BTreeMap::new();
+    for Difference { key, what, harm, .. } in lost {
+        match (key, harm, fresh.setting(key)) {
+            // If it were created again, it would lack the offsets of all groups or the open transactions.
+            (Key::TopicById(id), Some(Harm::TopicVanishes), _) => {
+                let Some(topic) = known.topics.get(id).filter(|_| !fresh.topics.contains_key(id)) else {
+                    continue;
+                };
+                if is_reserved(&topic.name) && !fresh.topic_names.contains_key(&topic.name) {
+                    let what = vec![format!("{what}, and it begins again, empty")];
+                    let value = HeldValue {
+                        what,
+                        keeps_name_free: true,
+                        ..unchanged(Setting::Config(BTreeMap::new()))
+                    };
+                    held.insert(Key::Config(ConfigEntity::Topic(topic.name.clone())), value);
+                }
+            }
+            (Key::BrokerMeta(_), ..) => {}
+            (_, Some(harm), Some(restored)) if !key.is_of_owners() => {
+                let value = held.entry(key.clone()).or_insert_with(|| {
+                    match fresh.held.get(key).filter(|it| it.safer == restored) {
+                        Some(earlier) => HeldValue { source: source.to_owned(), ..HeldValue::clone(earlier) },
+                        None => unchanged(restored),
+                    }
+                });
+                harm.undo(&mut value.safer);
+                value.what.push(what.clone());
+            }
+            _ => {}
+        }
+    }
+    held
+}
+
+/// Whether the name is one of those that Kafka keeps for its own topics.
+fn is_reserved(name: &TopicName) -> bool {
+    name.as_str().starts_with("__")
+}
+
+/// Whether a restore has lost the topic with this name, and it must not be created again before an operator has decided.
+pub fn keeps_name_free(image: &ClusterImage, name: &str) -> bool {
+    let is_named =
+        |key: &Key| matches!(key, Key::Config(ConfigEntity::Topic(topic)) if topic.as_str() == name);
+    in_force(image).any(|(key, value)| value.keeps_name_free && is_named(key))
+}
+
+/// The keys that still have the safer value instead of the restored one.
+pub fn in_force(image: &ClusterImage) -> impl Iterator<Item = (&Key, &HeldValue)> {
+    let is_of_missing_topic = |key: &Key| matches!(key, Key::Config(ConfigEntity::Topic(name)) if !image.topic_names.contains_key(name));
+    let held = image.held.iter().map(|(key, value)| (key, &**value));
+    held.filter(move |(key, value)| {
+        is_of_missing_topic(key) == value.keeps_name_free
+            && image.setting(key).is_some_and(|now| now == value.safer)
+    })
+}
+
+/// The changes that put the restored values in the place of those that are [`in_force`].
+pub(in crate::metadata) fn confirm(keys: &Keys, image: &ClusterImage) -> Vec<GuardedTxn> {
+    batches(in_force(image).map(|(key, value)| {
+        GuardedTxn::new(format!("restored value of {key}"))
+            .when(Guard::ChangedAt(keys.bytes(key), image.revision_of(key).unwrap_or(0)))
+            .set(keys.bytes(key), value.restored.encode())
+            .delete(keys.bytes(&Key::Held(Box::new(key.clone()))))
+    }))
+}

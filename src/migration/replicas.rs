@@ -1,0 +1,229 @@
+//! Decides how the logs in existing directories become the replicas of a cluster: which brokers have each partition, and which of them are
+//! in sync. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::metadata::backup::Backup;
+use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, ReplicaEntry, TopicImage};
+use crate::metadata::keys::{BrokerLastValue, EpochsFrom, Key, TopicNameValue, TopicValue};
+use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};
+
+/// The broker epoch of adopted replicas: older than every registration.
+const EPOCH: BrokerEpoch = BrokerEpoch(1);
+
+/// The log of a partition on one broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaLog {
+    /// The newest leader epoch; -1 if there is none.
+    pub leader_epoch: LeaderEpoch,
+    /// The offset after the last record.
+    pub end: Offset,
+    pub high_watermark: Offset,
+}
+
+/// The logs of all partitions, by broker.
+pub type ReplicaLogs = BTreeMap<(TopicId, i32), BTreeMap<BrokerId, ReplicaLog>>;
+
+/// Something that differs from the original cluster.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+pub struct Difference {
+    /// A topic, a partition, a configuration.
+    pub what: String,
+    /// What happens to it, and why.
+    pub why: String,
+}
+
+/// The partitions of a topic after the adoption.
+#[derive(Debug, Default)]
+struct Adopted {
+    assignment: Vec<Vec<BrokerId>>,
+    /// In-sync replicas, where they are not all replicas.
+    in_sync: Vec<(i32, Vec<BrokerId>)>,
+    leader_epoch: i32,
+}
+
+/// Changes the metadata of a cluster so that it fits `logs`, the logs of the brokers in `incarnations`. Returns the differences that an
+/// operator should know. Topics with a partition without a log are left out.
+///
+/// `incarnations` are stored as the last registrations: the directories name them in the proof of their last run.
+pub fn adopt(
+    backup: &mut Backup,
+    logs: &ReplicaLogs,
+    incarnations: &BTreeMap<BrokerId, Uuid>,
+) -> Vec<Difference> {
+    let image = backup.image();
+    let mut differences = Vec::new();
+    let is_adopted = |broker: &BrokerId| incarnations.contains_key(broker);
+    backup.retain(|key| match key {
+        Key::BrokerLast(_)
+        | Key::BrokerMeta(_)
+        | Key::Partition(..)
+        | Key::TopicById(_)
+        | Key::TopicByName(_) => false,
+        Key::Config(ConfigEntity::Broker(broker)) => is_adopted(broker),
+        _ => true,
+    });
+    for (broker, incarnation) in incarnations {
+        backup.put(
+            &Key::BrokerLast(*broker),
+            BrokerLastValue { incarnation: *incarnation, directories: Vec::new() },
+        );
+    }
+    let mut left_out = BTreeSet::new();
+    for topic in image.topics.values().filter(|topic| !topic.deleting) {
+        match adopt_topic(topic, logs, &mut differences) {
+            Ok(adopted) => put_topic(backup, &image, topic, adopted),
+            Err(why) => {
+                left_out.insert(topic.name.clone());
+                differences.push(Difference { what: format!("topic {}", topic.name), why });
+            }
+        }
+    }
+    backup.retain(|key| !matches!(key, Key::Config(ConfigEntity::Topic(name)) if left_out.contains(name)));
+    differences
+}
+
+fn adopt_topic(
+    topic: &TopicImage,
+    logs: &ReplicaLogs,
+    differences: &mut Vec<Difference>,
+) -> Result<Adopted, String> {
+    let mut adopted = Adopted::default();
+    for (partition, index) in topic.partitions.iter().zip(0..) {
+        let Some(copies) = logs.get(&(topic.id, index)).filter(|copies| !copies.is_empty()) else {
+            let replicas: Vec<String> = partition.replicas.iter().map(ToString::to_string).collect();
+            return Err(format!(
+                "left out: partition {index} has no log in these directories, only on broker {}",
+                replicas.join(" and ")
+            ));
+        };
+        let preferred = partition.replicas.iter().filter(|id| copies.contains_key(id));
+        let others = copies.keys().filter(|id| !partition.replicas.contains(id));
+        let replicas: Vec<BrokerId> = preferred.chain(others).copied().collect();
+        let (in_sync, why) = in_sync(partition, copies);
+        if let Some(why) = why {
+            differences.push(Difference { what: format!("{}-{index}", topic.name), why });
+        }
+        let newest = copies.values().map(|copy| copy.leader_epoch.get()).max().unwrap_or(-1);
+        adopted.leader_epoch =
+            adopted.leader_epoch.max(newest.max(partition.leader_epoch.get()).saturating_add(1));
+        let in_sync: Vec<BrokerId> = replicas.iter().filter(|id| in_sync.contains(id)).copied().collect();
+        if in_sync != replicas {
+            adopted.in_sync.push((index, in_sync));
+        }
+        adopted.assignment.push(replicas);
+    }
+    Ok(adopted)
+}
+
+/// The most complete copies among the replicas that were in sync. If they lack committed records, because the metadata is older than the
+/// logs, the most complete of all copies. Returns what an operator should know about it.
+fn in_sync(
+    partition: &PartitionImage,
+    copies: &BTreeMap<BrokerId, ReplicaLog>,
+) -> (Vec<BrokerId>, Option<String>) {
+    let committed = copies.values().map(|copy| copy.high_watermark).max().unwrap_or_default();
+    let best_of = |members: &[BrokerId]| {
+        let extent = |id: &BrokerId| copies.get(id).map(|copy| (copy.leader_epoch, copy.end));
+        let best = members.iter().filter_map(extent).max();
+        let equal = members.iter().filter(|id| best.is_some() && extent(id) == best).copied().collect();
+        (best.map(|(_, end)| end), equal)
+    };
+    let ids = |entries: &[ReplicaEntry]| -> Vec<BrokerId> { entries.iter().map(|entry| entry.id).collect() };
+    for members in [ids(&partition.isr), ids(&partition.elr)] {
+        if let (Some(end), members) = best_of(&members)
+            && end >= committed
+        {
+            return (members, None);
+        }
+    }
+    let all: Vec<BrokerId> = copies.keys().copied().collect();
+    let (end, members) = best_of(&all);
+    let end = end.unwrap_or_default();
+    let why = if end < committed {
+        format!("records {end} to {} were committed and are lost", committed.get() - 1)
+    } else {
+        "no replica that was in sync is complete: the most complete copy leads".to_owned()
+    };
+    (members, Some(why))
+}
+
+fn put_topic(backup: &mut Backup, image: &ClusterImage, topic: &TopicImage, adopted: Adopted) {
+    let entry = |id: BrokerId| ReplicaEntry { id, epoch: EPOCH };
+    let brokers: BTreeSet<BrokerId> = adopted.assignment.iter().flatten().copied().collect();
+    let leader_epoch = LeaderEpoch(adopted.leader_epoch);
+    for (index, in_sync) in adopted.in_sync {
+        let replicas = usize::try_from(index).ok().and_then(|at| adopted.assignment.get(at)).cloned();
+        let partition = PartitionImage {
+            replicas: replicas.unwrap_or_default(),
+            leader: in_sync.first().copied().map(entry),
+            leader_epoch,
+            isr: in_sync.into_iter().map(entry).collect(),
+            why: "adopted".to_owned(),
+            ..PartitionImage::default()
+        };
+        backup.put(&Key::Partition(topic.id, index), partition);
+    }
+    let created_ms = image.topic_values.get(&topic.id).map_or(backup.taken_ms, |value| value.created_ms);
+    let value = TopicValue {
+        name: topic.name.clone(),
+        created_ms,
+        epochs: [EpochsFrom { from: 0, brokers: brokers.into_iter().map(entry).collect() }].into(),
+        assignment: adopted.assignment,
+        leader_epoch,
+        deleting: false,
+        remaining: Vec::new(),
+        undo: None,
+    };
+    backup.put(&Key::TopicById(topic.id), value);
+    backup.put(&Key::TopicByName(topic.name.clone()), TopicNameValue { id: topic.id });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn log(epoch: i32, end: i64, high_watermark: i64) -> ReplicaLog {
+        let offset = |raw| Offset::new(raw).unwrap();
+        ReplicaLog {
+            leader_epoch: LeaderEpoch(epoch),
+            end: offset(end),
+            high_watermark: offset(high_watermark),
+        }
+    }
+
+    fn chosen(isr: &[i32], logs: &[(i32, ReplicaLog)]) -> (Vec<i32>, Option<String>) {
+        let partition = PartitionImage::assigned(
+            isr.iter().map(|id| ReplicaEntry { id: BrokerId(*id), epoch: EPOCH }).collect(),
+        );
+        let logs = logs.iter().map(|(id, log)| (BrokerId(*id), *log)).collect();
+        let (in_sync, why) = in_sync(&partition, &logs);
+        (in_sync.into_iter().map(BrokerId::get).collect(), why)
+    }
+
+    #[test]
+    fn most_complete_in_sync_copies_stay_in_sync() {
+        let logs = [(1, log(3, 10, 10)), (2, log(3, 12, 10)), (3, log(3, 12, 9))];
+        assert_eq!(chosen(&[1, 2, 3], &logs), (vec![2, 3], None));
+        assert_eq!(chosen(&[1], &logs), (vec![1], None), "it has all committed records");
+    }
+
+    #[test]
+    fn longest_copy_leads_if_the_metadata_is_older_than_the_logs() {
+        let (in_sync, why) = chosen(&[1], &[(1, log(3, 10, 10)), (2, log(4, 20, 20))]);
+        assert_eq!(in_sync, [2]);
+        assert!(why.unwrap().contains("most complete copy leads"));
+    }
+
+    #[test]
+    fn lost_committed_records_are_reported() {
+        let (in_sync, why) = chosen(&[1], &[(1, log(3, 10, 15))]);
+        assert_eq!(
+            (in_sync, why.unwrap().as_str()),
+            (vec![1], "records 10 to 14 were committed and are lost")
+        );
+    }
+}

@@ -1,0 +1,72 @@
+//! Metrics of the groups and transactions that a broker coordinates.
+
+use crate::broker::Broker;
+use crate::broker::coordinators::group_lag::{Committed, GroupNumbers};
+use crate::coordinator::runtime::AnyCoordinator;
+use crate::telemetry::metrics::{Scrape, report};
+
+/// Reports all metrics of the coordinators.
+pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
+    report_coordinator(scrape, "ketcd_coordinator", broker.groups().as_ref());
+    report_coordinator(scrape, "ketcd_transaction_coordinator", broker.transactions().as_ref());
+    report_coordinator(scrape, "ketcd_share_coordinator", broker.shares().as_ref());
+    let numbers = broker.group_numbers();
+    let states = numbers.states.iter();
+    let states = states
+        .map(|((kind, state), count)| ([("protocol", kind.name()), ("state", state.name())], *count as f64));
+    report! { scrape =>
+        /// Groups by protocol and state (group-coordinator-metrics,name=group-count)
+        gauge ketcd_group_count each states;
+        /// Open share sessions (kafka.server:type=ShareSessionCache,name=ShareSessionsCount)
+        gauge ketcd_share_sessions = broker.share_session_count() as f64;
+    }
+    report_offsets(scrape, &numbers);
+}
+
+/// Reports the runtime of a coordinator. The names of its metrics begin with `prefix`.
+fn report_coordinator(scrape: &mut Scrape<'_>, prefix: &str, coordinator: &dyn AnyCoordinator) {
+    let (shards, loaded) = coordinator.shard_counts();
+    let totals = coordinator.totals();
+    let (name, topic) = (coordinator.options().name, coordinator.options().topic.name);
+    let by_state =
+        [([("state", "active")], loaded as f64), ([("state", "loading")], (shards - loaded) as f64)];
+    let help = format!("Led partitions of {topic} ({name}-coordinator-metrics,name=num-partitions)");
+    scrape.gauge(&format!("{prefix}_partitions"), &help, by_state);
+    let mut count = |what: &str, help: String, value: f64| {
+        scrape.counter(&format!("{prefix}_{what}"), &help, [([], value)]);
+    };
+    count("loads", format!("Partitions of {topic} that were loaded"), totals.loads as f64);
+    let help = format!("Time to load them ({name}-coordinator-metrics,name=partition-load-time-avg)");
+    count("load_seconds", help, totals.load_ms as f64 / 1000.0);
+    count("loaded_records", "Records that were loaded".to_owned(), totals.records as f64);
+    count("unknown_records", "Records of an unknown kind".to_owned(), totals.unknown as f64);
+    count("broken_records", "Records and batches that could not be read".to_owned(), totals.broken as f64);
+    let help =
+        format!("Partitions whose {name}s were loaded again after a failed append: 0 on a healthy disk");
+    count("drops", help, totals.dropped as f64);
+    let help = format!("The longest load ({name}-coordinator-metrics,name=partition-load-time-max)");
+    let longest = totals.load_ms_max as f64 / 1000.0;
+    scrape.gauge(&format!("{prefix}_load_max_seconds"), &help, [([], longest)]);
+}
+
+fn report_offsets(scrape: &mut Scrape<'_>, numbers: &GroupNumbers) {
+    let partitions: Vec<String> = numbers.committed.iter().map(|one| one.partition.to_string()).collect();
+    let each = |value: fn(&Committed) -> Option<i64>| {
+        numbers.committed.iter().zip(&partitions).filter_map(move |(one, partition)| {
+            let labels = [("group", &*one.group), ("topic", &*one.topic), ("partition", partition.as_str())];
+            Some((labels, value(one)? as f64))
+        })
+    };
+    report! { scrape =>
+        /// The next offset that a group consumes (kafka_consumergroup_current_offset)
+        gauge ketcd_group_committed_offset each each(|one| Some(one.offset));
+        /// Records that a group has not consumed yet (kafka_consumergroup_lag)
+        gauge ketcd_group_lag each each(Committed::lag);
+        /// Log end offset of the partitions that a group reads
+        gauge ketcd_group_end_offset each each(|one| Some(one.range?.end));
+        /// Log start offset of the partitions that a group reads
+        gauge ketcd_group_start_offset each each(|one| Some(one.range?.start));
+        /// 1 if there are more committed offsets than are reported
+        gauge ketcd_group_offsets_cut = u8::from(numbers.cut);
+    }
+}

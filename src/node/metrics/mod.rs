@@ -1,0 +1,110 @@
+//! The metrics of a broker that count what it holds; what happens is counted in [`crate::telemetry`].
+
+mod groups;
+mod replication;
+mod topics;
+
+use crate::broker::Broker;
+use crate::broker::replicas::strays;
+use crate::broker::reports::{problems, warnings};
+use crate::telemetry::metrics::{Scrape, report};
+
+pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
+    let topics = broker.partitions().topics();
+    let partitions = topics.iter().flat_map(|topic| topic.partitions());
+    let (count, bytes) = partitions
+        .fold((0u64, 0u64), |(count, bytes), partition| (count + 1, bytes + partition.log().size_bytes()));
+    report! { scrape =>
+        /// Partitions with a replica on this broker (kafka.server:type=ReplicaManager,name=PartitionCount)
+        gauge ketcd_broker_partitions = count;
+        /// Topics with a replica on this broker
+        gauge ketcd_broker_topics = topics.len();
+        /// Bytes of all logs
+        gauge ketcd_log_size_bytes = bytes;
+        /// Fetch sessions (kafka.server:type=FetchSessionCache,name=NumIncrementalFetchSessions)
+        gauge ketcd_broker_fetch_sessions = broker.sessions().count();
+        /// Memory that fetch sessions hold
+        gauge ketcd_broker_fetch_session_bytes = broker.sessions().size_bytes();
+    }
+    report_problems(scrape, broker);
+    report_warnings(scrape, broker);
+    report_directories(scrape, broker);
+    report_metadata(scrape, broker);
+    groups::write(scrape, broker);
+    replication::write(scrape, broker);
+    topics::write(scrape, broker);
+    report! { scrape =>
+        /// Calls on data threads that could have waited for a disk: anything but 0 is a defect
+        counter ketcd_sys_blocked_calls = crate::sys::blocked_calls();
+    }
+}
+
+/// Every kind has a sample, so that an alert can distinguish "none" from "not scraped".
+fn report_problems(scrape: &mut Scrape<'_>, broker: &Broker) {
+    let problems = broker.problems();
+    let samples = problems::Kind::ALL.map(|kind| {
+        let count: u64 = problems.iter().filter(|one| one.kind == kind).map(|one| one.count).sum();
+        ([("kind", kind.name())], count as f64)
+    });
+    report! { scrape =>
+        /// Problems that need an operator, by kind; /readyz?verbose has the details
+        gauge ketcd_problems each samples;
+    }
+}
+
+fn report_warnings(scrape: &mut Scrape<'_>, broker: &Broker) {
+    let warnings = broker.warnings();
+    let samples = warnings::Kind::ALL.map(|kind| {
+        let count: usize = warnings.iter().filter(|one| one.kind == kind).map(|one| one.count).sum();
+        ([("kind", kind.name())], count as f64)
+    });
+    report! { scrape =>
+        /// Risks that are not yet failures, by kind; /readyz?verbose has the details
+        gauge ketcd_warnings each samples;
+    }
+}
+
+fn report_directories(scrape: &mut Scrape<'_>, broker: &Broker) {
+    let directories = broker.log_dirs().directories();
+    let strays = strays::strays(broker);
+    let paths: Vec<_> = directories.iter().map(|one| one.path.to_string_lossy()).collect();
+    let free = paths.iter().zip(&directories);
+    let free = free.map(|(path, one)| ([("directory", path.as_ref())], one.usable_bytes as f64));
+    report! { scrape =>
+        /// Log directories that failed (kafka.log:type=LogManager,name=OfflineLogDirectoryCount)
+        gauge ketcd_log_offline_directories = directories.iter().filter(|one| one.failed.is_some()).count();
+        /// Logs whose topic is not in etcd
+        gauge ketcd_log_strays = strays.len();
+        /// Bytes of logs whose topic is not in etcd
+        gauge ketcd_log_strays_bytes = strays.iter().map(|stray| stray.size_bytes).sum::<u64>();
+        /// Partitions with damaged records here, which are not served
+        gauge ketcd_log_damaged_partitions = broker.log_dirs().damaged().len();
+        /// Free bytes on the disk of a log directory
+        gauge ketcd_log_directory_free_bytes each free;
+    }
+}
+
+fn report_metadata(scrape: &mut Scrape<'_>, broker: &Broker) {
+    let session = broker.metadata().session();
+    let counters = broker.metadata().counters();
+    report! { scrape =>
+        /// 1 while etcd answers
+        gauge ketcd_metadata_reachable = u8::from(session.reachable);
+        /// Duration of the current etcd outage; 0 while etcd responds
+        gauge ketcd_metadata_outage_current_seconds = session.outage.unwrap_or_default().as_secs_f64();
+        /// Replicas whose log has a newer leader epoch than a restored etcd
+        gauge ketcd_metadata_rolled_back_replicas = broker.rolled_back_replicas();
+        /// 1 while the lease has expired: other brokers may take over from this one
+        gauge ketcd_metadata_fenced = u8::from(session.fenced);
+        /// Time without etcd since the start
+        counter ketcd_metadata_outage_seconds = counters.outage_ms as f64 / 1000.0;
+        /// etcd revision of the image that is served
+        gauge ketcd_metadata_image_revision = broker.image().revision;
+        /// 1 if this broker is the controller (kafka.controller:type=KafkaController,name=ActiveControllerCount)
+        gauge ketcd_controller_active = u8::from(session.is_controller());
+        /// Full reads of the metadata after the first
+        counter ketcd_metadata_resyncs = counters.resyncs;
+        /// Entries that a full read found different: 0 with a healthy etcd
+        counter ketcd_metadata_divergences = counters.divergences;
+    }
+}

@@ -1,0 +1,304 @@
+//! A whole broker in this process: starts the modules in order and stops them in reverse order.
+
+mod addresses;
+mod certificates;
+mod health;
+mod last_error;
+mod metrics;
+mod options;
+mod resources;
+pub mod security;
+mod token_keys;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{info, warn};
+
+use crate::broker::admin::{initial_topics, undelete};
+use crate::broker::controller::{self, balance};
+use crate::broker::coordinators::internal_topics;
+use crate::broker::election::after_restore;
+use crate::broker::election::{self, drain, failure_detector};
+use crate::broker::fetch::session;
+use crate::broker::metadata::{backup, last_address};
+use crate::broker::replicas::{failed_disks, isr, repair, strays};
+use crate::broker::reports::status;
+use crate::broker::{Broker, reconcile};
+use crate::config::{Config, EtcdEndpoints};
+use crate::embedded_etcd::EmbeddedEtcd;
+use crate::handlers::BrokerService;
+use crate::log::LogDirs;
+use crate::metadata::image::BrokerImage;
+use crate::metadata::{Metadata, WaitReason};
+use crate::protocol::records::compression;
+use crate::server::http::AdminServer;
+use crate::server::{Bound, BoundListener, Server};
+use crate::types::memory::Share;
+use crate::types::{BrokerId, Clock};
+use health::Health;
+use options::state_dir;
+use security::Security;
+
+/// Time limit for sending pending responses when the broker stops.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+/// Time limit for handing over leaderships, and for other brokers to see that this one leaves, when the broker stops.
+const LEAVE_LIMIT: Duration = Duration::from_secs(5);
+/// Time limit of the first reconcile.
+const FIRST_RECONCILE: Duration = Duration::from_secs(60);
+/// `node.id` of a broker with embedded metadata, which is a cluster of one.
+const LONE_NODE_ID: BrokerId = BrokerId(0);
+/// Stray logs that the log line at the start lists by name; the count includes all.
+const STRAYS_NAMED: usize = 10;
+
+/// A running broker.
+pub struct Node {
+    broker: Arc<Broker>,
+    server: Arc<Server>,
+    admin: Option<AdminServer>,
+    embedded: Option<EmbeddedEtcd>,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl Node {
+    /// Starts a broker with `config`, whose admin port also serves the routes of `page`. Must be called on the control runtime.
+    pub async fn start(config: Config, page: axum::Router) -> anyhow::Result<Self> {
+        let config = Arc::new(config);
+        let keys = config.broker();
+        let clock = Clock::system();
+        let security = Arc::new(Security::load(keys).await?);
+        let bound = Bound::bind(options::server(&config, &security, &clock))?;
+        let waits_for = WaitReason::default();
+        let health = Health::new(waits_for.clone());
+        let admin = match keys.admin_listen {
+            Some(address) => Some(AdminServer::start(address, health.clone(), page, security.admin(keys)?)?),
+            None => None,
+        };
+        let node_id = node_id(&config, &clock, &waits_for).await?;
+        let log_dirs = open_log_dirs(&config, node_id, &clock).await?;
+        let unused = Unused(Some(Arc::clone(&log_dirs)));
+        let (embedded, etcd) = options::start_etcd(&config, &clock).await?;
+        let registration = BrokerImage {
+            directories: log_dirs.directories().iter().filter_map(|directory| directory.id).collect(),
+            incarnation: log_dirs.incarnation_id(),
+            ..options::registration(keys, bound.listeners())
+        };
+        let mut options = options::metadata(keys, etcd, registration);
+        options.node_id = Some(node_id);
+        options.data_may_be_lost = log_dirs.data_may_be_lost();
+        options.clock = clock.clone();
+        options.start_waits_for = waits_for;
+        options.topic_defaults = options::topic_defaults(&config);
+        options.known_cluster_id = log_dirs.cluster_id();
+        options.intact_incarnations = log_dirs.intact_incarnations();
+        let metadata = Metadata::connect(options).await?;
+        // The registration has published the address.
+        bound.listen()?;
+        unused.are_used();
+        log_dirs.set_cluster_id(&metadata.image().cluster_id)?;
+        log_dirs.registered()?;
+        log_dirs.when_failed({
+            let metadata = metadata.clone();
+            move || metadata.note_data_lost()
+        });
+        let to_brokers = Arc::clone(&security.to_brokers);
+        let broker = Broker::new(Arc::clone(&config), metadata, log_dirs, to_brokers, clock);
+        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        tasks.spawn(reconcile::run(Arc::clone(&broker), stop.clone()));
+        broker.wait_until_applied(broker.image().revision, FIRST_RECONCILE).await?;
+        // Only now: most begin with a look at all topics, which clients need not wait for.
+        start_tasks(&broker, &tasks, &stop);
+        broker.create_initial_users().await?;
+        if !initial_topics::create(&broker).await {
+            tasks.spawn(initial_topics::keep_trying(Arc::clone(&broker), stop.clone()));
+        }
+        tasks.spawn(certificates::follow(Arc::clone(&security), Arc::clone(&broker), stop.clone()));
+        tasks.spawn(security.tokens.clone().follow(Arc::clone(&broker), stop.clone()));
+        warn_of_strays(&broker);
+        let bound = bound.with_connection_limits(broker.connection_limits());
+        let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);
+        health.serves(&broker, &server);
+        tasks.spawn(outlast_hangs(Arc::clone(&broker), Arc::clone(&server), stop.clone()));
+        let listeners = server.listeners().to_vec();
+        tasks.spawn(addresses::follow_files(Arc::clone(&broker), listeners, stop.clone()));
+        tasks.spawn(addresses::check(Arc::clone(&broker), stop.clone()));
+        info!(node = %broker.id(), cluster = %broker.image().cluster_id, "broker serves");
+        Ok(Self { broker, server, admin, embedded, tasks, stop })
+    }
+
+    pub const fn broker(&self) -> &Arc<Broker> {
+        &self.broker
+    }
+
+    /// The addresses of the listeners.
+    pub fn listeners(&self) -> &[BoundListener] {
+        self.server.listeners()
+    }
+
+    /// The address of the admin port, if it is open.
+    pub fn admin_address(&self) -> Option<SocketAddr> {
+        self.admin.as_ref().map(AdminServer::address)
+    }
+
+    /// The address of the embedded etcd, if it runs.
+    pub fn etcd_endpoint(&self) -> Option<String> {
+        self.embedded.as_ref().map(EmbeddedEtcd::endpoint)
+    }
+
+    /// Stops in order. The lease is revoked last: no other broker may take over before the logs are closed.
+    pub async fn stop(self) {
+        // Leaderships are handed over first, while clients still get responses that name the new leader (rule U5).
+        drain::leave(&self.broker, LEAVE_LIMIT).await;
+        self.broker.metadata().end_with_registration();
+        // Parked fetches and joins end at once, appends in flight get their responses, then the sockets close.
+        self.broker.stop_waiting();
+        let stopped = self.server.shutdown(STOP_GRACE).await;
+        if stopped.cut_off > 0 {
+            warn!(connections = stopped.cut_off, "connections were closed before their responses were sent");
+        }
+        self.broker.step_down();
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+        let epoch = self.broker.metadata().session().broker_epoch;
+        self.broker.log_dirs().close(Some(epoch)).await;
+        self.broker.metadata().close().await;
+        if let Some(admin) = self.admin {
+            admin.stop(STOP_GRACE).await;
+        }
+        if let Some(embedded) = self.embedded {
+            embedded.shutdown().await;
+        }
+    }
+}
+
+/// The configured `node.id`, else the one stored in the data directories, else a new one from etcd.
+async fn node_id(config: &Arc<Config>, clock: &Clock, waits_for: &WaitReason) -> anyhow::Result<BrokerId> {
+    let keys = config.broker();
+    let known = match keys.node_id {
+        Some(id) => Some(id),
+        None => LogDirs::node_id_on_disk(&keys.log_dirs)?,
+    };
+    let endpoints = match (known, &keys.etcd.endpoints) {
+        (Some(id), _) => return Ok(id),
+        (None, EtcdEndpoints::Embedded { .. }) => return Ok(LONE_NODE_ID),
+        (None, EtcdEndpoints::Servers(endpoints)) => endpoints,
+    };
+    let etcd = options::etcd_servers(config, endpoints);
+    let mut options = options::metadata(keys, etcd, options::registration(keys, &[]));
+    options.clock = clock.clone();
+    options.start_waits_for = waits_for.clone();
+    let id = Metadata::choose_node_id(options).await?;
+    info!(node = %id, directory = %state_dir(keys).display(), "took a node.id, kept in meta.properties");
+    Ok(id)
+}
+
+/// Waits for disks on another thread: the admin port responds in the meantime.
+async fn open_log_dirs(
+    config: &Arc<Config>,
+    node_id: BrokerId,
+    clock: &Clock,
+) -> anyhow::Result<Arc<LogDirs>> {
+    let (config, clock) = (Arc::clone(config), clock.clone());
+    tokio::task::spawn_blocking(move || {
+        let keys = config.broker();
+        compression::set_memory(Share::Decompression.of(keys.memory_limit_bytes));
+        if let Some(pod) = keys.pod.as_ref().filter(|_| !keys.accept_moved) {
+            LogDirs::check_pod(&keys.log_dirs, pod)?;
+        }
+        let log_dirs = LogDirs::open(options::log_dirs(&config, node_id, &clock))?;
+        if let Some(pod) = &keys.pod {
+            log_dirs.set_pod(pod)?;
+        }
+        Ok(Arc::new(log_dirs))
+    })
+    .await?
+}
+
+/// The log directories of a broker that has not registered yet.
+struct Unused(Option<Arc<LogDirs>>);
+
+impl Unused {
+    /// The broker has registered.
+    fn are_used(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Unused {
+    fn drop(&mut self) {
+        if let Some(log_dirs) = &self.0 {
+            log_dirs.close_unused();
+        }
+    }
+}
+
+/// Starts what runs until the broker stops.
+fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationToken) {
+    for coordinator in broker.coordinators() {
+        tasks.spawn(coordinator.run_timers(stop.clone()));
+    }
+    tasks.spawn(election::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(drain::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(failure_detector::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(isr::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(repair::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(failed_disks::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(prove_registrations(Arc::clone(broker), stop.clone()));
+    tasks.spawn(status::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(last_address::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(session::cache::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(controller::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(after_restore::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(internal_topics::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(balance::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(undelete::run(Arc::clone(broker), stop.clone()));
+    if let Some(folder) = broker.broker_config().resources_path.clone() {
+        tasks.spawn(resources::follow(Arc::clone(broker), folder, stop.clone()));
+    }
+    let directory = state_dir(broker.broker_config());
+    tasks.spawn(backup::run(Arc::clone(broker), directory, stop.clone()));
+}
+
+/// Lets the other log directories go on when threads that serve them too are blocked on a disk that hangs.
+async fn outlast_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: CancellationToken) {
+    while stop.run_until_cancelled(broker.log_dirs().hang_began()).await.is_some() {
+        broker.restart_fetchers();
+        server.leave_blocked_threads().await;
+        broker.cancel_waiting_appends();
+    }
+}
+
+/// Writes the proof of intact data to the disk for each new registration, because each has a new broker epoch.
+async fn prove_registrations(broker: Arc<Broker>, stop: CancellationToken) {
+    let mut registrations = broker.metadata().registrations();
+    registrations.mark_unchanged();
+    while let Some(Ok(())) = stop.run_until_cancelled(registrations.changed()).await {
+        let log_dirs = Arc::clone(broker.log_dirs());
+        let written = tokio::task::spawn_blocking(move || log_dirs.registered()).await;
+        if let Ok(Err(cause)) = written {
+            warn!(%cause, "the proof of this registration could not be written: the next start counts as unclean");
+        }
+    }
+}
+
+/// Logs a warning about logs whose topics are not in etcd. They are never removed automatically: an operator decides.
+fn warn_of_strays(broker: &Broker) {
+    let strays = strays::strays(broker);
+    if strays.is_empty() {
+        return;
+    }
+    let bytes: u64 = strays.iter().map(|stray| stray.size_bytes).sum();
+    let first: Vec<_> =
+        strays.iter().take(STRAYS_NAMED).map(|stray| stray.directory.display().to_string()).collect();
+    warn!(
+        logs = strays.len(),
+        bytes,
+        first = first.join(", "),
+        "etcd does not know the topics of some logs: they are kept and not served"
+    );
+}

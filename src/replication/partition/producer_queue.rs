@@ -1,0 +1,145 @@
+//! Keeps the order of appends that cannot be stored at once.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use crate::protocol::records::batch::ProducedBatch;
+use crate::types::ProducerId;
+
+/// The appends that wait, by producer. Those of one producer are stored one after another, in the order in which they arrived.
+#[derive(Debug, Default)]
+pub(super) struct WaitingAppends {
+    lines: Mutex<HashMap<ProducerId, Line>>,
+    /// The number of appends. While it is 0, nothing is locked.
+    count: AtomicUsize,
+}
+
+#[derive(Debug, Default)]
+struct Line {
+    count: usize,
+    /// Resolves when the last append has had its turn.
+    last: Option<oneshot::Receiver<()>>,
+    /// How many appends have failed while they waited.
+    failed: usize,
+    cancelled: CancellationToken,
+}
+
+impl WaitingAppends {
+    /// Whether an append of this producer waits. A later one must then wait too.
+    pub fn has(&self, producer: ProducerId) -> bool {
+        self.count.load(Ordering::Acquire) > 0 && self.lines.lock().contains_key(&producer)
+    }
+
+    /// Takes the place after all waiting appends of this producer.
+    pub fn join(self: &Arc<Self>, producer: ProducerId) -> Turn {
+        let (done, next) = oneshot::channel();
+        let mut lines = self.lines.lock();
+        self.count.fetch_add(1, Ordering::AcqRel);
+        let line = lines.entry(producer).or_default();
+        line.count += 1;
+        let before = line.last.replace(next);
+        let (appends, cancelled) = (Arc::clone(self), line.cancelled.clone());
+        Turn { appends, producer, before, failed_before: line.failed, cancelled, _done: done }
+    }
+
+    /// Fails all appends that wait. Later ones do not wait for them.
+    pub fn cancel(&self) {
+        let mut lines = self.lines.lock();
+        lines.drain().for_each(|(_, line)| line.cancelled.cancel());
+        self.count.store(0, Ordering::Release);
+    }
+}
+
+/// The place of an append. Dropping it gives the next append of the producer its turn.
+#[derive(Debug)]
+pub(super) struct Turn {
+    appends: Arc<WaitingAppends>,
+    producer: ProducerId,
+    before: Option<oneshot::Receiver<()>>,
+    /// The number of failed appends when this one joined.
+    failed_before: usize,
+    /// Once this is cancelled, the line of the producer belongs to later appends.
+    cancelled: CancellationToken,
+    /// Dropping it resolves the receiver of the next append.
+    _done: oneshot::Sender<()>,
+}
+
+impl Turn {
+    /// Waits until all earlier appends have had their turn.
+    pub async fn comes(&mut self) {
+        if let Some(before) = self.before.take() {
+            // The earlier append drops its sender, so this always returns an error.
+            let _ = self.cancelled.run_until_cancelled(before).await;
+        }
+    }
+
+    /// Resolves when the append is cancelled.
+    pub async fn cancelled(&self) {
+        self.cancelled.cancelled().await;
+    }
+
+    /// Notes that this append failed: those that wait behind it now must not be stored without it.
+    pub fn fail(&self) {
+        if let Some(line) =
+            self.appends.lines.lock().get_mut(&self.producer).filter(|_| !self.cancelled.is_cancelled())
+        {
+            line.failed += 1;
+        }
+    }
+
+    /// Whether an append before this one has failed since this one joined.
+    pub fn follows_failure(&self) -> bool {
+        self.appends.lines.lock().get(&self.producer).is_some_and(|line| line.failed != self.failed_before)
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let mut lines = self.appends.lines.lock();
+        if self.cancelled.is_cancelled() {
+            return;
+        }
+        if let Some(line) = lines.get_mut(&self.producer) {
+            line.count -= 1;
+            if line.count == 0 {
+                lines.remove(&self.producer);
+            }
+        }
+        self.appends.count.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+/// The producer whose order a batch has to keep; -1 if there is none. A marker keeps no order: its producer's next batch may wait for it.
+pub(super) fn producer_of(batch: &ProducedBatch) -> ProducerId {
+    let header = batch.header.ok().filter(|header| !header.is_control());
+    ProducerId(header.map_or(-1, |header| header.producer_id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn appends_that_joined_before_a_failure_follow_it_and_others_do_not() {
+        let appends = Arc::new(WaitingAppends::default());
+        let (producer, other) = (ProducerId(1), ProducerId(2));
+        let (first, mut second, other) =
+            (appends.join(producer), appends.join(producer), appends.join(other));
+        assert!(!first.follows_failure());
+        first.fail();
+        let mut third = appends.join(producer);
+        drop(first);
+        second.comes().await;
+        assert!(second.follows_failure() && !other.follows_failure());
+        drop(second);
+        third.comes().await;
+        assert!(!third.follows_failure());
+        drop((third, other));
+        assert!(!appends.has(producer) && appends.lines.lock().is_empty());
+    }
+}

@@ -1,0 +1,134 @@
+//! Requests that have to wait for the role, for example while the log is recovered. Their waits have time limits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::producer_queue::{Turn, producer_of};
+use super::{Acks, Appended, Partition, PartitionError};
+use crate::log::{AppendError, AppendInfo, AppendOptions, Unusable};
+use crate::protocol::records::batch::ProducedBatch;
+use crate::types::{MaybeFuture, ProducerId};
+
+type Settled = Result<(), Unusable>;
+
+/// The wait of one start for the log. All requests share it: clients repeat requests that took too long, and each wait of its own would
+/// leave a job in the log's queue.
+#[derive(Default)]
+pub(super) struct Settling(Mutex<Option<Shared<BoxFuture<'static, Settled>>>>);
+
+impl Settling {
+    /// Joins the present wait, or begins one with `settle`.
+    pub fn join(&self, settle: impl FnOnce() -> MaybeFuture<Settled>) -> MaybeFuture<Settled> {
+        let mut present = self.0.lock();
+        // After an error, the next request tries again.
+        let shared = match present.as_ref().filter(|wait| wait.peek().is_none()) {
+            Some(wait) => wait.clone(),
+            None => match settle() {
+                MaybeFuture::Ready(settled) => return MaybeFuture::Ready(settled),
+                MaybeFuture::Pending(wait) => present.insert(wait.shared()).clone(),
+            },
+        };
+        MaybeFuture::Pending(Box::pin(shared))
+    }
+}
+
+impl Partition {
+    /// Waits as [`Partition::ready`], at most until `until`: one log in recovery must not delay the response for other partitions.
+    ///
+    /// Errors: [`PartitionError::NotBegun`] if it takes longer, [`PartitionError::Append`] if the log cannot be used.
+    pub async fn ready_before(self: &Arc<Self>, until: Instant) -> Result<(), PartitionError> {
+        let ready = match self.ready() {
+            MaybeFuture::Ready(ready) => ready,
+            MaybeFuture::Pending(ready) => {
+                tokio::time::timeout_at(until, ready).await.map_err(|_| self.not_begun())?
+            }
+        };
+        Ok(ready?)
+    }
+
+    /// Whether an append of this producer waits for its turn.
+    pub fn has_waiting(&self, producer: ProducerId) -> bool {
+        self.waiting_appends.has(producer)
+    }
+
+    /// Fails the appends that wait, also those whose task cannot run. Their producers send them again.
+    pub fn cancel_waiting_appends(&self) {
+        self.waiting_appends.cancel();
+    }
+
+    /// Appends `batch` as [`Partition::append_as_leader`] does, in its turn: after the batches of its producer that wait already. First the
+    /// role must have begun, and `confirm` has returned the options for the append.
+    ///
+    /// If a batch fails before that, so do those that wait behind it: a log without state of the producer could take one of them for the
+    /// producer's first.
+    pub fn append_in_turn<E: From<PartitionError> + Send + 'static>(
+        self: &Arc<Self>,
+        batch: ProducedBatch,
+        acks: Acks,
+        confirm: impl Fn() -> BoxFuture<'static, Result<AppendOptions, E>> + Send + Sync + 'static,
+    ) -> MaybeFuture<Result<AppendInfo, E>> {
+        // The batches of the producer that wait already may do so until the disk answers.
+        if let Err(hangs) = self.log.check_answers() {
+            return MaybeFuture::Ready(Err(PartitionError::from(hangs).into()));
+        }
+        let mut turn = self.waiting_appends.join(producer_of(&batch));
+        let (this, arrived) = (Arc::clone(self), self.clock.elapsed());
+        // A separate task, because later appends wait for this one even if the caller does not poll the result yet.
+        let appended = tokio::spawn(async move {
+            turn.comes().await;
+            let appended = tokio::select! {
+                biased;
+                () = turn.cancelled() => Err(this.not_begun().into()),
+                // The log may never answer, but the new leader can take the records.
+                error = this.once(|| this.check_leader(None).err()) => Err(error.into()),
+                appended = this.append_now(&turn, arrived, batch, acks, confirm) => appended,
+            };
+            let appended = appended.inspect_err(|_| turn.fail());
+            drop(turn);
+            Ok(appended?.await?)
+        });
+        MaybeFuture::Pending(Box::pin(async move {
+            // The task is only cancelled when the process ends.
+            appended.await.unwrap_or_else(|_| Err(PartitionError::from(Unusable::Closed).into()))
+        }))
+    }
+
+    async fn append_now<E: From<PartitionError>>(
+        self: &Arc<Self>,
+        turn: &Turn,
+        arrived: Duration,
+        batch: ProducedBatch,
+        acks: Acks,
+        confirm: impl Fn() -> BoxFuture<'static, Result<AppendOptions, E>>,
+    ) -> Result<MaybeFuture<Appended>, E> {
+        let mut is_repeated = false;
+        loop {
+            // After its time limit the client sends the batch again, so it must not be stored then.
+            let left = acks.begins_within.checked_sub(self.clock.elapsed().saturating_sub(arrived));
+            let left = left.filter(|_| !turn.follows_failure()).ok_or_else(|| self.not_begun())?;
+            self.ready_before(tokio::time::Instant::now() + left).await?;
+            let options = confirm().await?;
+            match self.append_in(None, batch.clone(), acks, options) {
+                // The marker of the transaction before came since the confirmation, which may have waited for it.
+                Some((
+                    MaybeFuture::Ready(Err(PartitionError::Append(AppendError::UnverifiedTransaction))),
+                    _,
+                )) if !is_repeated => {
+                    is_repeated = true;
+                }
+                Some((appended, epoch)) => return Ok(self.acknowledged(appended, epoch, acks)),
+                // The role has changed.
+                None => {}
+            }
+        }
+    }
+
+    fn not_begun(&self) -> PartitionError {
+        PartitionError::NotBegun { partition: self.name.clone() }
+    }
+}

@@ -1,0 +1,197 @@
+//! Who may read the admin port: probes are open and answer yes or no, the files of the page are open; everything else can need a token (rule X16).
+
+use std::collections::VecDeque;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use rustls::ServerConfig;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+use crate::security::Secret;
+use crate::security::stream::{self, Stream};
+use crate::security::tls::Tls;
+
+/// Open connections.
+const CONNECTIONS_MAX: usize = 256;
+/// Probes must not wait for clients that send nothing.
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
+const AFTER_ERROR: Duration = Duration::from_millis(100);
+const PROBES: [&str; 4] = ["/livez", "/healthz", "/readyz", "/startupz"];
+/// The folder of the page's scripts and styles.
+const PAGE_FILES: &str = "/page/";
+
+/// Who may read what.
+#[derive(Debug, Clone, Default)]
+pub struct AdminAccess {
+    /// Whether everything but yes and no needs the token.
+    pub is_restricted: bool,
+    pub token: Option<Secret>,
+    pub tls: Option<Arc<Tls<ServerConfig>>>,
+    /// Host names of this broker, as clients know them.
+    pub hosts: Vec<String>,
+    /// Other names of the admin port. Unlike `hosts`, they may be in public domains, so only the whole name counts.
+    pub aliases: Vec<String>,
+}
+
+impl AdminAccess {
+    fn has_token(&self, headers: &HeaderMap) -> bool {
+        let value = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        let token = value.and_then(|value| value.strip_prefix("Bearer "));
+        match (&self.token, token) {
+            (Some(expected), Some(token)) => expected.equals(&token.trim().into()),
+            _ => false,
+        }
+    }
+
+    /// Whether the request is for this broker. A web page could make a browser send requests for another name that resolves to this
+    /// address (DNS rebinding).
+    fn is_for_this_host(&self, headers: &HeaderMap) -> bool {
+        let Some(host) = headers.get(header::HOST).and_then(|value| value.to_str().ok()) else { return true };
+        let host = match host.strip_prefix('[') {
+            Some(rest) => rest.split(']').next().unwrap_or_default(),
+            None => host.split(':').next().unwrap_or_default(),
+        };
+        host.parse::<IpAddr>().is_ok()
+            || host.eq_ignore_ascii_case("localhost")
+            || self.hosts.iter().any(|own| is_name_of(host, own))
+            || self.aliases.iter().any(|alias| host.eq_ignore_ascii_case(alias))
+    }
+}
+
+/// Whether `host` is another name of `own`: `broker-0.brokers` and `broker-0.brokers.kafka.svc.cluster.local` of `broker-0.brokers.kafka.svc`.
+/// An attacker cannot register a domain with such a name.
+fn is_name_of(host: &str, own: &str) -> bool {
+    let (host, own) = (host.to_ascii_lowercase(), own.to_ascii_lowercase());
+    let host = host.strip_suffix(".cluster.local").unwrap_or(&host);
+    own.strip_prefix(host).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+/// Refuses what a client may not read.
+pub(in crate::server) async fn check(
+    State(access): State<Arc<AdminAccess>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let is_probe = PROBES.contains(&request.uri().path());
+    let has_token = access.has_token(request.headers());
+    if !is_probe && !has_token && !access.is_for_this_host(request.headers()) {
+        let text = "the Host header names another machine: use this broker's address or advertised name, or set admin.hosts";
+        return (StatusCode::MISDIRECTED_REQUEST, text).into_response();
+    }
+    // The page asks for the token.
+    let is_of_page = request.uri().path() == "/" || request.uri().path().starts_with(PAGE_FILES);
+    if !access.is_restricted || has_token || is_of_page {
+        return next.run(request).await;
+    }
+    if is_probe {
+        let response = next.run(request).await;
+        let word = if response.status().is_success() { "ok" } else { "failed" };
+        return (response.status(), word).into_response();
+    }
+    let text = match access.token {
+        Some(_) => "this needs the header Authorization: Bearer TOKEN, with the broker's admin.token",
+        None => "set admin.token, or bind admin.listen to loopback",
+    };
+    (StatusCode::UNAUTHORIZED, text).into_response()
+}
+
+/// Serves connections until `stop`, and then lets them finish their response. TLS handshakes do not hold up others. Above
+/// [`CONNECTIONS_MAX`] the oldest connection is closed: probes must get their answer, and logs need the other file descriptors.
+pub(in crate::server) async fn serve(
+    listener: TcpListener,
+    tls: Option<Arc<Tls<ServerConfig>>>,
+    router: Router,
+    stop: CancellationToken,
+) {
+    let connections = TaskTracker::new();
+    let mut newest: VecDeque<DropGuard> = VecDeque::new();
+    while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
+        let Ok((socket, client)) = accepted else {
+            // Most likely there are too many open files.
+            tokio::time::sleep(AFTER_ERROR).await;
+            continue;
+        };
+        let end = CancellationToken::new();
+        newest.push_back(end.clone().drop_guard());
+        if newest.len() > CONNECTIONS_MAX {
+            newest.pop_front();
+        }
+        let connection = serve_one(socket, client, tls.clone(), router.clone(), stop.clone());
+        connections.spawn(async move { end.run_until_cancelled(connection).await });
+    }
+    connections.close();
+    connections.wait().await;
+}
+
+async fn serve_one(
+    socket: TcpStream,
+    client: SocketAddr,
+    tls: Option<Arc<Tls<ServerConfig>>>,
+    router: Router,
+    stop: CancellationToken,
+) {
+    let Some(stream) = secure(socket, tls).await else { return };
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(|mut request| {
+        request.extensions_mut().insert(ConnectInfo(client));
+        router.call(request)
+    });
+    let mut connection = pin!(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+    // An error is that of the client's connection.
+    if stop.run_until_cancelled(connection.as_mut()).await.is_none() {
+        connection.as_mut().graceful_shutdown();
+        let _ = connection.await;
+    }
+}
+
+async fn secure(socket: TcpStream, tls: Option<Arc<Tls<ServerConfig>>>) -> Option<Stream> {
+    let Some(tls) = tls else { return Some(stream::Plain(socket)) };
+    let handshake = TlsAcceptor::from(tls.config()).accept(socket);
+    let stream = tokio::time::timeout(HANDSHAKE_WITHIN, handshake).await.ok()?.ok()?;
+    Some(stream::Tls(Box::new(stream.into())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_header_must_name_this_broker() {
+        let access = AdminAccess {
+            hosts: vec!["kafka-0.kafka".to_owned()],
+            aliases: vec!["kafka.shop.example".to_owned()],
+            ..AdminAccess::default()
+        };
+        let is_for_this = |host: &str| {
+            let headers = HeaderMap::from_iter([(header::HOST, host.parse().unwrap())]);
+            access.is_for_this_host(&headers)
+        };
+        for own in [
+            "10.1.2.3:9192",
+            "[::1]:9192",
+            "localhost",
+            "Kafka-0.kafka:9192",
+            "kafka-0",
+            "kafka-0.kafka.cluster.local",
+            "Kafka.shop.example",
+        ] {
+            assert!(is_for_this(own), "{own}");
+        }
+        assert!(!is_for_this("evil.example") && !is_for_this("kafka-0.kafka.evil.example:9192"));
+        assert!(!is_for_this("kafka.shop"), "a part of an alias is another public domain");
+    }
+}

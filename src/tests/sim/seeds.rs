@@ -1,0 +1,303 @@
+//! Runs many seeds, replays one seed, and searches for seeded bugs. `make test` leaves out the tests in [`long`].
+//!
+//! | variable | means |
+//! |---|---|
+//! | `KETCD_SIM_SEEDS` | how many seeds `many_seeds_keep_every_invariant` runs (default: those of [`LATER_SEEDS`]) |
+//! | `KETCD_SIM_FROM` | its first seed; `every_seeded_bug_is_found` searches from there, not at the known seeds |
+//! | `KETCD_SIM_SEED` | one seed, with its trace |
+//! | `KETCD_SIM_BUG` | seeds this bug ([`Bug`]) |
+
+use std::any::Any;
+use std::ops::Range;
+use std::str::FromStr;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::checker::Counters;
+use super::schedule;
+use super::world::Trace;
+use crate::types::Clock;
+use crate::types::mutation::{Bug, sow};
+
+/// The seeds of `make test`.
+const FIRST_SEEDS: Range<u64> = 0..100;
+/// The seeds that `make test-all` adds.
+const LATER_SEEDS: Range<u64> = FIRST_SEEDS.end..2_000;
+/// Each seeded bug must be found within this many seeds.
+const RECALL: u64 = 2_000;
+
+/// The simulation has neither settings nor stray logs. `make seeded` finds these in `cluster/operators`.
+const FOUND_BY_OPERATORS: [Bug; 4] =
+    [Bug::E15OnlyEpochs, Bug::E16NotHeld, Bug::E17OnlyAssigned, Bug::E18Deletes];
+
+/// The seeded bugs that the simulation must find, each with a seed that is known to find it.
+pub const BUGS: &[(Bug, u64)] = &[
+    (Bug::E1NoCompare, 1),
+    (Bug::E2NoFence, 41),
+    (Bug::E3Aba, 195),
+    (Bug::E3LeadsOn, 1),
+    (Bug::E4NoEpoch, 1),
+    (Bug::E5LeaseIsProof, 6),
+    (Bug::E6NoDeadline, 3),
+    (Bug::E7NoResync, 18),
+    (Bug::E9UnknownIsRejected, 77),
+    (Bug::E10NoIntact, 1),
+    (Bug::E13Believes, 1_327),
+    (Bug::E13NotRaised, 20),
+    (Bug::E13OldIsr, 20),
+    (Bug::L1NoReset, 1),
+    (Bug::L1Unsettled, 4),
+    (Bug::L3LocalIsr, 0),
+    (Bug::L3NoMinIsr, 1),
+    (Bug::L3NoReplicaEpoch, 342),
+    (Bug::L3IneligibleHolds, 42),
+    (Bug::L4ShrinkEarly, 0),
+    (Bug::L4OtherOutcome, 431),
+    (Bug::L5NotThisEpoch, 0),
+    (Bug::L5BelowHighWatermark, 0),
+    (Bug::L5BelowEpochStart, 1),
+    (Bug::L6RemovesItself, 0),
+    (Bug::L7NoMinIsr, 1),
+    (Bug::L8NoEpochCheck, 2),
+    (Bug::L10NoDivergence, 1),
+    (Bug::L11LateAck, 3),
+    (Bug::L13ExpandBeforeRecovered, 1),
+    (Bug::F1OtherEpoch, 1),
+    (Bug::F2ToHighWatermark, 10),
+    (Bug::F2OneRound, 1),
+    (Bug::F5Blind, 0),
+    (Bug::F7OldEpoch, 192),
+    (Bug::B1MarkerFirst, 114),
+    (Bug::B2Ignored, 1),
+    (Bug::B2ProofEarly, 113),
+    (Bug::B3TooEarly, 2),
+    (Bug::B5Stays, 7),
+    (Bug::B7AnyLease, 0),
+    (Bug::S10NameTooEarly, 42),
+    (Bug::U1Unclean, 1),
+    (Bug::U1UnknownIgnored, 46),
+    (Bug::U1LastKnownFirst, 1),
+    (Bug::U2NoElr, 1),
+    (Bug::U2NoClear, 0),
+    (Bug::U2RefutedCounts, 308),
+    (Bug::U4OutsideIsr, 4),
+    (Bug::U5TakenBack, 42),
+    (Bug::S9CutAndGoOn, 26),
+    (Bug::S9CutInService, 14),
+    (Bug::S9SameEpoch, 306),
+    (Bug::S9LastCopyLeaves, 26),
+    (Bug::C2Early, 1),
+    (Bug::C3OutOfRange, 1),
+    (Bug::C3OldLeader, 162),
+];
+
+pub fn variable<T: FromStr>(name: &str) -> Option<T> {
+    std::env::var(name).ok()?.parse().ok()
+}
+
+pub fn seeded_bug() -> Option<Bug> {
+    let name = std::env::var("KETCD_SIM_BUG").ok().filter(|name| !name.is_empty())?;
+    let bug = all_bugs().find(|bug| format!("{bug:?}") == name);
+    Some(bug.unwrap_or_else(|| panic!("no bug is called {name}")))
+}
+
+/// The bugs of both simulations.
+fn all_bugs() -> impl Iterator<Item = Bug> {
+    BUGS.iter().chain(super::transactions::seeds::BUGS).map(|(bug, _)| *bug)
+}
+
+/// The seeds that the variables select, or else `default`.
+pub fn selected(default: Range<u64>) -> Range<u64> {
+    let from = variable("KETCD_SIM_FROM").unwrap_or(default.start);
+    from..from + variable("KETCD_SIM_SEEDS").unwrap_or(default.end - default.start)
+}
+
+/// Runs one seed on this thread.
+fn run(seed: u64, bug: Option<Bug>, trace: Trace) -> (Result<(), String>, Counters, Option<u64>) {
+    sow(None);
+    let outcome = std::panic::catch_unwind(|| {
+        let mut world = schedule::world_of(seed);
+        world.trace = trace;
+        sow(bug);
+        let result = schedule::run(&mut world);
+        (result, world.checker.counters, world.trace.hash)
+    });
+    sow(None);
+    outcome.unwrap_or_else(|panic| (Err(reason(panic.as_ref())), Counters::default(), None))
+}
+
+/// What a panic says.
+pub fn reason(panic: &(dyn Any + Send)) -> String {
+    let why = panic.downcast_ref::<String>().map(String::as_str);
+    let why = why.or_else(|| panic.downcast_ref::<&str>().copied());
+    format!("a panic: {}", why.unwrap_or_default())
+}
+
+/// Runs seeds on every core until one fails. Returns the smallest failing seed, and the counters of all runs.
+pub fn search<C: Default + Send>(
+    seeds: Range<u64>,
+    run: impl Fn(u64) -> (Result<(), String>, C) + Sync,
+    add: fn(&mut C, &C),
+) -> (Option<(u64, String)>, C) {
+    let next = AtomicU64::new(seeds.start);
+    let failed: Mutex<Option<(u64, String)>> = Mutex::new(None);
+    let total = Mutex::new(C::default());
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| {
+        for _ in 0..cores {
+            scope.spawn(|| {
+                let mut sum = C::default();
+                loop {
+                    let seed = next.fetch_add(1, Ordering::Relaxed);
+                    if seed >= seeds.end || failed.lock().unwrap().is_some() {
+                        break;
+                    }
+                    let (result, counters) = run(seed);
+                    add(&mut sum, &counters);
+                    if let Err(why) = result {
+                        let mut failed = failed.lock().unwrap();
+                        if failed.as_ref().is_none_or(|(first, _)| seed < *first) {
+                            *failed = Some((seed, why));
+                        }
+                    }
+                }
+                add(&mut total.lock().unwrap(), &sum);
+            });
+        }
+    });
+    (failed.into_inner().unwrap(), total.into_inner().unwrap())
+}
+
+impl Counters {
+    fn add(&mut self, other: &Self) {
+        self.steps += other.steps;
+        self.acked += other.acked;
+        self.leader_changes += other.leader_changes;
+        self.cuts += other.cuts;
+        self.truncations += other.truncations;
+        self.registrations += other.registrations;
+        self.losses += other.losses;
+        self.reads += other.reads;
+        self.acked_lost += other.acked_lost;
+        self.restores += other.restores;
+    }
+}
+
+/// Runs seeds of the simulated cluster.
+fn search_cluster(seeds: Range<u64>, bug: Option<Bug>) -> (Option<(u64, String)>, Counters) {
+    let run = |seed| {
+        let (result, counters, _) = run(seed, bug, Trace::default());
+        (result, counters)
+    };
+    search(seeds, run, Counters::add)
+}
+
+/// The command that reproduces a failure.
+pub fn replay(target: &str, seed: u64, bug: Option<Bug>) -> String {
+    let bug = bug.map_or_else(String::new, |bug| format!(" BUG={bug:?}"));
+    format!("make {target} SEED={seed}{bug}")
+}
+
+/// Checks that `seeds` keep every invariant, and that they exercise every kind of event.
+fn assert_invariants(seeds: Range<u64>) {
+    let clock = Clock::system();
+    let begun = clock.elapsed();
+    let (from, count) = (seeds.start, seeds.end - seeds.start);
+    let (failed, did) = search_cluster(seeds, seeded_bug());
+    if let Some((seed, why)) = failed {
+        panic!("seed {seed}: {why}\n  see it: {}", replay("sim", seed, seeded_bug()));
+    }
+    let seconds = clock.elapsed().saturating_sub(begun).as_secs_f64();
+    println!("{count} seeds in {seconds:.1} s ({:.0} seeds/s): {did:?}", count as f64 / seconds);
+    let too_few = format!("too few events: {did:?}\n  see it: make sim FROM={from} SEEDS={count}");
+    let each = |total: u64, at_least: u64| total >= at_least * count / 10;
+    assert!(each(did.acked, 50) && each(did.leader_changes, 10) && each(did.registrations, 40), "{too_few}");
+    assert!(did.restores * 100 >= count, "{too_few}");
+    assert!(each(did.truncations, 1) && each(did.reads, 20) && each(did.losses, 3), "{too_few}");
+}
+
+#[test]
+fn first_seeds_keep_every_invariant() {
+    assert_invariants(FIRST_SEEDS);
+}
+
+#[test]
+fn one_seed_prints_its_trace() {
+    let Some(seed) = variable("KETCD_SIM_SEED") else { return };
+    let (result, counters, _) = run(seed, seeded_bug(), Trace { print: true, hash: None });
+    println!("{counters:?}");
+    assert_eq!(result, Ok(()), "seed {seed}");
+}
+
+#[test]
+fn same_seed_gives_same_trace() {
+    for seed in 0..6 {
+        let hash = || run(seed, None, Trace { print: false, hash: Some(0xcbf2_9ce4_8422_2325) }).2;
+        assert_eq!(hash(), hash(), "see it twice: {}", replay("sim", seed, None));
+    }
+    let first = |seed| run(seed, None, Trace { print: false, hash: Some(0) }).2;
+    assert_ne!(first(1), first(2));
+}
+
+/// Checks that `search` finds each of `bugs`, or only `KETCD_SIM_BUG`. A change of the simulation changes what a seed means, so a known seed
+/// is only tried first.
+pub fn assert_found(bugs: &[(Bug, u64)], search: impl Fn(Range<u64>, Bug) -> Option<(u64, String)>) {
+    let (wanted, from) = (seeded_bug(), variable::<u64>("KETCD_SIM_FROM"));
+    let mut missed = Vec::new();
+    for (bug, known) in bugs.iter().copied().filter(|(bug, _)| wanted.is_none_or(|wanted| wanted == *bug)) {
+        // A bug that needs several faults at once may be rarer than that.
+        let count = RECALL.max(known + 1);
+        let found = match from {
+            Some(from) => search(from..from + count, bug),
+            None => search(known..known + 1, bug).or_else(|| search(0..count, bug)),
+        };
+        match found {
+            Some((seed, why)) => println!("{bug:?}: seed {seed} (listed: {known}): {why}"),
+            None => missed.push(format!("{bug:?} is not found in {count} seeds: make sim-bugs BUG={bug:?}")),
+        }
+    }
+    assert!(missed.is_empty(), "{}", missed.join("\n"));
+}
+
+#[test]
+fn list_of_seeded_bugs_is_complete() {
+    let source = include_str!("../../types/mutation.rs");
+    let (_, list) = source.split_once("pub enum Bug {").unwrap();
+    let (list, _) = list.split_once("\n}").unwrap();
+    let names = list.lines().filter_map(|line| line.trim().strip_suffix(','));
+    let names: Vec<&str> = names.filter(|name| !name.starts_with("//")).collect();
+    let found: Vec<String> = all_bugs().chain(FOUND_BY_OPERATORS).map(|bug| format!("{bug:?}")).collect();
+    let missing: Vec<&&str> =
+        names.iter().filter(|name| !found.iter().any(|found| found == **name)).collect();
+    assert_eq!((names.len(), missing), (found.len(), Vec::new()));
+}
+
+#[test]
+fn seeds_that_failed_before_pass() {
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/sim/regressions");
+    let mut files: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    files.sort();
+    for file in files.into_iter().filter(|file| file.extension().is_some_and(|extension| extension == "txt"))
+    {
+        let text = std::fs::read_to_string(&file).unwrap();
+        for line in text.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty()) {
+            let seed = line.trim().parse().unwrap_or_else(|_| panic!("{}: {line:?}", file.display()));
+            let (result, ..) = run(seed, None, Trace::default());
+            assert_eq!(result, Ok(()), "{}: see it: {}", file.display(), replay("sim", seed, None));
+        }
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn many_seeds_keep_every_invariant() {
+        assert_invariants(selected(LATER_SEEDS));
+    }
+
+    #[test]
+    fn every_seeded_bug_is_found() {
+        assert_found(BUGS, |seeds, bug| search_cluster(seeds, Some(bug)).0);
+    }
+}

@@ -1,0 +1,81 @@
+//! Sends the markers of a transaction until every partition has its own (`broker/transactions/markers.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::TOPIC;
+use super::network::Place;
+use crate::broker::transactions::markers::ends_marker;
+use crate::coordinator::group::command::EndTransaction;
+use crate::coordinator::transaction::command::WriteMarkers;
+use crate::protocol::error::ErrorCode;
+use crate::protocol::records::marker::EndMarker;
+
+/// Pause between two rounds.
+const PAUSE_MS: u64 = 10;
+const PAUSE_MAX_MS: u64 = 500;
+
+/// A task of a coordinator.
+pub struct Sender {
+    pub task: WriteMarkers,
+    /// Partitions without a marker.
+    pub missing: BTreeSet<Place>,
+    /// Partitions that have not answered in this round.
+    open: BTreeSet<Place>,
+    pub round: u64,
+    /// When a replaced coordinator learns that it is one.
+    pub ends_at: Option<u64>,
+}
+
+#[derive(Default)]
+pub struct Senders {
+    pub all: BTreeMap<u64, Sender>,
+    started: u64,
+}
+
+impl Senders {
+    pub fn start(&mut self, task: WriteMarkers) -> u64 {
+        self.started += 1;
+        let places = task.partitions.iter();
+        let missing = places
+            .map(|(topic, index)| if &**topic == TOPIC { Place::Data(index) } else { Place::Groups })
+            .collect();
+        let sender = Sender { task, missing, open: BTreeSet::new(), round: 0, ends_at: None };
+        self.all.insert(self.started, sender);
+        self.started
+    }
+
+    /// The coordinator is replaced. Its tasks go on until it learns that.
+    pub fn replaced(&mut self, ends_at: u64) {
+        for sender in self.all.values_mut() {
+            sender.ends_at.get_or_insert(ends_at);
+        }
+    }
+}
+
+impl Sender {
+    /// Begins the next round. Returns the marker and where it goes.
+    pub fn next_round(&mut self) -> (EndTransaction, Vec<Place>) {
+        self.round += 1;
+        self.open.clone_from(&self.missing);
+        let marker =
+            EndMarker { commits: self.task.commits, coordinator_epoch: self.task.coordinator_epoch.get() };
+        let end =
+            EndTransaction { producer: self.task.producer, marker, has_new_epoch: self.task.has_new_epoch };
+        (end, self.missing.iter().copied().collect())
+    }
+
+    /// Handles an answer. Returns whether the round is over.
+    pub fn answered(&mut self, round: u64, place: Place, code: ErrorCode) -> bool {
+        if round != self.round || !self.open.remove(&place) {
+            return false;
+        }
+        if code.is_none() || ends_marker(code) {
+            self.missing.remove(&place);
+        }
+        self.open.is_empty()
+    }
+
+    pub fn pause(&self) -> u64 {
+        (PAUSE_MS << self.round.min(10)).min(PAUSE_MAX_MS)
+    }
+}

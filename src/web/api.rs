@@ -1,0 +1,116 @@
+//! The routes below `/api`. Each answers what a command prints with `-o json`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{Query, State};
+use axum::http::header;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use serde::Deserialize;
+
+use super::login::Visitor;
+use super::{Failure, Page, records};
+use crate::cli::prelude::*;
+use crate::cli::topic::list::Wanted;
+use crate::cli::topic::usage::UsageArgs;
+use crate::cli::{cluster, group, topic, why};
+use crate::client::admin::configs::Resource;
+use crate::coordinator::group::OFFSETS_TOPIC;
+
+type Answer = Result<Response, Failure>;
+type Of = State<Arc<Page>>;
+
+pub fn routes() -> Router<Arc<Page>> {
+    Router::new()
+        .route("/cluster", get(|page: Of| answer(page, cluster::state)))
+        .route("/traffic", get(|page: Of| answer(page, cluster::traffic::traffic)))
+        .route("/topics", get(topics))
+        .route("/topic", get(one_topic))
+        .route("/settings", get(settings))
+        .route("/why", get(last_change))
+        .route("/groups", get(|page: Of| answer(page, group::list::list)))
+        .route("/group", get(one_group))
+        .route("/lag", get(lag))
+        .route("/records", get(read))
+}
+
+/// Whether records per second are counted, which takes a second.
+#[derive(Deserialize)]
+struct Rate {
+    #[serde(default)]
+    rate: bool,
+}
+
+impl Rate {
+    fn usage(&self) -> UsageArgs {
+        UsageArgs { size: true, rate: self.rate.then_some(Duration::from_secs(1)) }
+    }
+}
+
+#[derive(Deserialize)]
+struct Topic {
+    topic: String,
+}
+
+#[derive(Deserialize)]
+struct Partition {
+    topic: String,
+    partition: usize,
+}
+
+#[derive(Deserialize)]
+struct Group<Name> {
+    group: Name,
+}
+
+async fn topics(page: Of, Query(rate): Query<Rate>) -> Answer {
+    let wanted = Wanted { internal: true, usage: rate.usage(), retention: true };
+    answer(page, async move |cluster| topic::list::list(cluster, wanted).await).await
+}
+
+async fn one_topic(page: Of, Query(Topic { topic }): Query<Topic>, Query(rate): Query<Rate>) -> Answer {
+    answer(page, async move |cluster| topic::describe::describe(cluster, &[topic], false, rate.usage()).await)
+        .await
+}
+
+async fn settings(page: Of, Query(Topic { topic }): Query<Topic>) -> Answer {
+    answer(page, async move |cluster| cluster.describe_configs(&Resource::Topic(topic)).await).await
+}
+
+async fn last_change(page: Of, Query(of): Query<Partition>) -> Answer {
+    answer(page, async move |cluster| why::from_broker(cluster, &of.topic, of.partition).await).await
+}
+
+async fn one_group(page: Of, Query(Group { group }): Query<Group<String>>) -> Answer {
+    check_groups_exist(&page, &group)?;
+    answer(page, async move |cluster| Ok([group::members::describe_existing(cluster, &group).await?])).await
+}
+
+async fn lag(page: Of, Query(Group { group }): Query<Group<Option<String>>>) -> Answer {
+    group.iter().try_for_each(|group| check_groups_exist(&page, group))?;
+    answer(page, async move |cluster| group::lag::lags(cluster, group.as_slice(), &[]).await).await
+}
+
+/// The search for the coordinator of a first group would create the topic of the offsets, and the page changes nothing.
+fn check_groups_exist(page: &Page, group: &str) -> Result<(), Failure> {
+    match page.broker()?.image().topic(OFFSETS_TOPIC) {
+        Some(_) => Ok(()),
+        None => Err(CliError::failure(format!("group {group:?} does not exist")).into()),
+    }
+}
+
+async fn read(page: Of, visitor: Visitor, Query(search): Query<records::Search>) -> Answer {
+    visitor.may_read(&page, &search.topic)?;
+    answer(page, async move |cluster| search.run(cluster).await).await
+}
+
+async fn answer<T: Serialize>(
+    State(page): Of,
+    question: impl AsyncFnOnce(&mut Cluster) -> Outcome<T> + Send + 'static,
+) -> Answer {
+    let as_json = async move |cluster: &mut Cluster| Ok(serde_json::to_vec(&question(cluster).await?)?);
+    let json = page.clusters.ask(page.broker()?, as_json).await?;
+    Ok(([(header::CONTENT_TYPE, "application/json")], json).into_response())
+}

@@ -1,0 +1,110 @@
+//! The page on the admin port. It only reads. Its routes answer the JSON that the commands print, with the same code.
+//!
+//! Read first: [`api`], then [`login`]. The browser's side is in `files/`, and begins with `main.js`.
+
+mod api;
+mod clusters;
+mod login;
+mod records;
+mod sessions;
+mod static_files;
+
+use std::sync::{Arc, OnceLock};
+
+use axum::extract::Request;
+use axum::http::{HeaderValue, StatusCode};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::{Json, Router};
+use parking_lot::Mutex;
+
+use crate::broker::Broker;
+use crate::cli::prelude::*;
+use clusters::Clusters;
+use sessions::Sessions;
+
+/// On every response. With these a browser runs no script but the page's files, turns no text into markup, and gives nothing to other sites.
+const HEADERS: [(&str, &str); 5] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+         form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
+    ),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("x-content-type-options", "nosniff"),
+    ("referrer-policy", "no-referrer"),
+    ("cache-control", "no-store"),
+];
+
+/// The state of the page in one broker.
+struct Page {
+    /// Empty while the broker starts.
+    broker: Arc<OnceLock<Arc<Broker>>>,
+    clusters: Arc<Clusters>,
+    sessions: Mutex<Sessions>,
+}
+
+/// The routes of the web UI. They answer 503 until `broker` is set.
+pub fn router(broker: Arc<OnceLock<Arc<Broker>>>) -> Router {
+    let state = Arc::new(Page { broker, clusters: Arc::default(), sessions: Mutex::default() });
+    let api = api::routes().merge(login::routes()).layer(middleware::from_fn(only_for_this_site));
+    let all = Router::new().nest("/api", api).merge(static_files::routes());
+    all.with_state(state).layer(middleware::map_response(with_headers))
+}
+
+impl Page {
+    fn broker(&self) -> Result<&Arc<Broker>, Failure> {
+        self.broker
+            .get()
+            .ok_or_else(|| Failure::new(StatusCode::SERVICE_UNAVAILABLE, "the broker is starting"))
+    }
+}
+
+/// Another site cannot read the responses, but could make a browser send requests.
+async fn only_for_this_site(request: Request, next: Next) -> Response {
+    match request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes) {
+        None | Some(b"same-origin" | b"none") => next.run(request).await,
+        Some(_) => Failure::new(StatusCode::FORBIDDEN, "the request comes from another site").into_response(),
+    }
+}
+
+async fn with_headers(mut response: Response) -> Response {
+    for (name, value) in HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// The response of a route that has failed.
+#[derive(Debug, Serialize)]
+struct Failure {
+    #[serde(skip)]
+    status: StatusCode,
+    error: String,
+    help: Vec<String>,
+}
+
+impl Failure {
+    fn new(status: StatusCode, error: impl Into<String>) -> Self {
+        Self { status, error: error.into(), help: Vec::new() }
+    }
+}
+
+impl From<CliError> for Failure {
+    fn from(error: CliError) -> Self {
+        let (status, help) = match error.exit {
+            Exit::Usage => (StatusCode::BAD_REQUEST, error.cures),
+            // Their help is about the options of commands.
+            Exit::Unreachable | Exit::Temporary => (StatusCode::SERVICE_UNAVAILABLE, Vec::new()),
+            Exit::Internal => (StatusCode::INTERNAL_SERVER_ERROR, error.cures),
+            _ => (StatusCode::UNPROCESSABLE_ENTITY, error.cures),
+        };
+        Self { status, error: error.cause, help }
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        (self.status, Json(self)).into_response()
+    }
+}
