@@ -7,10 +7,9 @@ use std::time::Duration;
 use super::messages::describe_configs_request::DescribeConfigsResource;
 use super::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use super::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use super::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use super::messages::{
     ApiVersionsRequest, BrokerId, DescribeConfigsRequest, ListGroupsRequest, ListOffsetsRequest,
-    OffsetFetchRequest, OffsetForLeaderEpochRequest, TopicName,
+    OffsetFetchRequest, TopicName,
 };
 use super::{Peer, PeerError, StrBytes};
 
@@ -95,29 +94,6 @@ impl Peer {
             Some((partition, Range { start, end }))
         };
         Ok(starts.into_iter().filter_map(range).collect())
-    }
-
-    /// Where the records of the leader `epoch` end in a partition; `None` unless this broker leads it in the `current` epoch.
-    pub async fn end_of_epoch(
-        &mut self,
-        topic: &str,
-        index: i32,
-        current: i32,
-        epoch: i32,
-    ) -> Result<Option<i64>, PeerError> {
-        let partition = OffsetForLeaderPartition::default()
-            .with_partition(index)
-            .with_current_leader_epoch(current)
-            .with_leader_epoch(epoch);
-        let topic = OffsetForLeaderTopic::default()
-            .with_topic(TopicName(StrBytes::from_string(topic.to_owned())))
-            .with_partitions(vec![partition]);
-        let request =
-            OffsetForLeaderEpochRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-        let answer = self.call(&request).await?.topics.pop().and_then(|mut topic| topic.partitions.pop());
-        Ok(answer
-            .filter(|answer| answer.error_code == 0 && answer.end_offset >= 0)
-            .map(|answer| answer.end_offset))
     }
 
     /// The offsets at a timestamp of partitions that this broker leads. Other partitions are left out.

@@ -140,11 +140,10 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
         if let Some(range) = ranges.get(&partition).filter(|_| summary.start_offset != NO_START) {
             place.lag = (range.end - summary.start_offset).saturating_sub(summary.finished.into()).max(0);
             // The summary does not say which of the finished records the log still has.
-            if !(range.start..=range.end).contains(&summary.start_offset) {
+            if summary.start_offset < range.start {
                 let key = ShareKey { group: group.clone(), topic, index: place.index };
-                if let Ok(progress) = broker.stored_progress(&key, summary.start_offset > range.end).await {
-                    (place.offset, place.lag) =
-                        (progress.start(), progress.unfinished(range.start..range.end));
+                if let Ok(progress) = broker.stored_progress(&key).await {
+                    place.lag = progress.unfinished(range.start..range.end);
                 }
             }
         }

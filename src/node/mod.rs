@@ -27,6 +27,7 @@ use crate::broker::fetch::session;
 use crate::broker::metadata::{backup, last_address};
 use crate::broker::replicas::{failed_disks, isr, repair, strays};
 use crate::broker::reports::status;
+use crate::broker::share;
 use crate::broker::{Broker, reconcile};
 use crate::config::{Config, EtcdEndpoints};
 use crate::embedded_etcd::EmbeddedEtcd;
@@ -252,6 +253,8 @@ fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationTok
     tasks.spawn(status::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(last_address::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(session::cache::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(share::idle::run(Arc::clone(broker), stop.clone()));
+    tasks.spawn(share::lost::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(controller::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(after_restore::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(internal_topics::run(Arc::clone(broker), stop.clone()));

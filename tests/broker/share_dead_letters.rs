@@ -1,9 +1,10 @@
 //! The dead-letter topic of a share group.
 
 use harness::client::share_member::{ACCEPT, REJECT, RELEASE, configure, lags};
-use harness::client::{BROKER, TOPIC, alter_config, connect, fetch, now_ms, produce};
+use harness::client::{BROKER, TOPIC, alter_config, connect, fetch, now_ms, produce, text};
 use harness::eventually;
 use ketcd::client::Peer;
+use ketcd::client::messages::{DeleteGroupsRequest, GroupId};
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::batch::{self, BATCH_HEADER_BYTES};
 use ketcd::protocol::records::compression::Codec;
@@ -87,7 +88,8 @@ async fn rejected_and_exhausted_records_get_kafkas_headers_and_a_large_one_loses
 }
 
 #[tokio::test]
-async fn record_waits_through_a_restart_and_its_deletion_for_a_topic_that_allows_dead_letters() {
+async fn record_waits_without_a_member_through_a_restart_and_its_deletion_for_a_topic_that_allows_dead_letters()
+ {
     let data = harness::directory();
     let broker = OwnBroker::start(data.path(), &[]).await;
     let (mut peer, name) = queue(&broker.address, &["deleted", "kept", "accepted"]).await;
@@ -107,7 +109,6 @@ async fn record_waits_through_a_restart_and_its_deletion_for_a_topic_that_allows
     broker.stop().await;
 
     let broker = OwnBroker::start(data.path(), &[]).await;
-    assert_eq!(member(&broker.address, &name, "m").await.fetch().await, []);
     alter_config(&broker.address, (TOPIC, &topic), ENABLE, Some("true")).await.unwrap();
     let expected = [("- -", 0), ("key kept", 1)]
         .map(|(content, offset)| letter(content, &name, offset, 1, "rejected by client"));
@@ -155,4 +156,37 @@ async fn waiting_record_is_given_up_when_its_group_has_no_dead_letter_topic_any_
     assert_eq!(broker.metric("ketcd_share_records_given_up_total"), 1.0);
     broker.run(&lower).ok();
     assert_eq!(configure(&address, &name, NAME, "dlq.again").await, ErrorCode::InvalidConfig);
+}
+
+#[tokio::test]
+async fn lock_of_the_last_delivery_expires_without_a_request() {
+    let data = harness::directory();
+    let keys = ["group.share.min.record.lock.duration.ms=1000", "group.share.record.lock.duration.ms=1000"];
+    let broker = OwnBroker::start(data.path(), &keys).await;
+    let (mut peer, name) = queue(&broker.address, &["a"]).await;
+    let topic = use_dead_letters(&broker.address, &name).await;
+    create_topic(&mut peer, &topic, 1, &[(ENABLE, "true")]).await;
+    configure(&broker.address, &name, "share.delivery.count.limit", "2").await;
+    let mut hanging = member(&broker.address, &name, "m").await;
+    assert_eq!([hanging.fetch().await, hanging.wait().await], [[(0..1, 1)], [(0..1, 2)]]);
+    let expected = letter("key a", &name, 0, 2, "delivery count exceeded the threshold");
+    assert_eq!(letters(&mut peer, &name).await, [expected]);
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn records_of_a_deleted_group_do_not_wait_for_its_dead_letter_topic() {
+    let data = harness::directory();
+    let broker = OwnBroker::start(data.path(), &[]).await;
+    let (mut peer, name) = queue(&broker.address, &["a"]).await;
+    use_dead_letters(&broker.address, &name).await;
+    let mut member = member(&broker.address, &name, "m").await;
+    member.fetch().await;
+    member.acknowledge(0..1, REJECT).await;
+    member.close().await;
+    problems::until(&mut peer, &[("dead_letters_not_written", 1)]).await;
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(&name))]);
+    assert_eq!(peer.call(&request).await.unwrap().results[0].error_code, 0);
+    problems::until(&mut peer, &[]).await;
+    broker.stop().await;
 }

@@ -9,15 +9,13 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use crate::broker::Broker;
-use crate::broker::partitions::PartitionId;
 use crate::broker::peers::ANSWER_LIMIT;
 use crate::client::PeerError;
 use crate::client::inter_broker::{Partitions, Range};
 use crate::coordinator::group::command::{GroupKind, GroupState, Name};
-use crate::coordinator::share::ShareKey;
 use crate::coordinator::share::progress::Progress;
 use crate::replication::election;
-use crate::types::{BrokerId, LeaderEpoch};
+use crate::types::BrokerId;
 
 /// Most committed offsets that one scrape reports: it must stay small however many groups there are.
 pub const OFFSETS_MAX: usize = 10_000;
@@ -108,20 +106,6 @@ impl Broker {
         let committed = self.group_numbers().committed;
         let wanted = committed.iter().map(|one| (one.topic.to_string(), one.partition)).collect();
         let answered = self.ranges(&wanted).await;
-        let image = self.image();
-        let beyond_the_log = committed.iter().filter_map(|one| {
-            let (range, topic) =
-                (answered.get(&(one.topic.to_string(), one.partition))?, image.topic(&one.topic)?.id);
-            (one.progress.as_ref()?.start() > range.end).then(|| ShareKey {
-                group: one.group.clone(),
-                topic,
-                index: one.partition,
-            })
-        });
-        for key in beyond_the_log.collect::<Vec<_>>() {
-            // Its lag would stay 0 until a member fetches, which may wait for a lag. The next scrape tries again.
-            let _ = tokio::time::timeout(ANSWER_LIMIT, self.stored_progress(&key, true)).await;
-        }
         let mut ranges = self.remote_ranges.0.lock();
         // Keep the earlier ranges of leaders that did not respond: those leaders have at least these records.
         ranges.retain(|partition, _| wanted.contains(partition));
@@ -156,27 +140,6 @@ impl Broker {
             Some(mut peer) => peer.ranges(partitions).await,
             None => Ok(BTreeMap::new()),
         }
-    }
-
-    /// Where the records of a leader epoch end in the log of a later leader; `None` if there is none, or it does not respond.
-    pub(in crate::broker) async fn end_of_past_epoch(
-        &self,
-        (topic, index): PartitionId,
-        epoch: LeaderEpoch,
-    ) -> Option<i64> {
-        let image = self.image();
-        let state =
-            image.partition(topic, index).filter(|now| (0..now.leader_epoch.get()).contains(&epoch.get()))?;
-        let (name, leader) = (image.topic_by_id(topic)?.name.as_str(), election::leader_now(&image, state)?);
-        if leader == self.id() {
-            let partition = self
-                .replica(name, index)
-                .ok()
-                .filter(|it| it.check_leader(Some(state.leader_epoch)).is_ok())?;
-            return Some(partition.log().end_offset_for_epoch(epoch)?.1.get());
-        }
-        let mut peer = self.connect(leader, CLIENT_ID).await.ok()??;
-        peer.end_of_epoch(name, index, state.leader_epoch.get(), epoch.get()).await.ok()?
     }
 
     /// `None` unless this broker leads the partition.

@@ -19,7 +19,7 @@ use crate::client::messages::produce_request::{PartitionProduceData, TopicProduc
 use crate::client::messages::{ProduceRequest, TopicName};
 use crate::config::DeadLetterTopic;
 use crate::coordinator::share::dead_letters::Letters;
-use crate::coordinator::share::partition::{DeadLetter, Holder, Step};
+use crate::coordinator::share::partition::{DeadLetter, Holder};
 use crate::log::{AppendOptions, ReadOptions};
 use crate::metadata::image::TopicImage;
 use crate::protocol::error::ErrorCode;
@@ -69,7 +69,7 @@ impl Broker {
             events::SHARE_RECORDS_DEAD_LETTERED.add(letters.len() as f64);
         }
         slot.letter_failures.end();
-        let step = Step { holder: Holder::NONE, now_ms: self.clock.elapsed_ms(), rules };
+        let step = self.step(&slot.key.group, Holder::NONE);
         self.change(source, &step, |core, _| core.finish_dead_letters(&letters, topic.is_some()));
         None
     }

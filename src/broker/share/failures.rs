@@ -76,7 +76,17 @@ impl Broker {
             "have records that wait for their dead-letter topic",
             "it is tried again; to give the records up, unset errors.deadletterqueue.topic.name of the group",
         );
-        state.into_iter().chain(letters)
+        state.into_iter().chain(letters).chain(self.lost_share_states())
+    }
+
+    fn lost_share_states(&self) -> Option<Problem> {
+        let lost = self.share_sessions.lost.lock();
+        let (count, first) = (lost.len(), self.share_partition_name(lost.first()?));
+        let text = format!(
+            "{count} share partitions deliver nothing, because {STATE_TOPIC} has lost their state; the first is {first}: stop the \
+             group's members, and run ketcd group seek GROUP --topic TOPIC --partition N --to-earliest, or with another position"
+        );
+        Some(Problem::new(Kind::ShareStateLost, count, text))
     }
 
     /// A share partition, for messages.

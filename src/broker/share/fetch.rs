@@ -4,7 +4,6 @@
 //! that had none leaves the watch until it changes, so idle partitions cost nothing.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::loaded::{NO_STATE, Source, Steps};
 use super::read::Taking;
@@ -12,7 +11,7 @@ use super::request::{Answered, GRACE, Limits, ShareRequest, Time};
 use super::sessions::{Held, Session};
 use crate::broker::Broker;
 use crate::broker::fetch::FetchError;
-use crate::coordinator::share::partition::{Acquisition, SharePartition};
+use crate::coordinator::share::partition::Acquisition;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_fetch::RECORD_LIMIT;
 use crate::telemetry::metrics::{self, Flow};
@@ -41,7 +40,7 @@ impl Fetch<'_> {
             let now = tokio::time::Instant::now();
             let has_passed = |deadline| now >= deadline || self.broker.fetches_end.is_cancelled();
             let mut steps = self.broker.steps_of(self.session);
-            self.session.mark_due(steps.step.now_ms);
+            let all_due = self.session.mark_all_if_due(now);
             let is_due = has_passed(self.time.deadline) || self.has_min_bytes(&mut steps).await;
             let found = if is_due { self.acquire(&mut steps).await } else { Found::default() };
             for (held, source, taking) in found.records {
@@ -58,7 +57,12 @@ impl Fetch<'_> {
                     .into_iter()
                     .for_each(|(held, error)| answered.failed(held.id(), error).error = error.code);
             }
-            self.wait(if has_passed(self.time.deadline) { deadline } else { self.time.deadline }).await;
+            self.wait(all_due.min(if has_passed(self.time.deadline) {
+                deadline
+            } else {
+                self.time.deadline
+            }))
+            .await;
         }
     }
 
@@ -77,11 +81,6 @@ impl Fetch<'_> {
             .inspect(|source| source.partition.watch(watch, &key)))
     }
 
-    /// Notes when a record of this partition becomes available without a change that the watch would see.
-    fn watch_expiry(&self, held: &Held, source: &Source) {
-        self.session.set_expiry(held.id(), source.loaded.look(SharePartition::next_expiry_ms));
-    }
-
     async fn has_min_bytes(&self, steps: &mut Steps<'_>) -> bool {
         let mut lacking =
             usize::try_from(self.asked.request.min_bytes).unwrap_or(0).min(self.limits.max_bytes);
@@ -94,7 +93,6 @@ impl Fetch<'_> {
                     // After an error, the acquisition finds it again.
                     let available = source.available_bytes(steps, lacking).await.unwrap_or(lacking);
                     lacking = lacking.saturating_sub(available);
-                    self.watch_expiry(&held, &source);
                 }
                 Err(error) if held.is_new(error.code) => return true,
                 _ => {}
@@ -157,17 +155,13 @@ impl Fetch<'_> {
             // What is acquired is delivered, also after an error: the next fetch finds that again.
             _ => held.note(ErrorCode::None),
         };
-        self.watch_expiry(held, &source);
         Ok(Some(source))
     }
 
     async fn wait(&self, deadline: tokio::time::Instant) {
-        let until_due =
-            u64::try_from(self.session.next_due_ms() - self.broker.clock.elapsed_ms()).unwrap_or(0);
-        let due = tokio::time::Instant::now() + Duration::from_millis(until_due);
         tokio::select! {
             () = self.session.watch.woken() => {}
-            () = tokio::time::sleep_until(due.min(deadline)) => {}
+            () = tokio::time::sleep_until(deadline) => {}
             () = self.session.ended.cancelled() => {}
             () = self.broker.fetches_end.cancelled() => {}
         }

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::request::Time;
@@ -18,14 +19,14 @@ use super::state::is_unanswered;
 use crate::broker::Broker;
 use crate::broker::partitions::PartitionId;
 use crate::config::DeliveryRules;
-use crate::coordinator::share::partition::{Acquisition, SharePartition, Step};
+use crate::coordinator::share::partition::{Acquisition, Holder, SharePartition, Step};
 use crate::coordinator::share::progress::Progress;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_state::WriteState;
 use crate::replication::Partition;
 use crate::replication::fetch_waiter::Readable;
 use crate::telemetry::events;
-use crate::types::LeaderEpoch;
+use crate::types::{LeaderEpoch, Millis};
 
 /// The error for a share partition whose state is not loaded or not stored. Clients try again after it; Kafka's Java client throws an
 /// exception at COORDINATOR_NOT_AVAILABLE.
@@ -48,6 +49,9 @@ pub(super) struct Loaded {
     /// The last version whose write has failed or taken too long. No records are delivered until it is stored.
     late: AtomicU64,
     is_dropped: AtomicBool,
+    /// No lock or pause ends before this time. It changes only while `core` is locked.
+    expiry_ms: AtomicI64,
+    expires_sooner: Notify,
     /// The tasks that run. Lock order: this one, then `core`.
     running: Mutex<Vec<Task>>,
 }
@@ -57,15 +61,16 @@ pub(super) struct Loaded {
 enum Task {
     Store,
     WriteDeadLetters,
-    /// Pauses are not stored, and must outlast a member that fails.
-    OutlastPauses,
+    /// Ends locks and pauses.
+    Expire,
 }
 
 impl Loaded {
     pub fn new(leader_epoch: LeaderEpoch, state_epoch: i32, progress: Progress) -> Self {
         let core = Mutex::new(SharePartition::new(progress));
-        let (stored, late, is_dropped, running) = Default::default();
-        Self { leader_epoch, state_epoch, core, stored, late, is_dropped, running }
+        let (stored, late, is_dropped, expires_sooner, running) = Default::default();
+        let expiry_ms = AtomicI64::new(Millis::MAX);
+        Self { leader_epoch, state_epoch, core, stored, late, is_dropped, expiry_ms, expires_sooner, running }
     }
 
     pub fn look<T>(&self, look: impl FnOnce(&SharePartition) -> T) -> T {
@@ -82,6 +87,7 @@ impl Loaded {
 
     pub fn set_dropped(&self, slot: &Slot) {
         self.is_dropped.store(true, SeqCst);
+        slot.letter_failures.end();
         slot.wake();
     }
 
@@ -144,10 +150,13 @@ impl Broker {
         rules
     }
 
+    pub(super) fn step(&self, group: &str, holder: Holder) -> Step {
+        Step { holder, now_ms: self.clock.elapsed_ms(), rules: self.delivery_rules(group) }
+    }
+
     /// Begins steps of a session, now.
     pub(super) fn steps_of<'a>(self: &'a Arc<Self>, session: &Session) -> Steps<'a> {
-        let (now_ms, rules) = (self.clock.elapsed_ms(), self.delivery_rules(&session.group));
-        Steps { broker: self, step: Step { holder: session.holder, now_ms, rules }, changed: BTreeMap::new() }
+        Steps { broker: self, step: self.step(&session.group, session.holder), changed: BTreeMap::new() }
     }
 
     /// Lets the locks expire and takes a step. Also returns the version if it is new: that is then being stored.
@@ -157,27 +166,29 @@ impl Broker {
         step: &Step,
         take: impl FnOnce(&mut SharePartition, &Step) -> T,
     ) -> (T, Option<u64>) {
-        let next = |core: &SharePartition| {
-            (core.next_to_read(step, &Acquisition::ANY_RECORD), core.paused_until_ms())
-        };
-        let mut core = source.loaded.core.lock();
+        let next = |core: &SharePartition| core.next_to_read(step, &Acquisition::ANY_RECORD);
+        let (loaded, mut core) = (&source.loaded, source.loaded.core.lock());
         let (before, next_before) = (core.version(), next(&core));
-        if let expired @ 1.. = core.expire(step) {
-            events::SHARE_RECORDS_EXPIRED.add(expired as f64);
+        let may_expire = loaded.expiry_ms.load(SeqCst) <= step.now_ms;
+        if may_expire {
+            events::SHARE_RECORDS_EXPIRED.add(core.expire(step) as f64);
         }
-        let (taken, version) = (take(&mut core, step), core.version());
-        if version == before {
-            return (taken, None);
-        }
-        let (next_after, given_up) = (next(&core), core.take_given_up());
+        let (taken, version) = (take(&mut core, step), Some(core.version()).filter(|now| *now != before));
+        let is_sooner = core.next_expiry_ms().is_some_and(|at| at < loaded.expiry_ms.fetch_min(at, SeqCst));
+        let wakes = (may_expire || version.is_some()) && next(&core) != next_before;
+        let given_up = core.take_given_up();
         drop(core);
-        // A new pause may end before the time for which a fetch has gone to sleep.
-        if next_after != next_before || next_after.1.is_some() {
+        if wakes {
             source.slot.watches.grew(Readable::Committed, 1);
         }
-        self.report_given_up(&source.slot, &given_up);
-        self.start_tasks(source);
-        (taken, Some(version))
+        if is_sooner {
+            loaded.expires_sooner.notify_one();
+        }
+        if is_sooner || version.is_some() {
+            self.report_given_up(&source.slot, &given_up);
+            self.start_tasks(source);
+        }
+        (taken, version)
     }
 
     fn report_given_up(&self, slot: &Slot, given_up: &[std::ops::Range<i64>]) {
@@ -198,7 +209,7 @@ impl Broker {
     /// Starts the tasks that have work and do not run.
     pub(super) fn start_tasks(self: &Arc<Self>, source: &Source) {
         let mut running = source.loaded.running.lock();
-        for task in [Task::Store, Task::WriteDeadLetters, Task::OutlastPauses] {
+        for task in [Task::Store, Task::WriteDeadLetters, Task::Expire] {
             if !running.contains(&task) && self.has_work(&source.loaded, task) {
                 running.push(task);
                 self.share_sessions.runtime.spawn(Arc::clone(self).run_task(source.clone(), task));
@@ -213,7 +224,7 @@ impl Broker {
             Task::Store => loaded.stored.load(SeqCst) < core.version(),
             _ if self.fetches_end.is_cancelled() => false,
             Task::WriteDeadLetters => core.has_dead_letters(),
-            Task::OutlastPauses => core.paused_until_ms().is_some_and(|it| it > self.clock.elapsed_ms()),
+            Task::Expire => loaded.expiry_ms.load(SeqCst) < Millis::MAX,
         }
     }
 
@@ -222,12 +233,14 @@ impl Broker {
             let pause = match task {
                 Task::Store => self.store(&source).await,
                 Task::WriteDeadLetters => self.write_dead_letters(&source).await,
-                Task::OutlastPauses => Some(CHECK_INTERVAL),
+                Task::Expire => self.expire(&source).await,
             };
             if let Some(pause) = pause {
                 let stops = self.fetches_end.run_until_cancelled(tokio::time::sleep(pause)).await.is_none();
                 if (stops && task == Task::Store) || !source.leads() {
                     source.loaded.set_dropped(&source.slot);
+                } else if !stops {
+                    self.load_if_due(&source.slot, &source.partition, false);
                 }
             }
             let mut running = source.loaded.running.lock();
@@ -235,6 +248,19 @@ impl Broker {
                 return running.retain(|other| *other != task);
             }
         }
+    }
+
+    /// Waits until a lock or a pause may have ended, and ends those that have.
+    async fn expire(self: &Arc<Self>, source: &Source) -> Option<Duration> {
+        let loaded = &source.loaded;
+        let left_ms = u64::try_from(loaded.expiry_ms.load(SeqCst) - self.clock.elapsed_ms()).unwrap_or(0);
+        let wait = Duration::from_millis(left_ms).min(CHECK_INTERVAL);
+        let wait = tokio::time::timeout(wait, loaded.expires_sooner.notified());
+        let _ = self.fetches_end.run_until_cancelled(wait).await?;
+        self.change(source, &self.step(&source.slot.key.group, Holder::NONE), |core, _| {
+            loaded.expiry_ms.store(core.next_expiry_ms().unwrap_or(Millis::MAX), SeqCst);
+        });
+        Some(Duration::ZERO)
     }
 
     /// Writes the present state once. Returns the pause before the next attempt, if one is needed.

@@ -6,7 +6,7 @@
 //! Requests never talk to a share coordinator. Tasks in the background load the state of a partition (`slot`), store it (`loaded`) and write
 //! its dead letters (`dead_letters`); their questions travel in batches (`channel`). A request serves the partitions that are ready.
 //!
-//! A lock expires when the next request looks at its partition, and a waiting fetch wakes up for that.
+//! Partitions that no member fetches are loaded at the request of their share coordinator ([`idle`]).
 //!
 //! Read first: [`request`].
 
@@ -14,7 +14,9 @@ mod channel;
 mod dead_letters;
 mod failures;
 mod fetch;
+pub mod idle;
 mod loaded;
+pub mod lost;
 mod read;
 pub mod request;
 pub mod sessions;

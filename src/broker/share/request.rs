@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::fetch::Fetch;
@@ -17,7 +18,7 @@ use crate::coordinator::group::command::Name;
 use crate::coordinator::share::partition::{Acknowledgements, Verdict};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_response::CurrentLeader;
-use crate::protocol::messages::share_fetch::{CLOSES, ShareFetch, SharedRecords};
+use crate::protocol::messages::share_fetch::{CLOSES, OPENS, ShareFetch, SharedRecords};
 use crate::security::authorizer::Operation;
 use crate::telemetry::events;
 
@@ -107,6 +108,10 @@ impl Broker {
                 let time = Time { began, deadline: began + max_wait };
                 Fetch { broker: self, asked: &asked, session, limits, time }.run(&mut answered).await
             }
+            (Ok(session), Some(_)) if session_epoch == OPENS => {
+                join_all(session.marked().iter().map(|held| self.loaded_source(&asked, held, for_writes)))
+                    .await;
+            }
             // Clients try again at once.
             (Err(ErrorCode::ShareSessionLimitReached), Some(limits)) => {
                 self.fetches_end.run_until_cancelled(tokio::time::sleep(limits.max_wait)).await;
@@ -128,6 +133,20 @@ impl Broker {
         self.share_source(held)
     }
 
+    /// As [`Broker::readable_source`], and waits for the load.
+    async fn loaded_source(
+        self: &Arc<Self>,
+        asked: &ShareRequest<'_>,
+        held: &Held,
+        time: Time,
+    ) -> Result<Source, FetchError> {
+        let source = || self.readable_source(asked, held).transpose();
+        held.slot
+            .until(time, source, || held.slot.state_failures.are_any())
+            .await
+            .unwrap_or(Err(NO_STATE.into()))
+    }
+
     async fn acknowledge(
         self: &Arc<Self>,
         asked: &ShareRequest<'_>,
@@ -141,16 +160,13 @@ impl Broker {
             for partition in partitions.iter().filter(|one| asked.limits.is_none() || !one.batches.is_empty())
             {
                 let Some(held) = session.held((*topic, partition.index)) else { continue };
-                let source = || self.readable_source(asked, &held).transpose();
-                let has_failed = || held.slot.state_failures.are_any();
-                let source =
-                    match held.slot.until(time, source, has_failed).await.unwrap_or(Err(NO_STATE.into())) {
-                        Ok(source) => source,
-                        Err(error) => {
-                            answered.failed(held.id(), error).acknowledge_error = error.code;
-                            continue;
-                        }
-                    };
+                let source = match self.loaded_source(asked, &held, time).await {
+                    Ok(source) => source,
+                    Err(error) => {
+                        answered.failed(held.id(), error).acknowledge_error = error.code;
+                        continue;
+                    }
+                };
                 let applied =
                     Acknowledgements::read(&partition.batches, asked.request.renews).and_then(|all| {
                         steps.take(&source, |core, step| core.acknowledge(step, &all)).map(|()| count(&all))

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::channel::Channels;
@@ -26,7 +27,6 @@ use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_fetch::{CLOSES, OPENS, ShareFetch};
 use crate::replication::fetch_waiter::{FetchWatch, PartitionKey, TopicKey};
 use crate::telemetry::line_limit::LineLimit;
-use crate::types::Millis;
 
 /// The memory of a partition in a session, with its share of an idle share partition.
 const HELD_BYTES: usize = 768;
@@ -41,6 +41,8 @@ pub struct ShareSessions {
     /// Limits each kind of log line.
     pub(super) lines: LineLimit<&'static str>,
     pub(super) channels: Channels,
+    /// Share partitions of the groups that this broker coordinates, whose state was lost.
+    pub(super) lost: Mutex<Vec<ShareKey>>,
     /// The control runtime, for the tasks of share partitions: a data thread may be blocked by a disk.
     pub(super) runtime: Handle,
 }
@@ -76,10 +78,8 @@ struct State {
     partitions: BTreeMap<PartitionId, Arc<Held>>,
     /// These are not fetched, and stay as long as the session has locks in them.
     forgotten: BTreeSet<PartitionId>,
-    /// When the next lock or pause of a partition ends.
-    expiries: BTreeMap<PartitionId, Millis>,
     /// When all partitions are looked at again, for what no watch reports: retention, settings, and an operator's change of the state.
-    all_due_ms: Millis,
+    all_due: Option<Instant>,
 }
 
 impl Session {
@@ -102,29 +102,14 @@ impl Session {
         self.watch.peek().iter().filter_map(|key| self.fetched(key)).collect()
     }
 
-    pub fn set_expiry(&self, id: PartitionId, at_ms: Option<Millis>) {
-        let expiries = &mut self.state.lock().expiries;
-        match at_ms {
-            Some(at_ms) => expiries.insert(id, at_ms),
-            None => expiries.remove(&id),
-        };
-    }
-
-    /// Adds the partitions to the watch whose time has come.
-    pub fn mark_due(&self, now_ms: Millis) {
-        let mut state = self.state.lock();
-        let mut due: Vec<_> =
-            state.expiries.extract_if(.., |_, at_ms| *at_ms <= now_ms).map(|(id, _)| id).collect();
-        if state.all_due_ms <= now_ms {
-            state.all_due_ms = now_ms + Millis::try_from(CHECK_INTERVAL.as_millis()).unwrap_or_default();
-            due.extend(state.partitions.keys());
-        }
-        due.into_iter().for_each(|(topic, index)| self.watch.mark(&(TopicKey::Id(topic), index)));
-    }
-
-    pub fn next_due_ms(&self) -> Millis {
-        let state = self.state.lock();
-        state.expiries.values().copied().fold(state.all_due_ms, Millis::min)
+    /// Adds all partitions to the watch if that is due. Returns when it is due next.
+    pub fn mark_all_if_due(&self, now: Instant) -> Instant {
+        let State { all_due, partitions, .. } = &mut *self.state.lock();
+        all_due.take_if(|due| *due <= now);
+        *all_due.get_or_insert_with(|| {
+            partitions.values().for_each(|held| self.watch.mark(&held.watch_key()));
+            now + CHECK_INTERVAL
+        })
     }
 }
 
@@ -183,6 +168,7 @@ impl ShareSessions {
             numbers: AtomicU64::new(0),
             lines: LineLimit::default(),
             channels: Channels::default(),
+            lost: Mutex::default(),
             runtime: Handle::current(),
         }
     }

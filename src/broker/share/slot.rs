@@ -86,13 +86,23 @@ impl Broker {
         let (slot, partition) = (&held.slot, find(self, &held.watch_key())?);
         let checked_at = *slot.checked_at.lock();
         let loaded = slot.usable(partition.check_leader(None)?).filter(|_| checked_at > held.since);
-        let is_due = loaded.is_none() || self.clock.elapsed() > checked_at + CHECK_INTERVAL / 2;
+        self.load_if_due(slot, &partition, loaded.is_none());
+        Ok(loaded.map(|loaded| Source { partition, slot: Arc::clone(slot), loaded }))
+    }
+
+    /// Starts to load a share partition that `is_missing`, or else to compare it with its stored state if that was not done recently.
+    pub(super) fn load_if_due(
+        self: &Arc<Self>,
+        slot: &Arc<Slot>,
+        partition: &Arc<Partition>,
+        is_missing: bool,
+    ) {
+        let is_due = is_missing || self.clock.elapsed() > *slot.checked_at.lock() + CHECK_INTERVAL / 2;
         if is_due && !slot.is_loading.swap(true, Ordering::SeqCst) {
             self.share_sessions
                 .runtime
-                .spawn(Arc::clone(self).try_to_load(Arc::clone(slot), Arc::clone(&partition)));
+                .spawn(Arc::clone(self).try_to_load(Arc::clone(slot), Arc::clone(partition)));
         }
-        Ok(loaded.map(|loaded| Source { partition, slot: Arc::clone(slot), loaded }))
     }
 
     /// Makes one attempt. After a failure, the requests that it wakes start the next one.

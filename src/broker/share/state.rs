@@ -15,10 +15,10 @@ use crate::coordinator::share::shard::ShareShard;
 use crate::coordinator::share::{ShareCoordinator, ShareKey};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_state::{
-    DeleteState, InitializeState, Question, ReadState, SummarizeState,
+    DeleteState, InitializeState, NO_START, Question, ReadState, SummarizeState,
 };
 use crate::replication::Partition;
-use crate::types::{LeaderEpoch, TopicId};
+use crate::types::TopicId;
 
 /// How long a question is repeated: long enough for a failover of the coordinator, and shorter than clients wait.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(15);
@@ -106,24 +106,13 @@ impl Broker {
         join_all(answers).await
     }
 
-    /// The stored progress, read without fencing a leader. With `truncates`, it first loses what is about records that the log lacks.
+    /// The stored progress, read without fencing a leader.
     ///
     /// Errors: INVALID_REQUEST if the group has no state in the partition.
-    pub async fn stored_progress(&self, key: &ShareKey, truncates: bool) -> Result<Progress, ErrorCode> {
-        let index = key.index;
-        let summary = self.ask_patiently(key, SummarizeState { index, leader_epoch: 0 }).await;
+    pub async fn stored_progress(&self, key: &ShareKey) -> Result<Progress, ErrorCode> {
+        let summary = self.ask_patiently(key, SummarizeState { index: key.index, leader_epoch: 0 }).await;
         let leader_epoch = checked::<SummarizeState>(summary)?.leader_epoch;
-        let end = if truncates {
-            self.end_of_past_epoch((key.topic, index), LeaderEpoch(leader_epoch)).await
-        } else {
-            None
-        };
-        let read = ReadState {
-            index,
-            leader_epoch,
-            checked_epoch: leader_epoch,
-            valid_end: end.unwrap_or(i64::MAX),
-        };
+        let read = ReadState { index: key.index, leader_epoch, ..ReadState::default() };
         let state = checked::<ReadState>(self.ask_patiently(key, read).await)?;
         Ok(Progress::of(state.start_offset, &state.batches))
     }
@@ -136,7 +125,7 @@ impl Broker {
     ) -> Option<i64> {
         let key =
             ShareKey { group: group.clone(), topic: partition.topic_id(), index: partition.name().partition };
-        match self.stored_progress(&key, false).await {
+        match self.stored_progress(&key).await {
             Ok(progress) => Some(progress.end()),
             Err(error) => (error == ErrorCode::InvalidRequest).then_some(0),
         }
@@ -151,7 +140,12 @@ impl Broker {
                 for ((topic, index), start_offset) in offsets {
                     questions.push((topic, InitializeState { index, state_epoch, start_offset }));
                 }
-                self.ask_share_coordinators(group, &questions).await
+                let outcomes = self.ask_share_coordinators(group, &questions).await;
+                // A load notes the leader epoch in which the offset was chosen, and ends what the leader did with the old state.
+                let moved = questions.iter().filter(|(_, it)| it.start_offset != NO_START);
+                let key = |topic, index| ShareKey { group: group.clone(), topic, index };
+                self.load_at_leaders(moved.map(|(topic, it)| key(*topic, it.index)).collect()).await;
+                outcomes
             }
             StateChange::Delete(partitions) => {
                 let mut questions = Vec::new();

@@ -7,6 +7,7 @@ use super::ShareKey;
 use super::progress::Progress;
 use super::records::{Record, Snapshot};
 use crate::coordinator::runtime::{self, Shard, Ticket, ask};
+use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_group::PartitionOutcome;
 use crate::protocol::messages::share_state::{
@@ -145,6 +146,14 @@ impl ShareShard {
     pub fn progress(&self) -> impl Iterator<Item = (&ShareKey, &Progress)> {
         let all = self.states.iter().map(|(key, state)| (key, &state.progress));
         all.filter(|(_, progress)| progress.start() != NO_START)
+    }
+
+    /// The states with a start offset that the present leader of their partition has not loaded. A log loses nothing in its first epoch.
+    pub fn of_earlier_leaders(&self, image: &ClusterImage) -> impl Iterator<Item = &ShareKey> {
+        self.states.iter().filter_map(|(key, state)| {
+            let epoch = image.partition(key.topic, key.index)?.leader_epoch.get();
+            (state.progress.start() != NO_START && epoch != state.leader_epoch && epoch > 0).then_some(key)
+        })
     }
 
     fn initialize(

@@ -6,7 +6,7 @@ use harness::cluster::Options;
 use harness::load::faults::{self, Count};
 use harness::load::{Load, Work};
 use harness::program::run;
-use harness::{Cluster, eventually, scenario};
+use harness::{Broker, Cluster, eventually, scenario};
 use ketcd::client::messages::create_topics_request::CreatableReplicaAssignment;
 use ketcd::client::messages::{BrokerId, FindCoordinatorRequest};
 use ketcd::protocol::error::ErrorCode;
@@ -56,8 +56,22 @@ fn share_groups_get_every_record_and_no_acknowledged_one_again() {
     });
 }
 
-/// The group has finished 11 records, of which an unclean election keeps one. Then the new leader gets `records`.
-fn records_after_an_unclean_election_are_delivered(records: usize) {
+/// Loses what broker 2 has written to a topic since broker 3 was stopped.
+async fn elect_uncleanly(cluster: &mut Cluster, topic: &str) {
+    cluster.stop(2);
+    cluster.restart(3).await;
+    run(&["cluster", "elect", topic, "--unclean", "--yes", "-b", &cluster.answering().join(",")]).ok();
+    cluster.restart(2).await;
+    cluster.until_in_sync(topic).await;
+}
+
+fn seek(cluster: &Cluster, to: &str) {
+    run(&["group", "seek", "workers", "--topic", "jobs", to, "--yes", "-b", &cluster.answering().join(",")])
+        .ok();
+}
+
+/// The group has passed 11 records, of which an unclean election keeps one. Then the new leader gets `records`, while no member fetches.
+fn records_after_an_unclean_election_are_delivered(records: usize, passes_by_seek: bool) {
     scenario::run(async {
         let settings = vec![queues::SETTING.to_owned()];
         let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };
@@ -66,36 +80,62 @@ fn records_after_an_unclean_election_are_delivered(records: usize) {
         member(&cluster).await.leave().await;
         cluster.stop(3);
         write(&cluster, 0, 10).await;
-        let mut before = member(&cluster).await;
-        assert_eq!(before.wait().await, [(0..11, 1)]);
-        assert_eq!(before.acknowledge(0..11, ACCEPT).await, ErrorCode::None);
-        before.close().await;
-        cluster.stop(2);
-        cluster.restart(3).await;
-        run(&["cluster", "elect", "jobs", "--unclean", "--yes", "-b", &cluster.answering().join(",")]).ok();
-        cluster.restart(2).await;
-        cluster.until_in_sync("jobs").await;
+        if passes_by_seek {
+            seek(&cluster, "--to-latest");
+        } else {
+            let mut before = member(&cluster).await;
+            assert_eq!(before.wait().await, [(0..11, 1)]);
+            assert_eq!(before.acknowledge(0..11, ACCEPT).await, ErrorCode::None);
+            before.close().await;
+        }
+        elect_uncleanly(&mut cluster, "jobs").await;
         write(&cluster, 0, records).await;
         let (mut after, count) = (member(&cluster).await, records as i64);
-        if count < 10 {
-            eventually("the lag counts them", async || {
-                lags(&mut after.coordinator, "workers").await == [(1, count)]
-            })
-            .await;
-        }
+        eventually("the lag counts them", async || {
+            lags(&mut after.coordinator, "workers").await == [(1, count)]
+        })
+        .await;
         assert_eq!(after.wait().await, [(1..1 + count, 1)]);
     });
 }
 
 #[test]
 fn records_below_the_stored_start_offset_are_delivered_after_an_unclean_election() {
-    records_after_an_unclean_election_are_delivered(4);
+    records_after_an_unclean_election_are_delivered(4, false);
 }
 
 #[test]
-fn records_are_delivered_after_an_unclean_election_although_the_log_has_grown_beyond_the_stored_start_offset()
-{
-    records_after_an_unclean_election_are_delivered(30);
+fn records_below_the_offset_of_a_seek_are_delivered_after_an_unclean_election_although_the_log_has_grown_again()
+ {
+    records_after_an_unclean_election_are_delivered(30, true);
+}
+
+#[test]
+fn state_that_an_unclean_election_has_lost_is_in_health_until_a_seek() {
+    scenario::run(async {
+        const STATES: &str = "__share_group_state";
+        let settings = ["num.partitions", "min.isr"]
+            .map(|key| format!("share.coordinator.state.topic.{key}=1"))
+            .to_vec();
+        let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };
+        create_jobs(&cluster, 1, &[1]).await;
+        ShareMember::join(&cluster.answering()[0], "creates-the-topic", "m", "jobs").await.leave().await;
+        run(&["topic", "reassign", STATES, "0=2,3", "--wait", "-b", &cluster.answering().join(",")]).ok();
+        cluster.stop(3);
+        member(&cluster).await.leave().await;
+        write(&cluster, 0, 1).await;
+        elect_uncleanly(&mut cluster, STATES).await;
+        let is_named = || {
+            let names_it = |broker: &Broker| {
+                broker.admin("/readyz?verbose").1.contains("the first is jobs-0 of group workers: stop")
+            };
+            cluster.brokers.values().any(names_it)
+        };
+        eventually("health names the partition", async || is_named()).await;
+        seek(&cluster, "--to-earliest");
+        assert_eq!(member(&cluster).await.wait().await, [(0..1, 1)]);
+        eventually("health does not name it", async || !is_named()).await;
+    });
 }
 
 #[test]

@@ -103,6 +103,8 @@ enumeration! {
         TopicsNotCreated => "topics_not_created",
         /// The state of share partitions that this broker leads cannot be loaded or stored.
         ShareStateUnavailable => "share_state_unavailable",
+        /// Share groups that this broker coordinates have lost the state of partitions.
+        ShareStateLost => "share_state_lost",
         /// Records of share groups wait for dead-letter topics that cannot be written.
         DeadLettersNotWritten => "dead_letters_not_written",
     }

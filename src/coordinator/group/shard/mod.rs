@@ -298,6 +298,14 @@ impl GroupShard {
         self.groups.iter().map(|(name, group)| group.listed(name))
     }
 
+    /// The initialized partitions of each share group.
+    pub fn share_partitions(&self) -> impl Iterator<Item = (Name, Partitions)> + '_ {
+        self.groups.iter().filter_map(|(name, group)| match group {
+            Group::Share(group) => Some((name.clone(), group.initialized().clone())),
+            _ => None,
+        })
+    }
+
     /// The committed offsets of all groups, for the lag metrics.
     pub const fn offsets(&self) -> &Offsets {
         &self.offsets

@@ -95,22 +95,19 @@ impl SharePartition {
         self.locks.iter().map(|(_, lock)| lock.until_ms).chain(pauses).min()
     }
 
-    /// When the last pause ends.
-    pub fn paused_until_ms(&self) -> Option<Millis> {
-        self.pauses.iter().map(|(_, until_ms)| *until_ms).max()
-    }
-
     pub fn has_locks(&self, holder: Holder) -> bool {
         self.locks.iter().any(|(_, lock)| lock.holder == holder)
     }
 
-    /// Finishes the records below `offset`, which the log does not have any more. Archiving ones still get their dead letters.
+    /// Finishes the records below `offset`, which the log does not have any more. Archiving ones still get their dead letters, and so may
+    /// acquired ones.
     pub fn skip_to(&mut self, offset: i64) {
         let later = |it: Delivery| if it.outcome == Outcome::Archiving { it } else { Delivery::FINISHED };
-        if offset > self.progress.start() && self.progress.advance(0..offset, later) {
-            self.locks.remove(-1..offset);
+        if offset > self.progress.start() {
             self.pauses.remove(-1..offset);
-            self.version += 1;
+            for offsets in self.locks.gaps(&(0..offset)) {
+                self.version += u64::from(self.progress.advance(offsets, later));
+            }
         }
     }
 

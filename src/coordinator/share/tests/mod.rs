@@ -183,6 +183,20 @@ fn deleted_records_of_a_batch_are_not_delivered() {
 }
 
 #[test]
+fn acquired_record_that_is_deleted_still_gets_its_dead_letter() {
+    let step = Step { rules: DeliveryRules { has_dead_letter_topic: true, ..rules() }, ..step(1, 0) };
+    let mut core = SharePartition::new(Progress::at(0));
+    fetch_all(&mut core, &step, &[records(0..3)]);
+    core.skip_to(5);
+    acknowledge(&mut core, &step, 0..3, &[ACCEPT, RELEASE, REJECT]);
+    core.skip_to(5);
+    let letters: Vec<_> = core.dead_letters(&step.rules).collect();
+    assert_eq!(letters.iter().map(|letter| letter.offset).collect::<Vec<_>>(), [2]);
+    core.finish_dead_letters(&letters, true);
+    assert_eq!(core.progress().start(), 5);
+}
+
+#[test]
 fn renewed_lock_lasts_from_its_renewal() {
     let (mut core, log) = (SharePartition::new(Progress::at(0)), [records(0..2)]);
     fetch_all(&mut core, &step(1, 0), &log);

@@ -1,0 +1,79 @@
+//! Makes leaders load share partitions that no member fetches, because a group may have scaled to zero.
+//!
+//! Only a load compares the stored state with the log, and writes the dead letters that wait. Without one, the lag could stay 0 after an
+//! unclean election, and no member would be started.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use tokio_util::sync::CancellationToken;
+
+use super::request::{Limits, ShareRequest};
+use super::sessions::ShareConnection;
+use crate::broker::Broker;
+use crate::broker::peers::pool::CLIENT_ID;
+use crate::coordinator::group::command::Name;
+use crate::coordinator::share::ShareKey;
+use crate::protocol::messages::share_fetch::{AcknowledgedPartition, ShareFetch};
+use crate::protocol::messages::share_state::by_topic;
+use crate::replication::election;
+use crate::types::BrokerId;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Most requests that are under way.
+const REQUESTS_MAX: usize = 8;
+
+/// Finds the states of this broker's share coordinator that the present leader has not loaded.
+pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+    let rounds = async {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let (image, mut keys) = (broker.image(), Vec::new());
+            if image.has_share_groups() {
+                broker.shares().look(|shard| keys.extend(shard.of_earlier_leaders(&image).cloned()));
+            }
+            broker.load_at_leaders(keys).await;
+        }
+    };
+    stop.run_until_cancelled(rounds).await;
+}
+
+impl Broker {
+    /// Asks the leaders once to load these share partitions, and waits for a short time.
+    pub(super) async fn load_at_leaders(self: &Arc<Self>, keys: Vec<ShareKey>) {
+        let (image, mut requests) = (self.image(), BTreeMap::<_, Vec<_>>::new());
+        for ShareKey { group, topic, index } in keys {
+            if let Some(leader) =
+                image.partition(topic, index).and_then(|it| election::leader_now(&image, it))
+            {
+                let partition = AcknowledgedPartition { index, batches: Vec::new() };
+                requests.entry((leader, group)).or_default().push((topic, partition));
+            }
+        }
+        let send = |((leader, group), partitions)| {
+            self.fetch_nothing(
+                leader,
+                group,
+                ShareFetch { topics: by_topic(partitions), ..ShareFetch::default() },
+            )
+        };
+        futures_util::stream::iter(requests).for_each_concurrent(REQUESTS_MAX, send).await;
+    }
+
+    /// Opens a share session with a fetch of no records. The session ends with its connection.
+    async fn fetch_nothing(self: &Arc<Self>, leader: BrokerId, group: Name, mut request: ShareFetch) {
+        let member = Name::from(format!("broker-{}", self.id()));
+        if leader == self.id() {
+            let limits = Some(Limits { max_wait: Duration::ZERO, max_bytes: 0 });
+            let (request, connection) = (&request, &ShareConnection::default());
+            let _ = self
+                .share(ShareRequest { id: (group, member), request, limits, rights: None, connection })
+                .await;
+        } else if let Ok(Some(mut peer)) = self.connect(leader, CLIENT_ID).await {
+            (request.group, request.member) = (Some(group), Some(member));
+            let _ = peer.call(&request).await;
+        }
+    }
+}

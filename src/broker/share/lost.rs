@@ -1,0 +1,61 @@
+//! Finds share partitions whose state was lost, as in an unclean election of `__share_group_state`. They deliver nothing and have no lag.
+//! Only an operator knows where the group should go on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio_util::sync::CancellationToken;
+
+use crate::broker::Broker;
+use crate::coordinator::group::command::{Name, Partitions};
+use crate::coordinator::share::{STATE_TOPIC, ShareKey};
+use crate::protocol::messages::share_state::SummarizeState;
+
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Checks the groups that this broker coordinates when they or the leaders of the states have changed, and until nothing is missing.
+pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+    let rounds = async {
+        let (mut complete, mut suspected) = (None, Vec::new());
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let image = broker.image();
+            let Some(states) = image.topic(STATE_TOPIC) else { continue };
+            let mut groups = BTreeMap::new();
+            broker.groups().look(|shard| groups.extend(shard.share_partitions()));
+            let now = Some((states.partitions.iter().map(|it| it.leader_epoch).collect::<Vec<_>>(), groups));
+            if let Some((_, groups)) = now.as_ref().filter(|_| now != complete) {
+                let (missing, is_complete) = broker.without_state(groups).await;
+                // A state is also missing for a moment while it is deleted.
+                suspected.retain(|key| missing.binary_search(key).is_ok());
+                *broker.share_sessions.lost.lock() = std::mem::replace(&mut suspected, missing);
+                complete = now.filter(|_| is_complete);
+            }
+        }
+    };
+    stop.run_until_cancelled(rounds).await;
+}
+
+impl Broker {
+    /// The partitions that are known to have no state, in order; and whether all are known to have one.
+    async fn without_state(&self, groups: &BTreeMap<Name, Partitions>) -> (Vec<ShareKey>, bool) {
+        let (mut missing, mut is_complete) = (Vec::new(), true);
+        for (group, partitions) in groups {
+            let all =
+                partitions.iter().flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index)));
+            let keys: Vec<_> =
+                all.map(|(topic, index)| ShareKey { group: group.clone(), topic, index }).collect();
+            let summaries = keys
+                .iter()
+                .map(|key| self.ask_once(key, SummarizeState { index: key.index, leader_epoch: 0 }, true));
+            for (key, summary) in keys.iter().zip(join_all(summaries).await) {
+                is_complete &= summary.state_epoch > 0;
+                missing.extend((summary.error.is_none() && summary.state_epoch == 0).then(|| key.clone()));
+            }
+        }
+        missing.sort();
+        (missing, is_complete)
+    }
+}
