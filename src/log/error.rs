@@ -65,7 +65,7 @@ pub(super) enum FileError {
     Unusable(#[from] Unusable),
 }
 
-/// A record that caused the rejection of its batch.
+/// A record because of which its batch was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RefusedRecord {
     /// Its number in the batch, from 0.
@@ -74,7 +74,7 @@ pub struct RefusedRecord {
     pub reason: RecordRefusal,
 }
 
-/// Why a topic rejects a record (`LogValidator.validateRecord`).
+/// Why a topic refuses a record (`LogValidator.validateRecord`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordRefusal {
     /// A record without a key, on a compacted topic.
@@ -108,7 +108,7 @@ pub enum AppendError {
     /// Kafka: `INVALID_RECORD`.
     #[error("invalid record: {reason}")]
     InvalidRecord { reason: &'static str },
-    /// Records that the topic rejects; at least one. Kafka: `INVALID_TIMESTAMP` if one has an invalid timestamp, else
+    /// Records that the topic refuses; at least one. Kafka: `INVALID_TIMESTAMP` if one has an invalid timestamp, else
     /// `INVALID_RECORD`.
     #[error("{}", describe_refused(.0))]
     RefusedRecords(Arc<[RefusedRecord]>),

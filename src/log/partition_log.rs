@@ -1,6 +1,6 @@
 //! The handle of one log: the interface that the other modules use.
 //!
-//! A log is *closed* (no file, no map, a few hundred bytes) or *open*, with a writer in its [`slot`](super::write::writer_queue).
+//! A log is *closed* (no file, no map, a few hundred bytes) or *open*, with a writer in its [writer queue](super::write::writer_queue).
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -52,9 +52,9 @@ pub struct Log {
     latest_epoch: AtomicI32,
     /// Why the last attempt to open or write the log's files failed.
     pub(super) failure: Mutex<Option<Box<Failure>>>,
-    /// Whether that failure is the lasting lack of the active segment's file.
+    /// Whether that failure is that the file of the active segment is missing for good.
     pub(super) lacks_active_file: AtomicBool,
-    /// Whether housekeeping looks at the log each second: see [`Log::activate`].
+    /// Whether housekeeping checks the log each second: see [`Log::activate`].
     pub(super) is_active: AtomicBool,
     /// This log, for [`Log::activate`].
     me: Weak<Self>,
@@ -166,7 +166,7 @@ impl Log {
     /// Moves the high watermark forward to `to`, at most to the log's end. The caller ensures that the records are committed.
     /// Returns the new high watermark.
     ///
-    /// Several threads may call this at once: only a truncation moves it back.
+    /// Several threads may call this concurrently: only a truncation moves it back.
     pub fn update_high_watermark(&self, to: Offset) -> Offset {
         let to = to.get().min(self.log_end.load(Ordering::Acquire));
         let before = self.high_watermark.fetch_max(to, Ordering::AcqRel);
@@ -191,7 +191,7 @@ impl Log {
 
     /// Changes the configuration, from the next operation on.
     pub fn update_config(&self, config: Arc<TopicConfig>) {
-        // A store visits every thread.
+        // Storing a new value is expensive, because it visits every thread.
         if !Arc::ptr_eq(&self.config.load(), &config) {
             self.config.store(config);
         }
@@ -203,7 +203,7 @@ impl Log {
     }
 
     /// Waits until the log's offsets are known, recovering it after an unclean shutdown. After a clean start
-    /// it is ready at once, without file access.
+    /// it is ready immediately, without file access.
     pub fn ready(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
         if let Err(error) = self.home().check() {
             return MaybeFuture::Ready(Err(error));
@@ -390,7 +390,7 @@ impl Log {
         }
     }
 
-    /// The home of the log for a read. It fails while the directory is offline.
+    /// The log directory for a read. Fails while the directory is offline.
     pub(super) fn home_in_use(&self) -> Result<arc_swap::Guard<Arc<Home>>, Unusable> {
         let home = self.home();
         home.check()?;
@@ -398,7 +398,7 @@ impl Log {
         Ok(home)
     }
 
-    /// The home of the log for an append.
+    /// The log directory for an append.
     pub(super) fn home_to_write(&self) -> Result<arc_swap::Guard<Arc<Home>>, Unusable> {
         let home = self.home_in_use()?;
         home.check_answers()?;
@@ -418,8 +418,8 @@ impl Log {
         self.last_used_s.load(Ordering::Relaxed)
     }
 
-    /// Gives the log to housekeeping, which looks at it each second until its files are closed and all checkpoints have its offsets. To be
-    /// called after every change of these: the other logs cost nothing.
+    /// Registers the log with housekeeping, which checks it each second until its files are closed and all checkpoints have its offsets.
+    /// Call it after every change of these: housekeeping skips all other logs.
     pub(super) fn activate(&self) {
         if !self.is_active.load(Ordering::Acquire) && !self.is_active.swap(true, Ordering::AcqRel) {
             self.home().activated.lock().push(Weak::clone(&self.me));

@@ -1,4 +1,4 @@
-//! Tries the addresses of a host side by side, one a little after the other (RFC 8305).
+//! Tries the addresses of a host concurrently, each a little after the one before (RFC 8305).
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use super::ConnectError;
 
-/// How long an address that does not answer delays the next one.
+/// How long an address that does not respond delays the next one.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The connection to `port` of the first address that accepts one.
@@ -45,7 +45,7 @@ async fn attempt(mut address: SocketAddr, port: u16) -> io::Result<TcpStream> {
     Ok(socket)
 }
 
-/// What the errors of all addresses say about the host. It refuses only if it cannot be running behind another address.
+/// Combines the errors of all addresses. The result is "refused" only if the host cannot be running at another address.
 fn failure(errors: Vec<io::Error>) -> ConnectError {
     let is_refusal = |error: &io::Error| error.kind() == ErrorKind::ConnectionRefused;
     // For example IPv6 on a host without it.

@@ -2,7 +2,7 @@
 //!
 //! - The look-up of a name has its own time limit, which is that of the system's resolver with dead name servers.
 //! - All addresses of a name are tried, and one that drops packets delays the next only briefly.
-//! - Every connection asks the resolver. While it has not answered, or if it fails, the addresses of its last answer serve. They may belong
+//! - Every connection queries the resolver. While that is pending, or if it fails, the addresses of its last result are used. They may belong
 //!   to another host by now, so their failure is never [`ConnectError::Refused`], and a connection to one is [`Unconfirmed`].
 
 mod attempts;
@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use names::{Found, Names};
 pub use unconfirmed::Unconfirmed;
 
-/// How long a look-up may be pending before remembered addresses are tried. A name server that works answers within it.
+/// How long a look-up may be pending before remembered addresses are tried. A name server that works responds within it.
 const LOOK_UP_GRACE: Duration = Duration::from_millis(100);
 
 static NAMES: LazyLock<Names> = LazyLock::new(Names::of_system);
@@ -42,7 +42,7 @@ pub enum ConnectError {
     /// The look-up failed, and no remembered address accepts a connection.
     #[error("the name cannot be resolved: {0}")]
     Unresolved(String),
-    /// Each address that the name has now, and that this host can use, refuses.
+    /// Each address that the name has now, and that this host can use, refuses the connection.
     #[error("{0}")]
     Refused(io::Error),
     /// An address has neither accepted nor refused in time.

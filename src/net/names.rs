@@ -1,4 +1,4 @@
-//! Looks up host names, and remembers the last answer for each.
+//! Looks up host names, and caches the last result for each.
 //!
 //! The system's resolver blocks and cannot be cancelled. So each look-up has a thread of its own: it goes on when its callers stop waiting,
 //! and no runtime waits for it at its end. A name has at most one look-up at a time, which all callers share.
@@ -61,7 +61,7 @@ impl Names {
         self.names.lock().get(name)?.last.clone()
     }
 
-    /// Begins a look-up at once, unless one is pending. The future has its result.
+    /// Begins a look-up immediately, unless one is pending. The future has its result.
     pub fn look_up(&self, name: &str) -> impl Future<Output = Found> + use<> {
         let mut result = self.join_or_begin(name);
         async move {

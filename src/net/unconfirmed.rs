@@ -19,7 +19,7 @@ const LOOK_UP_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Unconfirmed {
     names: Names,
     name: String,
-    /// The answer that had the address.
+    /// The result of the look-up that had the address.
     answer: Arc<[SocketAddr]>,
     ip: IpAddr,
     next_look_up: Instant,
@@ -31,7 +31,7 @@ impl Unconfirmed {
         Self { names, name, answer, ip, next_look_up: tokio::time::Instant::now() }
     }
 
-    /// Whether a later answer has confirmed the address. Without one, the name is looked up again. Never waits.
+    /// Whether a later look-up has confirmed the address. Without one, the name is looked up again. Never waits.
     ///
     /// Errors: the name has other addresses now, so the connection must not be used.
     pub fn is_confirmed(&mut self) -> io::Result<bool> {

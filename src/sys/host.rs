@@ -42,8 +42,8 @@ pub fn writes_wait_for_disk() -> bool {
     are_writes_delayed(&std::fs::read_to_string("/proc/vmstat").unwrap_or_default())
 }
 
-/// Linux begins to delay writes halfway between its two thresholds (`balance_dirty_pages`). `true` a little earlier, because callers look only
-/// now and then.
+/// Linux begins to delay writes halfway between its two thresholds (`balance_dirty_pages`). Returns `true` a little earlier, because
+/// callers check only now and then.
 fn are_writes_delayed(vmstat: &str) -> bool {
     let pages = |name: &str| {
         let value = vmstat.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
@@ -54,7 +54,7 @@ fn are_writes_delayed(vmstat: &str) -> bool {
     written > delayed_from / 10 * 9
 }
 
-/// The boot id of the machine. The page cache exists exactly as long.
+/// The boot id of the machine. The page cache is lost exactly when it changes.
 pub fn boot_id() -> io::Result<String> {
     Ok(std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }

@@ -38,7 +38,7 @@ pub fn install() -> io::Result<()> {
 /// Copies `bytes` to `at` in a shared map of a file, which begins at `start` and has `length` bytes. Returns `false` if the file cannot take
 /// them. Then the map has lost its file, and must be dropped.
 ///
-/// The eight bytes from `last` on are stored after all others, at once: if the process dies before, they keep their old values.
+/// The eight bytes from `last` on are stored after all others, atomically: if the process dies before, they keep their old values.
 ///
 /// # Safety
 /// The map is writable, contains the copied range, and has no references to its bytes. The handler is installed.

@@ -9,8 +9,8 @@ use crate::types::enumeration;
 /// The largest key of an API in Apache Kafka 4.3, plus one.
 pub const API_KEY_END: usize = 93;
 
-/// Number of copies of the hot counters. Threads are assigned in turn: with one data runtime per core, up to 16 cores
-/// share no copy.
+/// Number of copies of the request path's counters. Threads are assigned round-robin: with one data runtime per core, up to 16 cores each
+/// have their own copy.
 const SHARDS: usize = 16;
 
 /// Upper limits of the duration buckets in nanoseconds: 50 us to 10 s. A last bucket without a limit contains longer
@@ -36,7 +36,7 @@ pub(super) const BUCKET_BOUNDS_NS: [u64; 17] = [
 ];
 
 enumeration! {
-    /// What requests carry.
+    /// The kinds of traffic that are counted.
     pub enum Flow {
         ReceivedBytes,
         SentBytes,

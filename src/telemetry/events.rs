@@ -48,15 +48,15 @@ metrics! {
     CONNECTIONS_OPEN = gauge ketcd_server_connections_open;
     /// Client connections accepted (kafka.server:type=socket-server-metrics,name=connection-creation-total)
     CONNECTIONS_ACCEPTED = counter ketcd_server_connections_accepted;
-    /// Connections that could not be accepted, mostly for want of file descriptors
+    /// Connections that could not be accepted, mostly because no file descriptor was free
     ACCEPT_ERRORS = counter ketcd_server_accept_errors;
     /// Handlers that panicked; each closed its connection
     HANDLER_PANICS = counter ketcd_server_handler_panics;
     /// Requests with bytes after their last field, which were ignored
     TRAILING_BYTES_REQUESTS = counter ketcd_server_trailing_bytes_requests;
-    /// Cleanings of compacted logs that came to their end
+    /// Cleanings of compacted logs that completed
     CLEANER_RUNS = counter ketcd_log_cleaner_runs;
-    /// Cleanings that gave up because the log changed or the broker stops
+    /// Cleanings that were aborted because the log changed or the broker is stopping
     CLEANER_ABORTED_RUNS = counter ketcd_log_cleaner_aborted_runs;
     /// Cleanings that failed; the log says why
     CLEANER_FAILED_RUNS = counter ketcd_log_cleaner_failed_runs;
@@ -66,19 +66,19 @@ metrics! {
     CLEANER_WRITTEN_BYTES = counter ketcd_log_cleaner_written_bytes;
     /// How long the last cleaning took (kafka.log:type=LogCleaner,name=max-clean-time-secs)
     CLEANER_LAST_RUN_SECONDS = gauge ketcd_log_cleaner_last_run_seconds;
-    /// Largest share of bytes of a compacted log that could be cleaned (kafka.log:type=LogCleanerManager,name=max-dirty-percent)
+    /// Largest dirty ratio of a compacted log (kafka.log:type=LogCleanerManager,name=max-dirty-percent)
     CLEANER_DIRTY_RATIO_MAX = gauge ketcd_log_cleaner_dirty_ratio_max;
     /// Logs that cannot be cleaned until a restart (kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count)
     CLEANER_UNCLEANABLE_LOGS = gauge ketcd_log_cleaner_uncleanable_logs;
-    /// Changes by which replicas left the ISR of a partition led here (kafka.server:type=ReplicaManager,name=IsrShrinksPerSec)
+    /// ISR shrinks of partitions that this broker leads (kafka.server:type=ReplicaManager,name=IsrShrinksPerSec)
     ISR_SHRINKS = counter ketcd_replication_isr_shrinks;
-    /// Changes by which replicas joined the ISR of a partition led here (kafka.server:type=ReplicaManager,name=IsrExpandsPerSec)
+    /// ISR expansions of partitions that this broker leads (kafka.server:type=ReplicaManager,name=IsrExpandsPerSec)
     ISR_EXPANDS = counter ketcd_replication_isr_expands;
-    /// Changes of an ISR that were refused or whose answer was lost (kafka.server:type=ReplicaManager,name=FailedIsrUpdatesPerSec)
+    /// ISR updates that were refused or whose response was lost (kafka.server:type=ReplicaManager,name=FailedIsrUpdatesPerSec)
     ISR_FAILED_CHANGES = counter ketcd_replication_isr_failed_changes;
-    /// Ballots of this broker that were not taken: others were faster
+    /// Leader elections that this broker lost because another one was faster
     BALLOTS_LOST = counter ketcd_replication_ballots_lost;
-    /// Sessions of dead brokers that this broker ended before their leases did
+    /// Sessions of dead brokers that this broker ended before their leases expired
     SESSIONS_ENDED = counter ketcd_replication_sessions_ended;
     /// Times that a replica here had committed records that its leader lacks: only after unclean elections
     CUTS_BELOW_HIGH_WATERMARK = counter ketcd_replication_cuts_below_high_watermark;
@@ -123,7 +123,7 @@ pub(super) fn write(scrape: &mut Scrape<'_>) {
     report! { scrape =>
         /// Client connections closed or refused, by reason (connection-close-total)
         counter ketcd_server_connections_closed each closed;
-        /// Leaders that this broker wrote, by how they won (kafka.controller:type=ControllerStats,name=ElectionRateAndTimeMs and
+        /// Leader elections that this broker wrote, by kind (kafka.controller:type=ControllerStats,name=ElectionRateAndTimeMs and
         /// UncleanLeaderElectionsPerSec)
         counter ketcd_replication_elections each elections;
     }

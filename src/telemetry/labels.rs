@@ -24,7 +24,7 @@ enumeration! {
         Shutdown => "shutdown",
         /// `max.connections` or `max.connections.per.ip` was reached.
         TooMany => "too_many",
-        /// The TLS handshake or the login failed, or the client sent other requests before.
+        /// The TLS handshake or the authentication failed, or the client sent other requests before.
         NotAuthenticated => "not_authenticated",
     }
 }

@@ -1,4 +1,4 @@
-//! A result that is available at once, or later.
+//! A result that is available immediately, or later.
 //!
 //! Not an `async` function: its future does nothing before the first poll, but an append has its place in the log from the call on. And a future
 //! that may wait must be boxed before that poll, which would cost each small append an allocation.
@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 pub enum MaybeFuture<T> {
     /// It is available.
     Ready(T),
-    /// It follows.
+    /// It will be available later.
     Pending(BoxFuture<'static, T>),
 }
 

@@ -23,7 +23,7 @@ use std::task::{Context, Poll};
 
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
-/// The users of large buffers. Each has a fixed share of the memory limit, so that none can make another wait.
+/// The users of large buffers. Each has a fixed part of the memory limit, so that none can make another wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Share {
     /// The frames of all connections, unless `queued.max.request.bytes` is set.

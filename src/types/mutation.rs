@@ -1,15 +1,15 @@
-//! Seeded faults: each one disables a guard of a rule, and tests must detect it. Shipped binaries contain none of them.
+//! Mutations: each one disables a guard of a rule, and tests must detect it. Shipped binaries contain none of them.
 //!
 //! A guard calls [`seeded`] to find out whether it is disabled. Without tests and without the feature `seeded-bugs` the result is
-//! `false` at compile time. Tests enable a fault per thread (`sow`); a real process with the feature reads its name from
+//! `false` at compile time. Tests enable a mutation per thread (`sow()`); a real process with the feature reads its name from
 //! `KETCD_SEEDED_BUG`.
 //!
-//! Every fault has its switch in the broker's code, and the simulation in `src/tests/sim` must find every fault, except those of restores that only
-//! `tests/cluster/operators` can find. But the simulation has models in
-//! the place of partitions, logs, the session and the watch. A fault with a second switch in such a model may be found there alone, so a
-//! unit test must also disable the broker's own guard (`guarded`). `tests/tidy/rules.rs` checks this.
+//! Every mutation has its switch in the broker's code, and the simulation in `src/tests/sim` must find each, except those of restores that
+//! only `tests/cluster/operators` can find. But the simulation has models in the place of partitions, logs, the session and the watch. A
+//! mutation with a second switch in such a model may be found there alone, so a unit test must also disable the broker's own guard
+//! (`guarded`). `tests/tidy/rules.rs` checks this.
 
-/// The faults, by rule.
+/// The mutations, by rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Bug {
     /// A change of a record does not compare the record that was read.
@@ -94,11 +94,11 @@ pub enum Bug {
     B1MarkerFirst,
     /// Lost data is not recorded with the registration.
     B2Ignored,
-    /// The proof that data is intact is written before the registration has succeeded.
+    /// The run marker, which says that data is intact, is written before the registration has succeeded.
     B2ProofEarly,
     /// A broker sends ballots before its image shows its own registration.
     B3TooEarly,
-    /// A broker with a failed log directory does not withdraw its replicas from the records.
+    /// A broker with a failed log directory does not take its replicas offline in the records.
     B5Stays,
     /// A registration with the same broker id is ended even if it belongs to another host.
     B7AnyLease,
@@ -106,7 +106,7 @@ pub enum Bug {
     S10NameTooEarly,
     /// Any registered replica is elected, although the topic does not allow unclean elections.
     U1Unclean,
-    /// The last known leader is elected while a member's broker is away and may return intact.
+    /// The last known leader is elected while a member's broker is offline and may return intact.
     U1UnknownIgnored,
     /// The last known leader is elected although others have all records.
     U1LastKnownFirst,
@@ -140,7 +140,7 @@ pub enum Bug {
     T2OldGuard,
     /// Partitions are added to a transaction that has its decision.
     T3AddsToDecided,
-    /// Answers are sent and markers written before the records of the decision are committed.
+    /// Responses are sent and markers written before the records of the decision are committed.
     T4Early,
     /// A new coordinator does not write the markers of decided transactions again.
     T5Forgotten,
@@ -166,7 +166,7 @@ pub enum Bug {
 
 #[cfg(test)]
 thread_local! {
-    /// The fault of this thread.
+    /// The mutation of this thread.
     static SOWN: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
@@ -190,13 +190,13 @@ pub const fn seeded(_: Bug) -> bool {
     false
 }
 
-/// Enables the fault `bug` on this thread, or with `None` no fault.
+/// Enables the mutation `bug` on this thread, or with `None` no mutation.
 #[cfg(test)]
 pub fn sow(bug: Option<Bug>) {
     SOWN.set(bug);
 }
 
-/// Gives the fault of this thread to a job that another thread runs.
+/// Passes the mutation of this thread on to a job that another thread runs.
 #[cfg(test)]
 pub fn with_sown_bug(job: impl FnOnce() + Send) -> impl FnOnce() + Send {
     let bug = SOWN.get();

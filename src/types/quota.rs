@@ -60,7 +60,7 @@ impl QuotaName {
         self.name().unwrap_or(Self::ALL_OTHERS)
     }
 
-    /// As requests have it.
+    /// The name as it appears in requests.
     fn name(&self) -> Option<&str> {
         if let Self::Is(name) = self { Some(name) } else { None }
     }

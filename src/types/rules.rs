@@ -37,7 +37,7 @@
 //! - **E14** A state of a partition that is older than the one already applied is ignored.
 //! - **E15** A change that etcd has lost is noticed for all kinds of keys alike.
 //! - **E16** A restored value that gives up records or opens access applies only if an operator has seen that. Else the safer one holds.
-//! - **E17** After a restore, each broker says which logs it has, also outside the restored assignment. An election needs the answers of all
+//! - **E17** After a restore, each broker says which logs it has, also outside the restored assignment. An election needs the responses of all
 //!   known brokers, or of all but `min.insync.replicas` - 1 if as many replicas have their logs.
 //! - **E18** A restored record alone deletes no log: the log becomes a stray.
 //!
@@ -64,7 +64,7 @@
 //!   lead.
 //! - **L13** After an unclean election the leader is alone in the ISR, and records that the partition is recovered before it adds anyone.
 //!
-//! - **F1** A follower of a new epoch compares its log with that epoch's leader before it appends. Answers of another epoch are dropped.
+//! - **F1** A follower of a new epoch compares its log with that epoch's leader before it appends. Responses of another epoch are dropped.
 //! - **F2** A follower truncates by epoch, never to its HW: to where its last common epoch ends in either log. If the leader never had the
 //!   epoch, the follower continues with the epoch before it (KIP-101, KIP-279).
 //! - **F3** A follower does not truncate below its HW, unless an unclean election is recorded: that would remove committed records.
@@ -80,7 +80,7 @@
 //! - **B1** The marker of a clean shutdown is written after all other data is on the disk, and its removal is synced before the next
 //!   process writes.
 //! - **B2** A registration reports that data may be lost, unless the last run ended cleanly, or only its process died on the same host and
-//!   no write failed. Older entries of the broker in ISRs and ELRs are then invalid. The proof is written after the registration (KIP-966,
+//!   no write failed. Older entries of the broker in ISRs and ELRs are then invalid. The run marker is written after the registration (KIP-966,
 //!   KAFKA-15586).
 //! - **B3** A broker serves, fetches and elects a partition only when its log is recovered and the image shows the broker's own
 //!   registration.
@@ -92,7 +92,7 @@
 //!   to end.
 //!
 //! - **U1** The leader comes from the ISR, else from the ELR. The last known leader is elected only if every entry of both may have lost
-//!   data; a broker that is away may return with its data, so the election waits for it. Anything else is an unclean election, which is off
+//!   data; a broker that is offline may return with its data, so the election waits for it. Anything else is an unclean election, which is off
 //!   by default.
 //! - **U2** A member that leaves an ISR smaller than `min.insync.replicas` stays eligible (ELR) until the ISR is large enough again, or
 //!   until it may have lost data (KIP-966).
@@ -118,7 +118,7 @@
 //! - **T6** A transaction coordinator that was replaced writes no more markers: its epoch is compared with that of the last marker.
 //! - **T7** A marker may be sent again. The repetition changes nothing, and does not end a later transaction.
 //! - **T8** A transaction is complete when its offsets are committed too: a fetch of offsets after that returns them.
-//! - **T9** Nothing that an answer of the transaction coordinator has confirmed is only in its memory: the next coordinator knows it too.
+//! - **T9** Nothing that a response of the transaction coordinator has confirmed is only in its memory: the next coordinator knows it too.
 //! - **T10** The state of producers can be rebuilt from the log alone. Its snapshots may be lost.
 //! - **T11** Producer ids come in blocks from etcd and are never used twice, also not after etcd was restored.
 //!
@@ -146,7 +146,7 @@
 //!   copy stays offline until an operator decides.
 //! - **S10** A directory is synced after files in it were created, renamed or deleted. A deletion renames first.
 //! - **S11** Compaction replaces segments in steps, and the next start can continue after each of them (KAFKA-6264).
-//! - **S12** A nearly full disk rejects records of clients, and can still be read.
+//! - **S12** A nearly full disk refuses records of clients, and can still be read.
 //! - **S13** Open files and memory maps are counted: a partition that would not fit is not created.
 //!
 //! - **X1** A length or a count in a request allocates nothing before that many bytes are there.
@@ -154,11 +154,11 @@
 //! - **X3** All requests together have a limit of memory (KIP-72).
 //! - **X4** Decompression has a limit.
 //! - **X5** A client has a few seconds to identify itself.
-//! - **X6** Before its login, a client gets only the responses that it needs for the login.
+//! - **X6** Before it has authenticated, a client gets only the responses that it needs for that.
 //! - **X8** Without keys to check tokens with, no token is accepted.
-//! - **X9** Each API states the rights that it needs. A denial overrides an allowance.
+//! - **X9** Each API states the permissions that it needs. An ACL that denies overrides one that allows.
 //! - **X10** Only brokers may act as followers and write markers.
 //! - **X13** What a client sends cannot forge or flood the log.
-//! - **X15** If clients log in, the connection to etcd is encrypted.
-//! - **X16** The admin port only reads, and listens on loopback by default. Elsewhere, details need a token if clients log in.
+//! - **X15** If clients authenticate, the connection to etcd uses TLS.
+//! - **X16** The admin port only reads, and listens on loopback by default. Elsewhere, details need a token if clients authenticate.
 //! - **X18** A configuration that a client sends cannot read files.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// What was used and the rate has not allowed for yet. Times are readings of one monotonic clock.
+/// The amount that was used beyond what the rate has allowed so far. Times are readings of one monotonic clock.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Throttle {
     amount: f64,
@@ -13,7 +13,7 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Counts `amount` at the time `now`. Returns how long to pause so that `per_second` is used on average. A pause earns nothing for later.
+    /// Counts `amount` at the time `now`. Returns how long to pause so that `per_second` is used on average. Idle time earns no credit.
     pub fn add(&mut self, amount: f64, per_second: f64, now: Duration) -> Duration {
         *self = Self { amount: self.left(now) + amount, per_second, since: now };
         match self.amount {
@@ -22,8 +22,8 @@ impl Throttle {
         }
     }
 
-    /// As [`Throttle::add`] for Kafka's quotas: the amount of the time `burst` may be used at once. That is also the longest pause: what would
-    /// need a longer one does not count.
+    /// As [`Throttle::add`] for Kafka's quotas: what the rate allows within `burst` may be used without a pause. `burst` is also the
+    /// longest pause: what would need a longer one does not count.
     pub fn add_with_burst(
         &mut self,
         amount: f64,
@@ -38,7 +38,7 @@ impl Throttle {
         Duration::try_from_secs_f64(excess / per_second).unwrap_or(burst).min(burst)
     }
 
-    /// What counts at the time `now`.
+    /// The amount that still counts at the time `now`.
     pub fn left(&self, now: Duration) -> f64 {
         (self.amount - now.saturating_sub(self.since).as_secs_f64() * self.per_second).max(0.0)
     }

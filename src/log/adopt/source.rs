@@ -86,7 +86,7 @@ pub struct SourceLog {
     pub(super) end: LogEnd,
     /// Whether `end` has everything that a broker needs to open the log without a recovery.
     pub(super) is_clean: bool,
-    /// The last segment with records, and where its valid batches end, if the file cannot be shared as it is.
+    /// The last segment with records, and where its valid batches end, if the file cannot be linked as it is.
     pub(super) torn: Option<(i64, u32)>,
     /// First offset that was never cleaned; only for logs that were cleaned.
     pub(super) cleaned: Option<i64>,
@@ -292,7 +292,7 @@ impl Reader<'_> {
                     found.end.offset
                 ));
             }
-            // A broker that was killed may cut its last segment at its next start: then the file cannot be shared.
+            // A broker that was killed may truncate its last segment at its next start, so the file cannot be linked.
             tail.is_cut = (found.end.position as usize) < size;
             let is_shareable = self.was_clean && !tail.is_cut;
             tail.torn = (!is_shareable).then_some((base, found.end.position));

@@ -1,7 +1,7 @@
 //! Periodic work: retention, checkpoints, timed syncs, closing idle logs, unmapping pages, expiring producers, the canary file.
 //!
 //! Each directory has a thread, so that a disk that hangs stops only its own work. It decides what is due; work on a log goes through the log's
-//! queue. One more thread verifies sealed segments, and one looks for disks that hang.
+//! queue. One more thread verifies sealed segments, and one detects disks that hang.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -24,7 +24,7 @@ use crate::log::write::writer_queue::WriterState;
 
 /// Interval of the rounds.
 const ROUND: Duration = Duration::from_secs(1);
-/// Kafka's checkpoints can only be written whole. Those that may lag wait a round for so many lines, so that their cost has a limit.
+/// Kafka's checkpoints can only be written whole. To limit that cost, those that may lag are delayed by one round per this many lines.
 const LINES_PER_ROUND: usize = 5_000;
 /// Housekeeping checks that a log still has its active file until this number of seconds after its last append or read.
 const IN_USE_S: u64 = 2;
@@ -148,7 +148,7 @@ impl Rounds {
         self.number += 1;
     }
 
-    /// Those of the checkpoints that may lag whose time has come.
+    /// Returns the checkpoints that may lag and are due now.
     fn take_due(&mut self, home: &Home) -> Vec<Checkpoint> {
         let (now, mut due) = (home.clock.elapsed(), Vec::new());
         for (kind, next, interval) in [
@@ -173,7 +173,7 @@ fn pause_after(lines: usize) -> Duration {
     ROUND.saturating_mul(u32::try_from(lines / LINES_PER_ROUND).unwrap_or(u32::MAX))
 }
 
-/// Whether housekeeping must look at the log again, also if nobody changes it until then. See [`Log::activate`].
+/// Whether housekeeping must check the log again, even if nobody changes it until then. See [`Log::activate`].
 fn stays_active(log: &Arc<Log>) -> bool {
     let has_work = || {
         let home = log.home();
@@ -213,7 +213,7 @@ fn tend(log: &Arc<Log>) {
     }
     let idle_s = log.home().clock.elapsed().as_secs().saturating_sub(log.last_used_s());
     if idle_s <= IN_USE_S && !log.has_failed() {
-        // The log keeps the failure. One that is only due to a rename at this moment ends when the log looks again, in its queue.
+        // The log records the failure. If a concurrent rename caused it, it ends when the log repeats the check in its queue.
         let _ = log.look_for_active_file();
     }
     let is_synced = log.recovery_point() >= log.log_end_offset();

@@ -53,7 +53,7 @@ const fn kinds(threads: usize) -> [(Work, &'static str, usize); 10] {
         (Work::Recover, "recover", threads),
         (Work::Check, "check", threads),
         (Work::Read, "read", threads),
-        // Two threads: two disks can sync at once, and one slow sync or look-up does not delay all others.
+        // Two threads: two disks can sync concurrently, and one slow sync or look-up does not delay all others.
         (Work::Sync, "sync", 2),
         (Work::LookUp, "look-up", 2),
         (Work::Extend, "extend", 1),
@@ -141,7 +141,7 @@ impl Storage {
     ) -> MaybeFuture<Option<T>> {
         let (sender, step) = MaybeFuture::promise(|| None);
         self.run(work, move || {
-            // The caller may have dropped the step.
+            // The caller may have dropped the future.
             let _ = sender.send(Some(job()));
         });
         step
@@ -156,7 +156,7 @@ impl Drop for Pools {
     }
 }
 
-/// Waits for the end of a thread. This thread, which may drop the last handle of what it serves, cannot wait for itself.
+/// Waits for the end of a thread, unless it is the calling thread, which happens if it drops the last handle itself.
 pub(in crate::log) fn join(thread: JoinHandle<()>) {
     if thread.thread().id() != std::thread::current().id() {
         // A panic of the thread is already logged.

@@ -22,7 +22,7 @@ impl Log {
         self.submit(move |log, state| log.retain(state, now))
     }
 
-    /// Deletes the records before `before`: the log start offset moves at once, and the next retention check deletes whole segments.
+    /// Deletes the records before `before`: the log start offset moves immediately, and the next retention check deletes whole segments.
     /// Returns the new log start offset once it is on the disk. On a full disk it is stored later, as with Kafka.
     ///
     /// Errors: [`ReadError::OffsetOutOfRange`] if `before` is above the high watermark.
@@ -120,7 +120,7 @@ impl Log {
         let Some(segments) = self.segments() else { return Ok(0) };
         let (deleted, kept) = segments.split_at(count.min(segments.len().saturating_sub(1)));
         let start = first_offset(kept).get();
-        // ORDER: readers stop finding the segments before their files go.
+        // ORDER: readers stop finding the segments before their files are removed.
         self.set_log_start(start);
         self.set_segments(Some(kept.to_vec()));
         self.change_epochs(|epochs| epochs.truncate_from_start(self.log_start_offset().get()));
@@ -133,7 +133,7 @@ impl Log {
         rolled.map(|()| deleted.len())
     }
 
-    /// How many of the first segments may go (`UnifiedLog.deleteOldSegments`).
+    /// How many of the first segments may be deleted (`UnifiedLog.deleteOldSegments`).
     fn deletable(&self, segments: &[Arc<Segment>], config: &TopicConfig, now: Millis) -> usize {
         let start = self.log_start_offset().get();
         let high_watermark = self.high_watermark().get();

@@ -111,7 +111,7 @@ impl Verdict {
         }
     }
 
-    /// The share of bytes that may be cleaned.
+    /// The fraction of bytes that may be cleaned.
     #[allow(clippy::cast_precision_loss, reason = "a ratio")]
     pub fn ratio(&self) -> f64 {
         let total = self.clean_bytes + self.cleanable_bytes;

@@ -1,7 +1,7 @@
 //! The log cleaner: compaction keeps the newest record of every key (KIP-58, KIP-354, KIP-534). Kafka's `LogCleaner`.
 //!
 //! This module decides when a log is cleaned and which records stay, and replaces segments by cleaned ones. Offsets never change. The
-//! active segment and records above the high watermark are not cleaned. The cleaner must not hold a log's slot while it reads or
+//! active segment and records above the high watermark are not cleaned. The cleaner must not hold a log's writer while it reads or
 //! writes records, so that appends, truncation, retention and closing continue. If its segments no longer exist when it wants to
 //! replace them, it stops.
 //!

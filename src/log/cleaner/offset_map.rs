@@ -17,7 +17,7 @@ pub const SLOT_BYTES: u64 = 24;
 /// One slot; all zeros means free. The offset is stored plus one.
 type Slot = [u64; 3];
 
-/// Keys and their newest offsets. A full map rejects new keys.
+/// Keys and their newest offsets. A full map refuses new keys.
 pub struct OffsetMap {
     slots: Vec<Slot>,
     used: usize,

@@ -45,7 +45,7 @@ pub struct Cleaned {
     pub elapsed: Duration,
 }
 
-/// Cleans `log` as `verdict` describes. Waits for the disk, and for the log's slot.
+/// Cleans `log` as `verdict` describes. Waits for the disk, and for the log's writer.
 pub fn clean(
     log: &Arc<Log>,
     verdict: &Verdict,
@@ -93,12 +93,12 @@ struct Pass {
 impl Run<'_> {
     fn clean(&self, verdict: &Verdict) -> Result<(i64, usize), Stopped> {
         let first_dirty = verdict.first_dirty;
-        // The log may have been closed since the look at it, because it is idle.
+        // The log may have been closed as idle since it was chosen.
         self.log.touch();
         self.control.with_log(self.log, |log, state| drop(log.writer(state)))?;
         let upper = self.upper(verdict)?;
         if upper <= first_dirty || self.sealed_before(upper)?.is_empty() {
-            // On a full disk the log would be due again at once.
+            // On a full disk the log would be due again immediately.
             return if verdict.is_disk_full { Err(self.disk_full()) } else { Ok((first_dirty, 0)) };
         }
         let mut pass = self.pass(first_dirty..upper, first_dirty)?;

@@ -54,7 +54,7 @@ pub enum Replaced {
     RemovedNow,
 }
 
-/// Replaces `sources`, which are adjacent in the log, by `cleaned`. Runs with the log's slot in hand.
+/// Replaces `sources`, which are adjacent in the log, by `cleaned`. The caller holds the log's writer.
 pub fn swap(
     log: &Arc<Log>,
     state: &mut WriterState,
@@ -157,7 +157,7 @@ fn commit(
     Ok(segment)
 }
 
-/// Removes the records of segments whose swap is complete and synced. Runs with the log's slot in hand.
+/// Removes the records of segments whose swap is complete and synced. The caller holds the log's writer.
 pub fn remove_replaced(log: &Log, sources: &[Arc<Segment>]) {
     for source in sources {
         let path = SegmentFile::Log.path(&log.directory(), source.base_offset());
@@ -167,7 +167,7 @@ pub fn remove_replaced(log: &Log, sources: &[Arc<Segment>]) {
     }
 }
 
-/// Removes the files of a cleaning that are not used. Runs with the log's slot in hand.
+/// Removes the files of a cleaning that are not used. The caller holds the log's writer.
 pub fn discard(log: &Log, base_offset: i64) {
     if log.home().stopped.load(Ordering::Acquire) {
         // The next opening removes them; another process may use the directory by now.

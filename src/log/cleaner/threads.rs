@@ -159,7 +159,7 @@ impl Control {
         self.stop.is_set()
     }
 
-    /// Runs `work` on the log's queue with its slot, and waits for the result. Returns [`Stopped::Aborted`] if the cleaner stops meanwhile.
+    /// Runs `work` on the log's queue with its writer, and waits for the result. Returns [`Stopped::Aborted`] if the cleaner stops meanwhile.
     pub fn with_log<T: Send + 'static>(
         &self,
         log: &Arc<Log>,
@@ -360,7 +360,7 @@ impl Control {
             Stopped::Aborted => {
                 events::CLEANER_ABORTED_RUNS.count();
                 if !self.is_stopped() {
-                    // The reason may last: other logs come first.
+                    // The cause may persist, so other logs are cleaned first.
                     self.postpone(log);
                 }
             }

@@ -32,7 +32,7 @@ struct Taken {
     waiting: VecDeque<(Arc<Log>, Closed)>,
 }
 
-/// Keeps a name taken until it is dropped.
+/// Reserves a name until it is dropped.
 #[derive(Debug)]
 pub(super) struct TakenName {
     names: Arc<Names>,
@@ -41,13 +41,13 @@ pub(super) struct TakenName {
 }
 
 impl Names {
-    /// Takes the name of a log that is to be deleted.
+    /// Reserves the name of a log that is to be deleted.
     pub fn take(self: &Arc<Self>, partition: &TopicPartition) -> TakenName {
         self.taken.lock().entry(partition.clone()).or_default().deletions += 1;
         TakenName { names: Arc::clone(self), partition: partition.clone(), _counted: self.deletions.token() }
     }
 
-    /// Makes a new log wait if its name is taken. Must be called before the first request to the log.
+    /// Makes a new log wait if its name is reserved. Must be called before the first request to the log.
     pub fn wait_for_name(&self, log: &Arc<Log>) {
         if let Some(name) = self.taken.lock().get_mut(log.partition())
             && !seeded(Bug::S10NameTooEarly)

@@ -1,6 +1,6 @@
 //! Logs that cannot be opened or written although their directory is online (rule B5).
 //!
-//! No list of error numbers decides whether a log works. It keeps the operation that failed, and works again when that succeeds.
+//! The error number does not decide whether a log works. The log stores the operation that failed, and works again when a retry succeeds.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use crate::log::write::writer_queue::WriterState;
 use crate::protocol::records::batch::BatchHeader;
 use crate::types::{MaybeFuture, Millis, Offset, TopicPartition};
 
-/// Writes count as failing when they have failed for so long: a moment without free descriptors must not move leaderships.
+/// Writes count as failing when they have failed for this long: a moment without free descriptors must not move leaderships.
 const FAILING_AFTER_MS: Millis = 900;
 
 /// Whether a log accepts records.
@@ -26,7 +26,7 @@ pub enum LogHealth {
     Works,
     /// It can be read; its disk is full, or its writes keep failing.
     NotWritten,
-    /// Its disk does not answer, or has not done so reliably since. What is in memory can be read.
+    /// Its disk does not respond, or has not responded reliably since a hang. What is in memory can be read.
     Hangs,
     /// The last attempt to open its files failed.
     NotOpened,
@@ -49,7 +49,7 @@ pub struct FailingLog {
 #[derive(Debug, Clone, Copy)]
 pub(in crate::log) enum Attempt {
     Open,
-    /// Of a batch with this header and size.
+    /// The append of a batch with this header and size.
     Append(BatchHeader, usize),
     Sync,
     /// The search for the file of the active segment.
@@ -204,7 +204,7 @@ impl Log {
         if before == Some(health) {
             return;
         }
-        // A full disk has one line for all of its logs.
+        // A full disk is logged once, not for each of its logs.
         if health != LogHealth::Works && !home.is_full() {
             let what = if health == LogHealth::NotOpened { "opened" } else { "written" };
             warn!(partition = %self.partition(), path = %self.path().display(), cause, "a log cannot be {what}");

@@ -1,7 +1,7 @@
-//! Finds log directories whose disk does not answer (rule B5).
+//! Detects log directories whose disk does not respond, so that their replicas can go offline (rule B5).
 //!
 //! Housekeeping writes and syncs a file in each directory every second, so a disk that hangs soon has a pending call. One thread, which never
-//! touches a disk, looks at the pending calls of all directories.
+//! touches a disk, checks the pending calls of all directories.
 
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ use super::LogDirsInner;
 use super::log_dir::Home;
 use crate::log::background::stop_signal::Stop;
 
-/// Interval of the looks at the pending calls.
+/// Interval between two checks of the pending calls.
 const TICK: Duration = Duration::from_millis(250);
 /// Once a call has been pending for this number of ticks, only storage threads write to the directory.
 const SLOW_TICKS: u32 = 3;
@@ -24,12 +24,12 @@ const NOTICE_TICKS: u32 = 6;
 /// The longest probation, as a multiple of the limit.
 const PROBATION_MAX: u32 = 32;
 
-/// The state of a directory that is out of service because of a hang.
+/// The state of a directory that is offline because of a hang.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hang {
-    /// This system call has not returned for so long.
+    /// This system call has not returned for this long.
     Pending(&'static str, Duration),
-    /// The disk answers again, and must go on doing so for this time.
+    /// The disk responds again, and must keep responding for this long.
     Probation(Duration),
 }
 
@@ -39,7 +39,7 @@ impl Hang {
     }
 }
 
-/// How the disk of a directory answers.
+/// How responsive the disk of a directory is.
 #[derive(Debug, Default)]
 pub(in crate::log) struct Responsiveness {
     is_slow: AtomicBool,
@@ -53,7 +53,7 @@ impl Responsiveness {
         self.is_slow.load(Ordering::Relaxed)
     }
 
-    /// Whether a call has been pending for so long that the directory is about to go out of service.
+    /// Whether a call has been pending for so long that the directory is about to go offline.
     pub fn is_near_limit(&self) -> bool {
         self.is_near_limit.load(Ordering::Relaxed)
     }
@@ -63,7 +63,7 @@ impl Responsiveness {
     }
 }
 
-/// Decides when a directory is out of service. Pure; all times are ticks.
+/// Decides when a directory is offline. Pure; all times are ticks.
 ///
 /// After a single hang it is back within a second. The probation grows with each hang that follows soon, so that a disk that is too slow
 /// again and again does not make leaderships move back and forth.
@@ -82,7 +82,7 @@ impl Detector {
         Self { limit, probation: 0, quiet: 0, is_out: false }
     }
 
-    /// Takes the age of the oldest pending call. Returns the probation that is left, if the directory is out of service.
+    /// Takes the age of the oldest pending call. Returns the probation that is left, if the directory is offline.
     fn tick(&mut self, pending: u32) -> Option<u32> {
         let is_quiet = pending <= self.limit / 2;
         self.quiet = if is_quiet { self.quiet.saturating_add(1) } else { 0 };

@@ -1,5 +1,5 @@
-//! Identity of a log directory, and whether its last run lost data: `meta.properties`, the clean shutdown marker, the proof of the last
-//! run (rules B1, B2, B4).
+//! Identity of a log directory, and whether its last run lost data: `meta.properties`, the clean shutdown marker and the run marker (rules
+//! B1, B2, B4).
 
 use std::collections::HashMap;
 use std::io;
@@ -33,7 +33,7 @@ pub(in crate::log) struct RunProof {
     /// Ids of all log directories of the broker: one that is missing in the next run was removed from `log.dirs`.
     #[serde(default)]
     pub directories: Vec<Uuid>,
-    /// What the logs of the directory may lack: a later start has to look for it as well.
+    /// What the logs of the directory may lack: a later start has to check for it as well.
     #[serde(default)]
     pub lost: Lost,
     /// [`FORM`] of the ketcd version that ran.
@@ -55,12 +55,12 @@ pub(in crate::log) struct Lost {
 /// ([`crate::log::format::names::LOG_START_SUMS`]).
 const FORM: u32 = 1;
 
-/// Most incarnations in a proof. Each start that ends before it registers adds one.
+/// The most incarnations in a run marker. Each start that ends before it registers adds one.
 const INCARNATIONS_MAX: usize = 16;
 
-/// Value of [`RunProof::io_errors`] for a run without I/O errors; any other value is no proof.
+/// Value of [`RunProof::io_errors`] for a run without I/O errors; with any other value data may be lost.
 pub(super) const NONE_SEEN: &str = "none seen";
-/// Value of [`RunProof::io_errors`] after data was lost, until the broker has registered with that.
+/// Value of [`RunProof::io_errors`] after data was lost, until a registration of the broker has reported the loss.
 const NOT_REGISTERED: &str = "not registered since data was lost";
 
 /// The identity of a log directory.
@@ -153,7 +153,7 @@ pub(in crate::log) fn leave_clean_ends(volume: &Volume, ends: &LogEnds) -> io::R
 }
 
 impl RunProof {
-    /// The proof of this run on its machine: no error was seen, and nothing was lost.
+    /// The marker of this run on its machine: no error was seen, and nothing was lost.
     pub fn of_this_run(volume: &Volume, node_id: BrokerId) -> io::Result<Self> {
         Ok(Self {
             node_id: node_id.get(),
@@ -168,20 +168,20 @@ impl RunProof {
         })
     }
 
-    /// Writes the proof to the disk.
+    /// Writes the run marker to the disk.
     pub fn write(&self, volume: &Volume) -> io::Result<()> {
         // A broker must start on a full disk: only it can delete records there. An incomplete file proves nothing.
         volume.write_also_if_full(RUN_PROOF, &serde_json::to_vec(self)?)
     }
 }
 
-/// The first one, which has registered, and the newest ones, of which one may have registered without storing that.
+/// Keeps the first incarnation, which has registered, and the newest ones, of which one may have registered without storing that.
 pub(super) fn newest_incarnations(incarnations: &[Uuid]) -> Vec<Uuid> {
     let surplus = incarnations.len().saturating_sub(INCARNATIONS_MAX);
     incarnations.iter().take(1).chain(incarnations.iter().skip(1 + surplus)).copied().collect()
 }
 
-/// The content of the last run's proof.
+/// The content of the last run's marker.
 #[derive(Debug, Default)]
 pub(in crate::log) struct LastRun {
     /// The run lost no data, even if it did not stop cleanly.
@@ -196,7 +196,7 @@ pub(in crate::log) struct LastRun {
     pub was_earlier_version: bool,
 }
 
-/// Reads the proof of the last run.
+/// Reads the marker of the last run.
 pub(super) fn last_run(volume: &Volume, node_id: BrokerId) -> LastRun {
     let read = || -> io::Result<LastRun> {
         let Some(bytes) = volume.read(RUN_PROOF)? else { return Ok(LastRun::default()) };
@@ -218,8 +218,7 @@ pub(super) fn last_run(volume: &Volume, node_id: BrokerId) -> LastRun {
     })
 }
 
-/// Replaces the proof by one that proves nothing. Data was lost: until a registration has stated this, no start may claim intact data
-/// (rule B2).
+/// Invalidates the run marker after a loss of data: until a registration has reported the loss, no start may claim intact data (rule B2).
 pub(super) fn revoke_proof(
     volume: &Volume,
     node_id: BrokerId,

@@ -82,7 +82,7 @@ pub struct LogOptions {
     pub sealed_segments_open_max: usize,
     /// Most logs of one directory with open files, unless more are in use. The process's limits can lower it.
     pub open_logs_max: usize,
-    /// A directory is out of service when a call on it has been pending for so long.
+    /// A directory goes offline when a call on it has been pending for this long.
     pub hang_limit: Duration,
     /// Initial configuration of the log cleaner.
     pub cleaner: CleanerConfig,
@@ -133,7 +133,7 @@ pub(in crate::log) struct Home {
     pub failed_logs: Mutex<BTreeSet<TopicPartition>>,
     /// Logs with open files.
     pub open_logs: Mutex<OpenLogs>,
-    /// Logs that housekeeping must look at from now on.
+    /// Logs that housekeeping must check from now on.
     pub activated: Mutex<Vec<Weak<Log>>>,
     /// Whether a partition's directory was created or renamed since the last sync of the volume's root.
     pub root_dirty: AtomicBool,

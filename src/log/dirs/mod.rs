@@ -76,11 +76,11 @@ pub(super) struct LogDirsInner {
     pub directories: Vec<Uuid>,
     /// A directory of the last run was removed from `log.dirs`.
     pub lacks_directory: bool,
-    /// Whether the directories have proofs of this run.
+    /// Whether the directories have markers of this run.
     pub is_proven: AtomicBool,
-    /// Identifies this process in the registration and in the proofs.
+    /// Identifies this process in the registration and in the run markers.
     incarnation_id: Uuid,
-    /// Incarnations of this broker since which these directories have lost no data. Locked while the proofs of this run are written.
+    /// Incarnations of this broker since which these directories have lost no data. Locked while the run markers are written.
     pub intact_incarnations: Mutex<Vec<Uuid>>,
     /// Notified when the health of a directory or a log changes.
     pub health_changed: Notify,
@@ -88,7 +88,7 @@ pub(super) struct LogDirsInner {
     /// Called after the first I/O error.
     pub failure_listener: Listener<dyn Fn() + Send + Sync>,
     pub housekeeper: Mutex<Option<Housekeeper>>,
-    /// For each of `homes`; locked during each round of its housekeeping.
+    /// One entry for each log directory; locked during each round of its housekeeping.
     pub rounds: Vec<Mutex<Rounds>>,
     pub cleaner: Cleaner,
     pub moves: Arc<Moves>,
@@ -110,7 +110,7 @@ pub struct DirectoryInfo {
     pub full: bool,
     /// Why no file can be written in it, although its disk works.
     pub unwritable: Option<String>,
-    /// Its disk does not answer, or did not a short time ago.
+    /// Its disk does not respond, or did not a short time ago.
     pub hang: Option<Hang>,
 }
 
@@ -194,7 +194,7 @@ impl LogDirs {
         *shared.housekeeper.lock() = Some(Housekeeper::start(&shared));
         shared.cleaner.start(&shared);
         let dirs = Self { shared };
-        // After a loss, the proof must wait for the registration that reports it (rule B2).
+        // After a loss, the run marker must wait for the registration that reports it (rule B2).
         if !data_may_be_lost || seeded(Bug::B2ProofEarly) {
             // Keeps the earlier incarnations: this process may end before it registers.
             let earlier = dirs.intact_incarnations();
@@ -215,7 +215,7 @@ impl LogDirs {
         intact_incarnations.iter().filter(|id| **id != self.shared.incarnation_id).copied().collect()
     }
 
-    /// To be called after the broker has registered with [`LogDirs::data_may_be_lost`]: writes the proof that the next start needs.
+    /// To be called after the broker has registered with [`LogDirs::data_may_be_lost`]: writes the run markers that the next start needs.
     pub fn registered(&self) -> Result<(), OpenError> {
         self.prove(vec![self.incarnation_id()])
     }
@@ -236,7 +236,7 @@ impl LogDirs {
         Ok(())
     }
 
-    /// Sets the callback that runs after an I/O error is written to the proof: the next registration must report that data may be lost.
+    /// Sets the callback that runs after an I/O error is written to the run marker: the next registration must report that data may be lost.
     /// Only the first call has an effect.
     pub fn when_failed(&self, notify: impl Fn() + Send + Sync + 'static) {
         self.shared.failure_listener.set(Box::new(notify));
@@ -368,7 +368,7 @@ impl LogDirs {
         Ok(log)
     }
 
-    /// Creates the directory of a new log at once, as Kafka does, if there are several log directories: if one of them is missing at a later
+    /// Creates the directory of a new log immediately, as Kafka does, if there are several log directories: if one is missing at a later
     /// start, the others show which logs were in it. With one directory, the first use of the log creates it.
     pub fn create_directory_of(&self, log: &Arc<Log>) {
         let has_several = self.shared.homes.len() + self.shared.broken.len() > 1;

@@ -77,7 +77,7 @@ impl OffsetCheckpoints {
     }
 
     /// Deletes the checksums after a run of an earlier version, which changed the log start offsets without them. Must be called before
-    /// the proof of that run is removed. Returns whether there were any: then this version, or one like it, ran before that.
+    /// the marker of that run is removed. Returns whether there were any: then this version, or one like it, ran before that.
     pub fn forget_sums(volume: &Volume) -> io::Result<bool> {
         let exist = volume.read(LOG_START_SUMS)?.is_some();
         if exist {

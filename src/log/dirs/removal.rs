@@ -28,7 +28,7 @@ use crate::log::write::writer_queue::{Closed, WriterState};
 
 impl LogDirs {
     /// Deletes a partition's log: its directory is renamed and removed after `file.delete.delay.ms`; readers keep their data. A
-    /// new log can be opened under the same name at once. Completes when the removal is on the disk.
+    /// new log can be opened under the same name immediately. Completes when the removal is on the disk.
     pub fn delete_log(&self, log: &Arc<Log>) -> MaybeFuture<Result<(), Unusable>> {
         self.take_away(&mut self.shared.logs.lock(), log, Fate::Deleted(log.config().file_delete_delay_ms))
     }
@@ -97,7 +97,7 @@ impl LogDirs {
         partition: &TopicPartition,
         fate: impl FnOnce(&Found) -> Fate,
     ) -> MaybeFuture<Result<(), Unusable>> {
-        // Held until the name is taken: another thread may open the partition at the same time.
+        // Held until the name is reserved: another thread may open the partition at the same time.
         let _logs = self.shared.logs.lock();
         let found = self.shared.found.lock().remove(partition);
         found.map_or(MaybeFuture::Ready(Ok(())), |found| self.remove_found(partition, &found, fate(&found)))
@@ -154,7 +154,7 @@ impl Home {
                 tracing::warn!(logs = together.len(), %error, "logs cannot be deleted yet");
                 let mut removals = self.removals.lock();
                 if !self.stopped.load(Ordering::Acquire) {
-                    // Keep the name taken: a new log would open the old files. The housekeeping retries.
+                    // Keep the name reserved: a new log would open the old files. The housekeeping retries.
                     removals.queue.extend(together);
                     removals.running = false;
                     return;

@@ -53,7 +53,7 @@ pub(in crate::log) struct Locked {
 }
 
 impl Locked {
-    /// Locks a directory and checks whose it is.
+    /// Locks a directory and checks which broker and cluster it belongs to.
     ///
     /// Errors: [`OpenError::Io`] if the disk fails. Any other error means that this broker must not use the directory.
     pub fn new(path: &Path, options: &LogDirsOptions) -> Result<Self, OpenError> {
@@ -93,7 +93,7 @@ impl Opened {
         let clean = ends.is_some();
         let last_run = identity::last_run(&volume, options.node_id);
         if last_run.was_earlier_version && OffsetCheckpoints::forget_sums(&volume).map_err(failed)? {
-            // That version kept the open transactions of the run before it, but not in the ends.
+            // The earlier version preserved the open transactions of the run before it, but did not store them with the log ends.
             ends.iter_mut().flat_map(HashMap::values_mut).for_each(|end| end.first_undecided = Some(UNKNOWN));
         }
         self.last_directories.extend(&last_run.directories);
@@ -169,7 +169,7 @@ impl Opened {
     }
 }
 
-/// Two log directories have a log of the partition, for example because a disk was away for some time. The one with more records is used, the
+/// Two log directories have a log of the partition, for example because a disk was offline for a time. The one with more records is used, the
 /// other one is kept as a stray. If they belong to different topics, the right one is known later: its topic finds it among the strays. Returns
 /// whether the second one is used.
 fn set_one_aside(partition: &TopicPartition, first: &Found, second: &Found) -> bool {

@@ -21,7 +21,7 @@ use crate::log::partition_log::Log;
 
 impl LogDirs {
     /// To be called if a start ends before the broker has registered: the clean stop before it counts again. Otherwise a start without etcd
-    /// would make the data doubtful when the machine restarts. Blocks on the disk.
+    /// would make the data count as possibly lost when the machine restarts. Blocks on the disk.
     pub fn close_unused(&self) {
         if !self.was_clean() || self.data_may_be_lost() || !self.shared.logs.lock().is_empty() {
             return;
@@ -121,7 +121,7 @@ impl LogDirsInner {
         }
     }
 
-    /// Writes the proof of this run to a directory.
+    /// Writes the marker of this run to a directory.
     pub fn write_proof(&self, home: &Home, io_errors: &str, incarnations: &[Uuid]) -> io::Result<()> {
         let lost = if home.is_settled.load(Ordering::Acquire) {
             Lost::default()
@@ -138,7 +138,7 @@ impl LogDirsInner {
         proof.write(&home.volume)
     }
 
-    /// Ends what the start found lost in a directory, when all of its logs are recovered.
+    /// Clears the possible loss that the start found in a directory, once all of its logs are recovered.
     pub fn settle(&self, home: &Arc<Home>) {
         if !home.has_opened_all.load(Ordering::Acquire) || home.is_settled.load(Ordering::Acquire) {
             return;

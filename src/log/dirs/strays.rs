@@ -30,7 +30,7 @@ use crate::log::recovery::open::create;
 use crate::log::segment::scan::{ScanOptions, map_segment, scan};
 use crate::log::write::writer::Writer;
 
-/// The operation that [`Log::set_aside`] is.
+/// The name of the operation [`Log::set_aside`] in error messages.
 const KEEP: &str = "keeping a log as a stray";
 /// Why a stray is renamed.
 pub(in crate::log) const NAME_IS_TAKEN: &str = "another topic uses the name of its directory";
@@ -213,7 +213,7 @@ impl LogDirs {
         self.delete_renamed(|_, id| id == Some(topic_id))
     }
 
-    /// As [`LogDirs::delete_renamed_strays`], for those whose directory and topic id `is_meant`.
+    /// As [`LogDirs::delete_renamed_strays`], for those whose directory and topic id satisfy `is_meant`.
     pub fn delete_renamed(
         &self,
         is_meant: impl Fn(PathBuf, Option<TopicId>) -> bool,

@@ -106,7 +106,7 @@ impl Copy {
         Ok(())
     }
 
-    /// Adds the other files of the log. Runs with the log's slot in hand, after [`Log::finish_files`] and [`Copy::catch_up`].
+    /// Adds the other files of the log. The caller holds the log's writer, and has called [`Log::finish_files`] and [`Copy::catch_up`].
     pub fn finish(&self, log: &Log) -> Result<(), Stopped> {
         let failed = |error| self.to.write_error("copy of a log", error);
         // The producer state at the log's end.

@@ -98,7 +98,7 @@ pub(super) struct Move {
     copied_end: AtomicI64,
 }
 
-/// The start of a move. Another thread than the one that copies does it, because that one may be busy for long.
+/// The start of a move. It does not run on the copying thread, which may be busy for a long time.
 #[derive(Debug)]
 enum Beginning {
     Asked,
@@ -178,7 +178,7 @@ impl Move {
 }
 
 impl Log {
-    /// The log directory of the log. It changes only while the log's slot, `syncing` and `swapping` are held.
+    /// The log directory of the log. It changes only while the log's writer, `syncing` and `swapping` are held.
     pub(super) fn home(&self) -> arc_swap::Guard<Arc<Home>> {
         self.home.load()
     }
@@ -189,7 +189,7 @@ impl Log {
 }
 
 impl LogDirs {
-    /// Moves the log of a partition to the log directory with this path. The step completes when the move would survive a restart, not when
+    /// Moves the log of a partition to the log directory with this path. The future completes when the move would survive a restart, not when
     /// the move ends: see [`LogDirs::future_logs`]. Cancels an earlier move of the log. If the log is in `directory` already, nothing else
     /// happens.
     pub fn move_log(

@@ -80,7 +80,7 @@ fn finish(copy: &Unfinished, homes: &[Arc<Home>]) -> io::Result<Option<TopicPart
         if home.volume.file_size(&partition.to_string())?.is_some() {
             let refused = home.volume.read(&format!("{partition}/{REFUSED_COPY}"))?;
             if refused.is_some_and(|name| name == copy.name.as_bytes()) {
-                // The log had all of its records, and has continued since.
+                // The log had all records of the copy, and has been written since.
                 copy.home.remove_copy(&copy.name);
                 return Ok(None);
             }
@@ -95,7 +95,7 @@ fn finish(copy: &Unfinished, homes: &[Arc<Home>]) -> io::Result<Option<TopicPart
     Ok(Some(partition))
 }
 
-/// Whether the log in `home` was used after the copy was made: the disk with the copy was missing at an earlier start.
+/// Whether the log in this directory was used after the copy was made: the disk with the copy was missing at an earlier start.
 fn is_newer(
     home: &Home,
     partition: &TopicPartition,

@@ -75,7 +75,7 @@ impl MovedLog {
     }
 }
 
-/// A log after step 2: its next use carries out the other steps. An error may be temporary, for example a full disk.
+/// A log after step 2 of the switch: its next use carries out the other steps. An error may be temporary, for example a full disk.
 #[derive(Debug)]
 pub struct Switch {
     to: Arc<Home>,
@@ -85,7 +85,7 @@ pub struct Switch {
     closed: Closed,
 }
 
-/// Replaces `log` by `copy`, if few bytes are missing and the move was not cancelled. Runs with the log's slot in hand.
+/// Replaces `log` by `copy`, if few bytes are missing and the move was not cancelled. The caller holds the log's writer.
 ///
 /// Errors: [`Stopped`]: the log is still in its old directory. After an error in steps 3 to 5, the next use of the log repeats them, unless
 /// the new directory has failed.
@@ -179,7 +179,7 @@ impl Switch {
             to.logs.fetch_add(1, Ordering::Relaxed);
         }
         log.activate();
-        // The copy has taken the place: what fails now is repeated by the next sync, or does no harm.
+        // The copy has replaced the log: what fails now is repeated by the next sync, or does no harm.
         if let Err(error) = to.volume.sync_directory("") {
             to.root_dirty.store(true, Ordering::Release);
             tracing::warn!(partition = %log.partition(), %error, "the directory of a moved log is not synced yet");

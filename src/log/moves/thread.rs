@@ -80,7 +80,7 @@ impl Moves {
         self.requested.lock().preferred.remove(partition)
     }
 
-    /// Moves `log` to `to`; replaces an earlier request. The step is done when the move would continue after a restart.
+    /// Moves `log` to `to`; replaces an earlier request. The future completes when the move would continue after a restart.
     pub fn ask(self: &Arc<Self>, log: &Arc<Log>, to: &Arc<Home>) -> MaybeFuture<()> {
         let mut requested = self.requested.lock();
         let known = requested.moves.get(log.partition()).filter(|one| Arc::ptr_eq(&one.log, log)).cloned();
@@ -197,7 +197,7 @@ impl Moves {
                         let done = switch(log, state, &mut copy, &moved);
                         (copy, done)
                     };
-                    // `Work::Check`: the disk takes long, and other logs must not wait for it.
+                    // This runs as `Work::Check` because it waits long for the disk, and other logs must not wait for it.
                     let answer = one.log.run_and_wait(Work::Check, work, &self.stop);
                     let Some((same, done)) = answer else { return Err(Stopped::Cancelled) };
                     copy = same;

@@ -165,8 +165,8 @@ impl Producers {
     /// nothing must be appended.
     ///
     /// An unknown producer may begin with any sequence, because its state may have expired. But if an earlier batch of it was
-    /// rejected, it may not begin after the sequence `begins_at` of that batch: otherwise the following batch would be stored first,
-    /// and the rejected one could never be stored (KAFKA-14359).
+    /// refused, it may not begin after the sequence `begins_at` of that batch: otherwise the following batch would be stored first, and the
+    /// refused one could never be stored (KAFKA-14359).
     pub fn check(&self, header: &BatchHeader, begins_at: Option<i32>) -> Result<Option<Batch>, AppendError> {
         let first = header.base_sequence;
         let out_of_order = |expected| AppendError::OutOfOrderSequence {
@@ -320,7 +320,7 @@ impl Producers {
     pub fn expire(&mut self, before: Millis) -> usize {
         let count = self.entries.len();
         self.entries.retain(|_, state| state.transaction_start.is_some() || state.seen_ms >= before);
-        // The table of a flood of producers would otherwise keep its size.
+        // Otherwise the table would keep its size after a flood of producers.
         self.entries.shrink_to(self.entries.len() * 2);
         count - self.entries.len()
     }

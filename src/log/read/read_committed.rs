@@ -12,7 +12,7 @@ use crate::log::partition_log::Log;
 use crate::log::producers::transactions::{self, AbortedTransaction, Change, Undecided};
 use crate::log::segment::{Need, Segment};
 
-/// The list of ended transactions is cleared of committed ones when it is longer.
+/// Committed transactions are removed from the list of ended ones when it is longer than this.
 const ENDED_MAX: usize = 64;
 
 /// A list of segments; see [`Log::segments_seen`].
@@ -41,7 +41,7 @@ impl Log {
             self.undecided_from.fetch_min(first_offset, Ordering::AcqRel);
         }
         // A follower may never compute its last stable offset. The high watermark may stay behind for many transactions: the longer the list,
-        // the rarer a look at it.
+        // the less often it is pruned.
         let count = undecided.ended_count();
         if count >= ENDED_MAX && count.is_power_of_two() && matches!(change, Change::Ended { .. }) {
             undecided.first(self.high_watermark().get());

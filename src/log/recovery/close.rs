@@ -22,7 +22,7 @@ impl Log {
 
     pub(super) fn close_now(self: &Arc<Self>, state: &mut WriterState) -> Result<Option<LogEnd>, Unusable> {
         if self.has_deleted_segments() {
-            // A retention check does not open a log to look for them. After an error, the next use of the log finds them.
+            // The retention check does not open a log to find deleted segments. After an error, the next use of the log finds them.
             let _ = self.delete_segments(state, Millis::MIN);
         }
         let writer = match state {
@@ -72,7 +72,7 @@ impl Log {
         })
     }
 
-    /// [`Log::close_unfinished`], then recovers the log at once: until then its offsets may be wrong. An error is found again at the next use.
+    /// [`Log::close_unfinished`], then recovers the log immediately: until then its offsets may be wrong. An error recurs at the next use.
     pub(in crate::log) fn reopen_unfinished(self: &Arc<Self>, state: &mut WriterState) {
         self.close_unfinished(state);
         self.recovered.store(false, Ordering::Release);

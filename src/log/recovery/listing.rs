@@ -77,7 +77,7 @@ pub(super) fn remove_foreign_batches(log: &Log, base: i64, end: i64) -> io::Resu
     }
     if let Some(position) = start_of_foreign(volume, &directory, base, end)? {
         tracing::warn!(partition = %log.partition(), segment = base, end, "another broker appended to this segment after the log was adopted: its records are removed here");
-        // Without the old directory, the file would not be recognized as shared.
+        // Without the old directory, the file would not be recognized as a hard link.
         volume.keep_start(&path, u64::from(position))?;
         log.directory_dirty.store(true, Ordering::Release);
     }

@@ -69,7 +69,7 @@ impl Segment {
         *self.sealed.lock() = true;
     }
 
-    /// Takes back [`Segment::seal`], because a later step of the roll failed: the segment stays active.
+    /// Undoes [`Segment::seal`], because a later step of the roll failed: the segment stays active.
     pub fn unseal(&self) {
         *self.sealed.lock() = false;
         self.written_from.store(self.size_bytes(), Ordering::Relaxed);

@@ -19,7 +19,7 @@ use crate::log::segment::step;
 
 /// After a delayed write, the log's writes run on a storage thread for this time.
 const AFTER_DELAY_MS: Millis = 1000;
-/// Smaller segments are extended too often to ask Linux each time.
+/// Smaller segments are extended too often to check each time whether Linux delays writes.
 const LARGE_BYTES: u32 = 16 << 20;
 
 /// The result of an append: the offsets, or the error.
@@ -33,7 +33,7 @@ impl Log {
     /// the timestamp, the attributes and the CRC are rewritten too. If `compression.type` differs from the batch's codec, the records are
     /// compressed again.
     ///
-    /// Appends take effect in the order of the calls, even if they complete in another order. The result is available at once unless the
+    /// Appends take effect in the order of the calls, even if they complete in another order. The result is available immediately unless the
     /// file must be opened, extended or rolled first, the batch must be recompressed or is compressed and large, it is a coordinator's, or the
     /// topic requires a sync (`ketcd.flush=ack`, `flush.messages`).
     /// # Cost

@@ -66,7 +66,7 @@ impl Log {
         self.durable(step, &config)
     }
 
-    /// [`Log::append_as_follower`] for callers that hold the log's slot.
+    /// [`Log::append_as_follower`] for callers that hold the log's writer.
     pub(in crate::log) fn append_here(
         self: &Arc<Self>,
         state: &mut WriterState,
@@ -84,7 +84,7 @@ impl Log {
         if to <= self.log_start_offset() {
             return MaybeFuture::Ready(());
         }
-        // Many logs may get here at once: each write of the offsets would take two syncs.
+        // Many logs may get here concurrently, and each write of the offsets would take two syncs.
         self.submit(move |log, state| log.begin_later(state, to)).map(drop)
     }
 
@@ -185,7 +185,7 @@ fn write(
     writer.write(log, header, head, body, config)
 }
 
-/// Prepares the log for a batch that does not begin at the log's end, or rejects the batch.
+/// Prepares the log for a batch that does not begin at the log's end, or refuses the batch.
 fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -> Result<(), AppendError> {
     let writer = log.writer(state)?;
     let (end, segment) = (writer.end.offset, writer.segment.base_offset());

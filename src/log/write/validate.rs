@@ -24,7 +24,7 @@ const QUICK_BYTES_MAX: usize = 32 << 10;
 pub(super) const QUICK_PLAIN_BYTES_MAX: usize = 256 << 10;
 /// A thread keeps its buffer for decompressed records up to this size.
 const BUFFER_KEPT_BYTES: usize = 4 << 20;
-/// The most rejected records in a response. More than a producer puts into one batch.
+/// The most refused records in a response. More than a producer puts into one batch.
 const REFUSED_RECORDS_MAX: usize = 10_000;
 /// Kafka's value for "no timestamp", which is not checked against bounds.
 const NO_TIMESTAMP: Millis = -1;
@@ -32,7 +32,7 @@ const NO_TIMESTAMP: Millis = -1;
 /// The origin of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Origin {
-    /// A client's Produce request: sequences are checked, control batches rejected.
+    /// A client's Produce request: sequences are checked, control batches refused.
     #[default]
     Client,
     /// This broker's own coordinator: trusted with control batches and sequences.
@@ -45,7 +45,7 @@ pub enum Origin {
     },
 }
 
-/// The state of a log when the check began whether a batch belongs to an ongoing transaction (KIP-890, `VerificationGuard`). The result of
+/// The state of a log at the start of the check whether a batch belongs to an ongoing transaction (KIP-890, `VerificationGuard`). The result of
 /// the check is only valid if no marker of the producer came since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerificationGuard {
@@ -59,7 +59,7 @@ pub struct VerificationGuard {
 pub struct AppendOptions {
     /// The source of the batch.
     pub origin: Origin,
-    /// The first sequence of a producer that has no state in this log, after an earlier batch of it was rejected and not sent again.
+    /// The first sequence of a producer that has no state in this log, after an earlier batch of it was refused and not sent again.
     /// `None`: any sequence, since the state may have expired.
     pub begins_at: Option<i32>,
     /// The transaction coordinator has confirmed that the partition belongs to the producer's transaction (rule T2). Needed for the first
@@ -267,7 +267,7 @@ fn check_records(
     Ok(summary.max_timestamp)
 }
 
-/// Why the topic rejects a record, in the order of `LogValidator.validateRecord`.
+/// Why the topic refuses a record, in the order of `LogValidator.validateRecord`.
 fn refusal(
     header: &BatchHeader,
     record: &RecordView<'_>,

@@ -1,4 +1,4 @@
-//! The open end of a log: the active segment, its file, the producers. Protected by the log's slot.
+//! The open end of a log: the active segment, its file, the producers. The log's writer queue gives it to one thread at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,7 @@
-//! The slot that passes a log's writer between threads, in order.
+//! The queue that passes a log's writer between threads, in order.
 //!
-//! The slot holds the [`Writer`] of an open log. Operations that may wait for a disk are queued: a storage thread takes the writer out of
-//! the slot until the queue is empty. All changes of the log therefore happen in the order of the calls. A write into the page cache takes the
+//! It holds the [`Writer`] of an open log. Operations that may wait for a disk are queued: a storage thread takes the writer out until the
+//! queue is empty. All changes of the log therefore happen in the order of the calls. A write into the page cache takes the
 //! writer out too ([`QuickWriter`]): on a frozen file system it never returns, and must not keep a lock that other threads wait for.
 
 use std::collections::VecDeque;
@@ -55,7 +55,7 @@ impl std::fmt::Debug for Slot {
     }
 }
 
-/// Where the writer is. What is large is boxed: most logs of a broker with many topics are closed.
+/// Where the writer is. Large variants are boxed, because most logs of a broker with many topics are closed.
 pub(in crate::log) enum WriterState {
     Open(Box<Writer>),
     Closed(Closed),
@@ -74,14 +74,14 @@ pub(in crate::log) enum WriterState {
 pub(in crate::log) enum Closed {
     /// Nothing is on the disk yet.
     New,
-    /// The log was closed in order and has an active segment.
+    /// The log was closed cleanly and has an active segment.
     Clean {
         /// Base offset of the active segment.
         active_base: i64,
         /// Size of the active segment's data in bytes.
         active_position: u32,
     },
-    /// The last run did not end in order: the log must be recovered.
+    /// The last run did not stop cleanly: the log must be recovered.
     Unclean,
     /// As `Unclean`, but in this run: readers may still use the files.
     Unfinished,
@@ -91,7 +91,7 @@ pub(in crate::log) enum Closed {
 pub(in crate::log) struct QuickWriter<'a> {
     log: &'a Arc<Log>,
     state: WriterState,
-    /// Other such threads wait a moment for the writer: that is cheaper than a storage thread.
+    /// Other threads that serve connections wait briefly for the writer: that is cheaper than a storage thread.
     _others_wait: MutexGuard<'a, ()>,
 }
 
@@ -135,7 +135,7 @@ impl Log {
     }
 
     /// Takes the writer for this thread, if the log is open, no storage thread has the writer, and a write would probably not wait for the
-    /// disk, and with it all connections of this thread.
+    /// disk. Such a wait would stall all connections of this thread.
     pub(super) fn quick_writer(self: &Arc<Self>) -> Option<QuickWriter<'_>> {
         let others_wait = self.quick_writes.try_lock_for(QUICK_WRITE_MAX)?;
         let mut slot = self.slot.lock();

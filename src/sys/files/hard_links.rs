@@ -1,6 +1,6 @@
-//! Files that two directories have in common: a log directory that was adopted from another one shares its segments.
+//! Files that two directories have in common: a log directory that was adopted from another one uses the same segments.
 //!
-//! A file system with reflinks (XFS, Btrfs) shares the bytes until one side changes them. On others both directories have a hard link to
+//! A file system with reflinks (XFS, Btrfs) stores the bytes once until one side changes them. On others both directories have a hard link to
 //! one file, which must not be changed: [`crate::sys::Volume::open_to_change`] replaces it by a copy first.
 
 use std::fs::{self, File, OpenOptions};
@@ -71,7 +71,7 @@ fn is_refused(error: &io::Error) -> bool {
     refused.iter().any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-/// Shares the bytes of a file if the file system has reflinks.
+/// Creates a reflink of a file, if the file system supports that.
 fn reflink(from: &Path, to: &Path) -> io::Result<bool> {
     let source = File::open(from)?;
     let metadata = source.metadata()?;

@@ -31,7 +31,7 @@ impl DirectoryLock {
         match OpenOptions::new().write(true).open(&path) {
             Ok(file) => Self::of(file, FlockOperation::NonBlockingLockExclusive),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Some(Self { file: None })),
-            // Without the right to write, only a shared lock is possible.
+            // Without write permission, only a shared lock is possible.
             Err(_) => Self::of(File::open(path)?, FlockOperation::NonBlockingLockShared),
         }
     }
@@ -43,7 +43,7 @@ impl DirectoryLock {
             .and_then(|()| flock(&file, operation));
         match locked {
             Ok(()) => {
-                // Elsewhere this keeps Apache Kafka away.
+                // On other file systems this lock keeps Apache Kafka out.
                 let _ = fcntl_lock(&file, operation);
                 Ok(Some(Self { file: Some(file) }))
             }

@@ -45,7 +45,7 @@ impl Stores {
             self.start = start;
         }
         let Some(map) = &mut self.map else {
-            // The file system cannot map a file for writing: it is asked again after as many pieces.
+            // The file system cannot map a file for writing. The next attempt follows after the same number of pieces.
             self.pieces = 0;
             return false;
         };

@@ -1,5 +1,4 @@
-//! Which user owns the files that a command of root creates in a directory of another user: that user, whose broker could not change files of
-//! root.
+//! If root runs a command in the directory of another user, that user must own the new files: their broker could not change files of root.
 #![allow(unsafe_code)]
 
 use std::fs;

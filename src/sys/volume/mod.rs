@@ -16,7 +16,7 @@ use super::files::data_file::DataFile;
 use super::files::hard_links;
 use super::files::small_file::{self, if_present};
 
-/// The directory of one log directory's files. Paths are relative to it. Every method may wait for a disk.
+/// Access to the files of one log directory. Paths are relative to it. Every method may wait for a disk.
 #[derive(Debug)]
 pub struct Volume {
     root: PathBuf,

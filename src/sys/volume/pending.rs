@@ -1,4 +1,4 @@
-//! The calls on a volume that have not returned yet. They show a disk that does not answer.
+//! The calls on a volume that have not returned yet. They reveal a disk that does not respond.
 //!
 //! Their age is counted in ticks of the caller, not on a clock: a process that was paused must not blame its disk.
 
@@ -23,7 +23,7 @@ pub struct PendingCall {
     pub name: &'static str,
     /// How many times [`PendingCalls::tick`] has found it.
     pub ticks: u32,
-    /// It takes as long as its data is large.
+    /// Whether its duration grows with the size of its data.
     is_bulk: bool,
 }
 
