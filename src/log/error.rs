@@ -45,7 +45,7 @@ pub enum Unusable {
     #[error("log directory {directory} is full")]
     DiskFull { directory: PathBuf },
     /// An earlier call on the directory has not returned for a long time.
-    #[error("the disk of log directory {directory} does not answer")]
+    #[error("the disk of log directory {directory} does not respond")]
     Hangs { directory: PathBuf },
 }
 

@@ -2,7 +2,7 @@
 //!
 //! - The look-up of a name has its own time limit, which is that of the system's resolver with dead name servers.
 //! - All addresses of a name are tried, and one that drops packets delays the next only briefly.
-//! - Every connection queries the resolver. While that is pending, or if it fails, the addresses of its last result are used. They may belong
+//! - Every connection queries the resolver. While that is pending or if it fails, its last addresses are used. They may belong
 //!   to another host by now, so their failure is never [`ConnectError::Refused`], and a connection to one is [`Unconfirmed`].
 
 mod attempts;
@@ -49,7 +49,7 @@ pub enum ConnectError {
     #[error("no connection within {0:?}")]
     Timeout(Duration),
     /// The look-up is pending, and the remembered addresses fail in this way.
-    #[error("the name server has not answered yet, and the address of its last answer fails: {0}")]
+    #[error("the DNS lookup is still pending, and the cached address fails: {0}")]
     Remembered(Box<Self>),
     /// Any other error of a socket.
     #[error("{0}")]

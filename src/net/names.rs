@@ -67,7 +67,7 @@ impl Names {
         async move {
             let ended = tokio::time::timeout(LOOK_UP_TIMEOUT, result.wait_for(Option::is_some)).await;
             let found = ended.ok().and_then(|found| found.ok()?.clone());
-            found.unwrap_or_else(|| Err(format!("no name server has answered within {LOOK_UP_TIMEOUT:?}")))
+            found.unwrap_or_else(|| Err(format!("no DNS server has responded within {LOOK_UP_TIMEOUT:?}")))
         }
     }
 

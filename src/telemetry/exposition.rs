@@ -211,7 +211,7 @@ fn requests(scrape: &mut Scrape<'_>, api_name: fn(i16) -> &'static str) {
         errors_seen().map(|(key, code, count)| (api_name(key), code.to_string(), count)).collect();
     let errors = errors.iter().map(|(api, code, count)| ([("api", *api), ("error", code)], *count as f64));
     report! { scrape =>
-        /// Time from a request's last byte until its response can be sent (kafka.network:type=RequestMetrics,name=TotalTimeMs); its count is
+        /// Time from a request's last byte until its response is ready (kafka.network:type=RequestMetrics,name=TotalTimeMs); its count is
         /// RequestsPerSec
         histogram ketcd_server_request_duration_seconds each durations;
         /// Errors in responses by API and Kafka error code (kafka.network:type=RequestMetrics,name=ErrorsPerSec)

@@ -41,10 +41,10 @@ pub enum LoggingError {
         reason: String,
     },
     /// The log of this process was already set up.
-    #[error("the log is already set up")]
+    #[error("logging is already set up")]
     AlreadySetUp,
     /// The subscriber was dropped: the process is about to end.
-    #[error("the log has ended")]
+    #[error("logging has ended")]
     Ended,
 }
 

@@ -37,7 +37,7 @@
 //! - **E14** A state of a partition that is older than the one already applied is ignored.
 //! - **E15** A change that etcd has lost is noticed for all kinds of keys alike.
 //! - **E16** A restored value that gives up records or opens access applies only if an operator has seen that. Else the safer one holds.
-//! - **E17** After a restore, each broker says which logs it has, also outside the restored assignment. An election needs the responses of all
+//! - **E17** After a restore, each broker says which logs it has, also outside the restored assignment. An election needs reports from all
 //!   known brokers, or of all but `min.insync.replicas` - 1 if as many replicas have their logs.
 //! - **E18** A restored record alone deletes no log: the log becomes a stray.
 //!
@@ -80,7 +80,7 @@
 //! - **B1** The marker of a clean shutdown is written after all other data is on the disk, and its removal is synced before the next
 //!   process writes.
 //! - **B2** A registration reports that data may be lost, unless the last run ended cleanly, or only its process died on the same host and
-//!   no write failed. Older entries of the broker in ISRs and ELRs are then invalid. The run marker is written after the registration (KIP-966,
+//!   no write failed. Older entries of the broker in ISRs and ELRs are then invalid. The run marker is written after registering (KIP-966,
 //!   KAFKA-15586).
 //! - **B3** A broker serves, fetches and elects a partition only when its log is recovered and the image shows the broker's own
 //!   registration.
@@ -92,7 +92,7 @@
 //!   to end.
 //!
 //! - **U1** The leader comes from the ISR, else from the ELR. The last known leader is elected only if every entry of both may have lost
-//!   data; a broker that is offline may return with its data, so the election waits for it. Anything else is an unclean election, which is off
+//!   data; a broker that is offline may return with its data, so the election waits. Anything else is an unclean election, which is off
 //!   by default.
 //! - **U2** A member that leaves an ISR smaller than `min.insync.replicas` stays eligible (ELR) until the ISR is large enough again, or
 //!   until it may have lost data (KIP-966).

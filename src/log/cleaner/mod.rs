@@ -41,7 +41,7 @@ pub use run::Cleaned;
 #[derive(Debug, thiserror::Error)]
 pub(in crate::log) enum Stopped {
     /// The broker stops, or the log was truncated, deleted or closed meanwhile.
-    #[error("the log changed, or the broker stops")]
+    #[error("the log changed, or the broker is stopping")]
     Aborted,
     /// The log cannot be cleaned, and the cleaner skips it from now on.
     #[error("segment {segment} at byte {position}: {reason}")]

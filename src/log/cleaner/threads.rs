@@ -159,7 +159,7 @@ impl Control {
         self.stop.is_set()
     }
 
-    /// Runs `work` on the log's queue with its writer, and waits for the result. Returns [`Stopped::Aborted`] if the cleaner stops meanwhile.
+    /// Runs `work` on the log's queue with its writer and waits for the result. Returns [`Stopped::Aborted`] if the cleaner stops first.
     pub fn with_log<T: Send + 'static>(
         &self,
         log: &Arc<Log>,

@@ -219,7 +219,7 @@ impl Log {
         self.lacks_active_file.store(false, Ordering::Relaxed);
         drop(failure);
         if ended.health != LogHealth::Works {
-            info!(partition = %self.partition(), cause = ended.cause, "the failure of a log has ended");
+            info!(partition = %self.partition(), cause = ended.cause, "a log that had failed works again");
             self.home().health_changed();
         }
     }

@@ -135,9 +135,9 @@ fn begins_to_hang(home: &Home, detector: &mut Detector) -> bool {
     }
     let begins = hang.is_some_and(Hang::is_pending) && !before.is_some_and(Hang::is_pending);
     if begins {
-        error!(directory = %home.path().display(), call, seconds = (TICK * ticks).as_secs(), "the disk of a log directory does not answer");
+        error!(directory = %home.path().display(), call, seconds = (TICK * ticks).as_secs(), "the disk of a log directory does not respond");
     } else if before.is_some() && hang.is_none() {
-        info!(directory = %home.path().display(), "the disk of a log directory answers again");
+        info!(directory = %home.path().display(), "the disk of a log directory responds again");
     }
     begins
 }

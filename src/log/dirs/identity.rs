@@ -138,7 +138,7 @@ pub(super) fn take_clean_ends(
     let Some(marked) = marker.as_deref().and_then(checkpoint::decode_clean_shutdown) else { return Ok(None) };
     let ends = ends.and_then(|bytes| LogEnds::decode(&bytes, directory_id));
     let Some(ends) = ends.filter(|ends| ends.broker_epoch == marked) else {
-        tracing::warn!(directory = %volume.root().display(), "clean shutdown marker without matching ends; recovering all logs");
+        tracing::warn!(directory = %volume.root().display(), "clean shutdown marker without matching log end offsets; recovering all logs");
         return Ok(None);
     };
     let by_partition = |end: LogEnd| end.partition().map(|partition| (partition, end));
@@ -213,7 +213,7 @@ pub(super) fn last_run(volume: &Volume, node_id: BrokerId) -> LastRun {
         })
     };
     read().unwrap_or_else(|error| {
-        tracing::warn!(directory = %volume.root().display(), %error, "the proof of the last run cannot be read");
+        tracing::warn!(directory = %volume.root().display(), %error, "the run marker of the last run cannot be read");
         LastRun::default()
     })
 }

@@ -236,7 +236,7 @@ impl LogDirs {
         Ok(())
     }
 
-    /// Sets the callback that runs after an I/O error is written to the run marker: the next registration must report that data may be lost.
+    /// Sets the callback that runs after an I/O error is in the run marker: the next registration must report that data may be lost.
     /// Only the first call has an effect.
     pub fn when_failed(&self, notify: impl Fn() + Send + Sync + 'static) {
         self.shared.failure_listener.set(Box::new(notify));

@@ -169,7 +169,7 @@ impl Opened {
     }
 }
 
-/// Two log directories have a log of the partition, for example because a disk was offline for a time. The one with more records is used, the
+/// Two log directories have a log of the partition, for example after a disk was offline. The one with more records is used, the
 /// other one is kept as a stray. If they belong to different topics, the right one is known later: its topic finds it among the strays. Returns
 /// whether the second one is used.
 fn set_one_aside(partition: &TopicPartition, first: &Found, second: &Found) -> bool {

@@ -43,7 +43,7 @@ impl LogDirs {
             home.stopped.store(true, Ordering::Release);
             home.resume_removals();
             if home.check_answers().is_err() {
-                tracing::warn!(directory = %home.path().display(), "the broker cannot stop before this disk answers");
+                tracing::warn!(directory = %home.path().display(), "the broker cannot stop before this disk responds");
             }
         }
         if seeded(Bug::B1MarkerFirst) {
@@ -160,7 +160,7 @@ impl LogDirsInner {
             && (home.lost != Lost::default() || self.lacks_directory)
             && let Err(error) = self.write_proof(home, NONE_SEEN, &intact_incarnations)
         {
-            tracing::warn!(directory = %home.path().display(), %error, "the proof of this run cannot be written");
+            tracing::warn!(directory = %home.path().display(), %error, "the run marker cannot be written");
         }
     }
 

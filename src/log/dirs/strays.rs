@@ -40,7 +40,7 @@ pub const MAY_COME_BACK: &str = "its deletion can be undone";
 const LEADER_LACKS_RECORDS: &str = "the leader lacks committed records";
 /// Why one of two logs of a partition is kept aside.
 pub(super) const TWO_LOGS: &str =
-    "another log directory has one of this partition, with as many records or more";
+    "another log directory has a log of this partition with at least as many records";
 
 /// A log whose topic is not in etcd.
 #[derive(Debug, Clone, PartialEq, Eq)]

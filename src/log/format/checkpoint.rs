@@ -131,7 +131,7 @@ impl MetaProperties {
         let node_id = get("node.id")?;
         let directory_id = get("directory.id")?;
         Ok(Self {
-            node_id: node_id.parse().map_err(|_| format!("node.id {node_id:?} is no number"))?,
+            node_id: node_id.parse().map_err(|_| format!("node.id {node_id:?} is not a number"))?,
             cluster_id: some("cluster.id"),
             directory_id: ids::decode_uuid(directory_id).map_err(|error| format!("directory.id: {error}"))?,
             pod: some("ketcd.pod"),

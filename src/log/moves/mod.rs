@@ -189,7 +189,7 @@ impl Log {
 }
 
 impl LogDirs {
-    /// Moves the log of a partition to the log directory with this path. The future completes when the move would survive a restart, not when
+    /// Moves the log of a partition to the log directory at this path. The future completes when the move would survive a restart, not when
     /// the move ends: see [`LogDirs::future_logs`]. Cancels an earlier move of the log. If the log is in `directory` already, nothing else
     /// happens.
     pub fn move_log(

@@ -307,7 +307,7 @@ fn recover_segments(
         };
         if !is_whole {
             if let Some(reason) = &found.stopped_by {
-                tracing::warn!(partition = %log.partition(), segment = base, position = found.end.position, bytes = size - u64::from(found.end.position), reason, "torn end of the log is cut");
+                tracing::warn!(partition = %log.partition(), segment = base, position = found.end.position, bytes = size - u64::from(found.end.position), reason, "incomplete batch at the end of the log is truncated");
             }
             let end = u64::from(found.end.position);
             let cut = if keeps_size { file.write_zeros(end, size - end) } else { file.set_size(end) };
@@ -326,7 +326,7 @@ fn recover_segments(
             continue;
         }
         for later in bases.iter().skip(at + 1) {
-            tracing::warn!(partition = %log.partition(), segment = later, "segment after the torn end is removed");
+            tracing::warn!(partition = %log.partition(), segment = later, "segment after the incomplete batch is removed");
             remove_segment(log, *later)?;
         }
         listing.bases.truncate(at + 1);

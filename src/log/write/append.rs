@@ -33,7 +33,7 @@ impl Log {
     /// the timestamp, the attributes and the CRC are rewritten too. If `compression.type` differs from the batch's codec, the records are
     /// compressed again.
     ///
-    /// Appends take effect in the order of the calls, even if they complete in another order. The result is available immediately unless the
+    /// Appends take effect in the order of the calls, even if they complete in another order. The result is ready immediately unless the
     /// file must be opened, extended or rolled first, the batch must be recompressed or is compressed and large, it is a coordinator's, or the
     /// topic requires a sync (`ketcd.flush=ack`, `flush.messages`).
     /// # Cost

@@ -45,7 +45,7 @@ pub enum Origin {
     },
 }
 
-/// The state of a log at the start of the check whether a batch belongs to an ongoing transaction (KIP-890, `VerificationGuard`). The result of
+/// The state of a log at the start of the check whether a batch is in an ongoing transaction (KIP-890, `VerificationGuard`). The result of
 /// the check is only valid if no marker of the producer came since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerificationGuard {

@@ -1,6 +1,6 @@
 //! Files that two directories have in common: a log directory that was adopted from another one uses the same segments.
 //!
-//! A file system with reflinks (XFS, Btrfs) stores the bytes once until one side changes them. On others both directories have a hard link to
+//! A file system with reflinks (XFS, Btrfs) stores the bytes once until one side changes them. On others both sides have a hard link to
 //! one file, which must not be changed: [`crate::sys::Volume::open_to_change`] replaces it by a copy first.
 
 use std::fs::{self, File, OpenOptions};
