@@ -1,6 +1,6 @@
-//! The brokers that a deleted topic needs to come back with all of its records. Pure.
+//! The brokers that are needed to undelete a topic with all of its records. Pure.
 //!
-//! Their logs are no replicas any more, so nothing copies them to other brokers. Such a broker must stay known while it is away.
+//! Their logs are no longer replicas, so nothing copies them to other brokers. Such a broker must not be unregistered while it is offline.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::metadata::image::{ClusterImage, ReplicaData, ReplicaEntry};
 use crate::metadata::keys::TopicValue;
 use crate::types::BrokerId;
 
-/// Whether `broker` may have records of a topic that can come back, which no other running broker has.
+/// Whether `broker` may have records of a topic that can be undeleted, which no other running broker has.
 pub fn is_needed_for(image: &ClusterImage, topic: &TopicValue, broker: BrokerId) -> bool {
     let Some(undo) = &topic.undo else { return false };
     let is_other_copy = |entry: &ReplicaEntry| {

@@ -1,4 +1,4 @@
-//! The racks of the brokers, and where they let a replica go. Pure.
+//! The racks of the brokers, and the moves of replicas that they allow. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use super::balance::{Member, Part};
 use crate::metadata::keys::Substitute;
 use crate::types::BrokerId;
 
-/// The racks of all known brokers. A broker without a rack shares none, and offers none.
+/// The racks of all known brokers. A broker without a rack conflicts with no other broker, and does not count as a further rack.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Racks {
     racks: BTreeMap<BrokerId, String>,
@@ -24,14 +24,14 @@ impl Racks {
         all
     }
 
-    /// Whether two of the replicas share a rack although another rack could take one of them.
+    /// Whether two of the replicas are in the same rack although another rack could take one of them.
     pub fn is_shared_needlessly(&self, replicas: &[BrokerId]) -> bool {
         replicas.iter().any(|id| self.has_other_in_rack(replicas, *id, *id))
             && self.in_unused_racks(replicas).next().is_some()
     }
 
     /// The brokers to which the replica of a substitute may move: the one that it replaces, unless fewer racks would be used then. If
-    /// the substitute shares a rack, also those in unused racks, because a rack may come back with other brokers.
+    /// the substitute is in the rack of another replica, also those in unused racks, because a rack may come back with other brokers.
     pub fn ways_back(&self, replicas: &[BrokerId], substitute: Substitute) -> impl Iterator<Item = BrokerId> {
         let Substitute { id, replaces } = substitute;
         let shares = self.has_other_in_rack(replicas, id, id);

@@ -1,4 +1,4 @@
-//! Records in a partition which of its replicas the controller has moved without being asked, so that any later controller can move them
+//! Records in a partition which of its replicas the controller has moved automatically, so that any later controller can move them
 //! back. Pure.
 
 use std::collections::BTreeSet;

@@ -55,8 +55,8 @@ use writer::Writer;
 pub const API_VERSION: &str = "3.5.21";
 /// Name of the store's file in a data directory.
 pub const FILE_NAME: &str = "metadata.redb";
-/// Name of the file while its cluster is copied to another etcd. After an interruption no broker starts on it, whose changes the next copy
-/// would miss.
+/// Name of the file while its cluster is copied to another etcd. After an interruption no broker starts on it, because the next copy would
+/// miss that broker's changes.
 pub const COPYING_FILE_NAME: &str = "metadata.copying.redb";
 /// Its name after the copy. Later changes are only in the other etcd, so no broker may use this file again.
 pub const COPIED_FILE_NAME: &str = "metadata.copied.redb";
@@ -71,7 +71,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 pub struct EmbeddedOptions {
     /// The file; its directory must exist. `None` keeps all data in memory.
     pub path: Option<PathBuf>,
-    /// Whether a change is answered only after it is on disk. Without, it survives the end of the process, but a power
+    /// Whether a change is acknowledged only after it is on disk. Without, it survives the end of the process, but a power
     /// failure can lose the newest changes or the whole file: for development and tests.
     pub fsync: bool,
     /// The address to serve. With port 0 the system chooses the port.
@@ -125,7 +125,7 @@ pub enum StartError {
     /// The file cannot be used.
     #[error("the embedded etcd cannot use its file")]
     File(#[from] FileError),
-    /// The thread panicked that opened the file.
+    /// The thread that opened the file panicked.
     #[error("the embedded etcd's thread ended while it opened its file")]
     Died,
 }
@@ -141,7 +141,7 @@ pub struct EmbeddedEtcd {
 }
 
 impl EmbeddedEtcd {
-    /// Opens the file and starts to serve, on the current runtime. All answered changes are restored, and all leases
+    /// Opens the file and starts to serve, on the current runtime. All acknowledged changes are restored, and all leases
     /// restart with their full TTL.
     pub async fn start(options: EmbeddedOptions) -> Result<Self, StartError> {
         let EmbeddedOptions { path, fsync, listen, clock, progress_interval, retention, .. } = options;

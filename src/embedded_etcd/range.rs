@@ -31,7 +31,7 @@ pub const fn check_revision(map: &Mvcc, revision: i64, current: i64) -> Result<(
     Ok(())
 }
 
-/// Answers a Range with `current` as the newest visible revision.
+/// Serves a Range with `current` as the newest visible revision.
 ///
 /// As in etcd, `count` is the number of all keys of the range at the revision, regardless of limit and revision
 /// filters. A sort or a filter visits every key of the range; without them the copying stops at the limit.

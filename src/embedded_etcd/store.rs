@@ -1,7 +1,7 @@
 //! The state in memory. Pure: no I/O, no clock.
 //!
-//! A request changes it through an [`Execution`](super::txn::Execution), at once. The caller must make its [`Record`]s durable before it
-//! sends the answer and before it makes the new revision visible. Reads get the newest visible revision as an argument, so that they do
+//! A request changes it through an [`Execution`](super::txn::Execution), immediately. The caller must make its [`Record`]s durable before it
+//! sends the response and before it makes the new revision visible. Reads get the newest visible revision as an argument, so that they do
 //! not see changes that are not durable yet.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The writer owns the file, applies every write and commits many at once. It blocks on the disk, so it has its own thread.
+//! The writer owns the file, applies every write and commits them in batches. It blocks on the disk, so it has its own thread.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,14 +20,14 @@ pub const QUEUE: usize = 1_024;
 /// Maximum number of requests per commit. Bounds the wait of the first one.
 const BATCH: usize = 512;
 
-/// Sends the answer of a write. Dropped if the write is not durable: the caller then gets [`RequestError::Stopped`].
+/// Sends the response of a write. Dropped if the write is not durable: the caller then gets [`RequestError::Stopped`].
 type SendAnswer = Box<dyn FnOnce() + Send>;
 /// A request that changes the store.
 pub type Write = Box<dyn FnOnce(&mut Store, Duration) -> (Vec<Record>, SendAnswer) + Send>;
 
 /// A command for the writer.
 pub enum Command {
-    /// Apply a write, make it durable, send its answer.
+    /// Apply a write, make it durable, send its response.
     Write(Write),
     /// The same for a compaction. All changes before it must be durable: readers may still use the visible revision.
     Compact(Write),
@@ -38,7 +38,7 @@ pub enum Command {
     },
 }
 
-/// A write, and the receiver of its answer.
+/// A write, and the receiver of its response.
 pub fn write<T: Send + 'static>(
     run: impl FnOnce(&mut Execution<'_>) -> Result<T, RequestError> + Send + 'static,
 ) -> (Write, oneshot::Receiver<Result<T, RequestError>>) {

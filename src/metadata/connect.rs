@@ -25,7 +25,7 @@ use super::watch::Feed;
 use super::watch::cell::ImageCell;
 use crate::types::BrokerId;
 
-/// The least time for the first image. A start that may wait longer for etcd also waits longer for it.
+/// The minimum timeout for loading the first image. A longer start timeout applies to it too.
 const FIRST_IMAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time between two attempts to take an automatic node id.
@@ -66,7 +66,7 @@ impl Metadata {
         };
         let session = &context.session;
         if !matches!(tokio::time::timeout(image_timeout, visible).await, Ok(Ok(()))) {
-            // The start failed: revoke the lease, so that the next start can use the node id at once.
+            // The start failed: revoke the lease, so that the next start can use the node id immediately.
             session.graceful.store(true, Ordering::Release);
             session.check_reachable()?;
             let why = context.cell.last_error().unwrap_or_else(|| "the watch shows nothing".to_owned());

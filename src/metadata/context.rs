@@ -1,4 +1,4 @@
-//! What the tasks of the metadata module share.
+//! The state that all tasks of the metadata module use.
 
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@ const WAYS_OUT: &str = "`ketcd meta restore` brings the newer metadata back, fro
 /// Why a metadata operation failed. Retriable ones: see [`MetadataError::retriable`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataError {
-    /// etcd does not answer. Nothing was changed.
+    /// etcd does not respond. Nothing was changed.
     #[error("etcd is unreachable{} ({why}); nothing was changed, retry when it is back", since_text(*since))]
     Unreachable {
         /// The error of the last attempt.
@@ -82,7 +82,7 @@ pub enum MetadataError {
          --quota-backend-bytes"
     )]
     NoSpace,
-    /// etcd refused the login or the permission.
+    /// etcd refused the credentials, or the user lacks the permission.
     #[error("etcd refused {what}: {why}")]
     Refused {
         /// The operation.
@@ -183,7 +183,7 @@ pub enum MetadataError {
     Closed,
 }
 
-/// What helps after an error.
+/// What the caller or an operator can do after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remedy {
     /// The same request, later.
@@ -199,7 +199,7 @@ fn since_text(since: Duration) -> String {
 }
 
 impl MetadataError {
-    /// What helps.
+    /// What can be done about this error.
     pub const fn remedy(&self) -> Remedy {
         match self {
             Self::Unreachable { .. }

@@ -2,7 +2,7 @@
 //! of requests between brokers that earlier versions cannot read.
 //!
 //! A registration contains the levels that its broker supports; the key `cluster` contains the finalized ones. A broker writes a newer form
-//! only if its level is finalized. So brokers of several versions can share a cluster, and a broker can go back to its earlier version. A
+//! only if its level is finalized. So brokers of several versions can run in one cluster, and a broker can go back to its earlier version. A
 //! broker that does not support a finalized level cannot register. An operator finalizes a level when all brokers support it
 //! (UpdateFeatures).
 //!

@@ -91,7 +91,7 @@ impl Metadata {
         self.0.context.session.broker().unwrap_or(BrokerId(-1))
     }
 
-    /// Broker epochs of this process's registrations: the log directories store a proof of intact data for each.
+    /// Broker epochs of this process's registrations. The log directories store a marker for each, which proves that no data was lost.
     pub fn registrations(&self) -> watch::Receiver<BrokerEpoch> {
         self.0.context.session.registrations()
     }
@@ -179,7 +179,7 @@ impl Metadata {
     }
 
     /// [`EtcdContext::change`] on the metadata thread: it completes even if the caller stops waiting, and fails within about 2 s while etcd
-    /// does not answer.
+    /// does not respond.
     pub(super) async fn change<T, E>(
         &self,
         key: Key,

@@ -25,11 +25,11 @@ pub struct ConnectionOptions {
     pub is_login_optional: bool,
     /// TLS; `None`: plain text.
     pub tls: Option<TlsOptions>,
-    /// Maximum wait for one answer.
+    /// Maximum wait for one response.
     pub request_timeout: Duration,
 }
 
-/// A password. It is read for each login, so that a changed one is used.
+/// A password. It is read for each authentication, so that a changed one is used.
 #[derive(Clone)]
 pub struct Password(Arc<dyn Fn() -> Option<String> + Send + Sync>);
 
@@ -60,7 +60,7 @@ impl From<&str> for Password {
 /// are used.
 #[derive(Debug, Clone, Default)]
 pub struct TlsOptions {
-    /// Certificates of the authorities that signed the servers' certificates; `None`: those of the system.
+    /// The CA certificates that signed the servers' certificates; `None`: those of the system.
     pub ca: Option<PathBuf>,
     /// The client certificate and its key, if the servers require one (mTLS).
     pub identity: Option<(PathBuf, PathBuf)>,

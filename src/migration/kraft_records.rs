@@ -117,9 +117,9 @@ records! {
     ClientQuota: 14, reads 0 to 0, writes 0;
     /// The next block of producer ids.
     ProducerIds: 15, reads 0 to 0, writes 0;
-    /// An access rule.
+    /// An ACL.
     AccessControlEntry: 18, reads 0 to 0, writes 0;
-    /// An access rule was deleted.
+    /// An ACL was deleted.
     RemoveAccessControlEntry: 19, reads 0 to 0, writes 0;
     /// A user's SCRAM credential was deleted.
     RemoveUserScramCredential: 22, reads 0 to 0, writes 0;
@@ -254,7 +254,7 @@ message! {
 
     /// Type 10. Its secret is not stored: brokers compute it.
     pub struct DelegationToken {
-        /// The principal whose rights the token has.
+        /// The principal whose permissions the token has.
         pub owner: String,
         /// The principal that requested it.
         pub requester: String,
@@ -318,14 +318,14 @@ message! {
 
     /// Type 18.
     pub struct AccessControlEntry {
-        /// Identifies the rule.
+        /// Identifies the ACL.
         pub id: Uuid,
         /// `ResourceType.code`
         pub resource_type: i8,
         pub resource_name: String,
         /// `PatternType.code`
         pub pattern_type: i8,
-        /// Who the rule applies to.
+        /// The principal that the ACL applies to.
         pub principal: String,
         /// The address of the client, or `*`.
         pub host: String,
@@ -337,7 +337,7 @@ message! {
 
     /// Type 19.
     pub struct RemoveAccessControlEntry {
-        /// The rule.
+        /// The id of the ACL.
         pub id: Uuid,
     }
 
@@ -350,13 +350,13 @@ message! {
 
     /// Type 23.
     pub struct BeginTransaction {
-        /// For people.
+        /// A description for operators.
         pub name: Option<String> [0+, tag 0],
     }
 
     /// Type 25.
     pub struct AbortTransaction {
-        /// For people.
+        /// A description for operators.
         pub reason: Option<String> [0+, tag 0],
     }
 

@@ -85,7 +85,7 @@ impl FetchWatch {
         changes.order.push_front(partition.clone());
     }
 
-    /// The changed partitions, which stay so.
+    /// The changed partitions, without removing them from the list.
     pub fn peek(&self) -> Vec<PartitionKey> {
         self.changes.lock().order.iter().cloned().collect()
     }
@@ -165,7 +165,7 @@ impl Watches {
         self.changed(|of| of == readable, |watch| watch.count(bytes));
     }
 
-    /// Something else changed for followers: the high watermark. They see it at their next fetch, or at once with `wake`.
+    /// The high watermark changed. Followers see it at their next fetch, or immediately with `wake`.
     pub fn offsets_changed(&self, wake: bool) {
         self.changed(
             |of| of == Readable::Appended,

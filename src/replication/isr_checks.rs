@@ -1,4 +1,4 @@
-//! The queue of partitions whose ISR may have to change, and the partitions that an operator should know of.
+//! The queue of partitions whose ISR may have to change, and the partitions that health reports must check.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use super::Partition;
 use crate::types::TopicId;
 
-/// Partitions, each once. In the order of the metadata: a transaction then changes neighbours, which costs each broker less.
+/// A set of partitions in the order of the metadata: a transaction then changes adjacent ones, which is cheaper for every broker to apply.
 #[derive(Default)]
 pub struct PartitionSet {
     partitions: Mutex<BTreeMap<(TopicId, i32), Weak<Partition>>>,
@@ -51,20 +51,20 @@ impl PartitionSet {
     }
 }
 
-/// What partitions ask of their broker, so that it need not look at all of them.
+/// The work that partitions request from their broker, so that it need not poll all of them.
 #[derive(Default)]
 pub struct IsrCheckQueue {
-    /// To check now: clients use them.
+    /// Partitions that clients use: they are checked first.
     pub busy: PartitionSet,
-    /// To check when there is time.
+    /// Unused partitions: they are checked when there is time.
     pub idle: PartitionSet,
-    /// Since the start, they were out of service, waited long for a follower, or had a newer leader epoch than etcd.
+    /// Partitions that since the start were offline, waited long for a follower, or had a newer leader epoch than etcd.
     pub troubled: PartitionSet,
     roles: Notify,
 }
 
 impl IsrCheckQueue {
-    /// Requests that the newest image is applied again, because a partition went out of service or came back.
+    /// Requests that the newest image is applied again, because a replica went offline or came back online.
     pub fn request_roles(&self) {
         self.roles.notify_one();
     }

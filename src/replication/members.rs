@@ -34,12 +34,12 @@ pub fn effective_min_isr(configured: usize, replicas: usize) -> usize {
 }
 
 /// [`effective_min_isr`] of a partition. Replicas that are being added do not count: otherwise a partition that gets its second replica
-/// would reject writes until that replica has copied all records.
+/// would refuse writes until that replica has copied all records.
 pub fn min_isr_of(configured: usize, state: &PartitionImage) -> usize {
     effective_min_isr(configured, state.replicas.len().saturating_sub(state.adding.len()))
 }
 
-/// The number of ISR entries that have not lost data, also of brokers that are away: the ISR size in rules L3, L7 and U2.
+/// The number of ISR entries that have not lost data, also of offline brokers: the ISR size in rules L3, L7 and U2.
 pub fn isr_size(image: &ClusterImage, isr: &[ReplicaEntry]) -> usize {
     if seeded(Bug::U2RefutedCounts) {
         return isr.len();
@@ -47,7 +47,7 @@ pub fn isr_size(image: &ClusterImage, isr: &[ReplicaEntry]) -> usize {
     isr.iter().filter(|entry| image.replica_data(**entry) != ReplicaData::MaybeLost).count()
 }
 
-/// The members of the ISR that run, have their data, and do not stop.
+/// The members of the ISR that are registered, have not lost data, and are not shutting down.
 pub fn staying(image: &ClusterImage, state: &PartitionImage) -> impl Iterator<Item = BrokerId> {
     let intact = state.isr.iter().filter(|entry| image.replica_data(**entry) == ReplicaData::Intact);
     intact.map(|entry| entry.id).filter(|id| image.brokers.get(id).is_some_and(|live| !live.stopping))
@@ -105,8 +105,8 @@ pub fn intact<'e>(entries: impl IntoIterator<Item = &'e ReplicaEntry>) -> impl I
     compared.map(|entry| Precondition::DataIntact(*entry))
 }
 
-/// The compares for entries that may have lost data, so that nothing has to wait for them. One without a broker epoch always has, also if
-/// etcd was restored and has no sign of it.
+/// The compares for entries that may have lost data, so that nothing has to wait for them. An entry without a broker epoch always counts as
+/// such, even if etcd was restored and no longer shows the loss.
 pub fn lost<'e>(
     image: &ClusterImage,
     entries: impl IntoIterator<Item = &'e ReplicaEntry>,

@@ -12,7 +12,7 @@ use super::election::{self, ElectionRules};
 use super::members;
 use super::record::At;
 
-/// Why a broker takes its replica of a partition out of service.
+/// Why a broker takes its replica of a partition offline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Withdrawal {
     /// Records below the high watermark are missing or damaged: the replica must be repaired before it may join the ISR again.
@@ -25,7 +25,7 @@ pub enum Withdrawal {
     NotOpened,
     /// As `Offline`, but the log can be read: only its writes fail.
     NotWritten,
-    /// As `Offline`, but the disk may answer again at any time.
+    /// As `Offline`, but the disk may respond again at any time.
     Hangs,
 }
 
@@ -47,7 +47,7 @@ impl Withdrawal {
     }
 }
 
-/// The progress of a withdrawal in the newest applied image.
+/// How far the removal of an offline replica from the record has come in the newest applied image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     /// The record still names the replica, or no other replica leads yet. Its files must not be changed.
@@ -58,7 +58,7 @@ pub enum Stage {
     LastCopy,
 }
 
-/// The next step of a withdrawal.
+/// The next step in taking a replica offline.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Decision {
     /// Write this change, which removes the replica from the record.
@@ -67,8 +67,8 @@ pub enum Decision {
     Reached(Stage),
 }
 
-/// Whether the ISR has another member whose broker is registered, so that this replica can be repaired. Without one, a withdrawal
-/// would take the partition offline.
+/// Whether the ISR has another member whose broker is registered, so that this replica can be repaired. Without one, taking this
+/// replica offline would leave the partition without a leader.
 pub fn has_other_in_sync(At { image, topic, partition }: At<'_>, me: BrokerId) -> bool {
     let state = image.partition(topic, partition);
     state.is_some_and(|state| {
@@ -76,7 +76,7 @@ pub fn has_other_in_sync(At { image, topic, partition }: At<'_>, me: BrokerId) -
     })
 }
 
-/// Whether another replica leads or could lead at once, so that a replica which can still be read may be withdrawn for `reason`.
+/// Whether another replica leads or could lead immediately, so that a replica which can still be read may go offline for `reason`.
 pub fn is_served_by_another(
     image: &ClusterImage,
     state: &PartitionImage,
@@ -85,7 +85,7 @@ pub fn is_served_by_another(
 ) -> bool {
     let hangs = reason == Withdrawal::Hangs;
     let broker = |id| image.brokers.get(&id).filter(|_| id != me);
-    // If all disks hang at once, the ISR stays whole: then any replica whose disk answers again can lead.
+    // If all disks hang at the same time, the ISR stays complete: then any replica whose disk responds again can lead.
     let other_leads = election::leader_now(image, state)
         .and_then(broker)
         .is_some_and(|leader| !hangs || leader.takes_records());
@@ -118,8 +118,8 @@ pub fn decide(
             && state.replicas.contains(&entry.id)
             && image.replica_data(**entry) != ReplicaData::MaybeLost
     };
-    // With unclean elections, the partition does not wait for brokers that are away. Nor does a log that may open soon make place for them:
-    // they may never come back.
+    // With unclean elections, the partition does not wait for offline brokers. A log that may open soon does not give way to them either,
+    // because they may never come back.
     let waits = !rules.unclean && reason != Withdrawal::NotOpened;
     let is_waited_for = |entry: &&ReplicaEntry| waits || image.replica_data(**entry) == ReplicaData::Intact;
     let is_last = !state.isr.iter().chain(&state.elr).filter(is_other).any(|entry| is_waited_for(&entry));
@@ -172,7 +172,7 @@ fn without_log(at: At<'_>, state: &PartitionImage, me: ReplicaEntry, rules: Elec
     let image = at.image;
     let is_last_known = state.leader.map(|leader| leader.id).or(state.last_known_leader) == Some(me.id);
     let members = || state.isr.iter().chain(&state.elr);
-    // Empty after another broker has passed the place on: it does not go back.
+    // This is empty if another broker has already given up being the last known leader: the role never returns to that broker.
     let others = || members().map(|entry| entry.id).filter(|id| *id != me.id && state.replicas.contains(id));
     let is_willing = |id: &BrokerId| image.brokers.get(id).is_some_and(|live| live.is_willing());
     let change = others().find(is_willing).filter(|_| is_last_known).and_then(|next| {

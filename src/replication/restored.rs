@@ -24,7 +24,7 @@ use super::record::At;
 pub struct ComparedLog {
     /// The end of its log, or of the intact records in it.
     pub extent: Extent,
-    /// The log is in service.
+    /// The log is online.
     pub may_lead: bool,
 }
 
@@ -38,16 +38,16 @@ impl ComparedLog {
     }
 }
 
-/// The answers about one partition, by broker.
+/// The responses about one partition, by broker.
 pub type ComparedLogs = BTreeMap<BrokerId, ComparedLog>;
 
-/// The known brokers that have not answered. Any of them may have got the partition after the backup.
+/// The known brokers that have not responded. Any of them may have been assigned the partition after the backup.
 pub fn unanswered(image: &ClusterImage, logs: &ComparedLogs) -> BTreeSet<BrokerId> {
     let known = image.broker_meta.keys().chain(image.brokers.keys());
     known.filter(|id| !logs.contains_key(*id)).copied().collect()
 }
 
-/// Whether an election can do without the answers that `logs` lacks.
+/// Whether an election can do without the responses that `logs` lacks.
 fn are_enough(
     image: &ClusterImage,
     state: &PartitionImage,
@@ -59,7 +59,7 @@ fn are_enough(
     if doubtful.is_empty() {
         return true;
     }
-    // A broker that runs will answer, and may know that fewer copies were enough since the backup.
+    // A running broker will respond, and may know that `min.insync.replicas` was lowered after the backup.
     if doubtful.iter().any(|id| image.brokers.contains_key(id)) {
         return false;
     }
@@ -89,7 +89,7 @@ pub fn elect(at: At<'_>, rules: ElectionRules, logs: &ComparedLogs) -> Option<Pa
     let equals =
         state.replicas.iter().chain(logs.keys()).filter_map(|id| image.brokers.get(id).zip(logs.get(id)));
     let complete = equals.filter(|(live, log)| log.extent == best && !live.stopping);
-    // A log that is out of service is the last choice. It is then treated like any last copy that is damaged or gone.
+    // An offline log is the last choice. It is then treated like any last copy that is damaged or gone.
     let (live, _) = complete.min_by_key(|(live, log)| (!log.may_lead, !live.is_willing()))?;
     let leader = ReplicaEntry { id: live.id, epoch: live.epoch };
     at.change_restored(vec![Precondition::BrokerEpochCurrent(leader)], |value| {
@@ -108,7 +108,7 @@ pub fn elect(at: At<'_>, rules: ElectionRules, logs: &ComparedLogs) -> Option<Pa
 }
 
 /// The replicas of a partition that may have moved since the backup: brokers with logs take the places of replicas with less, so that no
-/// record is copied and no log is left over. A replica that has not answered keeps its place, unless the leader needs it.
+/// record is copied and no log is left over. A replica that has not responded keeps its place, unless the leader needs it.
 fn replicas_by_logs(state: &PartitionImage, logs: &ComparedLogs, leader: BrokerId) -> Vec<BrokerId> {
     let mut outside: Vec<_> = logs.iter().filter(|(id, _)| !state.replicas.contains(id)).collect();
     outside.sort_by_key(|(id, log)| (**id != leader, Reverse(log.extent)));
@@ -134,7 +134,7 @@ pub struct Added {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// The partitions that `topic` gets back, up to the last one that has records. `logs`: the answers about each partition after those that it
+/// The partitions that `topic` gets back, up to the last one that has records. `logs`: the responses about each partition after those that it
 /// has. `None` if there are none, or not all known brokers have answered: no record tells how many replicas they had.
 pub fn added(image: &ClusterImage, topic: &TopicImage, logs: &[ComparedLogs]) -> Option<Added> {
     let has_records = |logs: &ComparedLogs| logs.values().any(|log| log.extent.end > Offset::ZERO);

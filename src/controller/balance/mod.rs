@@ -17,7 +17,7 @@ use super::racks::Racks;
 use crate::metadata::keys::Substitute;
 use crate::types::{BrokerId, TopicId};
 
-/// The part of a broker in the plan.
+/// What a plan may do with the replicas of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     /// It may get and lose replicas.
@@ -34,7 +34,7 @@ pub struct Member {
     pub id: BrokerId,
     /// Its rack, if it has one.
     pub rack: Option<String>,
-    /// Its part in the plan.
+    /// What the plan may do with its replicas.
     pub part: Part,
     /// It takes replicas of leaving brokers and of substitutes while their bytes stay below this.
     pub room_bytes: u64,
@@ -48,7 +48,7 @@ pub struct Placed {
     pub partition: i32,
     /// Its replicas in preference order; during a reassignment, the target.
     pub replicas: Vec<BrokerId>,
-    /// Those of its replicas that the controller has moved without being asked.
+    /// Those of its replicas that the controller has moved automatically.
     pub substitutes: Vec<Substitute>,
     /// It is being reassigned: its replicas count, and the plan does not change them.
     pub is_moving: bool,
@@ -272,7 +272,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Moves replicas that share a rack to racks that the partition does not use.
+    /// Moves replicas that are in the same rack to racks that the partition does not use.
     fn spread_over_racks(&mut self) {
         let all = self.racks(self.takers());
         for index in 0..self.partitions.len() {
@@ -283,7 +283,7 @@ impl<'a> Draft<'a> {
                     break;
                 }
                 let shares = |id: &BrokerId| {
-                    // A broker that is away for a moment keeps its replicas.
+                    // A broker that is offline for a moment keeps its replicas.
                     self.part(*id) != Part::Keeps
                         && replicas.iter().any(|other| other != id && self.rack(*other) == self.rack(*id))
                 };

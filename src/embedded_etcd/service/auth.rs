@@ -1,4 +1,4 @@
-//! Auth: one user with a password, if the store has one. Only the login is served: there is nothing to administer.
+//! Auth: one user with a password, if the store has one. Only Authenticate is served: there is nothing to administer.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use super::{Answer, Service, not_served};
 use crate::security::Secret;
 use crate::types::random;
 
-/// Metadata with the token of a login.
+/// The gRPC metadata key of the auth token.
 const TOKEN: &str = "token";
 
 /// The only user of a store with a password.
 #[derive(Debug)]
 pub struct Login {
     pub password: Secret,
-    /// Proves a login until this process ends.
+    /// The auth token, which is valid until this process ends.
     pub token: String,
 }
 
@@ -33,7 +33,7 @@ impl Login {
     }
 }
 
-/// Refuses requests without the token of a login, if the store has a password.
+/// Refuses requests without the auth token, if the store has a password.
 #[derive(Clone)]
 pub struct CheckLogin(pub Option<Arc<Login>>);
 

@@ -30,7 +30,7 @@ use crate::types::Clock;
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 type Answer<T> = Result<Response<T>, Status>;
 
-/// The services of one store, and what they share. Cheap to clone.
+/// The services of one store, and their common state. Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
     /// `None`: every client may do everything.
@@ -71,7 +71,7 @@ impl Service {
         self.send(Command::Write(write), answer).await
     }
 
-    /// Sends a command to the writer and waits for its answer.
+    /// Sends a command to the writer and waits for its response.
     pub async fn send<T>(
         &self,
         command: Command,
@@ -81,7 +81,7 @@ impl Service {
         answer.await.map_err(|_| RequestError::Stopped)?
     }
 
-    /// The header of an answer, with a revision.
+    /// The header of a response, with a revision.
     pub fn header(&self, revision: i64) -> PbResponseHeader {
         self.complete(Some(header(revision)))
     }
@@ -96,7 +96,7 @@ impl Service {
         }
     }
 
-    /// Runs a write and answers with its response, whose header gets the ids of this store.
+    /// Runs a write and returns its response, whose header gets the ids of this store.
     async fn write<T: Send + 'static>(
         &self,
         run: impl FnOnce(&mut Execution<'_>) -> Result<T, RequestError> + Send + 'static,

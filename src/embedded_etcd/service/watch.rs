@@ -20,7 +20,7 @@ use super::{Answer, Answers, Service};
 const QUEUE: usize = 16;
 /// Larger messages are split for a watch that allows it (etcd's request limit).
 const FRAGMENT_BYTES: usize = 3 << 19;
-/// The id in the answer to a watch that was not created, and in progress notifications for the whole stream.
+/// The id in the response to a watch that was not created, and in progress notifications for the whole stream.
 const NO_WATCH: i64 = -1;
 
 const DUPLICATE_ID: &str = "etcdserver: mvcc: duplicate watch ID provided on the WatchStream";

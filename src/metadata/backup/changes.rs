@@ -1,4 +1,4 @@
-//! The changes since a broker has written its whole copy of the metadata: with many topics, that costs too much after each change.
+//! The changes since a broker last wrote its full copy of the metadata. With many topics, a full copy after each change would cost too much.
 //!
 //! [`FILE_NAME`] is beside the copy. For each change it has a record with a [`checksum`], whose contents are one line of JSON. A record counts if
 //! it follows the state before it: the file may be older than the copy, and end with an incomplete record.
@@ -29,7 +29,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// What leads from one image to a later one with the same `intact`: it decides which replicas of unchanged partitions have lost data.
+    /// The change from one image to a later one. Both must have the same `intact`, because it also affects the replicas of unchanged partitions.
     pub fn between(before: &ClusterImage, after: &ClusterImage, now: Millis) -> Self {
         let written = Backup::of_image(&different(after, before), now);
         let gone = Backup::of_image(&different(before, after), now);
@@ -79,7 +79,7 @@ impl Backup {
     }
 }
 
-/// `image` with only those topics, configurations and access rules that differ in `other`.
+/// `image` with only those topics, configurations and ACLs that differ in `other`.
 fn different(image: &ClusterImage, other: &ClusterImage) -> ClusterImage {
     fn entries<K: Ord + Clone, V: PartialEq + Clone>(
         of: &OrdMap<K, V>,

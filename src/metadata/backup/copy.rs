@@ -77,7 +77,7 @@ impl Present {
         Evidence { revision: self.image.revision, lead: self.lead, snapshot_end: self.snapshot_end }
     }
 
-    /// Whether etcd was restored from its own snapshot, and nobody has noted that in it yet.
+    /// Whether etcd was restored from its own snapshot, and the cluster's record does not say so yet.
     pub fn was_restored(&self) -> bool {
         self.cluster.as_ref().is_some_and(|(cluster, _)| self.evidence().was_restored(&cluster.value))
     }
@@ -112,7 +112,7 @@ pub async fn write(to: &StoredCluster, backup: &Backup, purpose: Purpose) -> Res
     write_over(to, &Present::read(to).await?, backup, purpose).await
 }
 
-/// As [`write`], after an operator has seen how the backup differs from `present`. Brokers hold none of these differences ([`held`]).
+/// As [`write`], after an operator has seen how the backup differs from `present`. Brokers then override none of these values ([`held`]).
 pub async fn write_over(
     to: &StoredCluster,
     present: &Present,
@@ -150,7 +150,7 @@ pub async fn write_over(
             let unfinished = cluster.encode();
             to.submit(guarded(&Guard::Is(key.clone(), bytes.clone())).put(key.clone(), unfinished.clone()))
                 .await?;
-            // Elections since the read are no differences that an operator has to see.
+            // Elections since the read do not count as differences that an operator has to see.
             let now = load(&to.connector, &to.keys).await?;
             let image = from_snapshot(&to.keys, &now.entries, now.revision).image;
             let differences = difference::between(&present.image, &image, &TopicDefaults::new());
@@ -181,7 +181,7 @@ pub async fn accept(to: &StoredCluster, present: &Present) -> Result<(), Metadat
     to.submit(change).await.map(drop)
 }
 
-/// Puts the restored values in the place of the safer ones that brokers hold in `present`.
+/// Replaces the safer values that brokers have written in `present` by the restored ones.
 pub async fn confirm(to: &StoredCluster, present: &Present) -> Result<(), MetadataError> {
     for change in held::confirm(&to.keys, &present.image) {
         to.submit(change).await?;
@@ -242,7 +242,7 @@ impl StoredCluster {
     }
 }
 
-/// Joins changes into as few as etcd takes.
+/// Merges changes into as few transactions as etcd's limits allow.
 pub(in crate::metadata) fn batches(changes: impl IntoIterator<Item = GuardedTxn>) -> Vec<GuardedTxn> {
     let mut batches: Vec<GuardedTxn> = Vec::new();
     for change in changes {

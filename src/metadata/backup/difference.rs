@@ -1,7 +1,7 @@
 //! What differs between two states of a cluster's metadata, by their values. Pure.
 //!
-//! `ketcd meta restore` prints these differences, and brokers look among them for changes that etcd has lost ([`crate::metadata::restore::history`]). Leaders and
-//! replicas are not among them: after a restore, the logs decide those.
+//! `ketcd meta restore` prints these differences, and brokers search them for changes that etcd has lost
+//! ([`crate::metadata::restore::history`]). Leaders and replicas are not among them: after a restore, the logs decide those.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -32,7 +32,7 @@ impl Difference {
     }
 }
 
-/// How a difference costs records or opens access.
+/// How a difference loses records or grants access.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Harm {
     /// A topic is no longer served.
@@ -48,7 +48,7 @@ pub enum Harm {
 enum Safer {
     /// The larger ones; a negative number means no limit.
     Larger,
-    /// The smaller ones: an election after a restore relies on each record having had so many copies.
+    /// The smaller ones: an election after a restore relies on each record having had this many copies.
     Smaller,
     /// Those with fewer of the words in a list.
     Fewer,
@@ -56,7 +56,7 @@ enum Safer {
     Off,
 }
 
-/// The settings that let brokers give up records: the key of a topic, the key of a broker, and the safer values.
+/// The settings that can make brokers lose records: the topic's key, the broker's key, and which values are safer.
 const GIVE_UP_RECORDS: [(&str, &str, Safer); 8] = [
     ("retention.ms", "log.retention.ms", Safer::Larger),
     ("retention.bytes", "log.retention.bytes", Safer::Larger),

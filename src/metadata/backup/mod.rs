@@ -139,7 +139,7 @@ impl Backup {
         self.entries.extend([entry(key, record)]);
     }
 
-    /// Takes from `present`, the metadata that this backup replaces, what must not go back. `complete`: how far `present` is known to reach.
+    /// Takes the values that must not be rolled back from `present`, the metadata that this backup replaces. It is complete up to `complete`.
     pub(super) fn keep_from(&mut self, present: &ClusterImage, complete: Position) {
         let image = self.image();
         let is_newer = complete > self.position();
@@ -268,7 +268,7 @@ impl Backup {
 
     /// The metadata as brokers see it, without running brokers.
     pub fn image(&self) -> ClusterImage {
-        // A key without a revision may be as new as the backup. That of a partition is its epoch, which must not seem newer than it was.
+        // A key without a revision may be as new as the backup. A partition's revision is its epoch, which must not seem newer than it was.
         let unknown = |name: &str| if name.starts_with("partitions/") { 1 } else { self.revision.max(1) };
         let entries: Vec<KeyEvent> = self
             .entries

@@ -20,7 +20,7 @@ impl Backup {
         Self { entries: entries(image, taken_ms).collect(), revisions: revisions(image).collect(), ..empty }
     }
 
-    /// The file of [`Backup::of_image`], entry by entry: all of them at once would need as much memory as the image.
+    /// Encodes [`Backup::of_image`] entry by entry, because all entries together would need as much memory as the image.
     pub fn encode_image(image: &ClusterImage, taken_ms: Millis) -> Vec<u8> {
         #[derive(Serialize)]
         struct File<'i, E, R> {

@@ -17,17 +17,17 @@ use crate::types::shortened;
 pub const KEPT: u64 = 1_000;
 /// Maximum number of entries that wait to be written. More are dropped and counted, e.g. in a long outage.
 pub(in crate::metadata) const WAITING_MAX: usize = 1_024;
-/// Maximum number of entries in one Txn. So many of the longest ones fit, also if each character needs an escape sequence.
+/// Maximum number of entries in one Txn. This many of the longest ones fit, even if each character needs an escape sequence.
 const BATCH_MAX: usize = 50;
-/// Most characters of an entry's texts. One entry that is too long for a Txn would lose the others too.
+/// Maximum lengths of an entry's texts, in characters. One entry that is too long for a Txn would lose the others too.
 const WHO_CHARS_MAX: usize = 400;
 const WHAT_CHARS_MAX: usize = 2_500;
 /// Time to wait for more entries before a write.
 const GATHER: Duration = Duration::from_millis(50);
-/// Time between attempts while etcd does not answer.
+/// Time between attempts while etcd does not respond.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Shortens who did what.
+/// Truncates the two texts of an entry to their maximum lengths.
 pub(in crate::metadata) fn texts(who: &str, what: &str) -> (String, String) {
     (shortened(who, WHO_CHARS_MAX).into_owned(), shortened(what, WHAT_CHARS_MAX).into_owned())
 }
@@ -78,7 +78,7 @@ pub(in crate::metadata) async fn write_entries(
     }
 }
 
-/// Appends entries after the last one in etcd. After a lost answer they are written again: a duplicate is better than a missing one.
+/// Appends entries after the last one in etcd. After a lost response they are written again: a duplicate is better than a missing one.
 async fn append(context: &EtcdContext, entries: &[Record<AuditValue>]) -> Result<(), MetadataError> {
     context.session.check_reachable()?;
     let write = |first: u64| {

@@ -1,4 +1,4 @@
-//! Changes of dynamic configuration, access rules and feature levels.
+//! Changes of dynamic configuration, ACLs and feature levels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +44,7 @@ impl Metadata {
         .await
     }
 
-    /// As [`Metadata::alter_config`], for the access rules of a resource.
+    /// As [`Metadata::alter_config`], for the ACLs of a resource.
     pub async fn alter_acls(
         &self,
         resource: ResourcePattern,

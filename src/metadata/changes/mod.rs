@@ -29,11 +29,11 @@ use super::keys::{Key, Keys, Record};
 use super::txn::{Guard, GuardedTxn, Operation, Outcome, Stored};
 use crate::types::{BrokerId, random};
 
-/// How long a change waits until this broker's image contains it, unless an answer of etcd may take longer.
+/// How long a change waits until this broker's image contains it, unless a response of etcd may take longer.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a change is tried while its key stays the same, but something else that it relies on changes or is missing.
 const ATTEMPTS: u32 = 30;
-/// How often, and at which interval, a key is read after a lost answer.
+/// How often, and at which interval, a key is read after a lost response.
 const LOOK_BACK: (u32, Duration) = (4, Duration::from_millis(150));
 
 /// What a change is decided on.
@@ -52,9 +52,9 @@ pub(super) struct Present<T> {
 pub(super) enum Decision {
     /// Nothing has to change.
     Stands,
-    /// After a lost answer, the first operation's key shows whether it was applied.
+    /// After a lost response, the first operation's key shows whether it was applied.
     Write(GuardedTxn),
-    /// Other brokers may write the same value: after a lost answer, the next attempt reads and decides again.
+    /// Other brokers may write the same value: after a lost response, the next attempt reads and decides again.
     Reserve(GuardedTxn),
     /// Something is missing for a moment. If it stays missing, this is the error.
     Wait(MetadataError),
@@ -124,7 +124,7 @@ impl EtcdContext {
                 Outcome::Applied { revision } => return Ok(self.visible(revision).await?),
                 Outcome::Rejected { revision, .. } => {
                     self.visible(revision).await?;
-                    // After a pause, the broker that has won would always be ahead with its next change.
+                    // The first retry has no pause: otherwise the broker that won would always be ahead with its next change.
                     if attempt > 1 {
                         self.back_off(attempt).await;
                     }
@@ -145,15 +145,15 @@ impl EtcdContext {
         self.visible(revision).await.map(drop)
     }
 
-    /// A linearizable read of one key, and its revision. Fails at once during an outage.
+    /// A linearizable read of one key, and its revision. Fails immediately during an outage.
     async fn read(&self, key: &[u8]) -> Result<(Option<Stored>, i64), MetadataError> {
         self.session.check_reachable()?;
         let read = self.connector.read(key.to_vec()).await;
-        // The supervisor checks at once whether etcd is reachable.
+        // The supervisor checks immediately whether etcd is reachable.
         read.inspect_err(|_| self.session.wake.notify_one()).map_err(Into::into)
     }
 
-    /// Sends a change. Fails at once during an outage.
+    /// Sends a change. Fails immediately during an outage.
     async fn submit(&self, txn: GuardedTxn) -> Result<Outcome, MetadataError> {
         self.session.check_reachable()?;
         let outcome = self.connector.submit(txn).await;
@@ -169,7 +169,7 @@ impl EtcdContext {
         Ok(revision)
     }
 
-    /// After a lost answer: the revision at which etcd shows what `first`, the first operation, leaves. An unchanged key proves nothing: the
+    /// After a lost response: the revision at which etcd shows the effect of `first`, the first operation. An unchanged key proves nothing: the
     /// transaction may still be applied (rule E9).
     async fn look_back(&self, first: Option<Operation>) -> Option<i64> {
         let (key, value) = match first? {

@@ -1,4 +1,4 @@
-//! Changes of partition records: elections, hand-overs and ISR changes, several per transaction.
+//! Changes of partition records: elections, leadership transfers and ISR changes, several per transaction.
 
 use std::collections::VecDeque;
 
@@ -23,7 +23,7 @@ pub enum PartitionOutcome {
     Written(PartitionEpoch),
     /// A guard of the change no longer holds: decide again with the new image.
     Rejected,
-    /// The answer was lost: nothing is known until the record's partition epoch has moved.
+    /// The response was lost: nothing is known until the record's partition epoch has moved.
     Unknown {
         /// The error.
         why: String,
@@ -34,7 +34,7 @@ pub enum PartitionOutcome {
 
 impl Metadata {
     /// Writes records of partitions: elections, leadership transfers, ISR changes. Returns the outcomes in order;
-    /// about 115 partitions share one transaction, and several transactions run at once. Build each `value` from
+    /// about 115 partitions fit in one transaction, and several transactions run concurrently. Build each `value` from
     /// [`ClusterImage::partition_record`](crate::metadata::image::ClusterImage::partition_record).
     pub async fn change_partitions(&self, changes: Vec<PartitionChange>) -> Vec<PartitionOutcome> {
         let (context, count) = (self.0.context.clone(), changes.len());

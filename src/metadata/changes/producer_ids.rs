@@ -85,7 +85,7 @@ impl ProducerIds {
     }
 }
 
-/// Takes the next block from etcd, starting at `first` or above. A block whose answer was lost is never used.
+/// Takes the next block from etcd, starting at `first` or above. A block whose response was lost is never used.
 async fn take_block(context: &EtcdContext, first: i64) -> Result<Range<i64>, MetadataError> {
     let mut taken = 0..0;
     let decide = |now: &Present<ProducerIdsValue>| {

@@ -8,7 +8,7 @@ use crate::metadata::keys::prefix_end;
 use crate::metadata::txn::{GuardedTxn, Outcome};
 use crate::types::random;
 
-/// How often a number is tried that another client takes.
+/// Maximum number of attempts while other clients keep taking the next number.
 const ATTEMPTS: u32 = 1_000;
 
 impl Connector {

@@ -13,7 +13,7 @@ use crate::metadata::keys::{ConfigValue, EpochsFrom, Key, Record, TopicNameValue
 use crate::metadata::txn::{Guard, GuardedTxn, shapes};
 use crate::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
 
-/// Most ISRs in the value of a deleted topic, whose size is limited.
+/// Maximum number of ISRs in the value of a deleted topic, whose size is limited.
 const UNDO_ISRS_MAX: usize = 500;
 
 /// A topic to create, with its replicas already placed.
@@ -35,7 +35,7 @@ pub struct NewTopic {
 
 impl Metadata {
     /// Creates a topic with the given assignment. Like all changes, the call returns the etcd revision once this broker's image contains
-    /// the change, completes even if the caller stops waiting, and fails within about 2 s while etcd does not answer.
+    /// the change, completes even if the caller stops waiting, and fails within about 2 s while etcd does not respond.
     pub async fn create_topic(&self, topic: NewTopic) -> Result<i64, MetadataError> {
         check_assignment(&topic.name, &topic.assignment)?;
         let created_ms = self.0.context.clock.now_ms();
@@ -69,7 +69,7 @@ impl Metadata {
         .await
     }
 
-    /// Begins a topic's deletion: its name is free at once, its value stays with `deleting` until
+    /// Begins a topic's deletion: its name is free immediately, its value stays with `deleting` until
     /// [`Metadata::finish_topic_deletion`].
     pub async fn delete_topic(&self, topic: TopicId) -> Result<i64, MetadataError> {
         self.change(Key::TopicById(topic), move |now| delete(topic, None, now)).await
@@ -198,7 +198,7 @@ impl NewTopic {
     fn create(&self, created_ms: Millis, now: &Present<TopicNameValue>) -> Result<Decision, MetadataError> {
         let what = format!("topic {}", self.name);
         match &now.record {
-            // An earlier call has created it, whose answer was lost.
+            // An earlier call has created it, but its response was lost.
             Some(named) if named.value.id == self.id => return Ok(Decision::Stands),
             Some(_) => return Err(MetadataError::AlreadyExists { what }),
             None => {}

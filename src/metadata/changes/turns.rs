@@ -1,4 +1,4 @@
-//! The changes of one key that this broker makes take turns: sent together, all but one of them would conflict.
+//! Serializes this broker's changes of one key: if they were sent concurrently, all but one of them would conflict.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::metadata::keys::Key;
 
-/// The queue of each key. Bound: changes in progress.
+/// The queue of each key. Its size is bounded by the number of changes in progress.
 #[derive(Debug, Default)]
 pub(in crate::metadata) struct Turns(Mutex<HashMap<Key, Queue>>);
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The change that has the turn, and those that wait for it.
+    /// The number of changes that hold the lock or wait for it.
     changes: usize,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -35,7 +35,7 @@ impl Turns {
             queue.changes += 1;
             Arc::clone(&queue.turn)
         };
-        // It exists before the wait, so that a caller who stops waiting leaves the queue.
+        // The guard is created before the wait, so that a caller who stops waiting leaves the queue.
         let mut place = Turn { turns: self, key, held: None };
         place.held = Some(turn.lock_owned().await);
         place

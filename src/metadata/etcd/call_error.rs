@@ -1,4 +1,4 @@
-//! The classification of failed calls of etcd: passing trouble, an operator must act, or the request is wrong.
+//! Classifies failed calls to etcd: the error is transient, an operator must act, or the request is invalid.
 
 use std::time::Duration;
 
@@ -7,18 +7,18 @@ use tonic::{Code, Status};
 
 use crate::metadata::error::MetadataError;
 
-/// In the message for a lease that does not exist.
+/// Part of etcd's message for a lease that does not exist.
 const LEASE_GONE: &str = "lease not found";
-/// In the message for a login at an etcd without authentication.
+/// Part of etcd's message when a client authenticates although authentication is disabled.
 pub(super) const NO_LOGINS: &str = "authentication is not enabled";
-/// In the message for a request without a login.
+/// Part of etcd's message for an unauthenticated request.
 pub(super) const LOGIN_NEEDED: &str = "user name is empty";
 
 /// Why a call failed. Retries, waits and responses to clients follow from this classification alone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// Passing trouble of one server or of the way to it: it is unreachable, frozen, overloaded, without a leader or not
-    /// a voting member, or the login has expired. The next endpoint or a later attempt may succeed.
+    /// A transient error of one server or of the network: the server is unreachable, frozen, overloaded, without a leader or not
+    /// a voting member, or the auth token has expired. The next endpoint or a later attempt may succeed.
     #[error("{why}")]
     Passing {
         why: String,
@@ -65,7 +65,7 @@ impl CallError {
             return Self::Passing { why, changed_nothing: true };
         }
         match status.code() {
-            // The state of this server or of the login does not permit the request now.
+            // The state of this server or of the auth token does not permit the request now.
             Code::FailedPrecondition | Code::Unauthenticated => Self::Passing { why, changed_nothing: true },
             Code::PermissionDenied | Code::Unimplemented => Self::Operator(why),
             // The server ends the connection (GOAWAY), for example because of too many pings.
@@ -84,12 +84,12 @@ impl CallError {
         matches!(self, Self::Request(why) if why.contains("compacted"))
     }
 
-    /// Whether nothing shows that the server runs.
+    /// Whether the error gives no sign that the server is running.
     pub fn is_silence(&self) -> bool {
         matches!(self, Self::Passing { why, .. } if !why.contains("etcdserver:"))
     }
 
-    /// Whether the answer exceeded the client's limit.
+    /// Whether the response exceeded the client's limit.
     pub fn is_too_large(&self) -> bool {
         matches!(self, Self::Request(why) if why.contains("too large") || why.contains("larger than max"))
     }

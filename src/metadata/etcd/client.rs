@@ -1,7 +1,7 @@
 //! The connection to etcd: uses one endpoint at a time and sets a deadline for every call.
 //!
 //! The defaults of the client crate are unsuitable: without keep-alive and timeouts a frozen server is never detected,
-//! and answers above 4 MiB are refused.
+//! and responses above 4 MiB are refused.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::metadata::options::ConnectionOptions;
 use crate::metadata::txn::{GuardedTxn, Outcome, Stored};
 use crate::net;
 
-/// Largest answer accepted from etcd. Pages are much smaller, but one of our own Txns or a watch response under load
+/// Largest response accepted from etcd. Pages are much smaller, but one of our own Txns or a watch response under load
 /// may be larger.
 const DECODED_BYTES_MAX: usize = 64 << 20;
 
@@ -34,7 +34,7 @@ pub struct Connector(Arc<Inner>);
 struct Inner {
     options: ConnectionOptions,
     state: Mutex<CurrentClient>,
-    /// Held while a client connects, so that concurrent calls share its login.
+    /// Held while a client connects, so that concurrent calls authenticate only once.
     connecting: tokio::sync::Mutex<()>,
 }
 
@@ -120,14 +120,14 @@ impl Connector {
         let options = &self.0.options;
         let mut connect = ConnectOptions::new().with_require_leader(true);
         if logs_in && let (Some(user), Some(password)) = (&options.user, &options.password) {
-            // The crate could renew an expired login, but only with the same password: a new connection reads it again.
+            // The crate could renew an expired auth token, but only with the same password: a new connection reads it again.
             let unreadable = || Error::InvalidArgs("etcd.password cannot be read now".into());
             connect = connect.with_user(user, password.read().ok_or_else(unreadable)?);
         }
         Client::from_channel(channel::open(endpoint, options)?, Some(connect)).await
     }
 
-    /// Whether the last client has logged in.
+    /// Whether the last client has authenticated.
     pub(super) fn is_logged_in(&self) -> bool {
         self.0.state.lock().is_logged_in
     }
@@ -152,7 +152,7 @@ impl Connector {
         }
     }
 
-    /// Maximum wait for one answer.
+    /// Maximum wait for one response.
     pub fn request_timeout(&self) -> Duration {
         self.0.options.request_timeout
     }
@@ -168,8 +168,8 @@ impl Connector {
         self.call_within(self.request_timeout(), call).await
     }
 
-    /// Runs one call with a deadline. If a server did not take it, it is sent to the next endpoint at once; an expired login is
-    /// renewed in the same way. The first look-up of a name does not count for the deadline.
+    /// Runs one call with a deadline. If a server did not accept it, it is sent to the next endpoint immediately; an expired auth token is
+    /// renewed in the same way. The first DNS lookup of a name does not count towards the deadline.
     async fn call_within<T, F>(
         &self,
         deadline: Duration,
@@ -259,7 +259,7 @@ impl Connector {
         }
     }
 
-    /// Sends one guarded change. A lost answer is an outcome, not an error.
+    /// Sends one guarded change. A lost response is an outcome, not an error.
     ///
     /// Errors: [`MetadataError`] if nothing was changed and the request cannot take effect later: too large, refused, or never sent.
     pub async fn submit(&self, txn: GuardedTxn) -> Result<Outcome, MetadataError> {

@@ -13,7 +13,7 @@ use crate::types::BrokerId;
 const ROOT: &str = "root";
 
 impl Connector {
-    /// Does nothing while brokers are registered: they may have no password. Several brokers may call this at once.
+    /// Does nothing while brokers are registered: they may have no password. Several brokers may call this concurrently.
     pub(in crate::metadata) async fn create_login(
         &self,
         keys: &Keys,

@@ -35,7 +35,7 @@ pub enum MemberData {
 }
 
 impl MemberData {
-    /// Looks into etcd's `data-dir`.
+    /// Inspects etcd's `data-dir`.
     pub fn of(directory: &Path) -> Self {
         let wal = directory.join("member/wal");
         if !read::exists(&wal) {

@@ -1,4 +1,4 @@
-//! The members of etcd: which of them are weak, and how one joins again after it has lost its data.
+//! The members of etcd: which of them are unhealthy, and how one rejoins after it has lost its data.
 
 use etcd_client::{Client, Member};
 use futures_util::future::join_all;
@@ -12,7 +12,7 @@ use crate::metadata::options::ConnectionOptions;
 /// A member is behind if it has not applied this many entries that another one had before.
 const ENTRIES_BEHIND_MAX: u64 = 1_000;
 
-/// A connection to each configured endpoint. The addresses that members advertise may be of no use here.
+/// A connection to each configured endpoint. The addresses that members advertise may be unreachable from here.
 pub struct Members(Vec<(String, Connector)>);
 
 impl Members {
@@ -55,7 +55,7 @@ fn without_vote(member: &Member) -> Option<String> {
 fn fault(applied: u64, index: Result<u64, CallError>) -> Option<String> {
     match index.map(|index| applied.saturating_sub(index)) {
         Ok(behind) => (behind > ENTRIES_BEHIND_MAX).then(|| format!("is {behind} entries behind")),
-        // A member that refuses its status to this user runs.
+        // A member that refuses its status to this user is running.
         Err(CallError::Operator(_)) => None,
         Err(error) => Some(format!("does not answer ({error})")),
     }
@@ -80,15 +80,15 @@ pub enum InitialState {
 }
 
 impl Members {
-    /// Prepares the cluster for a member without data. If that member ran before, it is removed and added again: under its old id it would
-    /// break the promises of its votes. `has_started`: it has a log without entries of a leader, which is discarded if the cluster exists.
+    /// Prepares the cluster for a member without data. If that member ran before, it is removed and added again: under its old id it could
+    /// contradict its earlier raft votes. `has_started`: it has a log without entries of a leader, which is discarded if the cluster exists.
     pub async fn admit(&self, peer_url: &str, has_started: bool) -> Result<InitialState, MetadataError> {
         let asked =
             self.0.iter().map(|(_, connector)| async move { Ok((connector, connector.members().await?)) });
         let mut answers: Vec<Result<_, CallError>> = join_all(asked).await;
         answers.retain(|answer| !answer.as_ref().is_err_and(CallError::is_silence));
         answers.sort_by_key(Result::is_err);
-        // All members seem to begin now. If that is wrong, etcd refuses to start only if a peer answers it and knows its first id.
+        // All members seem to begin now. If that is wrong, etcd refuses to start only if a peer responds and knows its first id.
         // Otherwise it writes a log with which it can never join, and `has_started` repairs that at the next start.
         let Some(answer) = answers.into_iter().next() else { return Ok(InitialState::New) };
         let (connector, members) = answer.map_err(|error| error.about("the list of etcd's members"))?;

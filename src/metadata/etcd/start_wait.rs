@@ -84,7 +84,7 @@ impl StartWait {
         Ok(())
     }
 
-    /// Records that etcd answered.
+    /// Records that etcd responded.
     pub fn end(&self) {
         self.reason.set(None);
         if self.logged_at.is_some() {

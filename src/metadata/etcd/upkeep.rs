@@ -13,13 +13,13 @@ use super::members::Members;
 use crate::metadata::context::EtcdContext;
 use crate::metadata::options::UpkeepOptions;
 
-/// While a member is weak, so many checks fall into one interval.
+/// Number of checks per interval while a member is unhealthy.
 const CHECKS_WHILE_WEAK: u32 = 15;
-/// Checks in a row after which weak members are reported: a member that starts or restarts is no problem.
+/// Consecutive checks after which unhealthy members are reported, so that a member that starts or restarts is not.
 const WEAK_CHECKS: u64 = 6;
 /// A compaction at this revision removes nothing: etcd says that it is compacted already, if the user may compact.
 const BEFORE_ALL_REVISIONS: i64 = -1;
-/// In etcd's message for a login that it rejects.
+/// Part of etcd's message for wrong credentials.
 const WRONG_PASSWORD: &str = "authentication failed";
 
 /// The database of the etcd server that this broker uses.
@@ -101,7 +101,7 @@ fn log_news(before: &EtcdDatabase, now: &EtcdDatabase) {
     }
 }
 
-/// The answer to a call, or why etcd refuses it to this user. A wrong password is no such refusal: the session reports it.
+/// The response to a call, or why etcd refuses it to this user. A wrong password is no such refusal: the session reports it.
 pub(super) fn or_refusal<T>(answer: Result<T, CallError>) -> Result<Result<T, String>, CallError> {
     match answer {
         Err(CallError::Operator(why)) if !why.contains(WRONG_PASSWORD) => Ok(Err(why)),
@@ -112,7 +112,7 @@ pub(super) fn or_refusal<T>(answer: Result<T, CallError>) -> Result<Result<T, St
 /// The compaction of the history of servers that are dedicated to ketcd.
 struct Compaction {
     history: History,
-    /// Whether etcd lets this user compact, or why not; `None` before its first answer.
+    /// Whether etcd lets this user compact, or why not; `None` before its first response.
     permission: Option<Result<(), String>>,
 }
 

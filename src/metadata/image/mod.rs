@@ -61,7 +61,7 @@ pub struct ClusterImage {
     pub producer_ids_next: i64,
     /// Dynamic configuration by entity: key -> value.
     pub configs: OrdMap<ConfigEntity, Arc<BTreeMap<String, String>>>,
-    /// Access rules.
+    /// ACLs.
     pub acls: Arc<Acls>,
     /// Restored values that wait for an operator, by their keys: see [`super::restore::held`].
     pub held: OrdMap<Key, Arc<HeldValue>>,
@@ -106,7 +106,7 @@ impl TopicImage {
 pub enum ReplicaData {
     /// The broker is registered and has lost no data since.
     Intact,
-    /// The broker is away. Its data may still be intact.
+    /// The broker is offline. Its data may still be intact.
     BrokerAway,
     /// The broker may have lost data since.
     MaybeLost,
@@ -199,7 +199,7 @@ impl ClusterImage {
         all.chain(ids.into_iter().flatten().filter_map(|id| self.topics.get(id)))
     }
 
-    /// Topics that differ from those in `before` or have another configuration, also those that exist only there. Costs what has changed.
+    /// Topics that differ from those in `before` or have another configuration, also those that exist only there. Linear in the changes.
     pub fn changed_topics(&self, before: &Self) -> BTreeSet<TopicId> {
         let topics = before.topics.diff(&self.topics).map(|change| *changed_key(&change));
         let configured = before.configs.diff(&self.configs).filter_map(|change| match changed_key(&change) {
@@ -229,7 +229,7 @@ impl ClusterImage {
         topic.mod_revision.max(state.partition_epoch.get()) <= self.restored_revision
     }
 
-    /// Takes the leaders out of the states that come from a backup: another broker may have led since, so the logs must decide (rule E13).
+    /// Removes the leaders from the states that come from a backup: another broker may have led since, so the logs must decide (rule E13).
     pub fn forget_restored_leaders(&mut self) {
         let is_led = |image: &Self, topic: &TopicImage, state: &PartitionImage| {
             state.leader.is_some() && image.is_from_backup(topic, state) && !seeded(Bug::E13OldIsr)
@@ -320,7 +320,7 @@ fn changed_key<'i, K, V>(change: &DiffItem<'i, 'i, K, V>) -> &'i K {
     }
 }
 
-/// The topics for which a condition holds, from image to image. Each costs what it has changed.
+/// The topics for which a condition holds, updated incrementally: the cost of each image is linear in its changes.
 pub struct SelectedTopics {
     seen: Arc<ClusterImage>,
     ids: BTreeSet<TopicId>,
@@ -352,7 +352,7 @@ impl SelectedTopics {
     }
 }
 
-/// How many replicas each broker has, from image to image. Each costs what it has changed.
+/// The number of replicas of each broker, updated incrementally: the cost of each image is linear in its changes.
 #[derive(Debug, Default)]
 pub struct ReplicaCounts {
     seen: Arc<ClusterImage>,

@@ -1,7 +1,7 @@
 //! The schema of the cluster's keys in etcd. Only this module encodes and decodes keys.
 //!
 //! Values are JSON with `"v": 1` ([`Record`]). Fields that this version does not define survive a rewrite ([`Record::unknown`]), so that old
-//! and new brokers can share a cluster. An unknown key gives a [`KeyError`]: it is counted and skipped.
+//! and new brokers can run in one cluster. An unknown key gives a [`KeyError`]: it is counted and skipped.
 //!
 //! Read first: [`Key`], then `values.rs`.
 
@@ -55,7 +55,7 @@ pub enum Key {
     Partition(TopicId, i32),
     /// `config/<type>/<name>`: dynamic configuration. Value: [`ConfigValue`].
     Config(ConfigEntity),
-    /// `acls/<type>/<pattern>/<name>`: access rules. Value: [`AclsValue`].
+    /// `acls/<type>/<pattern>/<name>`: ACLs. Value: [`AclsValue`].
     Acls(ResourcePattern),
     /// `producer-ids`: the next block's start, changed only with a compare of its `mod_revision`. Value: [`ProducerIdsValue`].
     ProducerIds,
@@ -66,7 +66,7 @@ pub enum Key {
 }
 
 impl Key {
-    /// Whether it says whose files list an object of `ketcd apply`.
+    /// Whether this key stores the owners of an object that `ketcd apply` manages.
     pub fn is_of_owners(&self) -> bool {
         matches!(self, Self::Config(ConfigEntity::Applied(name)) if !name.is_empty())
     }
@@ -282,7 +282,7 @@ fn decode(text: &str) -> Option<String> {
     percent_decode_str(text).decode_utf8().ok().map(Into::into)
 }
 
-/// Without a sign, which `parse` accepts.
+/// Parses a number without a sign, which `parse` alone would accept.
 fn number<T: FromStr>(text: &str) -> Option<T> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }

@@ -1,4 +1,4 @@
-//! The values that a restore of the metadata leaves.
+//! The values that a restore of the metadata writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -161,7 +161,7 @@ pub struct BrokerImage {
     /// Levels of the features that the broker supports. Earlier versions of ketcd do not write this field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub features: BTreeMap<String, Levels>,
-    /// The broker hands its leaderships over and takes no new ones.
+    /// The broker transfers its leaderships to other brokers and accepts no new ones.
     #[serde(default)]
     pub draining: bool,
     /// The broker is shutting down: it leaves every ISR and joins none (KIP-841).
@@ -170,23 +170,23 @@ pub struct BrokerImage {
 }
 
 impl BrokerImage {
-    /// Whether it takes leaderships: it neither drains nor stops, and has a directory that takes records.
+    /// Whether it accepts leadership: it is neither draining nor shutting down, and has a writable log directory.
     pub fn is_willing(&self) -> bool {
         !self.draining && !self.stopping && self.takes_records()
     }
 
-    /// Whether it has a directory that takes records.
+    /// Whether it has a writable log directory.
     pub fn takes_records(&self) -> bool {
         let is_offline = |id: &Uuid| self.offline_directories.contains(id);
         self.directories.is_empty() || !self.directories.iter().all(is_offline)
     }
 
-    /// Whether it takes new replicas: it takes leaderships, and has a directory for new replicas.
+    /// Whether it accepts new replicas: it accepts leadership, and has a log directory that is not cordoned.
     pub fn takes_replicas(&self) -> bool {
         self.is_willing() && !self.is_cordoned()
     }
 
-    /// Whether all of its directories that take records are cordoned: it gets no new replicas (KIP-1066).
+    /// Whether all of its writable log directories are cordoned: it gets no new replicas (KIP-1066).
     pub fn is_cordoned(&self) -> bool {
         let mut usable =
             self.directories.iter().filter(|id| !self.offline_directories.contains(id)).peekable();
@@ -288,16 +288,16 @@ pub struct TopicValue {
     pub undo: Option<Box<Undo>>,
 }
 
-/// What a deleted topic needs to come back, beside its logs.
+/// What is needed to undelete a topic, besides its logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undo {
     pub deleted_ms: i64,
     /// When the logs are deleted for good.
     pub until_ms: i64,
     pub configs: BTreeMap<String, String>,
-    /// The newest one of its partitions. Clients ignore older ones.
+    /// The highest leader epoch of its partitions. Clients ignore lower ones.
     pub leader_epoch: LeaderEpoch,
-    /// Brokers that have renamed their logs to strays. One of an earlier version deletes them instead, and never gets here.
+    /// Brokers that have renamed their logs to strays. A broker of an earlier version deletes them instead, and is never listed.
     pub kept_by: Vec<BrokerId>,
     /// The ISRs of its partitions, each one once. Empty if they are unknown: there were too many, or an earlier version wrote this value.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -345,7 +345,7 @@ pub struct PartitionImage {
     /// Replicas being removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removing: Vec<BrokerId>,
-    /// Replicas that the controller has moved without being asked. An assignment that a client requests removes this.
+    /// Replicas that the controller has moved automatically. An assignment that a client requests removes this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub displaced: Option<Box<Displaced>>,
     /// After an unclean election, until the leader has recovered.
@@ -363,8 +363,8 @@ pub struct PartitionImage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Displaced {
     pub substitutes: BTreeSet<Substitute>,
-    /// The old and new replicas of the controller's last move. Earlier versions keep this value when a client requests an assignment, which
-    /// then shows by other replicas.
+    /// The old and new replicas of the controller's last move. Earlier versions keep this value when a client requests an assignment; that is
+    /// detected because the partition's replicas then differ from these.
     pub replicas: Vec<BrokerId>,
 }
 
@@ -399,7 +399,7 @@ pub struct ConfigValue {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclsValue {
-    /// The rules.
+    /// The ACLs.
     pub entries: BTreeSet<AclEntry>,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! The *lead* of etcd's raft log is its index minus the revision: the number of its entries that changed no key. An entry raises the revision
 //! by one at most, so the lead never decreases. A restore from a snapshot starts a new raft log but keeps the revision, or raises it: the lead
-//! falls below the one in the cluster's record, and each broker compares the metadata with what it has seen ([`super::history`]). The first one that has seen
-//! no later changes writes [`ClusterValue::restored_revision`]. From then on, all brokers know which records come from the backup.
+//! falls below the one in the cluster's record, and each broker compares the metadata with what it has seen ([`super::history`]). The first
+//! that has seen no later changes writes [`ClusterValue::restored_revision`]. Then all brokers know which records come from the backup.
 
 use std::path::Path;
 
@@ -131,7 +131,7 @@ impl Evidence {
         next
     }
 
-    /// Says that all present keys come from a backup.
+    /// Marks all present keys as coming from a backup.
     fn mark(&self, cluster: &ClusterValue) -> ClusterValue {
         let raft_lead = self.lead.map(|lead| lead.at_least);
         let mut next = ClusterValue { restored_revision: self.revision, raft_lead, ..cluster.clone() };

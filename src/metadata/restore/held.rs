@@ -1,4 +1,4 @@
-//! Holds the safer value where restored metadata would cost records or open access, and no operator has seen that (rule E16).
+//! Keeps the safer value where restored metadata would lose records or grant access, and no operator has confirmed that (rule E16).
 //!
 //! A broker that knows more than the backup writes its own values into etcd before it uses the restored metadata, so they hold for all
 //! brokers. A [`Key::Held`] keeps each restored value until an operator confirms it, or changes that key.
@@ -47,7 +47,7 @@ fn replacement((known, fresh): (&ClusterImage, &ClusterImage), lost: &Difference
         }
         // Elections must wait for the logs of a broker that is newer than the backup.
         (Key::BrokerMeta(id), _) => Some(Some(Record::new(known.broker_meta.get(id)?.clone()).encode())),
-        // No restore brings earlier owners back.
+        // A restore never brings back earlier owners of `ketcd apply`.
         (key, _) => key.is_of_owners().then(|| known.setting(key).and_then(|setting| setting.encode())),
     }
 }

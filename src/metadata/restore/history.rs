@@ -1,7 +1,7 @@
 //! Whether the metadata in etcd continues what a broker has seen (rule E13). Pure.
 //!
-//! Values show what differs ([`crate::metadata::backup::difference`]). Revisions show whether etcd has lost that change or has made it later: all kinds of keys
-//! are treated alike. Each restore notes in the cluster's record up to which revision the new metadata continues the old
+//! Values show what differs ([`crate::metadata::backup::difference`]). Revisions show whether etcd has lost that change or made it later,
+//! for all kinds of keys alike. Each restore notes in the cluster's record up to which revision the new metadata continues the old
 //! ([`ClusterValue::history`]), so a broker that starts much later can still tell.
 
 use crate::metadata::backup::Backup;
@@ -15,7 +15,7 @@ use crate::types::mutation::{Bug, seeded};
 /// How many earlier states the cluster's record lists.
 const HISTORY_MAX: usize = 32;
 
-/// Where the metadata in etcd has left the course that a broker has seen.
+/// Where the history in etcd diverges from the history that a broker has seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fork {
     /// etcd has the changes that the broker has seen up to this revision, or an operator has given them up.
@@ -27,12 +27,12 @@ pub struct Fork {
 }
 
 impl Fork {
-    /// That of an etcd that was just restored from its own snapshot, which has all changes up to `snapshot_end`.
+    /// The fork of an etcd that was just restored from its own snapshot, which has all changes up to `snapshot_end`.
     const fn of_snapshot(snapshot_end: i64, known: &ClusterImage) -> Self {
         Self { common: snapshot_end, restored: known.revision, later: known.revision }
     }
 
-    /// The one that the history in `fresh` shows; `None` if there was no restore since `known`, or none that lacks anything of it.
+    /// The fork that the history in `fresh` shows; `None` if there was no restore since `known`, or none that lacks anything of it.
     pub fn in_history(known: &ClusterImage, fresh: &ClusterImage) -> Option<Self> {
         let position = known.position();
         let is_before_all = fresh.history.first().is_some_and(|first| position.restore() < first.restore());

@@ -1,4 +1,4 @@
-//! Detects that etcd has gone back to an earlier state, and keeps that from costing records.
+//! Detects that etcd was rolled back to an earlier state, and prevents the loss of records that could follow.
 
 pub(super) mod detection;
 pub mod held;

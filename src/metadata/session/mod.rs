@@ -21,7 +21,7 @@ use super::image::ClusterImage;
 use super::keys::BrokerImage;
 use crate::types::{BrokerEpoch, BrokerId, Clock, ControllerEpoch};
 
-/// A snapshot of the session, for health pages, metrics and partition roles.
+/// A snapshot of the session, for health reports, metrics and partition roles.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionState {
     pub broker_id: BrokerId,
@@ -29,11 +29,11 @@ pub struct SessionState {
     pub broker_epoch: BrokerEpoch,
     /// The lease of the registration.
     pub lease: i64,
-    /// Whether etcd answered the last request.
+    /// Whether etcd responded to the last request.
     pub reachable: bool,
-    /// For how long etcd has not answered.
+    /// For how long etcd has not responded.
     pub outage: Option<Duration>,
-    /// Why etcd does not answer, or why this broker rejects its answers.
+    /// Why etcd does not respond, or why this broker refuses its responses.
     pub why: Option<String>,
     /// The deadline of the lease has passed, or the registration is gone: other brokers may treat this broker as dead.
     pub fenced: bool,
@@ -75,7 +75,7 @@ pub(super) struct Session {
     outage_total_ms: AtomicU64,
     refusal: Mutex<Option<MetadataError>>,
     refused: AtomicBool,
-    /// Wakes the feed after each refusal: it alone can prove that etcd has the state again that this broker knows.
+    /// Wakes the feed after each refusal: only the feed can prove that etcd again has the state that this broker knows.
     pub refusals: Notify,
     data_may_be_lost: AtomicBool,
     /// See [`super::Metadata::is_after_restore`].
@@ -87,7 +87,7 @@ pub(super) struct Session {
     /// The process is ending: it does not register again.
     last_registration: AtomicBool,
     registrations: watch::Sender<BrokerEpoch>,
-    /// The watch may show the end of a key before the answer to its creation arrives, and no later image need follow.
+    /// The watch may show the end of a key before the response to its creation arrives, and no later image need follow.
     newest_image: Mutex<Arc<ClusterImage>>,
     /// Wakes the supervisor before its next regular check.
     pub wake: Notify,
@@ -141,7 +141,7 @@ impl Session {
         self.registrations.subscribe()
     }
 
-    /// Whether the deadline has passed, the registration is gone, or the state of etcd was rejected. Reads only atomics.
+    /// Whether the deadline has passed, the registration is gone, or the state of etcd was refused. Reads only atomics.
     pub fn is_fenced(&self) -> bool {
         self.remaining().is_zero() || self.is_lost() || self.is_refused()
     }
@@ -183,7 +183,7 @@ impl Session {
         }
     }
 
-    /// Notes that etcd answered.
+    /// Notes that etcd responded.
     pub fn answered(&self) {
         let ended = self.outage.lock().take();
         if let Some(outage) = ended {
@@ -194,7 +194,7 @@ impl Session {
         }
     }
 
-    /// Notes that etcd did not answer.
+    /// Notes that etcd did not respond.
     pub fn no_answer(&self, why: &str) {
         let mut outage = self.outage.lock();
         match &mut *outage {
@@ -206,7 +206,7 @@ impl Session {
         }
     }
 
-    /// Rejects the state of etcd, e.g. after a rollback. The broker stays fenced until an operator acts, or until
+    /// Refuses the state of etcd, e.g. after a rollback. The broker stays fenced until an operator acts, or until
     /// [`Self::accept`].
     pub fn refuse(&self, error: MetadataError) {
         let mut refusal = self.refusal.lock();
@@ -227,12 +227,12 @@ impl Session {
         self.wake.notify_one();
     }
 
-    /// Whether the state of etcd is rejected.
+    /// Whether the state of etcd is refused.
     pub fn is_refused(&self) -> bool {
         self.refused.load(Ordering::Acquire)
     }
 
-    /// Fails immediately while etcd does not answer.
+    /// Fails immediately while etcd does not respond.
     pub fn check_reachable(&self) -> Result<(), MetadataError> {
         if let Some(error) = &*self.refusal.lock() {
             return Err(error.clone());
@@ -246,7 +246,7 @@ impl Session {
         }
     }
 
-    /// Total time without an answer, the current outage included.
+    /// Total time without a response, the current outage included.
     pub fn outage_total(&self) -> Duration {
         let current = self.outage_so_far().unwrap_or_default();
         Duration::from_millis(self.outage_total_ms.load(Ordering::Relaxed)) + current

@@ -84,7 +84,7 @@ impl Registrar {
             if (self.first || self.session.is_after_restore()) && self.options.creates_login {
                 self.connector.create_login(&self.keys, self.options.connection.password.as_ref()).await?;
             }
-            // Not before: a broker that waits for an operator would hide with its leases that etcd was restored.
+            // The lease is granted only after the checks: the grants of a broker that waits for an operator would hide that etcd was restored.
             let sent = self.options.clock.elapsed();
             let (lease, granted) = self.connector.grant(self.options.session_ttl).await?;
             self.first = false;
@@ -202,7 +202,7 @@ impl Registrar {
         Ok(ClusterKey::Absent(Record::new(value)))
     }
 
-    /// Looks for signs that etcd was restored from a backup since this broker's last run. Returns whether the cluster's record, which was
+    /// Checks for signs that etcd was restored from a backup since this broker's last run. Returns whether the cluster's record, which was
     /// `cluster` at `revision`, has changed.
     async fn note_restore(
         &self,

@@ -22,11 +22,11 @@ use crate::metadata::keys::Key;
 use crate::metadata::txn::{Outcome, shapes};
 use crate::types::BrokerEpoch;
 
-/// Time between attempts while etcd does not answer.
+/// Time between attempts while etcd does not respond.
 const RETRY: Duration = Duration::from_millis(500);
 /// Time between attempts to register again if an operator has to act.
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
-/// Number of consecutive answers with an older state after which etcd is refused. Old servers sometimes
+/// Number of consecutive responses with an older state after which etcd is refused. Old servers sometimes
 /// return a stale read.
 pub(in crate::metadata) const SUSPICIONS_MAX: u32 = 5;
 /// Maximum wait for the revocation of the lease at a graceful stop.
@@ -42,7 +42,7 @@ pub(in crate::metadata) struct Supervisor {
     /// A renewal failed: before the session counts as confirmed again, a read must show that the broker's own key
     /// exists.
     doubtful: bool,
-    /// Number of consecutive answers that belonged to another cluster or an older state.
+    /// Number of consecutive responses that belonged to another cluster or an older state.
     suspicions: u32,
     /// The last logged error, to log it only once.
     last_error: Option<MetadataError>,
@@ -149,7 +149,7 @@ impl Supervisor {
         }
         match self.held.as_ref().map(|held| (held.lease, held.granted, held.epoch)) {
             Some((lease, granted, epoch)) => self.keep(lease, granted, epoch).await,
-            // With a registration, a broker that rejects the state of etcd would keep others from taking over.
+            // With a registration, a broker that refuses the state of etcd would keep others from taking over.
             None if self.session.is_last_registration() || self.session.is_refused() => REFUSED_RETRY,
             None => self.register_again().await,
         }
@@ -198,7 +198,7 @@ impl Supervisor {
         (sent + granted / 3).saturating_sub(self.registrar.options.clock.elapsed())
     }
 
-    /// Sends one renewal and waits for its answer, on the open stream or a new one.
+    /// Sends one renewal and waits for its response, on the open stream or a new one.
     async fn renew(&mut self, lease: i64, granted: Duration) -> Renewal {
         // An outage is detected within a third of the lease plus this time.
         let deadline = (granted / 3).min(self.registrar.connector.request_timeout() * 3 / 4);
@@ -260,7 +260,7 @@ impl Supervisor {
                 let (lease, epoch) = (held.lease, held.epoch);
                 self.hold(held);
                 self.campaign(lease, epoch);
-                // The registration may have taken long, so the first renewal follows at once.
+                // The registration may have taken long, so the first renewal follows immediately.
                 Duration::ZERO
             }
             Err(MetadataError::Unreachable { why, .. }) => {
@@ -299,7 +299,7 @@ impl Supervisor {
             match connector.submit(txn).await {
                 Ok(Outcome::Applied { revision }) => session.set_candidacy(lease, revision),
                 Ok(Outcome::Rejected { found, .. }) => {
-                    // An earlier attempt succeeded although its answer was lost.
+                    // An earlier attempt succeeded although its response was lost.
                     if let Some(candidate) = found.first().filter(|found| found.lease == lease) {
                         session.set_candidacy(lease, candidate.create_revision);
                     }
@@ -310,7 +310,7 @@ impl Supervisor {
         }));
     }
 
-    /// A graceful stop: revokes the lease, so that the session ends at once.
+    /// A graceful stop: revokes the lease, so that the session ends immediately.
     async fn end(&mut self) {
         let Some(held) = self.held.take().filter(|_| self.session.graceful.load(Ordering::Acquire)) else {
             return;

@@ -13,11 +13,11 @@ use serde::de::DeserializeOwned;
 use super::error::MetadataError;
 use super::keys::{Record, prefix_end};
 
-/// Most compares in one Txn; etcd's own bound is 128.
+/// Maximum number of compares in one Txn; etcd's own bound is 128.
 pub const COMPARES_MAX: usize = 120;
-/// Most operations in one Txn; etcd's own bound is 128.
+/// Maximum number of operations in one Txn; etcd's own bound is 128.
 pub const OPERATIONS_MAX: usize = 120;
-/// Most bytes of keys and values in one Txn; etcd's own bound is 1.5 MiB.
+/// Maximum number of bytes of keys and values in one Txn; etcd's own bound is 1.5 MiB.
 pub const BYTES_MAX: usize = 1 << 20;
 
 /// A condition of a change.

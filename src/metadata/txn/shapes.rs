@@ -108,12 +108,12 @@ pub fn take_node_id(keys: &Keys, id: BrokerId, value: &Record<AutoIdValue>) -> G
     GuardedTxn::new("automatic node id")
         .when(Guard::CreatedAt(key.clone(), 0))
         .when(Guard::CreatedAt(keys.bytes(&Key::BrokerLast(id)), 0))
-        // After a restore from a backup, this is the only key of a broker that was away.
+        // After a restore from a backup, this is the only key of a broker that was offline.
         .when(Guard::CreatedAt(keys.bytes(&Key::BrokerMeta(id)), 0))
         .put(key, value.encode())
 }
 
-/// Most registrations that one change compares. The election rules handle the other brokers.
+/// Maximum number of registrations that one change compares. The election rules handle the other brokers.
 const BROKERS_COMPARED_MAX: usize = 100;
 
 /// Requires that these registrations still exist.

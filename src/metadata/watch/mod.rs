@@ -43,7 +43,7 @@ use responses::{Batch, End, Responses};
 
 /// Time between two attempts to reach etcd.
 const RETRY: Duration = Duration::from_millis(300);
-/// The same while the state of etcd is rejected.
+/// Time between two attempts while the state of etcd is refused.
 const REFUSED_RETRY: Duration = Duration::from_secs(2);
 /// Time between two writes of the highest revision seen.
 const REMEMBER_INTERVAL: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ const REMEMBER_INTERVAL: Duration = Duration::from_secs(5);
 const DELIVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of keys whose errors are remembered as logged.
 const LOGGED_MAX: usize = 1_000;
-/// Entries of a full read that are applied before other tasks get a turn.
+/// Number of entries of a full read that are applied before the task yields.
 const ENTRIES_IN_STEP: usize = 256;
 
 /// Maintains the image.
@@ -60,7 +60,7 @@ pub(super) struct Feed {
     state_file: StateFile,
     closing: CancellationToken,
     options: MetadataOptions,
-    /// Number of consecutive answers with an older state.
+    /// Number of consecutive responses with an older state.
     suspicions: u32,
     /// Errors that were already logged.
     logged: BTreeSet<String>,
@@ -177,14 +177,14 @@ impl Feed {
         }
     }
 
-    /// Builds the image page by page: all entries at once would need more memory than the image.
+    /// Builds the image page by page: all entries immediately would need more memory than the image.
     async fn load(&self, known: &ClusterImage) -> Result<(Applied, Ledger), CallError> {
         let mut pages = Pages::new(&self.context.connector, &self.context.keys, 0);
         let (mut loading, mut ledger) = (Loading::new(&self.context.keys, known), Ledger::default());
         let mut next = pages.next().await?;
         while let Some(page) = next {
             ledger.note(&page);
-            // In steps, so that the request for the next page leaves, and etcd works meanwhile.
+            // The page is applied in steps, so that the request for the next page is sent and etcd works on it meanwhile.
             let add = async {
                 let mut entries = page.into_iter().peekable();
                 while entries.peek().is_some() {
@@ -209,7 +209,7 @@ impl Feed {
                 }
                 End::Stream(why) => {
                     debug!(why, "watch ended");
-                    // Connects to the next endpoint, if there are several, with a new login. Other calls may have done that already.
+                    // Connects to the next endpoint, if there are several, and authenticates again. Other calls may have done that already.
                     self.context.connector.failed(generation);
                     // Wakes the supervisor, so that it detects an outage before its next renewal.
                     self.context.session.wake.notify_one();
@@ -246,7 +246,7 @@ impl Feed {
         mut delivery: Delivery,
     ) -> End {
         let (cell, session) = (Arc::clone(&self.context.cell), Arc::clone(&self.context.session));
-        // From the last one, not from the start of this stream: streams may end early again and again.
+        // The interval counts from the last full read, not from the start of this stream: streams may keep ending early.
         let mut resync =
             interval_at(self.last_read + self.options.resync_interval, self.options.resync_interval);
         let mut remember = interval_at(tokio::time::Instant::now() + REMEMBER_INTERVAL, REMEMBER_INTERVAL);
@@ -353,7 +353,7 @@ impl Feed {
         self.context.session.observe(&image);
     }
 
-    /// Counts the facts. Logs each unreadable entry once.
+    /// Counts the anomalies. Logs each unreadable entry once.
     fn report(&mut self, facts: Vec<Fact>) {
         for fact in facts {
             match fact {

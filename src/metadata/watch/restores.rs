@@ -25,7 +25,7 @@ impl Feed {
     /// Decides whether `fresh` may follow `known`, and writes to etcd what other brokers must know of a restore. Returns whether etcd has to
     /// be read again.
     ///
-    /// Errors: why `fresh` is rejected, or what etcd did not answer.
+    /// Errors: why `fresh` is refused, or the error of a call to etcd.
     pub(super) async fn follow_restore(
         &mut self,
         known: &Arc<ClusterImage>,
@@ -118,7 +118,7 @@ impl Feed {
                 return Ok(true);
             }
         }
-        // Brokers that know no more than this one need not compare, and so hold nothing again that an operator has confirmed meanwhile.
+        // Brokers that know no more than this one skip the comparison, so they do not override values that an operator has confirmed meanwhile.
         let compared = |cluster: &ClusterValue| {
             let mut next = cluster.clone();
             next.continues(

@@ -21,7 +21,7 @@ use crate::types::{BrokerId, Millis, TopicId};
 
 /// The leader epoch of the snapshot.
 const EPOCH: i32 = 1;
-/// Most records in a batch of the snapshot.
+/// Maximum number of records in a batch of the snapshot.
 const BATCH_RECORDS: usize = 1_000;
 /// Attributes of a control batch.
 const CONTROL: i16 = 0x20;

@@ -31,7 +31,7 @@ struct Import<'a> {
     check: &'a CheckConfig<'a>,
 }
 
-/// The metadata of the cluster as ketcd's keys, and what does not come over.
+/// The metadata of the cluster as ketcd's keys, and what is not migrated.
 pub fn import(
     metadata: &KafkaMetadata,
     cluster_id: &str,

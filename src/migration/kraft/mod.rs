@@ -46,7 +46,7 @@ pub struct KafkaMetadata {
     pub configs: BTreeMap<(i8, String), BTreeMap<String, String>>,
     /// Client quotas.
     pub quotas: BTreeMap<QuotaParts, BTreeMap<String, f64>>,
-    /// Access rules by their ids.
+    /// ACLs by their ids.
     pub acls: BTreeMap<Uuid, AccessControlEntry>,
     /// SCRAM credentials by user and mechanism.
     pub users: BTreeMap<(String, i8), UserScramCredential>,

@@ -92,7 +92,7 @@ pub fn ballot(at: At<'_>, me: ReplicaEntry, rules: ElectionRules) -> Option<Ball
     let mut preconditions = vec![Precondition::BrokerEpochCurrent(me)];
     preconditions.extend(state.leader.map(Precondition::BrokerEpochEnded));
     if grounds == Grounds::LastKnownLeader {
-        // Every member may have lost data (rule U1), unless a guard is left out by a test.
+        // Every member may have lost data (rule U1), unless a test's mutation disables a guard.
         preconditions.extend(members::lost(image, state.isr.iter().chain(&state.elr)));
     } else if !unclean {
         preconditions.extend(members::intact(isr.iter().chain(&elr)));
@@ -127,7 +127,7 @@ fn can_lead(image: &ClusterImage, me: ReplicaEntry, state: &PartitionImage) -> b
     live.is_some_and(|live| !live.stopping) && state.replicas.contains(&me.id)
 }
 
-/// Whether the broker is registered and accepts leaderships.
+/// Whether the broker is registered and accepts leadership.
 fn takes_leaderships(image: &ClusterImage, id: BrokerId) -> bool {
     image.brokers.get(&id).is_some_and(|live| live.is_willing())
 }

@@ -150,8 +150,8 @@ impl Leader {
         self.has_joining_position(follower).then_some(registered)
     }
 
-    /// Conditions 1 to 3 of rule L5: the follower's position is known in this epoch, and is neither below the high watermark nor
-    /// below the start of the epoch. Before that start the high watermark may be stale.
+    /// Whether the follower has caught up (conditions 1 to 3 of rule L5): its position is known in this epoch, and is neither below the
+    /// high watermark nor below the start of the epoch. Before that start the high watermark may be stale.
     fn has_joining_position(&self, follower: &Follower) -> bool {
         let log_end = match follower.log_end {
             Some(log_end) => log_end,

@@ -28,7 +28,7 @@ pub struct Rules {
     pub followers_serve: bool,
 }
 
-/// Why a follower's fetch is rejected (rule L9).
+/// Why a follower's fetch is refused (rule L9).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FetchRefusal {
     /// The sender is not a replica of the partition.
@@ -327,7 +327,7 @@ impl Leader {
         committed.chain(proposed).map(|entry| entry.id)
     }
 
-    /// Advances the high watermark as far as rule L3 allows, and returns it. It never goes back within an epoch.
+    /// Advances the high watermark to what the maximal ISR has replicated (rule L3), and returns it. It never goes back within an epoch.
     pub fn advance(&mut self, now: Duration) -> Offset {
         self.high_watermark = self.next_high_watermark(now);
         if self.uncommitted.is_none_or(|(end, _)| end <= self.high_watermark) {

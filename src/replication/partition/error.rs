@@ -21,7 +21,7 @@ pub enum PartitionError {
         /// The epoch known here.
         epoch: LeaderEpoch,
     },
-    /// The role has not begun within the request's time limit. The client should try again.
+    /// The replica was not ready for its role within the request's timeout. The client should retry.
     #[error(
         "{partition} is not served yet: its log is being recovered, or appends before this one are not written yet"
     )]

@@ -76,7 +76,7 @@ impl Partition {
         MaybeFuture::Ready(())
     }
 
-    /// Where a follower's next fetch begins. The role must have begun.
+    /// The position of a follower's next fetch. The replica must be ready for its role.
     pub fn position(&self) -> FetchFrom {
         follower::position(self.log.as_ref())
     }

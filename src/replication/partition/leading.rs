@@ -43,7 +43,7 @@ impl Partition {
         }
     }
 
-    /// Advances the high watermark as far as rule L3 allows. The caller holds the lock of the role, so that it never goes back.
+    /// Advances the high watermark to what the ISR has replicated (rule L3). The caller holds the lock of the role, so that it never goes back.
     pub(super) fn advance(&self, leader: &mut Leader) {
         let before = leader.high_watermark();
         let after = leader.advance(self.clock.elapsed());
@@ -51,7 +51,7 @@ impl Partition {
             return;
         }
         self.commit(after);
-        // A waiting follower gets it with its next response, or at once if it serves consumers.
+        // A waiting follower gets it with its next response, or immediately if it serves consumers.
         self.watches.offsets_changed(leader.rules.followers_serve);
     }
 
@@ -73,7 +73,7 @@ impl Partition {
         self.with_leader(|leader| leader.waits_for(time, self.clock.elapsed())).unwrap_or_default()
     }
 
-    /// Whether enough replicas are in sync for acks=all (rule L7). True without a leader's role.
+    /// Whether enough replicas are in sync for acks=all (rule L7). True if this replica is not the leader.
     pub fn has_min_isr(&self) -> bool {
         self.with_leader(Leader::has_min_isr).unwrap_or(true)
     }
@@ -83,7 +83,7 @@ impl Partition {
     /// `batch` is the records field of one partition of a Produce request.
     ///
     /// Errors: [`PartitionError::NotLeader`], [`PartitionError::NotBegun`], [`PartitionError::NotEnoughReplicas`], with acks=all
-    /// [`PartitionError::TimedOut`] and [`PartitionError::NotEnoughReplicasAfterAppend`], and [`PartitionError::Append`] if the log rejects
+    /// [`PartitionError::TimedOut`] and [`PartitionError::NotEnoughReplicasAfterAppend`], and [`PartitionError::Append`] if the log refuses
     /// the records.
     pub fn append_as_leader(
         self: &Arc<Self>,
@@ -113,7 +113,7 @@ impl Partition {
             return appended;
         }
         let this = Arc::clone(self);
-        // The caller may poll the results of several partitions one after the other: their time runs at once.
+        // The caller may poll the results of several partitions one after the other, but their timeouts must run concurrently.
         let since = self.clock.elapsed();
         MaybeFuture::Pending(Box::pin(async move {
             let info = match appended {
@@ -203,7 +203,7 @@ impl Partition {
         Some((appended, epoch))
     }
 
-    /// Rules L7 and L12 before an append to a replicated partition.
+    /// Refuses an append to a replicated partition if too few replicas are in sync (rule L7), or if an expired lease makes it unsafe (rule L12).
     fn check_replicas(&self, leader: &Leader, acks: Acks) -> Result<(), PartitionError> {
         if acks.lease_over && !seeded(Bug::E6NoDeadline) {
             // Another broker may lead already. Records that need all in-sync replicas in this epoch are still safe, unless this
@@ -362,7 +362,7 @@ impl Partition {
         self.has_appends.store(false, Ordering::Relaxed);
     }
 
-    /// Whether the passing of time alone cannot make a change of the record due.
+    /// Whether no change of the record can become due merely because time passes.
     pub fn is_at_rest(&self) -> bool {
         let is_leader_at_rest = self.with_leader(Leader::is_at_rest).unwrap_or(true);
         is_leader_at_rest && !self.has_appends.load(Ordering::Relaxed) && self.withdrawn().is_none()
@@ -374,7 +374,7 @@ impl Partition {
         let ActiveRole::Leader(leader) = &mut *active else { return None };
         let change = leader.propose(image.at(self.topic_id, self.name.partition), self.clock.elapsed())?;
         leader.sent(&change);
-        // A proposed member belongs to the maximal ISR at once (rule L4).
+        // A proposed member belongs to the maximal ISR immediately (rule L4).
         self.advance(leader);
         Some((change, leader.epoch))
     }

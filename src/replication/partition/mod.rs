@@ -96,7 +96,7 @@ pub struct Partition {
     watches: Watches,
     /// Appended bytes that are not committed yet.
     uncommitted_bytes: AtomicI64,
-    /// It has led an append since the last [`Partition::begin_check_interval`].
+    /// Whether it has appended as leader since the last [`Partition::begin_check_interval`].
     has_appends: AtomicBool,
     /// See [`Partition::note_restore`].
     is_after_restore: AtomicBool,
@@ -116,13 +116,13 @@ struct Assigned {
     in_sync: bool,
     /// The newest epoch in which it led or followed since the start of this process; -1 if there is none.
     last_begun: LeaderEpoch,
-    /// Set while the replica is out of service: it then neither leads nor follows, whatever the image contains.
+    /// Set while the replica is offline: it then neither leads nor follows, whatever the image contains.
     withdrawn: Option<offline::Withdrawn>,
-    /// Left by the last leadership. It counts if this broker leads again in the same epoch.
+    /// An ISR change with an unknown outcome from the last leadership. It still counts if this broker leads again in the same epoch.
     unsettled: Option<Box<UnsettledChange>>,
 }
 
-/// What this replica does. It belongs to the epoch of [`Assigned::role`]. Most replicas follow, and should not have the size of a leader.
+/// What this replica does in the epoch of [`Assigned::role`]. The leader's state is boxed because it is large and most replicas follow.
 enum ActiveRole {
     /// Nothing yet: the log is not recovered, or an append of the previous role is in progress.
     Starting(Start),
@@ -140,7 +140,7 @@ enum ActiveRole {
 /// The role that begins next.
 #[derive(Default)]
 struct Start {
-    /// The wait for the log. Also tells this start from later ones.
+    /// The wait for the log. Its address also distinguishes this start from later ones.
     id: Arc<transition::Settling>,
     /// `None`: it follows.
     leads: Option<Box<Applied>>,
@@ -167,7 +167,7 @@ impl Partition {
             let partition = Weak::clone(me);
             log.on_damage(move || {
                 if let Some(partition) = partition.upgrade() {
-                    // The broker task that completes the withdrawal also repairs the log.
+                    // The broker task that takes the replica offline also repairs the log.
                     drop(partition.withdraw(Withdrawal::Damaged));
                 }
             });
@@ -326,7 +326,7 @@ impl EpochLog for Log {
     }
 }
 
-/// Rule L8; `None`: the request has no epoch.
+/// Checks that a request has the current leader epoch (rule L8); `None`: the request has no epoch.
 fn check_epoch(got: Option<LeaderEpoch>, current: LeaderEpoch) -> Result<(), PartitionError> {
     match got {
         Some(got) if got < current => Err(PartitionError::FencedLeaderEpoch { got, current }),

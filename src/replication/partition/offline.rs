@@ -1,4 +1,4 @@
-//! A replica that is out of service: its broker removes it from the partition's record (rules S9, B5).
+//! An offline replica: its broker removes it from the partition's record (rules S9, B5).
 
 use tokio::sync::watch;
 use tracing::{error, info, warn};
@@ -17,15 +17,15 @@ pub(super) struct Withdrawn {
     /// The newest leader epoch in which it led or followed.
     last_role: LeaderEpoch,
     stage: watch::Sender<Stage>,
-    /// The role was applied since the withdrawal, so this replica does not fetch any more. Before that, the leader could add it to
+    /// The role was applied since the replica went offline, so it does not fetch any more. Before that, the leader could add it to
     /// the ISR again.
     pub applied: bool,
     in_flight: bool,
 }
 
 impl Partition {
-    /// Takes this replica out of service, for `reason`: it neither leads nor follows nor sends ballots, and its broker removes it
-    /// from the record in etcd ([`offline::decide`]), with retries. The withdrawal is not stored on the disk: after a restart the
+    /// Takes this replica offline for `reason`: it neither leads nor follows nor sends ballots, and its broker removes it
+    /// from the record in etcd ([`offline::decide`]), with retries. The offline state is not stored on the disk: after a restart the
     /// reason must be found again, so the damaged files must stay until [`Stage::Replaceable`].
     ///
     /// The returned receiver follows the [`Stage`]. At [`Stage::Replaceable`] another replica leads: the caller repairs the log, for
@@ -52,12 +52,12 @@ impl Partition {
         stages
     }
 
-    /// Why this replica is out of service; `None` if it is not.
+    /// Why this replica is offline; `None` if it is online.
     pub fn withdrawn(&self) -> Option<(Withdrawal, Stage)> {
         self.assigned.read().withdrawn.as_ref().map(|withdrawn| (withdrawn.reason, *withdrawn.stage.borrow()))
     }
 
-    /// Ends a withdrawal: the replica takes its role from the newest image. The log must be intact to its end, or be the best copy
+    /// Brings the replica back online: it takes its role from the newest image. The log must be intact to its end, or be the best copy
     /// that exists.
     pub fn rejoin(&self) {
         let Some(withdrawn) = self.assigned.write().withdrawn.take() else { return };

@@ -1,4 +1,4 @@
-//! Keeps the order of appends that cannot be stored at once.
+//! Keeps the order of appends that cannot be stored immediately.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(super) struct WaitingAppends {
 #[derive(Debug, Default)]
 struct Line {
     count: usize,
-    /// Resolves when the last append has had its turn.
+    /// Resolves when the last append in the queue has finished.
     last: Option<oneshot::Receiver<()>>,
     /// How many appends have failed while they waited.
     failed: usize,
@@ -35,7 +35,7 @@ impl WaitingAppends {
         self.count.load(Ordering::Acquire) > 0 && self.lines.lock().contains_key(&producer)
     }
 
-    /// Takes the place after all waiting appends of this producer.
+    /// Adds an append to the end of this producer's queue.
     pub fn join(self: &Arc<Self>, producer: ProducerId) -> Turn {
         let (done, next) = oneshot::channel();
         let mut lines = self.lines.lock();
@@ -55,7 +55,7 @@ impl WaitingAppends {
     }
 }
 
-/// The place of an append. Dropping it gives the next append of the producer its turn.
+/// The place of an append in its producer's queue. Dropping it lets the next append proceed.
 #[derive(Debug)]
 pub(super) struct Turn {
     appends: Arc<WaitingAppends>,
@@ -63,14 +63,14 @@ pub(super) struct Turn {
     before: Option<oneshot::Receiver<()>>,
     /// The number of failed appends when this one joined.
     failed_before: usize,
-    /// Once this is cancelled, the line of the producer belongs to later appends.
+    /// Once this is cancelled, the producer's queue belongs to later appends.
     cancelled: CancellationToken,
     /// Dropping it resolves the receiver of the next append.
     _done: oneshot::Sender<()>,
 }
 
 impl Turn {
-    /// Waits until all earlier appends have had their turn.
+    /// Waits until all earlier appends have finished.
     pub async fn comes(&mut self) {
         if let Some(before) = self.before.take() {
             // The earlier append drops its sender, so this always returns an error.
@@ -114,7 +114,7 @@ impl Drop for Turn {
     }
 }
 
-/// The producer whose order a batch has to keep; -1 if there is none. A marker keeps no order: its producer's next batch may wait for it.
+/// The producer whose order a batch has to keep; -1 if there is none. A transaction marker is not queued: the next batch may wait for it.
 pub(super) fn producer_of(batch: &ProducedBatch) -> ProducerId {
     let header = batch.header.ok().filter(|header| !header.is_control());
     ProducerId(header.map_or(-1, |header| header.producer_id))

@@ -144,7 +144,7 @@ impl Partition {
         self.take_role(assigned, role, None);
     }
 
-    /// Replaces the role by `role`, which begins now, or when all appends of the earlier role are done. `leads`: if it leads.
+    /// Replaces the role by `role`, which begins now, or when all appends of the earlier role are done. `leads` is set for a leader.
     fn take_role(&self, mut assigned: RwLockWriteGuard<'_, Assigned>, role: Role, leads: Option<Applied>) {
         // The old epoch ends first: its waiting requests fail from here on (rule L11).
         let start = Start { id: Arc::default(), leads: leads.map(Box::new) };
@@ -187,7 +187,7 @@ impl Partition {
     }
 
     /// Waits until the role has begun: the log is recovered after an unclean shutdown (rule B3), and all appends of an earlier role
-    /// are done. Usually returns at once.
+    /// are done. Usually returns immediately.
     pub fn ready(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
         let Some(mut id) = self.starting() else { return MaybeFuture::Ready(Ok(())) };
         let mut settled = match self.settle(&id) {

@@ -16,8 +16,8 @@ use crate::types::{MaybeFuture, ProducerId};
 
 type Settled = Result<(), Unusable>;
 
-/// The wait of one start for the log. All requests share it: clients repeat requests that took too long, and each wait of its own would
-/// leave a job in the log's queue.
+/// The wait for the log during one change of role. All requests use the same wait: clients retry requests that time out, and a separate
+/// wait for each would leave a job in the log's queue.
 #[derive(Default)]
 pub(super) struct Settling(Mutex<Option<Shared<BoxFuture<'static, Settled>>>>);
 
@@ -51,7 +51,7 @@ impl Partition {
         Ok(ready?)
     }
 
-    /// Whether an append of this producer waits for its turn.
+    /// Whether an append of this producer is queued.
     pub fn has_waiting(&self, producer: ProducerId) -> bool {
         self.waiting_appends.has(producer)
     }
@@ -61,7 +61,7 @@ impl Partition {
         self.waiting_appends.cancel();
     }
 
-    /// Appends `batch` as [`Partition::append_as_leader`] does, in its turn: after the batches of its producer that wait already. First the
+    /// Appends `batch` as [`Partition::append_as_leader`] does, after the batches of its producer that are already queued. First the
     /// role must have begun, and `confirm` has returned the options for the append.
     ///
     /// If a batch fails before that, so do those that wait behind it: a log without state of the producer could take one of them for the
@@ -72,7 +72,7 @@ impl Partition {
         acks: Acks,
         confirm: impl Fn() -> BoxFuture<'static, Result<AppendOptions, E>> + Send + Sync + 'static,
     ) -> MaybeFuture<Result<AppendInfo, E>> {
-        // The batches of the producer that wait already may do so until the disk answers.
+        // The producer's batches that are already queued may keep waiting until the disk responds.
         if let Err(hangs) = self.log.check_answers() {
             return MaybeFuture::Ready(Err(PartitionError::from(hangs).into()));
         }
@@ -84,7 +84,7 @@ impl Partition {
             let appended = tokio::select! {
                 biased;
                 () = turn.cancelled() => Err(this.not_begun().into()),
-                // The log may never answer, but the new leader can take the records.
+                // The append may hang forever, but the new leader can take the records.
                 error = this.once(|| this.check_leader(None).err()) => Err(error.into()),
                 appended = this.append_now(&turn, arrived, batch, acks, confirm) => appended,
             };
@@ -114,7 +114,7 @@ impl Partition {
             self.ready_before(tokio::time::Instant::now() + left).await?;
             let options = confirm().await?;
             match self.append_in(None, batch.clone(), acks, options) {
-                // The marker of the transaction before came since the confirmation, which may have waited for it.
+                // The previous transaction's marker was appended after the confirmation began, which may have waited for it.
                 Some((
                     MaybeFuture::Ready(Err(PartitionError::Append(AppendError::UnverifiedTransaction))),
                     _,

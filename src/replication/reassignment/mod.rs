@@ -159,7 +159,7 @@ impl<'i> Draft<'i> {
     }
 }
 
-/// Begins a reassignment to `target` (in order of preference, without duplicates, not empty), and completes it at once if no replica
+/// Begins a reassignment to `target` (in order of preference, without duplicates, not empty), and completes it immediately if no replica
 /// has to catch up. A reassignment in progress is redirected: replicas that it added and that are not in `target` are removed first.
 /// `Ok(None)`: the partition has this assignment already.
 pub fn begin(

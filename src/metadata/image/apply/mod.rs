@@ -1,7 +1,7 @@
 //! Applies etcd events to a cluster image. Pure: the same events on the same image give the same image.
 //!
 //! An unreadable value does not stop the application: it becomes a [`Fact`], which the caller counts and logs. It must not delete records or
-//! open access: the last readable value stays, and where access rules never were readable, everything is denied.
+//! grant access: the last readable value stays, and where ACLs never were readable, everything is denied.
 
 #[cfg(test)]
 mod tests;
@@ -21,7 +21,7 @@ use crate::metadata::keys::{
 use crate::security::authorizer::{AclEntry, Operation, Permission};
 use crate::types::{BrokerEpoch, BrokerId, ControllerEpoch, PartitionEpoch, TopicId};
 
-/// Topics that are searched for something equal to share.
+/// Number of adjacent topics that are searched for an equal value, so that it is stored only once.
 const NEIGHBOURS: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -235,7 +235,7 @@ impl Builder<'_> {
         }
     }
 
-    /// Without a readable value the defaults would apply, which may delete records or allow what a rule denies. If there is no earlier value,
+    /// Without a readable value the defaults would apply, which may delete records or allow what an ACL denies. If there is no earlier value,
     /// another one takes its place that does neither.
     fn replace_unreadable(&mut self, key: &Key) {
         let entries = |entries: &[(&str, &str)]| {
@@ -316,7 +316,7 @@ impl Builder<'_> {
             }
             Key::TopicByName(name) => {
                 let TopicNameValue { id } = Record::decode(value)?.value;
-                // One copy of the text.
+                // The name is stored only once.
                 let known = image.topics.get(&id).map(|topic| &topic.name).filter(|known| *known == name);
                 image.topic_names.insert(known.unwrap_or(name).clone(), id);
             }
@@ -380,7 +380,7 @@ impl Builder<'_> {
                 .filter(|partition| partition.partition_epoch.get() > 0);
             let partition = recorded.cloned().unwrap_or_else(|| {
                 let partition = as_assigned(&value, index, replicas);
-                // Equal neighbours share one entry: most partitions of small clusters are equal.
+                // Equal adjacent partitions point to one entry: most partitions of small clusters are equal.
                 match partitions.last() {
                     Some(last) if **last == partition => Arc::clone(last),
                     _ => self.shared(id, partition),
@@ -394,7 +394,7 @@ impl Builder<'_> {
         self.image.topic_values.insert(id, Arc::new(value));
     }
 
-    /// Gives back what the parser has reserved, and shares the broker epochs with a neighbour: they differ only after a restart.
+    /// Frees the parser's spare capacity, and reuses the broker epochs of an adjacent topic: they differ only after a restart.
     fn compact(&self, id: TopicId, mut value: TopicValue) -> TopicValue {
         value.assignment.shrink_to_fit();
         let mut neighbours = self.image.topic_values.range(..id).rev().take(NEIGHBOURS);
