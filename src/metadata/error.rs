@@ -23,7 +23,7 @@ pub enum MetadataError {
     },
     /// The write was sent but its response was lost: it may have taken effect, or may still do so.
     #[error(
-        "{what}: etcd did not answer in time ({why}); the change may or may not take effect, look before retrying"
+        "{what}: etcd did not respond in time ({why}); the change may or may not take effect, check before retrying"
     )]
     UnknownOutcome {
         /// The operation.
@@ -91,7 +91,7 @@ pub enum MetadataError {
         why: String,
     },
     /// The write succeeded, but this broker's image does not contain it yet.
-    #[error("the change is made (revision {revision}), but this broker has not seen it within {:.1} s; look before retrying", waited.as_secs_f64())]
+    #[error("the change is made (revision {revision}), but this broker has not seen it within {:.1} s; check before retrying", waited.as_secs_f64())]
     NotYetVisible {
         /// The write's revision.
         revision: i64,

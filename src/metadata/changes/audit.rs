@@ -71,7 +71,7 @@ pub(in crate::metadata) async fn write_entries(
                 warn!(%error, entries = batch.len(), "audit entries are lost");
                 break;
             }
-            debug!(%error, "audit entries wait");
+            debug!(%error, "cannot write audit entries, retrying");
             let _ = tokio::time::timeout(RETRY, closing.cancelled()).await;
         }
         batch.clear();

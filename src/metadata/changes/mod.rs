@@ -3,8 +3,8 @@
 //! Each change reads the value of one key, decides, and writes one transaction that requires this key as it was read
 //! ([`EtcdContext::change`]). The decisions are pure.
 //!
-//! Changes of the same key do not make each other fail. Those of one broker take turns. One that loses against another broker is decided
-//! again without a limit: each such conflict means that another change has succeeded.
+//! Changes of the same key do not make each other fail. Those of one broker are serialized. One that loses against another broker is
+//! decided again without a limit: each such conflict means that another change has succeeded.
 
 pub(super) mod audit;
 pub(super) mod brokers;

@@ -93,7 +93,7 @@ async fn take_block(context: &EtcdContext, first: i64) -> Result<Range<i64>, Met
         let what = "block of producer ids";
         taken = next_block(record.value.next, first).ok_or_else(|| MetadataError::Invalid {
             what: what.to_owned(),
-            why: "all producer ids are given out".to_owned(),
+            why: "producer ids are exhausted".to_owned(),
         })?;
         let value = record.with(ProducerIdsValue { next: taken.end }).encode();
         Ok(Decision::Reserve(GuardedTxn::new(what).put(now.bytes(&Key::ProducerIds), value)))

@@ -61,7 +61,7 @@ impl Connector {
             return Err(MetadataError::InvalidOption { option: "etcd.endpoints", why });
         }
         if options.user.is_some() != options.password.is_some() {
-            let why = "user and password belong together".to_owned();
+            let why = "etcd.user and etcd.password must both be set".to_owned();
             return Err(MetadataError::InvalidOption { option: "etcd.user", why });
         }
         if let Some(tls) = &options.tls {
@@ -208,7 +208,7 @@ impl Connector {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err((error, generation, not_sent))) => (CallError::of(error, not_sent), generation),
             Err(_) => {
-                let why = "no answer in time".to_owned();
+                let why = "request timed out".to_owned();
                 (CallError::Passing { why, changed_nothing: false }, generation)
             }
         };

@@ -57,7 +57,7 @@ fn fault(applied: u64, index: Result<u64, CallError>) -> Option<String> {
         Ok(behind) => (behind > ENTRIES_BEHIND_MAX).then(|| format!("is {behind} entries behind")),
         // A member that refuses its status to this user is running.
         Err(CallError::Operator(_)) => None,
-        Err(error) => Some(format!("does not answer ({error})")),
+        Err(error) => Some(format!("does not respond ({error})")),
     }
 }
 

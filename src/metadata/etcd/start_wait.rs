@@ -89,7 +89,7 @@ impl StartWait {
         self.reason.set(None);
         if self.logged_at.is_some() {
             let waited_s = self.clock.elapsed().saturating_sub(self.begun).as_secs();
-            info!(waited_s, "etcd answers: the start goes on");
+            info!(waited_s, "etcd is reachable: startup continues");
         }
     }
 }

@@ -93,7 +93,7 @@ fn log_news(before: &EtcdDatabase, now: &EtcdDatabase) {
     if let (None, Some(why)) = (&before.status_refusal, &now.status_refusal) {
         warn!(
             why,
-            "etcd does not show this user its status: its size is not watched, and a restore may go unnoticed"
+            "etcd does not show this user its status: its size is not monitored, and a restore may go unnoticed"
         );
     }
     if let (None, Some(why)) = (&before.compaction_refusal, &now.compaction_refusal) {

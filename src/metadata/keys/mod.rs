@@ -202,7 +202,7 @@ const fn word_of_pattern(pattern: PatternType) -> &'static str {
 
 /// A key that is not under the cluster's prefix, or that this version does not define: it belongs to a later version or to another program.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("key {0:?} is none that this version of ketcd defines")]
+#[error("key {0:?} is unknown to this version of ketcd")]
 pub struct KeyError(String);
 
 /// Encodes and decodes the keys of one cluster. Cheap to clone.

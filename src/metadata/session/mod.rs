@@ -211,7 +211,7 @@ impl Session {
     pub fn refuse(&self, error: MetadataError) {
         let mut refusal = self.refusal.lock();
         if refusal.as_ref() != Some(&error) {
-            tracing::error!(%error, "rejected the state of etcd: this broker is fenced");
+            tracing::error!(%error, "refused the state of etcd: this broker is fenced");
             *refusal = Some(error);
         }
         self.refused.store(true, Ordering::Release);
@@ -223,7 +223,7 @@ impl Session {
         let mut refusal = self.refusal.lock();
         *refusal = None;
         self.refused.store(false, Ordering::Release);
-        info!("etcd has the expected state again: it is not rejected any more");
+        info!("etcd has the expected state again: this broker accepts it");
         self.wake.notify_one();
     }
 

@@ -139,8 +139,8 @@ impl StateFile {
         let written = tokio::task::spawn_blocking(move || file.update(change));
         match tokio::time::timeout(WRITE_MAX, written).await {
             Ok(Ok(Ok(()))) => {}
-            Ok(Ok(Err(error))) => warn!(%error, "session state is not written"),
-            Ok(Err(_)) | Err(_) => warn!("session state is not written in time"),
+            Ok(Ok(Err(error))) => warn!(%error, "cannot write the session state file"),
+            Ok(Err(_)) | Err(_) => warn!("writing the session state file timed out"),
         }
     }
 }

@@ -213,11 +213,11 @@ impl Supervisor {
                 }
                 Ok(Ok(Some(_))) => return Renewal::LeaseGone,
                 Err(_) => {
-                    return Renewal::NoAnswer(format!("no answer within {:.1} s", deadline.as_secs_f64()));
+                    return Renewal::NoAnswer(format!("timed out after {:.1} s", deadline.as_secs_f64()));
                 }
                 // The server ended the stream, for example because its leader or the password has changed.
                 Ok(Ok(None) | Err(_)) => {
-                    self.session.no_answer("the stream of renewals ended");
+                    self.session.no_answer("the lease keep-alive stream ended");
                     self.stream = None;
                     self.doubtful = true;
                     self.registrar.connector.reset();
@@ -241,7 +241,7 @@ impl Supervisor {
         match self.registrar.connector.read(key).await {
             Ok((Some(live), _)) if live.create_revision == epoch.get() => true,
             Ok((_, revision)) => {
-                info!(broker_epoch = %epoch, revision, "registration did not outlive the outage");
+                info!(broker_epoch = %epoch, revision, "registration expired during the etcd outage");
                 self.lose(epoch);
                 false
             }
@@ -319,8 +319,8 @@ impl Supervisor {
         self.session.set_deadline(Duration::ZERO);
         match revoked {
             Ok(Ok(())) => info!(broker_epoch = %held.epoch, "session closed"),
-            Ok(Err(error)) => warn!(%error, "lease is not revoked, it ends by itself"),
-            Err(_) => warn!("lease is not revoked in time, it ends by itself"),
+            Ok(Err(error)) => warn!(%error, "cannot revoke the lease: it will expire"),
+            Err(_) => warn!("revoking the lease timed out: it will expire"),
         }
     }
 }

@@ -177,7 +177,7 @@ impl Feed {
         }
     }
 
-    /// Builds the image page by page: all entries immediately would need more memory than the image.
+    /// Builds the image page by page: all entries together would need more memory than the image.
     async fn load(&self, known: &ClusterImage) -> Result<(Applied, Ledger), CallError> {
         let mut pages = Pages::new(&self.context.connector, &self.context.keys, 0);
         let (mut loading, mut ledger) = (Loading::new(&self.context.keys, known), Ledger::default());
@@ -276,7 +276,7 @@ impl Feed {
                 }
                 // The image stays as it is until etcd has proved that it has this state.
                 () = session.refusals.notified() => if session.is_refused() {
-                    return End::Reload("the state of etcd was rejected");
+                    return End::Reload("the state of etcd was refused");
                 },
                 _ = resync.tick(), if comparison.is_terminated() => {
                     comparison.set(ledger::differences(&context, &ledger).fuse());
@@ -384,7 +384,7 @@ impl Feed {
             self.logged.clear();
         }
         if self.logged.insert(what.to_owned()) {
-            warn!(what, "entry in etcd skipped");
+            warn!(what, "skipped an unreadable key in etcd");
         }
     }
 }

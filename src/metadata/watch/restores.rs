@@ -147,7 +147,7 @@ impl Feed {
             Err(error) => format!("its history cannot be read: {error}"),
         };
         if self.logged.insert(why.clone()) {
-            warn!(why, "etcd stays rejected: if it is the right one, restart this broker");
+            warn!(why, "the state of etcd is still refused: if it is the right etcd, restart this broker");
         }
         Err(why)
     }

@@ -48,7 +48,7 @@ impl FromStr for Release {
         match text.split('.').next() {
             Some("4") => Ok(Self::V4_0),
             Some("3") if ["3.7", "3.8", "3.9"].iter().any(|known| text.starts_with(known)) => Ok(Self::V3_7),
-            _ => Err("3.7 and later versions can be prepared".to_owned()),
+            _ => Err("only Kafka 3.7 and later are supported".to_owned()),
         }
     }
 }

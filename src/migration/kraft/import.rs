@@ -161,7 +161,7 @@ impl Import<'_> {
             match acl(rule) {
                 Some((resource, entry)) => drop(acls.entry(resource).or_default().insert(entry)),
                 None => self.leave_out(
-                    format!("access rule of {} for {}", rule.principal, rule.resource_name),
+                    format!("ACL of {} for {}", rule.principal, rule.resource_name),
                     "left out: unknown type",
                 ),
             }

@@ -23,7 +23,7 @@ pub enum PartitionError {
     },
     /// The replica was not ready for its role within the request's timeout. The client should retry.
     #[error(
-        "{partition} is not served yet: its log is being recovered, or appends before this one are not written yet"
+        "{partition} is not available yet: its log is being recovered, or earlier appends are still being written"
     )]
     NotBegun { partition: TopicPartition },
     /// The request has an older leader epoch.
@@ -54,7 +54,7 @@ pub enum PartitionError {
     #[error("{partition}: the records are appended, but too few replicas are in sync to acknowledge them")]
     NotEnoughReplicasAfterAppend { partition: TopicPartition },
     /// The replicas did not get the records in time; they may be committed later.
-    #[error("{partition}: the replicas did not take the records within {waited:?}")]
+    #[error("{partition}: the records were not replicated within {waited:?}")]
     TimedOut {
         partition: TopicPartition,
         /// The time limit.

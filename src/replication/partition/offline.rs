@@ -41,7 +41,7 @@ impl Partition {
         }
         // A new disk lacks all logs: the caller logs one line for them.
         if reason != Withdrawal::Gone {
-            warn!(partition = %self.name, reason = reason.reason(), "replica is taken out of service");
+            warn!(partition = %self.name, reason = reason.reason(), "replica is offline");
         }
         let (stage, stages) = watch::channel(Stage::Pending);
         let last_role = assigned.last_begun;
@@ -62,7 +62,7 @@ impl Partition {
     pub fn rejoin(&self) {
         let Some(withdrawn) = self.assigned.write().withdrawn.take() else { return };
         if withdrawn.reason != Withdrawal::Gone {
-            info!(partition = %self.name, "replica is back in service");
+            info!(partition = %self.name, "replica is online again");
         }
         self.isr_checks.request_roles();
     }
@@ -115,7 +115,7 @@ impl Partition {
     /// records in the old one is unknown.
     pub fn note_lost(&self, missing: Missing) {
         if missing.is_empty() {
-            warn!(partition = %self.name, "the log is new in the place of one that is gone: no other replica has its records, if it had any");
+            warn!(partition = %self.name, "an empty log replaces a missing one: no other replica has its records, if it had any");
         } else {
             error!(
                 partition = %self.name, from = %missing.from, to = %missing.to,

@@ -42,7 +42,7 @@ pub enum Refusal {
         required: usize,
     },
     /// The leader would be removed, and no remaining replica can take over now.
-    #[error("no replica that stays is in sync and alive, so that it could lead")]
+    #[error("no remaining replica is in sync and online to become the leader")]
     NoLeader,
 }
 
