@@ -1,6 +1,6 @@
 //! The state in memory. Pure: no I/O, no clock.
 //!
-//! A request changes it through an [`Execution`](super::txn::Execution), immediately. The caller must make its [`Record`]s durable before it
+//! A request changes it through an [`Execution`](super::txn::Execution), immediately. Its [`Record`]s must be durable before the caller
 //! sends the response and before it makes the new revision visible. Reads get the newest visible revision as an argument, so that they do
 //! not see changes that are not durable yet.
 

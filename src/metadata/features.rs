@@ -2,8 +2,8 @@
 //! of requests between brokers that earlier versions cannot read.
 //!
 //! A registration contains the levels that its broker supports; the key `cluster` contains the finalized ones. A broker writes a newer form
-//! only if its level is finalized. So brokers of several versions can run in one cluster, and a broker can go back to its earlier version. A
-//! broker that does not support a finalized level cannot register. An operator finalizes a level when all brokers support it
+//! only if its level is finalized. So brokers of several versions can run in one cluster, and a broker can go back to its earlier version.
+//! A broker that does not support a finalized level cannot register. An operator finalizes a level when all brokers support it
 //! (UpdateFeatures).
 //!
 //! To add a feature, add a row to [`FEATURES`]. To add a level, raise `supported`, and call [`ClusterImage::check_level`] before the newer

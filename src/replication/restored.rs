@@ -134,8 +134,8 @@ pub struct Added {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// The partitions that `topic` gets back, up to the last one that has records. `logs`: the responses about each partition after those that it
-/// has. `None` if there are none, or not all known brokers have answered: no record tells how many replicas they had.
+/// The partitions that `topic` gets back, up to the last one that has records. `logs`: the responses about each partition after those
+/// that it has. `None` if there are none, or not all known brokers have answered: no record tells how many replicas they had.
 pub fn added(image: &ClusterImage, topic: &TopicImage, logs: &[ComparedLogs]) -> Option<Added> {
     let has_records = |logs: &ComparedLogs| logs.values().any(|log| log.extent.end > Offset::ZERO);
     let logs = logs.get(..=logs.iter().rposition(has_records)?)?;

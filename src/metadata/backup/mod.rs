@@ -139,7 +139,7 @@ impl Backup {
         self.entries.extend([entry(key, record)]);
     }
 
-    /// Takes the values that must not be rolled back from `present`, the metadata that this backup replaces. It is complete up to `complete`.
+    /// Takes what must not be rolled back from `present`, the metadata that this backup replaces. It is complete up to `complete`.
     pub(super) fn keep_from(&mut self, present: &ClusterImage, complete: Position) {
         let image = self.image();
         let is_newer = complete > self.position();

@@ -169,8 +169,8 @@ impl EtcdContext {
         Ok(revision)
     }
 
-    /// After a lost response: the revision at which etcd shows the effect of `first`, the first operation. An unchanged key proves nothing: the
-    /// transaction may still be applied (rule E9).
+    /// After a lost response: the revision at which etcd shows the effect of `first`, the first operation. An unchanged key proves
+    /// nothing: the transaction may still be applied (rule E9).
     async fn look_back(&self, first: Option<Operation>) -> Option<i64> {
         let (key, value) = match first? {
             Operation::Put { key, value, .. } => (key, Some(value)),

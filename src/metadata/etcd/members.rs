@@ -81,7 +81,7 @@ pub enum InitialState {
 
 impl Members {
     /// Prepares the cluster for a member without data. If that member ran before, it is removed and added again: under its old id it could
-    /// contradict its earlier raft votes. `has_started`: it has a log without entries of a leader, which is discarded if the cluster exists.
+    /// contradict its earlier votes. `has_started`: it has a log without entries of a leader, which is discarded if the cluster exists.
     pub async fn admit(&self, peer_url: &str, has_started: bool) -> Result<InitialState, MetadataError> {
         let asked =
             self.0.iter().map(|(_, connector)| async move { Ok((connector, connector.members().await?)) });

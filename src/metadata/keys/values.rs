@@ -363,8 +363,8 @@ pub struct PartitionImage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Displaced {
     pub substitutes: BTreeSet<Substitute>,
-    /// The old and new replicas of the controller's last move. Earlier versions keep this value when a client requests an assignment; that is
-    /// detected because the partition's replicas then differ from these.
+    /// The old and new replicas of the controller's last move. Earlier versions keep this value when a client requests an assignment;
+    /// that is detected because the partition's replicas then differ from these.
     pub replicas: Vec<BrokerId>,
 }
 

@@ -84,7 +84,7 @@ impl Registrar {
             if (self.first || self.session.is_after_restore()) && self.options.creates_login {
                 self.connector.create_login(&self.keys, self.options.connection.password.as_ref()).await?;
             }
-            // The lease is granted only after the checks: the grants of a broker that waits for an operator would hide that etcd was restored.
+            // The lease comes after the checks: the grants of a broker that waits for an operator would hide that etcd was restored.
             let sent = self.options.clock.elapsed();
             let (lease, granted) = self.connector.grant(self.options.session_ttl).await?;
             self.first = false;

@@ -118,7 +118,7 @@ impl Feed {
                 return Ok(true);
             }
         }
-        // Brokers that know no more than this one skip the comparison, so they do not override values that an operator has confirmed meanwhile.
+        // Brokers that know no more than this one skip the comparison, so they override no value that an operator has confirmed since.
         let compared = |cluster: &ClusterValue| {
             let mut next = cluster.clone();
             next.continues(

@@ -43,7 +43,7 @@ impl Partition {
         }
     }
 
-    /// Advances the high watermark to what the ISR has replicated (rule L3). The caller holds the lock of the role, so that it never goes back.
+    /// Advances the high watermark to what the ISR has replicated (rule L3). The caller holds the role's lock, so that it never goes back.
     pub(super) fn advance(&self, leader: &mut Leader) {
         let before = leader.high_watermark();
         let after = leader.advance(self.clock.elapsed());
@@ -203,7 +203,7 @@ impl Partition {
         Some((appended, epoch))
     }
 
-    /// Refuses an append to a replicated partition if too few replicas are in sync (rule L7), or if an expired lease makes it unsafe (rule L12).
+    /// Refuses an append to a replicated partition if too few replicas are in sync (rule L7) or an expired lease makes it unsafe (rule L12).
     fn check_replicas(&self, leader: &Leader, acks: Acks) -> Result<(), PartitionError> {
         if acks.lease_over && !seeded(Bug::E6NoDeadline) {
             // Another broker may lead already. Records that need all in-sync replicas in this epoch are still safe, unless this

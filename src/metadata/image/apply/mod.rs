@@ -235,8 +235,8 @@ impl Builder<'_> {
         }
     }
 
-    /// Without a readable value the defaults would apply, which may delete records or allow what an ACL denies. If there is no earlier value,
-    /// another one takes its place that does neither.
+    /// Without a readable value the defaults would apply, which may delete records or allow what an ACL denies. If there is no earlier
+    /// value, another one takes its place that does neither.
     fn replace_unreadable(&mut self, key: &Key) {
         let entries = |entries: &[(&str, &str)]| {
             let entries = entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
