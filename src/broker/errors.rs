@@ -1,5 +1,5 @@
-//! Why a request, or a part of it, is refused: a [`Refusal`] is made where the reason is known. Errors of lower layers get their code here.
-//! Each match is exhaustive: a new variant does not compile without a code.
+//! The error of a request, or of a part of it. Code that knows the reason builds a [`Refusal`]; errors of lower layers get their Kafka
+//! error code here. Each match is exhaustive, so a new variant does not compile without a code.
 
 use kafka_protocol::protocol::StrBytes;
 
@@ -13,7 +13,7 @@ use crate::protocol::error::ErrorCode;
 use crate::replication::{PartitionError, reassignment};
 use crate::types::InvalidTopicName;
 
-/// Kafka's code, and a message for the client.
+/// A Kafka error code with a message for the client, like Kafka's `ApiError`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
@@ -27,7 +27,7 @@ impl Refusal {
         Self { code, message: message.to_string() }
     }
 
-    /// INVALID_REQUEST
+    /// An error with the code INVALID_REQUEST.
     pub fn invalid(message: impl ToString) -> Self {
         Self::new(ErrorCode::InvalidRequest, message)
     }
@@ -82,7 +82,7 @@ pub fn of_partition(error: &PartitionError) -> ErrorCode {
     }
 }
 
-/// The code for an append that the log rejected.
+/// The code for an append that the log refused.
 pub fn of_append(error: &AppendError) -> ErrorCode {
     match error {
         AppendError::Corrupt(_) => ErrorCode::CorruptMessage,

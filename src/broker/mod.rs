@@ -65,7 +65,7 @@ pub type DeniedClient = (Option<Arc<Principal>>, IpAddr);
 
 /// One running broker.
 pub struct Broker {
-    /// For work on other threads.
+    /// A reference to this broker, for work that moves to other threads.
     me: Weak<Self>,
     config: Arc<Config>,
     metadata: Metadata,
@@ -105,14 +105,14 @@ pub struct Broker {
     quotas: auth::quotas::Quotas,
     /// Limits log lines about requests that clients may not make.
     pub denials: LineLimit<DeniedClient>,
-    /// Open logs that no partition of this broker uses: those of [`replicas::removal`] replicas.
+    /// Open logs that no partition of this broker uses: see [`replicas::removal`].
     unused_logs: Mutex<Vec<TopicPartition>>,
     /// Held while the stray logs of all brokers are searched.
     stray_search: tokio::sync::Mutex<()>,
     clock: Clock,
     /// Revision of the newest image that [`reconcile`] has applied.
     applied: watch::Sender<i64>,
-    /// The broker stops: fetches return the data that is there.
+    /// Cancelled when the broker stops, so that waiting fetches return the records that are available.
     fetches_end: CancellationToken,
 }
 

@@ -89,7 +89,7 @@ impl Partitions {
         self.0.load().by_id.values().flat_map(|topic| topic.partitions().cloned()).collect()
     }
 
-    /// Applies a set of changes at once: topics to insert, and ids to remove. Only reconciliation calls it.
+    /// Applies a set of changes atomically: topics to insert, and ids to remove. Only reconciliation calls it.
     pub(super) fn change(&self, put: Vec<Arc<Topic>>, removed: &[TopicId]) {
         if put.is_empty() && removed.is_empty() {
             return;

@@ -74,7 +74,7 @@ struct Reconciler {
     /// This broker's id and epoch when `seen` was applied.
     me: ReplicaEntry,
     departed: Departed,
-    /// A partition went out of service or came back: `seen` must be applied again.
+    /// A partition went offline or came back online: `seen` must be applied again.
     roles_are_due: bool,
     /// The partitions that this broker leads have not seen the registrations in `seen` yet, from this topic on.
     sweep: Option<TopicId>,
@@ -134,7 +134,7 @@ impl Reconciler {
             self.broker.transactions().set_settings(self.broker.config().transactions(&dynamic));
         }
         let changed = image.changed_topics(&self.seen);
-        // First: a topic that was created since may have the name of one that was deleted.
+        // Deletions come first, because a topic that was created since may have the name of a deleted one.
         let mut work = self.departed.delete_topics(&self.broker, image, &self.seen, &changed);
         if is_restore {
             work.extend(self.set_renamed_topics_aside(image));
@@ -193,8 +193,8 @@ impl Reconciler {
         work
     }
 
-    /// Shows the registrations to the next partitions that this broker leads. In steps: when a broker has died, its partitions wait for their
-    /// elections on this thread.
+    /// Passes the broker registrations to the next batch of partitions that this broker leads. It works in batches because, when a broker
+    /// has died, the elections for its partitions need this thread.
     fn sweep_next(&mut self) {
         let Some(from) = self.sweep else { return };
         let (topics, next) = self.seen.topics_from(from, SWEPT_AT_ONCE);
@@ -279,7 +279,7 @@ impl Reconciler {
                         if self.seen.revision == 0 && self.broker.metadata().is_after_restore() {
                             partition.note_restore();
                         }
-                        // A replica that is older than this process.
+                        // Whether the replica was assigned here before this process started.
                         let was_here = !state.adding.contains(&me.id) && is_older;
                         if was_here && self.broker.log_dirs.misses_files(partition.log()) {
                             drop(partition.withdraw(Withdrawal::Gone));
@@ -346,13 +346,13 @@ fn configure_log_dirs(broker: &Broker, dynamic: &Dynamic<'_>) {
     broker.log_dirs.set_producer_id_expiration(broker.config().producer_id_expiration_ms(dynamic));
 }
 
-/// Starts a role in the background if it cannot begin at once, because a log needs recovery or operations of an earlier role are still
+/// Starts a role in the background if it cannot begin immediately, because a log needs recovery or operations of an earlier role are still
 /// running. Requests that arrive earlier wait for it.
 fn begin_in_background(partition: &Arc<Partition>) {
     if let MaybeFuture::Pending(recovered) = partition.ready() {
         let name = partition.name().clone();
         tokio::spawn(async move {
-            // The log reports damage itself, and the replica is withdrawn.
+            // The log reports damage itself, and the replica is taken offline.
             if let Err(cause) = recovered.await
                 && !cause.is_damage()
             {

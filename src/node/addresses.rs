@@ -101,7 +101,7 @@ pub async fn check(broker: Arc<Broker>, stop: CancellationToken) {
     }
 }
 
-/// As they are registered now.
+/// The endpoints to check, as they are registered now.
 fn checked_endpoints(broker: &Broker) -> Vec<Endpoint> {
     let (image, checked) = (broker.image(), &broker.broker_config().checked_listeners);
     let endpoints = image.brokers.get(&broker.id()).into_iter().flat_map(|live| &live.endpoints);

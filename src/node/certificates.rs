@@ -73,7 +73,7 @@ impl Security {
                 let Some((own, client)) = working.filter(|own| own.listener == *name).zip(client) else {
                     return Ok(());
                 };
-                // Both sides usually have the same files, so a new authority works only with both.
+                // Both sides usually have the same files, so a new CA works only if both are reloaded together.
                 let connects = |client: &ClientConfig| Ok(handshake::attempt(server, client, &own.host)?);
                 client.reload_if(now_ms, connects).and_then(|_| connects(&client.config()))
             });
@@ -113,7 +113,7 @@ impl Security {
     }
 }
 
-/// Reports the state of the certificates at once. The future reads the files again and repeats the report, until `stop`.
+/// Reports the state of the certificates immediately. The future reads the files again and repeats the report, until `stop`.
 pub fn follow(
     security: Arc<Security>,
     broker: Arc<Broker>,

@@ -1,4 +1,4 @@
-//! Errors of something that is tried again and again.
+//! Logs the errors of a retried operation without repeating the same one.
 
 use tracing::warn;
 

@@ -111,7 +111,7 @@ impl Node {
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         tasks.spawn(reconcile::run(Arc::clone(&broker), stop.clone()));
         broker.wait_until_applied(broker.image().revision, FIRST_RECONCILE).await?;
-        // Only now: most begin with a look at all topics, which clients need not wait for.
+        // The tasks start only now, because most begin by scanning all topics, which clients need not wait for.
         start_tasks(&broker, &tasks, &stop);
         broker.create_initial_users().await?;
         if !initial_topics::create(&broker).await {
@@ -155,7 +155,7 @@ impl Node {
         // Leaderships are handed over first, while clients still get responses that name the new leader (rule U5).
         drain::leave(&self.broker, LEAVE_LIMIT).await;
         self.broker.metadata().end_with_registration();
-        // Parked fetches and joins end at once, appends in flight get their responses, then the sockets close.
+        // Parked fetches and joins end immediately, appends in flight get their responses, then the sockets close.
         self.broker.stop_waiting();
         let stopped = self.server.shutdown(STOP_GRACE).await;
         if stopped.cut_off > 0 {
@@ -220,11 +220,11 @@ async fn open_log_dirs(
     .await?
 }
 
-/// The log directories of a broker that has not registered yet.
+/// A guard for the log directories of a broker that has not registered yet.
 struct Unused(Option<Arc<LogDirs>>);
 
 impl Unused {
-    /// The broker has registered.
+    /// Disarms the guard, because the broker has registered.
     fn are_used(mut self) {
         self.0 = None;
     }
@@ -267,7 +267,7 @@ fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationTok
     tasks.spawn(backup::run(Arc::clone(broker), directory, stop.clone()));
 }
 
-/// Lets the other log directories go on when threads that serve them too are blocked on a disk that hangs.
+/// Keeps the other log directories working when threads that they also depend on are blocked on a disk that hangs.
 async fn outlast_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: CancellationToken) {
     while stop.run_until_cancelled(broker.log_dirs().hang_began()).await.is_some() {
         broker.restart_fetchers();
@@ -276,7 +276,7 @@ async fn outlast_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: Cancellat
     }
 }
 
-/// Writes the proof of intact data to the disk for each new registration, because each has a new broker epoch.
+/// Writes the marker that shows the data to be intact after each new registration, because each has a new broker epoch.
 async fn prove_registrations(broker: Arc<Broker>, stop: CancellationToken) {
     let mut registrations = broker.metadata().registrations();
     registrations.mark_unchanged();
@@ -284,7 +284,7 @@ async fn prove_registrations(broker: Arc<Broker>, stop: CancellationToken) {
         let log_dirs = Arc::clone(broker.log_dirs());
         let written = tokio::task::spawn_blocking(move || log_dirs.registered()).await;
         if let Ok(Err(cause)) = written {
-            warn!(%cause, "the proof of this registration could not be written: the next start counts as unclean");
+            warn!(%cause, "the run marker of this registration could not be written: the next start counts as unclean");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the configuration means for the modules that a broker starts.
+//! Translates the configuration into the options of the modules that a broker starts.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,8 +22,8 @@ use crate::types::{BrokerId, Clock, random};
 
 /// `storage.threads` if it is not set.
 const STORAGE_THREADS: usize = 4;
-/// Has the password of the embedded store, if clients authenticate: other users of this machine must not change users and access rules
-/// there.
+/// The file with the password of the embedded etcd. If clients authenticate, other users of this machine must not be able to change users
+/// and ACLs there.
 const EMBEDDED_PASSWORD_FILE: &str = "metadata.password";
 /// Kafka's default of `max.connections`.
 const NO_CONNECTION_LIMIT: usize = i32::MAX as usize;

@@ -111,9 +111,9 @@ struct Known {
     unsaved: Option<Progress>,
 }
 
-/// Follows the folder until `stop`.
+/// Watches the folder and applies its changes until `stop`.
 pub async fn follow(broker: Arc<Broker>, folder: PathBuf, stop: CancellationToken) {
-    // On a thread of its own: files and the hashes of many passwords would hold up elections.
+    // This runs on its own thread, because reading files and hashing many passwords would delay elections.
     let runtime = tokio::runtime::Handle::current();
     let follow = move || runtime.block_on(stop.run_until_cancelled(rounds(&broker, &folder)));
     // A panic is logged already.
@@ -227,13 +227,13 @@ fn compare_passwords(broker: &Broker, files: &Files, present: &mut Present) {
     }
 }
 
-/// Stands for [`Change::key`] in eight letters, so that one value of etcd holds those of 100,000 changes.
+/// A hash of [`Change::key`] in eight characters, so that those of 100,000 changes fit into one etcd value.
 fn fingerprint(key: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, key.as_bytes());
     STANDARD.encode(digest).chars().take(8).collect()
 }
 
-/// It covers the passwords, so it is as slow to guess as their credentials.
+/// The digest of the files. It covers passwords, so it is hashed as slowly as their credentials, to make guessing as hard.
 fn digest(files: &Files, cluster_id: &str) -> String {
     let passwords = files.wanted.passwords().map(|(_, password)| password.reveal());
     let content: Vec<&str> = files.texts.iter().map(String::as_str).chain(passwords).collect();

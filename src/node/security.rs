@@ -1,4 +1,4 @@
-//! Certificates of a running broker: for its listeners, and for its connections to other brokers.
+//! The TLS certificates of a running broker: for its listeners, and for its connections to other brokers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::sys;
 pub struct Security {
     /// By the name of the listener.
     pub(super) listeners: BTreeMap<String, Arc<Tls<ServerConfig>>>,
-    /// The keys that check tokens.
+    /// The keys that verify OAUTHBEARER tokens.
     pub(super) tokens: TokenKeys,
     /// The certificate of the admin port.
     pub(super) admin_tls: Option<Arc<Tls<ServerConfig>>>,

@@ -1,4 +1,4 @@
-//! The keys with which the listeners of a running broker check tokens.
+//! The JWKS keys with which the listeners of a running broker verify OAUTHBEARER tokens.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl TokenKeys {
         let follow = self.0.iter().map(|(listener, (verifier, provider))| {
             provider.follow(verifier, move |result| {
                 if result == Ok(true) {
-                    info!(listener, "new keys check the tokens of clients");
+                    info!(listener, "new JWKS keys verify the OAUTHBEARER tokens of clients");
                 }
                 let mut failures = failures.lock();
                 match result {
@@ -62,8 +62,8 @@ impl TokenKeys {
 
 fn warning(listener: &str, provider: &KeyProvider, error: &FetchError) -> String {
     format!(
-        "the keys that check tokens on listener {listener} cannot be read from {} ({error}): the old ones stay, but tokens with a new \
-         key are refused and the broker cannot start again; repair the provider, or sasl.oauthbearer.jwks.endpoint.url",
+        "the JWKS keys that verify OAUTHBEARER tokens on listener {listener} cannot be read from {} ({error}): the old ones stay, but \
+         tokens with a new key are refused and the broker cannot start again; repair the provider, or sasl.oauthbearer.jwks.endpoint.url",
         provider.url
     )
 }

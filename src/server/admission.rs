@@ -57,7 +57,7 @@ impl Admission {
     fn limits(&self, address: IpAddr, is_protected: bool) -> (usize, usize) {
         let limits = self.limits.borrow();
         let in_all = if is_protected { self.most } else { self.most.min(limits.max) };
-        // One address may be that of many clients, but not take all.
+        // Many clients may be behind one address, but one address must not take all connections.
         let of_any = limits.per_ip_max.min(in_all - in_all / 5);
         (in_all, limits.per_ip_overrides.get(&address).copied().unwrap_or(of_any))
     }

@@ -3,11 +3,11 @@
 //! Only received bytes count, not announced lengths. These rules prevent one client from blocking the others:
 //!
 //! - **Small requests pass.** The first [`OWN_BYTES`] in flight on a connection are outside of the budget and never
-//!   wait. So heartbeats and a follower's fetches always get through, and so do the answers that depend on them.
+//!   wait. So heartbeats and a follower's fetches always get through, and so do the responses that depend on them.
 //! - **Three pools.** Fetch requests, other frames of up to [`ORDINARY_BYTES`] and longer ones use separate pools. Without
 //!   the first one, producers with acks=all could hold all memory while they wait for a follower whose Fetch request
 //!   waits for memory.
-//! - **Shares.** Partially received frames use at most 3/4 of the open part of a pool, those of one address 1/2, and a
+//! - **Quotas.** Partially received frames use at most 3/4 of the open part of a pool, those of one address 1/2, and a
 //!   single one 1/4. Beyond that a frame needs an assured piece, as if the open part were full.
 //! - **No deadlock** between partially received frames: see [`crate::types::memory`]. The deadline of a frame bounds
 //!   how long it holds an assured piece, and the time limits of the handler bound its request.
@@ -139,7 +139,7 @@ impl Receiving {
         self.address.set(bytes);
     }
 
-    /// Whether the frame's share of the `open` part of the pool allows `step` more bytes.
+    /// Whether the frame's quota in the `open` part of the pool allows `step` more bytes.
     fn may_grow(&self, step: usize, open: usize) -> bool {
         self.pool.sum() + step <= open / 4 * 3
             && self.address.sum() + step <= open / 2
@@ -210,7 +210,7 @@ impl FrameMemory {
         Poll::Ready(())
     }
 
-    /// The frame is complete: keeps its memory reserved until the answer is ready.
+    /// The frame is complete: keeps its memory reserved until the response is ready.
     pub(super) fn complete(self) -> HeldMemory {
         self.held
     }

@@ -39,7 +39,7 @@ impl Ending {
             }
             CloseReason::NotAuthenticated { .. } => (
                 ClosedBecause::NotAuthenticated,
-                "this listener requires SASL: set security.protocol and the login in the client",
+                "this listener requires SASL: set security.protocol and the credentials in the client",
             ),
             CloseReason::MechanismNotEnabled { .. } => (
                 ClosedBecause::NotAuthenticated,
@@ -61,7 +61,7 @@ impl Ending {
         Self::logged(ClosedBecause::Panic, what, "this is a defect of ketcd: please report it")
     }
 
-    /// Logs the line, if there is one and the peer did not cause one with the same advice just before.
+    /// Logs the event, unless it is silent or the peer has just caused one with the same hint.
     pub(super) fn log(&self, shared: &ServerState, about: &Connection) {
         let (listener, peer) = (&about.listener, about.peer);
         let Some(what) = &self.what else {

@@ -19,7 +19,7 @@ const SMALL_READ_BYTES: usize = 64 << 10;
 /// read.
 const LARGE_FRAME_BYTES: usize = 16 << 10;
 
-/// Up to this length a frame is allocated at once. Longer ones from an unknown client grow as their bytes arrive
+/// Up to this length a frame is allocated in one piece. Longer ones from an unknown client grow as their bytes arrive
 /// (rule X2).
 const TRUSTED_BYTES: usize = 64 << 10;
 
@@ -150,7 +150,7 @@ impl FrameReader {
         self.large.is_none() && self.arrived.capacity() == 0
     }
 
-    /// Releases unused memory at the end of a turn.
+    /// Releases unused memory at the end of a poll.
     pub(super) fn rest(&mut self) {
         if self.arrived.is_empty() {
             self.arrived = BytesMut::new();

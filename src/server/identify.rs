@@ -16,10 +16,10 @@ use crate::security::stream::{self, Stream};
 use crate::security::subject::subject;
 use crate::telemetry::labels::ClosedBecause;
 
-/// Time limit for a TLS handshake, and for a login with SASL after it (rule X5).
+/// Time limit for a TLS handshake, and for SASL authentication after it (rule X5).
 pub(super) const IDENTIFIED_WITHIN: Duration = Duration::from_secs(10);
 
-/// The client of a new connection: anonymous, unless a certificate or a login may name it.
+/// The client of a new connection: anonymous, unless a certificate or SASL may identify it.
 pub(super) fn before_handshake(identification: &Identification) -> Login {
     let is_anonymous = identification.tls.is_none() && !identification.needs_sasl;
     if is_anonymous {
@@ -86,7 +86,7 @@ fn handshake_failed(error: &io::Error) -> Ending {
         }
         Some(rustls::Error::NoCertificatesPresented) => {
             "give the client a certificate, or change ssl.client.auth; a client does not send one whose key or signature the broker \
-             cannot verify (P-521, ECDSA with SHA-512), and a Java client none from an authority outside ssl.truststore.location"
+             cannot verify (P-521, ECDSA with SHA-512), and a Java client none from a CA outside ssl.truststore.location"
         }
         Some(rustls::Error::InvalidCertificate(_) | rustls::Error::Other(_)) => {
             "check the client's certificate and ssl.truststore.location"

@@ -34,7 +34,7 @@ pub(super) struct ServerState {
     pub(super) service: Arc<dyn Service>,
     pub(super) options: ServerOptions,
     pub(super) budget: Arc<Budget>,
-    /// Size of the answers that clients have not read.
+    /// Size of the responses that clients have not read.
     pub(super) unread: Arc<AtomicUsize>,
     pub(super) admission: Arc<Admission>,
     pub(super) close_log: LineLimit<(IpAddr, &'static str)>,
@@ -49,20 +49,20 @@ impl ServerState {
         self.stopping.load(Ordering::Acquire)
     }
 
-    /// Time limit for pending answers once the server stops.
+    /// Time limit for pending responses once the server stops.
     pub(super) fn grace(&self) -> Duration {
         Duration::from_millis(self.grace_ms.load(Ordering::Relaxed))
     }
 }
 
-/// A running server. Dropping it closes every connection at once; see [`Server::shutdown`].
+/// A running server. Dropping it closes every connection immediately; see [`Server::shutdown`].
 pub struct Server {
     shared: Arc<ServerState>,
     runtimes: Arc<DataRuntimes>,
     acceptor: JoinHandle<()>,
     stop_accepting: CancellationToken,
     listeners: Vec<BoundListener>,
-    /// Of all listening sockets.
+    /// The addresses of all listening sockets.
     addresses: Vec<SocketAddr>,
     _scrape: ScrapeRegistration,
 }
@@ -76,12 +76,12 @@ impl fmt::Debug for Server {
 /// The result of a shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stopped {
-    /// Number of connections that were closed before all their answers were sent.
+    /// Number of connections that were closed before all their responses were sent.
     pub cut_off: usize,
 }
 
 /// Listeners that are bound but not served yet. A broker must know its ports before it registers, and must register
-/// before it serves. Until [`Bound::listen`] clients are refused and try another broker at once; after it they wait in
+/// before it serves. Until [`Bound::listen`] clients are refused and try another broker immediately; after it they wait in
 /// the accept queue.
 pub struct Bound {
     options: ServerOptions,
@@ -203,7 +203,7 @@ impl Server {
         }
     }
 
-    /// Stops listening, sends the answers of received requests within `grace`, closes every connection and ends the
+    /// Stops listening, sends the responses of received requests within `grace`, closes every connection and ends the
     /// threads. Long-waiting requests (fetches) end at their own deadline or with the grace period: wake them before.
     pub async fn shutdown(&self, grace: Duration) -> Stopped {
         self.stop_accepting.cancel();
@@ -239,7 +239,7 @@ fn report_budget(scrape: &mut Scrape<'_>, budget: &Budget) {
     report! { scrape =>
         /// Memory that request frames hold now (kafka.network:type=SocketServer,name=MemoryPoolUsed)
         gauge ketcd_server_request_memory_bytes = budget.used_bytes();
-        /// queued.max.request.bytes: sockets are not read while so much is held
+        /// queued.max.request.bytes: sockets are not read while this much is held
         gauge ketcd_server_request_memory_limit_bytes = budget.total_bytes();
         /// Connections whose next request waits for memory
         gauge ketcd_server_request_memory_waiting = budget.waiting();

@@ -19,7 +19,7 @@ pub struct Identification {
     pub tls: Option<Arc<Tls<ServerConfig>>>,
     /// How certificates of clients become principals.
     pub principals: MappingRules,
-    /// Whether clients log in with SASL before other requests.
+    /// Whether clients authenticate with SASL before other requests.
     pub needs_sasl: bool,
     /// Checks the tokens of OAUTHBEARER.
     pub tokens: Option<Arc<TokenVerifier>>,
@@ -57,9 +57,9 @@ pub struct ServerOptions {
     /// `queued.max.request.bytes`: memory limit for the frames of all connections. When it is reached, sockets are not
     /// read.
     pub queued_bytes_max: usize,
-    /// Maximum number of requests in flight per connection. A request ends with the last byte of its answer.
+    /// Maximum number of requests in flight per connection. A request ends with the last byte of its response.
     pub requests_in_flight_max: usize,
-    /// Maximum size of such requests and of unsent answers per connection. The request that exceeds the limit is still
+    /// Maximum size of such requests and of unsent responses per connection. The request that exceeds the limit is still
     /// accepted.
     pub bytes_in_flight_max: usize,
     /// `connections.max.idle.ms`: a connection without traffic and without pending requests is closed after this time.
@@ -67,17 +67,17 @@ pub struct ServerOptions {
     /// Time limit for the rest of a frame, plus one second for each MiB of it. While others wait for its memory, the
     /// limit is a third of that, plus one second per 10 MiB.
     pub frame_timeout: Duration,
-    /// Maximum time in which a client reads nothing of a pending answer. A consumer may process records for
+    /// Maximum time in which a client reads nothing of a pending response. A consumer may process records for
     /// `max.poll.interval.ms` before it reads on. If all clients together have more than `unread_bytes_max` unread,
     /// the limit is 1/30 of it.
     pub unread_timeout: Duration,
-    /// Memory limit for unread answers: see `unread_timeout`.
+    /// Memory limit for unread responses: see `unread_timeout`.
     pub unread_bytes_max: usize,
     /// The most connections that the process has files for, whatever `max.connections` is.
     pub connections_max: usize,
     /// The configured limits, which can change while the server runs.
     pub connection_limits: watch::Receiver<ConnectionLimits>,
-    /// The time whose connections may be accepted at once.
+    /// A burst may accept as many connections as the rate allows in this time.
     pub connections_burst: Duration,
     /// `socket.listen.backlog.size`.
     pub backlog: i32,
@@ -116,7 +116,7 @@ impl ServerOptions {
         }
     }
 
-    /// Time limit for a client that reads nothing of a pending answer.
+    /// Time limit for a client that reads nothing of a pending response.
     pub(super) fn unread_time(&self, is_memory_short: bool) -> Duration {
         if is_memory_short { self.unread_timeout / 30 } else { self.unread_timeout }
     }

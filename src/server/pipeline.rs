@@ -1,7 +1,7 @@
 //! The order of requests and responses: a request starts when the earlier ones of its connection allow it
 //! ([`Concurrency`]), and responses are sent in the order of the requests.
 //!
-//! A response that is not ready at once is a future, which the connection's task polls with its own waker: this costs
+//! A response that is not ready immediately is a future, which the connection's task polls with its own waker: this costs
 //! one small allocation and no task. Consecutive ready responses are sent in one vectored write.
 
 use std::any::Any;
@@ -23,7 +23,7 @@ use crate::protocol::messages::fetch_response::FETCH_KEY;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::memory::HeldMemory;
 
-/// Maximum size of one write, and of the writes in one turn of a connection, so that others get their turn.
+/// The most bytes of one write, and of all writes in one poll of a connection, so that other connections are not starved.
 pub(super) const WRITE_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum number of pieces in one write.
@@ -97,7 +97,7 @@ pub(super) enum Written {
     All,
     /// The socket is full. It wakes the task when it accepts more.
     Blocked,
-    /// The turn's share is used up.
+    /// The budget of this poll is used up.
     TurnOver,
 }
 
@@ -251,7 +251,7 @@ impl Pipeline {
         }
     }
 
-    /// Queues the responses that are next in order, at most the bytes of one turn.
+    /// Queues the responses that are next in order, at most the bytes of one poll.
     fn line_up(&mut self, now: Duration) {
         while self.outgoing_bytes < WRITE_BYTES_MAX {
             let Some(slot) = self.slots.front_mut() else { return };

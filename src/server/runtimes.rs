@@ -16,7 +16,7 @@ use super::listener::ServerError;
 use super::options::ServerOptions;
 use crate::sys;
 
-/// A thread counts as blocked if it runs no new task for so long.
+/// A thread counts as blocked if it runs no new task for this long.
 const BLOCKED_AFTER: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub(super) struct DataRuntimes {
     wanted: usize,
     /// The first `wanted` of them that are not blocked are in use. The others stand in for blocked ones.
     runtimes: RwLock<Vec<Arc<DataRuntime>>>,
-    /// Start of the search for the least loaded runtime, so that equally loaded ones take turns.
+    /// Start of the search for the least loaded runtime, so that equally loaded ones are used round-robin.
     next: AtomicUsize,
     /// Cancelled to end the threads, even with open connections.
     end: CancellationToken,

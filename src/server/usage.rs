@@ -1,9 +1,9 @@
-//! Sums over connections, such as the memory of answers that clients have not read.
+//! Sums over connections, such as the memory of responses that clients have not read.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The share of one connection in a sum. It leaves the sum when it is dropped.
+/// One connection's part of a sum. It is subtracted from the sum when it is dropped.
 #[derive(Debug)]
 pub(super) struct Share {
     sum: Arc<AtomicUsize>,

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 /// The shortest request: API key, version, correlation id (a header of version 0).
 pub(super) const REQUEST_BYTES_MIN: usize = 8;
 
-/// The protocol of a client that begins like this, if it is not Kafka's, and advice for the operator.
+/// Recognizes another protocol by its first bytes. Returns its name and a hint for the operator.
 fn other_protocol(prefix: [u8; 4]) -> Option<(&'static str, &'static str)> {
     const ADMIN: &str = "this is a Kafka port: the HTTP endpoints are on admin.listen, other HTTP clients need a Kafka REST proxy";
     const ELSEWHERE: &str = "this is a Kafka port: point that client elsewhere";

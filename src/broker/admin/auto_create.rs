@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 
 use crate::types::throttle::Throttle;
 
-/// Most topics created for one request.
+/// The most topics that one request creates.
 const REQUEST_MAX: usize = 100;
-/// Topics a second that can be created in the long run.
+/// The sustained rate of topic creations per second.
 const PER_SECOND: f64 = 20.0;
-/// After a quiet time, the topics of this time can be created at once.
+/// After an idle period, a burst may create as many topics as the rate allows in this time.
 const BURST: Duration = Duration::from_secs(25);
 
 /// Counts the topics that this broker creates automatically. All requests share it.

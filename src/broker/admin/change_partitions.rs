@@ -10,7 +10,7 @@ use crate::metadata::txn::partitions::PartitionChange;
 use crate::metadata::{MetadataError, PartitionOutcome};
 use crate::types::PartitionEpoch;
 
-/// Most attempts for one partition while its record stays the same. Attempts that lose against another change of it do not count.
+/// The most attempts for one partition while its record stays the same. Attempts that lose against a concurrent change do not count.
 const ROUNDS: u32 = 8;
 /// How long an attempt waits for a newer image before the next one.
 const NEWER_IMAGE: Duration = Duration::from_millis(200);
@@ -67,7 +67,7 @@ impl Broker {
             let _ = self.metadata().wait_for(image.revision + 1, NEWER_IMAGE).await;
         }
         if revision > 0 {
-            // The changes are written: a late image is not an error.
+            // The changes are already written, so it is no error if the image arrives late.
             let _ = self.wait_until_applied(revision, timeout).await;
         }
         done.into_values().collect()

@@ -98,7 +98,7 @@ pub fn entries<'a>(image: &'a ClusterImage, entity: &ConfigEntity) -> &'a BTreeM
     image.config(entity).map_or(&NOTHING, Arc::as_ref)
 }
 
-/// The configuration of topics without settings of their own, and the dynamic values of this broker and of all brokers that it follows from.
+/// The configuration shared by topics without settings of their own, and the dynamic broker values that it was computed from.
 pub type SharedTopicConfig = ([Option<Arc<BTreeMap<String, String>>>; 2], Arc<TopicConfig>);
 
 /// The dynamic values that `image` has for the broker `me`.
@@ -133,7 +133,7 @@ impl Broker {
         }
     }
 
-    /// The image, and a current one if by this one nothing would be written: another broker may just have changed or created `entity`.
+    /// The current image, refreshed if `change` seems to write nothing: another broker may just have changed or created `entity`.
     async fn image_to_decide_by(&self, entity: &ConfigEntity, change: &ConfigChange) -> Arc<ClusterImage> {
         let image = self.image();
         let current = entries(&image, entity);
@@ -181,7 +181,7 @@ impl Broker {
             return Ok(());
         }
         let same = entity.clone();
-        // There is a claim for each object of an apply: they would push the changes themselves out of the audit trail.
+        // `ketcd apply` writes a claim for each object. Auditing the claims would push the actual changes out of the audit trail.
         let is_claim = matches!(&entity, ConfigEntity::Applied(name) if name.starts_with(stored::OBJECT));
         let what = (!is_claim).then(|| change.description(&entity));
         // Runs again if another client changed the entity meanwhile.
@@ -212,7 +212,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Follows the deletion of a user or rule. It has no id, so `ketcd apply --prune` would take a later one of that name for its own.
+    /// Forgets the owner of a deleted user or ACL. It has no id, so `ketcd apply --prune` would claim a later one of the same name.
     pub(in crate::broker) async fn forget_who_made(&self, subject: &str) {
         let entity = ConfigEntity::Applied(stored::name_of(subject));
         let has_claims = self.image().config(&entity).is_some();
@@ -221,7 +221,7 @@ impl Broker {
         }
     }
 
-    /// Rejects new `cordoned.log.dirs` that are not in this broker's `log.dirs` (`KafkaConfig.validateCordonedLogDirs`). Those in `before`
+    /// Refuses new `cordoned.log.dirs` that are not in this broker's `log.dirs` (`KafkaConfig.validateCordonedLogDirs`). Those in `before`
     /// may have been removed from `log.dirs` since. Other brokers cannot check this.
     fn check_cordoned(&self, before: &str, directories: &str) -> Result<(), AlterError> {
         let mut unknown = directories.split(',').map(str::trim).filter(|directory| {

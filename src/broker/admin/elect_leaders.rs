@@ -111,7 +111,7 @@ pub fn is_not_needed(image: &ClusterImage, kind: ElectionKind, state: &Partition
 }
 
 fn not_needed() -> Refusal {
-    Refusal::new(ErrorCode::ElectionNotNeeded, "the partition has the leader that it should have")
+    Refusal::new(ErrorCode::ElectionNotNeeded, "the partition needs no leader election")
 }
 
 fn prefer(

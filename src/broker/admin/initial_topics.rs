@@ -1,4 +1,4 @@
-//! The topics of `create.topics`.
+//! Creates the topics that `create.topics` lists.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 /// Pause between two attempts. A topic may need brokers that have not started yet.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Creates those that do not exist. Returns whether all exist now.
+/// Creates the topics that do not exist. Returns whether all exist now.
 pub async fn create(broker: &Arc<Broker>) -> bool {
     let mut refused = Vec::new();
     for topic in &broker.broker_config().initial_topics {

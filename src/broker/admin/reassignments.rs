@@ -109,8 +109,8 @@ fn describe(ask: &Reassign) -> String {
 }
 
 /// Checks that the target consists of registered brokers without duplicates
-/// (`ReplicationControlManager.validateManualPartitionAssignment`). A broker that is away is allowed, as in Kafka: the reassignment waits
-/// for it.
+/// (`ReplicationControlManager.validateManualPartitionAssignment`). A broker that is offline is allowed, as in Kafka: the reassignment
+/// waits for it.
 fn check_target(image: &ClusterImage, state: &PartitionImage, target: &[BrokerId]) -> Result<(), Refusal> {
     let invalid = |why: String| Err(invalid_assignment(why));
     if target.is_empty() {

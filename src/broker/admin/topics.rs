@@ -149,7 +149,7 @@ impl Broker {
         self.image()
     }
 
-    /// The replicas that `place` chooses. It refuses only by a current image: `image` may lack brokers that have just registered.
+    /// The replicas that `place` chooses. A failure is retried with a current image, because `image` may lack brokers that just registered.
     async fn placed<T>(
         &self,
         image: &ClusterImage,
@@ -161,7 +161,7 @@ impl Broker {
         }
     }
 
-    /// Rejects new replicas if a broker would hold more than `max.broker.partitions`.
+    /// Refuses new replicas if a broker would hold more than `max.broker.partitions`.
     fn check_replica_limit(&self, image: &Arc<ClusterImage>, added: &[Vec<BrokerId>]) -> Result<(), Refusal> {
         let most = self.broker_config().max_broker_partitions;
         let mut present = self.replica_counts.lock();
@@ -264,8 +264,8 @@ impl Broker {
         Ok(added)
     }
 
-    /// Marks a topic for deletion and waits until this broker has removed its logs. If the topic is not in etcd, or was deleted and can come
-    /// back, deletes the logs of it that brokers still have.
+    /// Marks a topic for deletion and waits until this broker has removed its logs. If the topic is not in etcd, or was deleted and can be
+    /// undeleted, deletes the logs of it that brokers still have.
     pub async fn delete_topic(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), Refusal> {
         if !self.broker_config().delete_topic_enable {
             return Err(Refusal::new(
@@ -350,7 +350,7 @@ pub fn is_internal(name: &str) -> bool {
     matches!(name, OFFSETS_TOPIC | transaction::STATE_TOPIC | share::STATE_TOPIC)
 }
 
-/// The brokers that may get new replicas: the willing ones, or all if those are too few. Never one that stops or is cordoned.
+/// The brokers that may get new replicas: those that accept leaderships, or all if these are too few. Never a stopping or cordoned one.
 fn candidates(image: &ClusterImage, replicas: i32) -> Vec<Candidate> {
     let allowed = image.brokers.values().filter(|live| !live.stopping && !live.is_cordoned());
     let (willing, others): (Vec<_>, Vec<_>) = allowed.partition(|live| live.is_willing());
@@ -359,7 +359,7 @@ fn candidates(image: &ClusterImage, replicas: i32) -> Vec<Candidate> {
     willing.into_iter().chain(also).map(|live| Candidate { id: live.id, rack: live.rack.clone() }).collect()
 }
 
-/// A topic whose name differs only in `.` and `_`. Follows only spellings with which the name of a topic begins.
+/// A topic whose name differs only in `.` and `_`. The search tries only prefixes of existing names.
 fn colliding(image: &ClusterImage, name: &TopicName) -> Option<TopicName> {
     let first_from = |text: &str| {
         image

@@ -1,7 +1,7 @@
-//! Deleted topics that can come back (`delete.undo.ms`).
+//! Deleted topics that can be undeleted (`delete.undo.ms`).
 //!
-//! Brokers keep the logs of such a topic as strays, and its value in etcd keeps the rest ([`Undo`]). It comes back like any topic that adopts
-//! logs ([`crate::broker::replicas::strays`]). When its time is over or a disk fills up, [`Undo`] is removed, and the deletion goes on as usual.
+//! Brokers keep the logs of such a topic as strays, and its value in etcd keeps the rest ([`Undo`]). An undelete adopts these logs
+//! ([`crate::broker::replicas::strays`]). When the time expires or a disk fills up, [`Undo`] is removed, and the deletion proceeds.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,11 +25,11 @@ use crate::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
 /// The entry of a broker's configuration that lists these topics: a JSON array of [`DeletedTopic`]. Returned only if it is requested by name.
 pub const CONFIG_ENTRY: &str = "ketcd.deleted.topics";
 
-/// Interval between two checks of time and space. Longer than the removal of files takes to begin: one topic may free enough.
+/// Interval between checks for expiry and disk space. It lets the removal of files begin first, because one topic may free enough space.
 const PAUSE: Duration = Duration::from_secs(2);
 /// How long a request waits for brokers that are still renaming logs.
 const KEPT_WITHIN: Duration = Duration::from_secs(5);
-/// A disk fills up if less than this part of it is free, and also less than so many bytes.
+/// A disk counts as filling up if less than this fraction of it is free, and also less than [`FREE_BYTES`].
 const FREE_PART: u64 = 10;
 const FREE_BYTES: u64 = 4 << 30;
 
@@ -50,7 +50,7 @@ pub struct DeletedTopic {
 pub struct KeptLogs {
     /// Brokers that may have records which no other running broker has.
     pub needed: Vec<BrokerId>,
-    /// Those of them that are away or unregistered, or have a directory that is offline.
+    /// Those of them that are offline or unregistered, or have a directory that is offline.
     pub missing: Vec<BrokerId>,
     /// All brokers that were in sync for a partition may have lost data since.
     pub may_be_incomplete: bool,
@@ -119,7 +119,7 @@ fn fills_up(directory: &DirectoryInfo) -> bool {
 }
 
 impl Broker {
-    /// The topics that can come back, the one that was deleted last at the end.
+    /// The topics that can be undeleted, in the order of their deletion.
     pub fn deleted_topics(&self) -> Vec<DeletedTopic> {
         let image = self.image();
         let deleted = image.topic_values.iter().filter_map(|(id, value)| {
@@ -138,7 +138,7 @@ impl Broker {
         deleted
     }
 
-    /// An image in which all brokers of a deleted topic have kept its logs, and run.
+    /// Waits for an image in which all brokers of a deleted topic are running and have kept its logs.
     pub(in crate::broker) async fn when_kept_by_all(
         &self,
         id: TopicId,
@@ -150,7 +150,7 @@ impl Broker {
             })
         };
         let mut images = self.metadata().images();
-        // What is missing then is named below.
+        // After a timeout, the check below reports what is missing.
         let _ = tokio::time::timeout(KEPT_WITHIN, images.wait_for(|image| !is_renaming(image))).await;
         let image = self.image();
         check(&image, id)?;
@@ -162,17 +162,17 @@ fn has_kept(value: &TopicValue, broker: BrokerId) -> bool {
     value.undo.as_ref().is_some_and(|undo| undo.kept_by.contains(&broker))
 }
 
-/// The value of a topic that can come back whole. Any of its replicas may have been the only one in sync.
+/// The value of a topic that can be undeleted without loss. All replicas are needed, because any may have been the only one in sync.
 fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &Undo), Refusal> {
     let (Some(value), Some(undo)) = (image.topic_values.get(&id), image.undo(id)) else {
-        return Err(Refusal::invalid(format!("topic {id} is deleted for good, or has come back")));
+        return Err(Refusal::invalid(format!("topic {id} is permanently deleted, or is already undeleted")));
     };
     for broker in value.assignment.iter().flatten().filter(|broker| image.knows(**broker)) {
         let is_away = !image.brokers.contains_key(broker);
         let why = if is_away && kept_logs::is_needed_for(image, value, *broker) {
-            "is away, and the others may lack some of their records: start it".to_owned()
+            "is offline, and the others may lack some of their records: start it".to_owned()
         } else if is_away {
-            format!("is away: start it, or if it is gone for good: ketcd cluster unregister {broker}")
+            format!("is offline: start it, or if it is gone for good: ketcd cluster unregister {broker}")
         } else if !value.remaining.contains(broker) {
             "has deleted them: it ran an earlier version".to_owned()
         } else if !has_kept(value, *broker) {

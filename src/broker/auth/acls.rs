@@ -1,4 +1,4 @@
-//! Creates, lists and deletes access rules.
+//! Creates, lists and deletes ACLs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ fn refusal(resource: &ResourcePattern, error: MetadataError) -> Refusal {
 }
 
 impl Broker {
-    /// The rules that `filter` selects, by resource.
+    /// The ACLs that `filter` selects, by resource.
     pub fn acls(&self, filter: &AclFilter) -> BTreeMap<ResourcePattern, BTreeSet<AclEntry>> {
         let image = self.image();
         let resources = image.acls.iter().filter(|(resource, _)| filter.selects_resource(resource));
@@ -35,7 +35,7 @@ impl Broker {
         selected.filter(|(_, entries)| !entries.is_empty()).collect()
     }
 
-    /// Adds rules for a resource. Rules that exist stay as they are.
+    /// Adds ACLs to a resource. Existing ones stay as they are.
     pub async fn create_acls(
         &self,
         resource: ResourcePattern,
@@ -50,9 +50,9 @@ impl Broker {
         Ok(())
     }
 
-    /// Deletes the rules that `filter` selects, and returns them. If another client changes them meanwhile, its changes stay.
+    /// Deletes the ACLs that `filter` selects, and returns them. If another client changes them meanwhile, its changes stay.
     pub async fn delete_acls(&self, filter: &AclFilter, who: &str) -> Result<Vec<Acl>, MetadataError> {
-        // The image may lack rules that another broker has just created.
+        // The image may lack ACLs that another broker has just created.
         self.metadata().catch_up().await?;
         let mut deleted = Vec::new();
         for (resource, entries) in self.acls(filter) {

@@ -1,4 +1,4 @@
-//! Who may do what, and how much: users, ACLs, delegation tokens and quotas.
+//! Authentication, authorization and quotas: users, ACLs, delegation tokens and client quotas.
 
 pub mod acls;
 pub mod permissions;

@@ -1,4 +1,4 @@
-//! What the client of a connection may do (rule X9).
+//! Authorization: checks the operations of a connection's client against the ACLs (rule X9).
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -12,7 +12,7 @@ use crate::security::grants::Grants;
 use crate::security::sasl::login::Login;
 use crate::types::TopicId;
 
-/// The rights of one client, by the ACLs of one image.
+/// The permissions of one client, according to the ACLs of one image.
 #[derive(Clone)]
 pub struct Rights {
     config: Arc<Config>,
@@ -34,7 +34,7 @@ pub struct Denied {
 }
 
 impl Broker {
-    /// The rights of a client; `None` if every client may do everything.
+    /// The permissions of a client; `None` if every client may do everything.
     pub fn rights(&self, login: &Login, host: IpAddr) -> Option<Rights> {
         self.broker_config().access.as_ref().filter(|_| !login.is_this_broker())?;
         Some(Rights {
@@ -73,7 +73,7 @@ impl Rights {
         is_allowed
     }
 
-    /// As [`Rights::allows`], if the client has not asked for it, or another right does instead.
+    /// As [`Rights::allows`], but records no denial: the client has not requested the operation, or another permission can replace it.
     fn allows_quietly(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         self.ask(|config, client| config.allows(&self.image.acls, client, operation, kind, name))
     }
@@ -83,7 +83,7 @@ impl Rights {
         self.ask(|config, client| config.allows_some(&self.image.acls, client, operation, kind))
     }
 
-    /// Returns the answer of the rules; without rules, everything is allowed.
+    /// Returns the decision of the ACLs. If authorization is off, everything is allowed.
     fn ask(&self, allows: impl FnOnce(&AccessConfig, Client<'_>) -> bool) -> bool {
         let Some(config) = self.config.broker().access.as_ref() else { return true };
         allows(config, Client { principal: self.principal.as_str(), host: &self.host.to_string() })
@@ -94,7 +94,7 @@ impl Rights {
         self.allows(operation, ResourceType::Cluster, CLUSTER)
     }
 
-    /// As [`Rights::cluster`], if a right on another resource does instead.
+    /// As [`Rights::cluster`], but records no denial, because a permission on another resource can replace it.
     pub fn whole_cluster(&self, operation: Operation) -> bool {
         self.allows_quietly(operation, ResourceType::Cluster, CLUSTER)
     }
@@ -109,7 +109,7 @@ impl Rights {
         self.allows_quietly(Operation::Describe, ResourceType::Topic, name)
     }
 
-    /// As [`Rights::topic`], for a topic with this id. True if no topic has it: the handler then answers that the id is unknown.
+    /// As [`Rights::topic`], for a topic with this id. True if no topic has it: the handler then responds that the id is unknown.
     pub fn topic_by_id(&self, operation: Operation, id: TopicId) -> bool {
         self.image.topics.get(&id).is_none_or(|topic| self.topic(operation, topic.name.as_str()))
     }

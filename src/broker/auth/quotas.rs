@@ -15,21 +15,21 @@ use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::types::quota::{Quota, QuotaEntity, QuotaName};
 use crate::types::throttle::Throttle;
 
-/// Up to this number of clients with quotas, none is forgotten.
+/// Idle clients are evicted only when more than this many clients have quotas.
 const CLIENTS_KEPT: usize = 10_000;
 
 /// A quota that limits a client.
 #[derive(Debug, Clone)]
 pub struct Limit {
     quota: Quota,
-    /// Those who share the quota.
+    /// The entity whose clients count against the same quota.
     group: QuotaEntity,
     per_second: f64,
     burst: Duration,
 }
 
 impl Limit {
-    /// What the client may use at once.
+    /// The burst that the client may use.
     pub fn at_once(&self) -> f64 {
         self.per_second * self.burst.as_secs_f64()
     }
@@ -41,10 +41,10 @@ pub struct Quotas(Mutex<Clients>);
 
 #[derive(Default)]
 struct Clients {
-    /// By the hash of quota and group: clients choose the length of their ids.
+    /// The key is the hash of quota and entity, because clients can make their ids arbitrarily long.
     usage: HashMap<u64, Throttle>,
     hasher: RandomState,
-    /// The number of clients at which those that have used nothing recently are forgotten.
+    /// The number of clients at which the idle ones are evicted.
     forgets_at: usize,
 }
 

@@ -27,7 +27,7 @@ impl Broker {
         (token.expires_ms > self.clock.now_ms()).then_some(token)
     }
 
-    /// The credential for a login with a token.
+    /// The credential for authentication with a token.
     pub fn token_verifier(&self, hash: Hash, id: &str) -> Option<Verifier> {
         let key = self.broker_config().token_secret_key.as_ref()?;
         self.token(id).map(|token| DelegationToken::verifier(&token.id, key, hash))
@@ -41,18 +41,18 @@ impl Broker {
         Ok(())
     }
 
-    /// Changes when a token ends, unless it has ended. Returns whether it had not.
+    /// Changes the expiry time of a token. Returns false, and changes nothing, if it has already expired.
     pub async fn end_token(&self, id: &str, expires_ms: i64, who: &str) -> Result<bool, MetadataError> {
         let now_ms = self.clock.now_ms();
         let change = move |current: Option<DelegationToken>| -> Result<_, Option<MetadataError>> {
-            // Another broker may have ended it.
+            // Another broker may have expired it.
             let Some(token) = current.filter(|token| token.expires_ms > now_ms) else { return Err(None) };
             Ok((expires_ms > now_ms).then_some(DelegationToken { expires_ms, ..token }))
         };
         if let Err(error) = self.change_token(id, change).await {
             return error.map_or(Ok(false), Err);
         }
-        self.audit(who, "changed the end of a delegation token".to_owned(), 0);
+        self.audit(who, "changed the expiry of a delegation token".to_owned(), 0);
         Ok(true)
     }
 

@@ -31,7 +31,7 @@ pub fn verifier(image: &ClusterImage, hash: Hash, user: &str) -> Option<Verifier
     Verifier::parse(entries.get(Mechanism::Scram(hash).name())?)
 }
 
-/// The credential for a login with PLAIN.
+/// The credential for authentication with SASL/PLAIN.
 pub fn plain_verifier(image: &ClusterImage, user: &str) -> Option<(Hash, Verifier)> {
     let entries = image.config(&ConfigEntity::User(user.to_owned()))?;
     let Mechanism::Scram(hash) = Mechanism::named(entries.get(OF_PLAIN)?)? else { return None };

@@ -1,8 +1,8 @@
 //! Runs the controller: carries out the changes that [`plan`] finds due while this broker is the controller.
 //!
-//! Every change proves the candidacy, so that a controller that was replaced cannot write. A change that was rejected, or whose outcome is
-//! unknown, is never repeated: the next image decides again, and the compare of the record's revision makes the old change harmless if it
-//! arrives late.
+//! Every change is conditional on this broker's candidacy, so that a controller that was replaced cannot write. A change that was rejected,
+//! or whose outcome is unknown, is never repeated: the next image decides again, and the compare of the record's revision makes the old
+//! change harmless if it arrives late.
 
 pub mod balance;
 pub(super) mod racks;
@@ -46,19 +46,19 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     }
 }
 
-/// Carries out the changes that are due in `image`. Returns when to look again even if no new image arrives. `balance_at`: when to check the
-/// balance of the leaders next; `None` if this broker was not the controller.
+/// Carries out the changes that are due in `image`. Returns when to check again even if no new image arrives. `balance_at`: when to check
+/// the balance of the leaders next; `None` if this broker was not the controller.
 async fn round(
     broker: &Broker,
     image: &Arc<ClusterImage>,
     unsettled: &mut SelectedTopics,
     balance_at: &mut Option<Duration>,
 ) -> Option<Duration> {
-    // A broker that is fenced or cannot reach etcd stops acting at once.
+    // A broker that is fenced or cannot reach etcd stops acting immediately.
     let proof = broker.is_acting_controller().then(|| plan::proof(image, broker.replica_entry()));
     let Some(proof) = proof.flatten() else {
         *balance_at = None;
-        // Fenced, or without etcd: no new image announces the end of that state.
+        // This broker is fenced or cannot reach etcd. No new image announces the end of that state, so it is polled.
         let elected = image.controller.is_some_and(|(controller, _)| controller == broker.id());
         return elected.then_some(HELD_BACK);
     };
@@ -80,14 +80,14 @@ async fn round(
         return Some(Duration::from_millis(BACK_OFF_MS + random::below(BACK_OFF_MS)));
     }
     if balance && is_full {
-        // As Kafka: the next leaders follow at once. If nothing was written, they wait.
+        // As in Kafka, the next batch of leaders follows immediately, unless nothing was written.
         *due = now;
     }
     keys.auto_leader_rebalance.then_some(due.saturating_sub(now))
 }
 
 impl Broker {
-    /// Whether this broker is the controller, and can act as it now.
+    /// Whether this broker is the controller, and is able to act now.
     pub fn is_acting_controller(&self) -> bool {
         let session = self.metadata().session();
         session.is_controller() && session.reachable && !session.fenced
@@ -103,7 +103,7 @@ fn decide(
 ) -> (Vec<Task>, Vec<PartitionChange>) {
     let mut due: Vec<(Task, PartitionChange)> = Vec::new();
     for task in planned {
-        // The tasks of a partition follow each other.
+        // The tasks of one partition are adjacent in the list.
         let is_busy =
             due.last().is_some_and(|(last, _)| (last.topic, last.partition) == (task.topic, task.partition));
         if due.len() < BATCH_MAX

@@ -10,7 +10,7 @@ use crate::metadata::image::{ClusterImage, PartitionImage, SelectedTopics, Topic
 
 type Condition = fn(&Racks, &PartitionImage) -> bool;
 
-/// The partitions for which a condition holds, from image to image. Only a change of the brokers visits all topics.
+/// The partitions for which a condition holds, updated from image to image. All topics are visited only when the brokers change.
 pub(in crate::broker) struct Selection {
     condition: Condition,
     racks: Arc<Racks>,
@@ -31,7 +31,7 @@ impl Selection {
         Self { condition, racks, topics }
     }
 
-    /// Those in `image`, with their topics and indexes.
+    /// The selected partitions in `image`, with their topics and indexes.
     pub fn of<'i>(
         &mut self,
         image: &'i Arc<ClusterImage>,

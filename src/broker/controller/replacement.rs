@@ -20,11 +20,11 @@ const CLIENT_ID: &str = "ketcd-replacement";
 /// Most partitions whose sizes one round asks for. The others wait.
 const MEASURED_MAX: usize = 1_000;
 
-/// Since when this controller has missed each broker.
+/// Since when each broker has been offline, as this controller has observed it.
 #[derive(Debug, Default)]
 pub(super) struct Absences {
     since: BTreeMap<BrokerId, Duration>,
-    /// Those that have been away for too long.
+    /// The brokers that have been offline for too long.
     pub gone: BTreeSet<BrokerId>,
 }
 
@@ -36,7 +36,7 @@ impl Absences {
         let gone: BTreeSet<_> =
             self.since.iter().filter(|(_, since)| is_over(since)).map(|(id, _)| *id).collect();
         for id in gone.difference(&self.gone) {
-            warn!(broker = %id, "a broker has been away for replica.replacement.delay.ms: its replicas are given to others");
+            warn!(broker = %id, "a broker has been offline for replica.replacement.delay.ms: its replicas are reassigned");
         }
         self.gone = gone;
     }
@@ -49,7 +49,7 @@ pub(super) fn can_be_replaced(members: &[Member], state: &PartitionImage) -> boo
         && in_part(Part::Takes).any(|id| !state.replicas.contains(&id))
 }
 
-/// What the disks of the brokers say.
+/// The free space and the partition sizes that the brokers report.
 #[derive(Debug, Default)]
 pub(super) struct Space {
     /// Bytes that each broker can take.
@@ -59,7 +59,7 @@ pub(super) struct Space {
 }
 
 impl Space {
-    /// Asks all brokers, also for the sizes of the partitions that may move. One that does not answer has no room.
+    /// Asks all brokers, also for the sizes of the partitions that may move. One that does not respond has no room.
     pub async fn measure(
         broker: &Broker,
         image: &ClusterImage,
@@ -106,7 +106,7 @@ impl Space {
             let kept_free = bytes(directory.total_bytes) / 100 * 100_u64.saturating_sub(percent_max as u64);
             bytes(directory.usable_bytes).saturating_sub(kept_free)
         };
-        // A new log may go to any of them.
+        // A new log may go to any of the directories.
         let open = directories.iter().filter(|directory| directory.error.is_none() && !directory.is_cordoned);
         self.room.extend(open.map(room).min().map(|room| (id, room)));
         for (name, logs) in directories.iter().flat_map(|directory| &directory.topics) {

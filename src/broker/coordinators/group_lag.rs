@@ -92,7 +92,7 @@ impl Broker {
                 Some(Committed { group, topic, partition: key.index, offset, progress, range: None })
             }));
         });
-        // After the locks of the shards are released.
+        // This lock is taken only after the locks of the shards are released.
         let remote = self.remote_ranges.0.lock();
         for committed in &mut numbers.committed {
             let partition = (committed.topic.to_string(), committed.partition);

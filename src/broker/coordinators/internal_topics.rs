@@ -29,7 +29,7 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 const BROKERS_SETTLE: Duration = Duration::from_secs(3);
 /// Time between two checks of the number of replicas.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The number of brokers must be unchanged for this time, so that a short visit of a broker causes no copies.
+/// The number of brokers must be unchanged for this time, so that a broker that joins briefly causes no copies.
 const SETTLED: Duration = Duration::from_secs(30);
 /// Time limit for starting the reassignments.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -98,7 +98,7 @@ impl Broker {
             if exists || replicas_possible(&image, topic.replication_factor) >= wanted || left.is_zero() {
                 return image;
             }
-            // The next image, or the end of the wait.
+            // Waits for the next image, or until the time is over.
             let _ = tokio::time::timeout(left, images.changed()).await;
         }
     }

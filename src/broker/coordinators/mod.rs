@@ -55,7 +55,7 @@ impl Broker {
         self.make_internal_topic(coordinator).await.map_err(|cause| no_topic(topic, &cause))
     }
 
-    /// The broker with the coordinator of `key`. Refusals are temporary: clients retry.
+    /// The broker with the coordinator of `key`. All errors are retriable.
     pub fn coordinator_now(
         &self,
         coordinator: &Arc<dyn AnyCoordinator>,

@@ -1,5 +1,5 @@
-//! A broker that is asked to stop waits while its partitions need it (rule U6). On Kubernetes, nothing else keeps a rolling update from stopping
-//! a broker while the node of another one is dead.
+//! Controlled shutdown: a broker that is asked to stop waits while its partitions need it (rule U6). On Kubernetes, nothing else keeps a
+//! rolling update from stopping a broker while the node of another one is dead.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +16,7 @@ use crate::types::TopicPartition;
 
 /// The wait in a pod if none is configured. It leaves 10 s of Kubernetes' default grace period for the stop itself.
 const WAIT_IN_POD: Duration = Duration::from_secs(20);
-/// Pause between two looks at the partitions.
+/// Interval between two checks of the partitions.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
 /// Returns when this broker may stop, or after `controlled.shutdown.wait.ms`. It serves as before meanwhile.
@@ -55,7 +55,7 @@ fn has_replicas_to_spare(broker: &Broker) -> bool {
     })
 }
 
-/// Announces that this broker stops, or returns how many partitions speak against it, and why.
+/// Announces that this broker stops, or returns how many partitions still need it, and why.
 async fn try_to_leave(broker: &Broker) -> Option<(usize, String)> {
     loop {
         let image = broker.image();

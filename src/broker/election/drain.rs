@@ -19,7 +19,7 @@ use crate::types::BrokerId;
 
 /// Most hand-overs of one batch. The next batch uses the newest image.
 const HAND_OVERS_MAX: usize = 4_096;
-/// How many times the limit of [`leave`] may pass while hand-overs are written.
+/// While hand-overs make progress, [`leave`] may take at most this many times its time limit.
 const LIMITS_MAX: usize = 12;
 /// Pause before failed hand-overs and failed flag changes are tried again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -77,7 +77,7 @@ pub(super) fn is_to_be_announced(broker: &Broker) -> bool {
 }
 
 /// Before the process ends: hands leaderships over, removes this broker from every ISR, and waits until its own image shows it. Clients
-/// still get responses, with the new leaders. Ends when nothing was handed over for `limit`, and at once if no other broker can take over.
+/// still get responses, with the new leaders. Ends when nothing was handed over for `limit`, or immediately if no broker can take over.
 pub async fn leave(broker: &Broker, limit: Duration) {
     broker.elections.leaving.store(true, Ordering::Release);
     let me = broker.replica_entry();
@@ -226,7 +226,7 @@ fn relies_on(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> 
         || successor(image, state, me).is_some()
 }
 
-/// How many partitions do.
+/// The number of partitions for which [`relies_on`] holds.
 fn left_behind(image: &ClusterImage, me: ReplicaEntry) -> usize {
     image.partitions().filter(|(.., state)| relies_on(image, state, me)).count()
 }

@@ -1,10 +1,10 @@
-//! Detects dead broker processes before their lease in etcd ends: a process is dead if its connections close *and* its port refuses new
-//! ones.
+//! The failure detector. It finds dead broker processes before their lease in etcd ends: a process is dead if its connections close *and*
+//! its port refuses new ones.
 //!
-//! Every broker keeps one idle connection to each of the next [`WATCHED_MAX`] live brokers in the circle of ids. In a cluster of any size,
-//! each broker is therefore watched by as many others as it watches. A time-out is never evidence: a silent host stays registered until its
-//! lease ends. Nor is a refusal at a remembered address, because the name may have another one now. A wrong decision costs the deposed broker
-//! a new registration, nothing else.
+//! Every broker keeps one idle connection to each of the next [`WATCHED_MAX`] live brokers in the ring of ids. In a cluster of any size,
+//! each broker is therefore watched by as many others as it watches. A timeout proves nothing: a silent host stays registered until its
+//! lease ends. Nor does a refusal at a remembered address, because the name may have another one now. A wrong decision costs the deposed
+//! broker a new registration, nothing else.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,8 +46,8 @@ const CLIENT_ID: &str = "ketcd-evidence";
 const CHECK_TIMEOUT: Duration = Duration::from_millis(20);
 /// Most checks that wait for one broker. Further requests do not wait.
 const CHECKS_MAX: usize = 1_024;
-/// Time limit of a check on the connection. It is long because a paused process responds when it continues, and only a closed connection is
-/// evidence.
+/// Time limit of a check on the connection. It is long because a paused process responds when it continues, and only a closed connection
+/// proves a failure.
 const NO_LIMIT: Duration = Duration::from_secs(86_400);
 /// How long clients still get the address of a dead broker, unless the session timeout is shorter.
 const LISTED_MAX: Duration = Duration::from_secs(5);
@@ -108,7 +108,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     }
 }
 
-/// Returns the brokers that `me` watches: the next ones in the circle of live ids.
+/// Returns the brokers that `me` watches: the next ones in the ring of live ids.
 fn neighbours(image: &ClusterImage, me: BrokerId, listener: Option<&str>) -> Vec<Watched> {
     let after = image.brokers.range(me..).map(|(_, broker)| broker);
     let before = image.brokers.range(..me).map(|(_, broker)| broker);
@@ -139,7 +139,7 @@ async fn watch(broker: Arc<Broker>, watched: Watched) {
                     connected = Some(peer);
                     continue;
                 }
-                // In a separate task: this one ends as soon as the image shows that the session ended.
+                // This needs a separate task, because the current one ends as soon as the image shows that the session ended.
                 Err(PeerError::Refused { .. }) => {
                     let ended = tokio::spawn(end_dead_session(Arc::clone(&broker), watched.clone()));
                     let _ = ended.await;
@@ -202,12 +202,12 @@ async fn probe(security: &ClientSecurity, address: &str) -> Result<Peer, PeerErr
     Peer::probe(security, address, CLIENT_ID, CONNECT_TIMEOUT).await
 }
 
-/// Ends the session of a dead broker, unless it has ended already or the broker is shutting down in order.
+/// Ends the session of a dead broker, unless it has ended already or the broker is in a controlled shutdown.
 async fn end_dead_session(broker: Arc<Broker>, watched: Watched) {
     let entry = watched.entry;
     for _ in 0..END_TRIES {
         let image = broker.image();
-        // A broker that shuts down in order has handed over its leaderships, and ends its session itself after it closed its logs.
+        // A broker in a controlled shutdown has handed over its leaderships, and ends its session itself after it closed its logs.
         let stops = image.brokers.get(&entry.id).is_none_or(|live| live.stopping);
         if stops || !image.is_registered(entry) || broker.elections.is_leaving() {
             return;
@@ -240,7 +240,7 @@ impl Broker {
         absent.clone()
     }
 
-    /// Number of other brokers to which this one has an open connection, so that it notices the end of their processes at once.
+    /// Number of other brokers to which this one has an open connection, so that it detects their failure immediately.
     pub fn watched_brokers(&self) -> usize {
         self.elections.evidence.checks.lock().values().filter(|checks| !checks.is_closed()).count()
     }

@@ -35,9 +35,9 @@ pub(super) struct Vacancies {
     seen: Arc<ClusterImage>,
     me: Option<ReplicaEntry>,
     vacant: BTreeMap<PartitionId, Vacancy>,
-    /// The vacancies with a time to look at them, the earliest first. So a candidate's own partitions come before those of other candidates.
+    /// The partitions that have a time for their next check, earliest first. So those for which this broker ranks first come first.
     due: BTreeSet<(Duration, PartitionId)>,
-    /// The topics from this one on are still to examine, since this time.
+    /// The first topic that is not examined yet, and since when the examination is due.
     unexamined: Option<(TopicId, Duration)>,
 }
 
@@ -48,7 +48,7 @@ struct Vacancy {
     since: Duration,
     /// Its time in [`Vacancies::due`]; `None`: only after a change.
     look_at: Option<Duration>,
-    /// Not before this time, even after a change.
+    /// No ballot is sent before this time, even after a change.
     put_off: Duration,
     /// Number of rejected ballots in a row.
     losses: u32,
@@ -128,7 +128,7 @@ impl Vacancies {
         self.due.extend(at.map(|at| (at, id)));
     }
 
-    /// How many partitions are vacant.
+    /// The number of partitions without a leader.
     #[cfg(test)]
     pub fn count(&self) -> usize {
         self.vacant.len()
@@ -139,8 +139,8 @@ impl Vacancies {
         self.unexamined.map(|(_, since)| since).or(self.due.first().map(|(at, _)| *at))
     }
 
-    /// Returns the ballots to send now, by the image that was observed last; a candidate of rank k waits for its turn. `may`: whether the log
-    /// of a partition is recovered and its directory works.
+    /// Returns the ballots to send now, by the image that was observed last; a candidate of rank k waits for the k ahead of it. `may`:
+    /// whether the log of a partition is recovered and its directory works.
     pub fn ballots(
         &mut self,
         now: Duration,
@@ -161,7 +161,7 @@ impl Vacancies {
                     .map(|(it, vacancy)| (vacancy.since + rank_delay(it.rank), it))
                 {
                     None => self.look_at(id, None),
-                    // Also if the turn has come meanwhile: with thousands of vacancies, the candidates ahead need more than their turn.
+                    // This holds even if the delay has passed: with thousands of partitions, the candidates ahead need more time.
                     Some((turn, _)) if turn > at => self.look_at(id, Some(turn)),
                     Some((_, ballot)) => {
                         ballots.push(ballot);

@@ -43,7 +43,7 @@ pub struct Elections {
     leaving: AtomicBool,
     /// Held while the flags of the registration are changed.
     flags: tokio::sync::Mutex<()>,
-    /// Held while this broker has ballots to send: changes of idle partitions wait for it.
+    /// Held while this broker has ballots to send, so that ISR changes of idle partitions wait for the elections.
     pub(super) campaign: tokio::sync::Mutex<()>,
     /// Brokers that are dead or may be.
     evidence: failure_detector::Evidence,
@@ -138,10 +138,10 @@ fn report_outcomes(broker: &Broker, ballots: &[Ballot], outcomes: &[PartitionOut
     if won > 0 {
         info!(won, lost, took_ms = took.as_millis(), "elected leader of partitions whose leader is gone");
     } else if lost > 0 {
-        debug!(lost, "ballots lost: other brokers were faster");
+        debug!(lost, "elections lost: other brokers were faster");
     }
     if let Some(why) = failed {
-        warn!(why, "ballots failed, trying again");
+        warn!(why, "leader elections failed, trying again");
     }
     for ((grounds, topic), partitions) in doubtful {
         let image = broker.image();
@@ -173,7 +173,7 @@ impl Broker {
         }
     }
 
-    /// Whether this broker holds the partition with a recovered log that is in service, in a working directory (rule B3).
+    /// Whether this broker holds the partition with a recovered log that is online, in a working directory (rule B3).
     fn can_serve(&self, topic: TopicId, partition: i32) -> bool {
         let Some(topic) = self.partitions().topic_by_id(topic) else { return false };
         topic.partition(partition).is_some_and(|partition| {

@@ -28,7 +28,7 @@ use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// How many times the unchanged partitions of a session are read within `replica.lag.time.max.ms`.
 const READS_IN_LAG: u32 = 6;
-/// A follower gets its response at once if more partitions have new offsets. Until then they are read again at every change.
+/// A follower gets an immediate response if more than this many partitions have new offsets, because each change reads them all again.
 const UNANSWERED_MAX: usize = 32;
 /// How long a read waits at least for partitions whose role has not begun. Usually a role begins within milliseconds.
 const BEGINS_WITHIN_MIN: Duration = Duration::from_millis(100);
@@ -40,7 +40,7 @@ const BEGINS_WITHIN_MAX: Duration = Duration::from_secs(1);
 pub struct FetchParams<'a> {
     /// How long to wait for `min_bytes`.
     pub max_wait: Duration,
-    /// Respond at once when this many bytes are available.
+    /// Respond immediately when this many bytes are available.
     pub min_bytes: usize,
     /// Largest response, in bytes; the first batch may exceed it.
     pub max_bytes: usize,
@@ -124,7 +124,7 @@ impl Fetched {
         sent.zip(now).is_some_and(|((_, sent), (_, now))| now > sent)
     }
 
-    /// Whether the response leaves at once, although there may be too few records.
+    /// Whether the response must be sent immediately, even with fewer than `min_bytes`.
     fn is_due(&self) -> bool {
         let is_due = |data: &PartitionData| data.diverging.is_some() || data.nearest.is_some() || data.is_cut;
         self.outcome.as_ref().map_or(true, is_due)
@@ -199,7 +199,7 @@ pub async fn fetch(broker: &Broker, request: &SessionContext, params: FetchParam
             fetched.iter().filter(|one| one.is_left_out()).for_each(|one| watch.mark(&one.asked.key));
             fetched.iter().filter(|one| one.is_new()).for_each(|one| watch.mark(&one.asked.key));
         }
-        // Consumers of the follower wait for its high watermark: send it at once, as Kafka does if a replica selector is configured.
+        // Consumers of the follower wait for its high watermark: send it immediately, as Kafka does if a replica selector is configured.
         let sends_offsets = params.follower.is_some() && broker.broker_config().replication.followers_serve;
         let moves_start = |one: &Fetched| params.follower.is_some() && one.has_new_start();
         let is_due = |one: &Fetched| one.is_due() || (sends_offsets && one.is_new()) || moves_start(one);
@@ -314,7 +314,7 @@ pub(super) async fn read_one(
         let held = partition.offsets(in_sync);
         match replica_selector::as_follower(held, from) {
             FollowerAnswer::Records => {}
-            // The leader may have it: the consumer asks there.
+            // The leader may have the offset, and this error makes the consumer fetch from there.
             FollowerAnswer::NotAvailable => return Err(ErrorCode::OffsetNotAvailable.into()),
             FollowerAnswer::OutOfRange => return Err(out_of_range(held.end)),
         }

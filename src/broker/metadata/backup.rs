@@ -1,5 +1,5 @@
 //! Keeps a backup of the cluster's metadata in the first log directory, so that a cluster whose etcd is lost can be rebuilt
-//! (`ketcd meta restore`, `ketcd adopt`). Earlier states stay beside it, because it follows a mistake within seconds.
+//! (`ketcd meta restore`, `ketcd adopt`). Earlier states are kept too, because a mistake reaches the backup within seconds.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,7 +27,7 @@ const CHANGES_PAUSE_FACTOR: u32 = 10;
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// The pause after the whole copy was written is at least this many times as long as that took. Until then, only the changes are written.
 const PAUSE_FACTOR: u32 = 100;
-/// And at least this long for each topic: beside 100,000 topics, the whole copy is written every 17 minutes.
+/// That pause is also at least this long per topic: with 100,000 topics, the whole copy is written every 17 minutes.
 const PAUSE_PER_TOPIC: Duration = Duration::from_millis(10);
 /// Pause before a copy that failed is tried again, if nothing changes meanwhile.
 const RETRY: Duration = Duration::from_secs(60);
@@ -134,8 +134,8 @@ impl Copies {
         Ok(())
     }
 
-    /// Writes the present state. What the file had before stays under its revision if it is newer or from another restore generation: an
-    /// operator accepted an older etcd. And it stays under its time if the last state that was kept is an hour old.
+    /// Writes the current state. The previous file is kept under its revision if it is newer or from another restore generation, as when an
+    /// operator has accepted an older etcd. It is kept under its time if the last state that was kept is an hour old.
     fn write_whole(&mut self, image: &Arc<ClusterImage>, now: Millis) -> io::Result<()> {
         let path = self.directory.join(FILE_NAME);
         let goes_back = |(generation, revision): (u32, i64)| {

@@ -1,4 +1,4 @@
-//! The rounds of the tasks that follow the cluster's metadata.
+//! Gives background tasks each new metadata image.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::broker::Broker;
 use crate::metadata::image::ClusterImage;
 
-/// The images that a task looks at until it must stop.
+/// The metadata images that a task receives until it must stop.
 pub(in crate::broker) struct Images {
     images: watch::Receiver<Arc<ClusterImage>>,
     stop: CancellationToken,
@@ -22,7 +22,7 @@ impl Images {
         Self { images, stop }
     }
 
-    /// The newest image: at once if it is new, or else after `pause` (`None`: not before the next one). `None` if the task must stop.
+    /// The newest image: immediately if it is new, or else after `pause` (`None`: not before the next one). `None` if the task must stop.
     pub async fn next(&mut self, pause: Option<Duration>) -> Option<Arc<ClusterImage>> {
         let paused = async {
             match pause {
@@ -40,7 +40,7 @@ impl Images {
         Some(Arc::clone(&self.images.borrow_and_update()))
     }
 
-    /// Leaves time between two rounds.
+    /// Sleeps between two rounds of the task.
     pub async fn rest(&self, time: Duration) {
         self.stop.run_until_cancelled(tokio::time::sleep(time)).await;
     }

@@ -33,7 +33,7 @@ pub struct Listing {
 pub struct Listings(Mutex<Vec<(Weak<ClusterImage>, ListingKey, Listing)>>);
 
 impl Listings {
-    /// The response for this image and key. Calls `encode` if it is not known; other callers wait for that instead of doing the same.
+    /// The response for this image and key. Calls `encode` on a cache miss; other callers wait for that instead of doing the same.
     pub fn get<E>(
         &self,
         image: &Arc<ClusterImage>,

@@ -58,7 +58,7 @@ impl Broker {
         let peers = self.connect_to_others(client_id).await;
         let answers = peers.into_iter().map(|(id, peer)| async move {
             let answer = async { peer?.broker_config_entry(id.get(), name).await };
-            let answer = answer.await.map_err(|error| format!("broker {id} does not answer: {error}"));
+            let answer = answer.await.map_err(|error| format!("broker {id} does not respond: {error}"));
             let list = answer.and_then(|answer| {
                 serde_json::from_str(answer.as_deref().unwrap_or("[]"))
                     .map_err(|error| format!("broker {id} returns an unreadable list: {error}"))

@@ -63,7 +63,7 @@ impl Links {
     }
 }
 
-/// A request to another broker. It must be repeatable.
+/// A request to another broker. It must be idempotent, because it may be sent twice.
 pub(in crate::broker) trait LinkRequest: Sync {
     type Response: Send;
 

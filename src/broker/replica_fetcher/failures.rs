@@ -10,7 +10,7 @@ use crate::broker::partitions::PartitionId;
 /// The failures of one worker since their last success.
 #[derive(Default)]
 pub(super) struct Failures {
-    /// Of the connection to the leader.
+    /// The failure of the connection to the leader.
     connection: Option<Failure>,
     partitions: BTreeMap<PartitionId, Failure>,
 }
@@ -20,7 +20,7 @@ pub struct Failure {
     since: Instant,
     /// How many partitions are not fetched because of it.
     pub partitions: usize,
-    /// The last cause, and the repair.
+    /// The last cause, and how to fix it.
     pub text: String,
 }
 
@@ -43,7 +43,7 @@ impl Failures {
         self.partitions.remove(&key);
     }
 
-    /// Those that began at least `time` ago. A failed connection stands for all of its partitions.
+    /// The failures that began at least `time` ago. A failed connection counts as one failure for all of its partitions.
     pub fn lasting(&self, time: Duration) -> Vec<Failure> {
         let lasts = |failure: &&Failure| failure.since.elapsed() >= time;
         match self.connection.as_ref().filter(lasts) {

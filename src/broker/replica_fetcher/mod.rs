@@ -5,7 +5,7 @@
 //! partition, and the [`Partition`] decides what is allowed in a leader epoch.
 //!
 //! Reconciliation sets the leaders to follow ([`Fetchers::follow`]) and the addresses of brokers ([`Fetchers::set_brokers`]). A partition
-//! whose role ends needs no notification: it rejects everything that belongs to an earlier epoch.
+//! whose role ends needs no notification: it refuses everything that belongs to an earlier epoch.
 
 mod failures;
 mod response;
@@ -135,7 +135,7 @@ impl Fetchers {
             return;
         }
         for ((leader, _), inbox) in &state.workers {
-            // A broker that is away may return before its new address is known: keep the old one until then.
+            // A broker that is offline may return before its new address is known: keep the old one until then.
             if let Some(address) = addresses.get(leader) {
                 inbox.update(|changes| changes.address = Some(Arc::clone(address)));
             }
@@ -213,7 +213,7 @@ impl Fetchers {
     }
 
     /// Continues all fetches on new threads, because the present ones may be blocked on a disk that hangs. A blocked worker ends when it
-    /// continues; the partitions reject what is outdated by then.
+    /// continues; the partitions refuse what is outdated by then.
     pub fn restart(&self) {
         let mut state = self.state.lock();
         state.runtime.take().into_iter().for_each(Runtime::shutdown_background);
@@ -226,7 +226,7 @@ impl Fetchers {
         }
     }
 
-    /// Stops all fetchers permanently. Appends in progress are completed or rejected.
+    /// Stops all fetchers permanently. Appends in progress are completed or refused.
     pub fn stop(&self) {
         let runtime = {
             let mut state = self.state.lock();

@@ -12,11 +12,11 @@ use crate::replication::{Partition, PartitionError};
 use crate::telemetry::events;
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
-/// Why a partition cannot continue at once.
+/// Why a partition cannot continue immediately.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchFailure {
     /// The leader returned an error. Usually the leader or this broker does not know the newest leader epoch yet.
-    #[error("the leader answered {0}")]
+    #[error("the leader returned {0}")]
     Refused(ErrorCode),
     /// The partition or the log of this broker returned an error.
     #[error(transparent)]
@@ -55,7 +55,7 @@ impl FetchFailure {
     }
 }
 
-/// Outcome of a response: ready at once, or after a disk access.
+/// Outcome of a response: ready immediately, or after a disk access.
 pub type ResponseApplied = MaybeFuture<Result<(), FetchFailure>>;
 
 /// State of this replica under the leader that it follows.
@@ -67,7 +67,7 @@ pub struct Follows {
     pub in_sync: bool,
 }
 
-/// Applies the leader's response for one partition. The partition rejects responses that belong to another leader epoch.
+/// Applies the leader's response for one partition. The partition refuses responses that belong to another leader epoch.
 pub fn apply(partition: &Arc<Partition>, follows: Follows, answer: FetchedPartition) -> ResponseApplied {
     match answer.error {
         ErrorCode::None => {}
@@ -103,7 +103,7 @@ pub fn apply(partition: &Arc<Partition>, follows: Follows, answer: FetchedPartit
 /// high watermark. A base offset must then be wrong, which no checksum covers (rule F5).
 fn leaves_out_uncommitted(records: &Bytes, end: Offset, high_watermark: Offset) -> bool {
     let mut next = end.get();
-    // The log rejects bytes that cannot be split.
+    // The log refuses bytes that cannot be split.
     for (header, _) in batch::split(records).map_while(Result::ok) {
         if header.base_offset > next && header.base_offset > high_watermark.get() {
             return true;
@@ -117,7 +117,7 @@ const fn failed(trouble: FetchFailure) -> ResponseApplied {
     MaybeFuture::Ready(Err(trouble))
 }
 
-/// Rule F2: truncates by epoch. The next fetch compares again.
+/// Truncates the log to where the leader's epoch ends (rule F2). The next fetch compares the epochs again.
 fn diverged(partition: &Arc<Partition>, follows: Follows, diverging: EpochEndOffset) -> ResponseApplied {
     let Some(leader_end) = Offset::new(diverging.end_offset) else {
         return failed(FetchFailure::InvalidResponse("a negative end offset of an epoch"));
@@ -162,7 +162,7 @@ fn truncate(partition: &Arc<Partition>, follows: Follows, to: Offset) -> Respons
     let before = (log.log_end_offset(), log.latest_epoch());
     partition.follow(epoch, |log| log.truncate_diverged(to)).map(move |cut| {
         cut.map_err(FetchFailure::from)?;
-        // The next fetch would get the same response at once.
+        // The next fetch would get the same response immediately.
         let is_same = before == (log.log_end_offset(), log.latest_epoch());
         if is_same {
             Err(FetchFailure::InvalidResponse("nothing to truncate where the logs diverge"))
@@ -172,7 +172,7 @@ fn truncate(partition: &Arc<Partition>, follows: Follows, to: Offset) -> Respons
     })
 }
 
-/// Rule F8. A ketcd leader returns the bounds of its log with this error: the log start offset, and the log end offset as high watermark.
+/// Handles OFFSET_OUT_OF_RANGE (rule F8). A ketcd leader sends its log start offset with it, and its log end offset as high watermark.
 fn out_of_range(partition: &Arc<Partition>, follows: Follows, answer: &FetchedPartition) -> ResponseApplied {
     let bounds = (Offset::new(answer.log_start_offset), Offset::new(answer.high_watermark));
     let (Some(leader_start), Some(leader_end)) = bounds else {

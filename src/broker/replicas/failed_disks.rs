@@ -1,8 +1,8 @@
-//! Takes replicas whose disk or log fails out of service as soon as other replicas can serve their partitions, and back into service after
+//! Takes replicas whose disk or log fails offline as soon as other replicas can serve their partitions, and back online after
 //! the failure (rule B5). The broker's registration lists the directories that take no records, so that they get no new replicas, and the
 //! cordoned directories.
 //!
-//! A log that is full, hangs or cannot be written may still be read: it stays in service if no other replica can take over.
+//! A log that is full, hangs or cannot be written may still be read: it stays online if no other replica can take over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::replication::offline::{self, Decision, Stage, Withdrawal};
 /// Interval of the checks while replicas fail: other replicas may be able to take over by then, and logs may work again.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// Takes the replicas of this broker out of service and back, until `stop`.
+/// Takes the replicas of this broker offline and back online, until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     let (mut known, mut announced) = (Vec::new(), Directories::default());
     loop {
@@ -61,7 +61,7 @@ fn report(directories: &[Uuid]) {
     }
 }
 
-/// Takes failing replicas out of service, and working ones back. Returns whether any replica fails.
+/// Takes failing replicas offline, and working ones back online. Returns whether any replica fails.
 fn check_replicas(broker: &Broker) -> bool {
     let (image, me) = (broker.image(), broker.replica_entry());
     let mut any_fails = false;

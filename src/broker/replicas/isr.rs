@@ -1,4 +1,4 @@
-//! Sends ISR changes of the led partitions to etcd in batches, and reports the outcomes to the partitions.
+//! Sends ISR changes of the partitions that this broker leads to etcd in batches, and reports the outcomes to the partitions.
 //! [`Leader`](crate::replication::leader::Leader) decides the changes.
 
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
 
 struct Checks {
     broker: Arc<Broker>,
-    /// Partitions that were not at rest. The others cost nothing until they request a check.
+    /// Partitions that are not idle and must be checked again. The others cost nothing until they request a check.
     again: PartitionSet,
     batches: TaskTracker,
 }

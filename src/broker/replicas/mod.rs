@@ -1,4 +1,4 @@
-//! The life of this broker's replicas: ISR changes, failed disks, repairs and removal.
+//! The lifecycle of this broker's replicas: ISR changes, failed disks, repairs and removal.
 
 pub mod failed_disks;
 pub mod isr;

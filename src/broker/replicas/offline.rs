@@ -1,4 +1,4 @@
-//! Removes replicas of this broker that are out of service from their partition records. [`crate::replication::offline`] decides the
+//! Removes replicas of this broker that are offline from their partition records. [`crate::replication::offline`] decides the
 //! changes; the task that sends ISR changes runs this module.
 
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const GROUPS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait until this broker has applied the written changes.
 const APPLIED_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the changes for those of `partitions` that are withdrawn.
+/// Returns the changes for those of `partitions` that are offline.
 pub(super) fn take_changes(
     broker: &Broker,
     partitions: &[Arc<Partition>],
@@ -47,7 +47,7 @@ pub(super) fn take_changes(
     partitions.iter().filter(|partition| partition.withdrawn().is_some()).filter_map(take).collect()
 }
 
-/// Recovers those of `partitions` whose damaged logs may be truncated now, and returns them to service.
+/// Recovers those of `partitions` whose damaged logs may be truncated now, and brings them back online.
 pub(in crate::broker) fn repair(broker: &Arc<Broker>, partitions: &[Arc<Partition>], tasks: &TaskTracker) {
     for partition in partitions.iter().filter(|partition| partition.withdrawn().is_some()) {
         let Some(stage) = partition.take_repair() else { continue };
@@ -157,12 +157,12 @@ pub(in crate::broker) async fn send(broker: Arc<Broker>, taken: Vec<(Arc<Partiti
     });
     let written = revisions.clone().count();
     if let Some(revision) = revisions.max() {
-        info!(partitions = written, "replicas of this broker are withdrawn from their partitions' records");
+        info!(partitions = written, "replicas of this broker are marked offline in etcd");
         // A late image only causes another check.
         let _ = broker.wait_until_applied(revision, APPLIED_TIMEOUT).await;
     }
     if written < partitions.len() {
-        debug!(?outcomes, "some replicas could not be withdrawn, trying again");
+        debug!(?outcomes, "some replicas could not be marked offline, trying again");
         tokio::time::sleep(RETRY_AFTER).await;
     }
     for partition in partitions {

@@ -32,7 +32,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Why a log is kept after a restore.
 const WENT_BACK: &str = "etcd went back to a state in which this broker does not have this partition";
 
-/// Most reports to etcd that are on their way.
+/// The most concurrent reports to etcd.
 const REPORTS_AT_ONCE: usize = 32;
 
 /// Work that follows from an image and waits for a disk or for etcd.
@@ -62,11 +62,11 @@ pub struct Departed {
     replicas: BTreeMap<PartitionId, Departing>,
     /// Number of deletions in progress, by topic.
     deletions: BTreeMap<TopicId, usize>,
-    /// Those of them with logs that a restore has made strays.
+    /// The topics among them with logs that a restore has made strays.
     being_kept: BTreeSet<TopicId>,
     /// Topics whose deletion has begun.
     deleted: SelectedTopics,
-    /// Those of them for which a report to etcd may be due.
+    /// The deleted topics for which a report to etcd may be due.
     unreported: BTreeSet<TopicId>,
     reporting: bool,
 }
@@ -97,8 +97,8 @@ impl Departed {
         self.replicas.remove(&(topic, index))?.partition
     }
 
-    /// Applies `image`, which follows `before`: deletes the local logs of topics that are marked as deleted. Other topics can use their names
-    /// at once.
+    /// Applies `image`, which follows `before`: deletes the local logs of topics that are marked as deleted. Their names can be reused
+    /// immediately.
     pub fn delete_topics(
         &mut self,
         broker: &Broker,
@@ -266,7 +266,7 @@ impl Departed {
         work
     }
 
-    /// What etcd must be told about deleted topics. Forgets those with nothing to tell: they may wait for another broker for days.
+    /// The deletions whose progress etcd must be told. The others are dropped, because they may wait for another broker for days.
     fn endings(&mut self, broker: &Broker, image: &ClusterImage) -> Vec<Ending> {
         let mut endings = Vec::new();
         self.unreported.retain(|id| {

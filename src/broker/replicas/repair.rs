@@ -1,9 +1,9 @@
 //! Replaces damaged records with those of another replica (rule S9).
 //!
-//! The log detects the damage and does not serve the damaged records ([`crate::log::DamagedLog`]). This module withdraws the replica from
+//! The log detects the damage and does not serve the damaged records ([`crate::log::DamagedLog`]). This module takes the replica offline in
 //! its partition record, truncates the log before the damage, and lets the replica return as a follower. While no other replica is in sync,
-//! all undamaged records stay in service. The same holds during an outage of etcd: a withdrawal that cannot be written would hold back the
-//! high watermark.
+//! all undamaged records are still served. The same holds during an outage of etcd: an offline state that cannot be stored would hold back
+//! the high watermark.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -97,13 +97,13 @@ pub(in crate::broker) async fn repair(broker: &Broker, partition: &Partition, da
     }
 }
 
-/// Truncates the log when that is possible again, e.g. because the disk has space. The replica stays out of service until then. The log may
+/// Truncates the log when that is possible again, e.g. because the disk has space. The replica stays offline until then. The log may
 /// have been opened again meanwhile, and then it does not know the damage any more.
 async fn truncate_later(broker: &Broker, partition: &Partition, damaged: &DamagedLog) {
     loop {
         tokio::time::sleep(PACE).await;
         let is_held = broker.partitions().topic_by_id(partition.topic_id()).is_some();
-        // If the log was found damaged when it was opened again, its withdrawal ends with another repair.
+        // If the log was found damaged when it was opened again, another repair brings it back online.
         if !is_held || partition.withdrawn().is_none() || partition.log().damage().is_some() {
             return;
         }

@@ -40,7 +40,7 @@ pub struct StrayLog {
     pub end_offset: Offset,
     /// The broker opened the log when the topic still existed. It cannot be renamed before a restart.
     pub is_open: bool,
-    /// Its topic was deleted, and can come back.
+    /// Its topic was deleted, and can be undeleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_of_deleted_topic: bool,
 }
@@ -101,7 +101,7 @@ pub struct StraySearch(OnceCell<ClusterStrays>);
 
 impl StraySearch {
     /// Finds the stray logs of a topic id. Returns the name of the topic and the brokers that have the logs; `None` if no broker that
-    /// answered has any.
+    /// responded has any.
     pub(in crate::broker) async fn find(
         &self,
         broker: &Arc<Broker>,
@@ -231,7 +231,7 @@ fn adopt(strays: &[&(BrokerId, StrayLog)]) -> Result<Adoption, Refusal> {
     Ok(Adoption { assignment, leader_epoch, configs: BTreeMap::new(), replaces_revision: 0 })
 }
 
-/// Sorts the brokers, the most complete copy first. Brokers with equal copies take turns as leader from partition to partition.
+/// Sorts the brokers, the most complete copy first. Brokers with equal copies alternate as leader from partition to partition.
 fn by_extent(partition: i32, copies: BTreeMap<BrokerId, Extent>) -> Vec<BrokerId> {
     let mut copies: Vec<(BrokerId, Extent)> = copies.into_iter().collect();
     copies.sort_by_key(|(_, extent)| std::cmp::Reverse(*extent));

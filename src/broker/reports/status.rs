@@ -77,7 +77,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     }
 }
 
-/// A timer that ended a little early must not lead to a second sample at once.
+/// A timer that ended a little early must not lead to a second sample immediately.
 fn until_next(now_ms: Millis) -> Duration {
     let next_ms = (now_ms + INTERVAL_MS / 10) / INTERVAL_MS * INTERVAL_MS + INTERVAL_MS;
     Duration::from_millis((next_ms - now_ms).unsigned_abs())

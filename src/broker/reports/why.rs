@@ -9,8 +9,8 @@ use crate::metadata::keys::AuditValue;
 use crate::replication::election;
 use crate::types::BrokerId;
 
-/// With the number of a partition after it: the entry of a topic's configuration that has its [`Report`]. Returned only if it is requested
-/// by name.
+/// Followed by a partition index, this names the entry of a topic's configuration that holds the partition's [`Report`]. It is returned
+/// only if it is requested by name.
 pub const CONFIG_ENTRY: &str = "ketcd.why.";
 /// Maximum number of entries from the audit trail.
 const AUDIT_MAX: usize = 10;
@@ -44,8 +44,8 @@ pub struct Replica {
     pub state: String,
     /// `isr`, `elr` or nothing.
     pub member: Option<String>,
-    /// `counts` if the data is intact and the broker is registered, `unknown` while the broker is away, `refuted` if it may have lost data
-    /// since.
+    /// `counts` if the data is intact and the broker is registered, `unknown` while the broker is offline, `refuted` if it may have lost
+    /// data since.
     pub standing: Option<String>,
     pub leader: bool,
     pub preferred: bool,

@@ -119,7 +119,7 @@ impl Broker {
         missing
     }
 
-    /// Waits until an image shows that `leader` is away or does not lead one of the partitions any more.
+    /// Waits until an image shows that `leader` is offline or does not lead one of the partitions any more.
     async fn leads_less(&self, leader: BrokerId, partitions: &Partitions) {
         let mut images = self.metadata().images();
         let leads_all = |image: &Arc<ClusterImage>| {

@@ -30,7 +30,7 @@ fn report_coordinator(scrape: &mut Scrape<'_>, prefix: &str, coordinator: &dyn A
     let (name, topic) = (coordinator.options().name, coordinator.options().topic.name);
     let by_state =
         [([("state", "active")], loaded as f64), ([("state", "loading")], (shards - loaded) as f64)];
-    let help = format!("Led partitions of {topic} ({name}-coordinator-metrics,name=num-partitions)");
+    let help = format!("Partitions of {topic} led here ({name}-coordinator-metrics,name=num-partitions)");
     scrape.gauge(&format!("{prefix}_partitions"), &help, by_state);
     let mut count = |what: &str, help: String, value: f64| {
         scrape.counter(&format!("{prefix}_{what}"), &help, [([], value)]);

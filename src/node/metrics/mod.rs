@@ -1,4 +1,4 @@
-//! The metrics of a broker that count what it holds; what happens is counted in [`crate::telemetry`].
+//! Metrics that are computed from the broker's state at each scrape. Events are counted in [`crate::telemetry`].
 
 mod groups;
 mod replication;
@@ -88,7 +88,7 @@ fn report_metadata(scrape: &mut Scrape<'_>, broker: &Broker) {
     let session = broker.metadata().session();
     let counters = broker.metadata().counters();
     report! { scrape =>
-        /// 1 while etcd answers
+        /// 1 while etcd responds
         gauge ketcd_metadata_reachable = u8::from(session.reachable);
         /// Duration of the current etcd outage; 0 while etcd responds
         gauge ketcd_metadata_outage_current_seconds = session.outage.unwrap_or_default().as_secs_f64();

@@ -91,7 +91,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         gauge ketcd_controller_live_brokers = image.brokers.len();
         /// Brokers that are known and not registered (kafka.controller:type=KafkaController,name=FencedBrokerCount)
         gauge ketcd_controller_fenced_brokers = fenced;
-        /// Other brokers whose end this broker would notice at once, by an open connection
+        /// Other brokers that this broker's failure detector watches over an open connection
         gauge ketcd_replication_watched_brokers = broker.watched_brokers();
     }
 }

@@ -19,7 +19,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     let topics = broker.partitions().topics();
     report_traffic(scrape, &topics);
     let held = topics.iter().flat_map(|topic| topic.partitions()).take(PARTITIONS_MAX + 1);
-    // With the text of its label.
+    // Each partition is paired with the text of its label.
     let held: Vec<(&Partition, String)> =
         held.map(|partition| (&**partition, partition.name().partition.to_string())).collect();
     let is_cut = held.len() > PARTITIONS_MAX;

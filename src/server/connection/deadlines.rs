@@ -28,7 +28,7 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Wakes its task at a time of [`crate::types::Clock::elapsed`], or a little later.
 #[derive(Default)]
 pub(super) struct Alarm {
-    /// Outside of tokio's budget for one poll: in a busy turn the timer would not be registered, and never fire.
+    /// The timer is exempt from tokio's cooperative budget. Otherwise a busy poll would not register it, and it would never fire.
     timer: Option<Pin<Box<Unconstrained<Sleep>>>>,
     /// When it fires; `None` if not set, or if it has fired.
     at: Option<Duration>,
@@ -63,7 +63,7 @@ impl Alarm {
 }
 
 impl ConnectionTask {
-    /// The ending for a deadline that has passed.
+    /// The reason to close the connection, if a deadline has passed.
     pub(super) fn overdue(&self) -> Option<Ending> {
         let now = self.now;
         match &self.phase {
@@ -72,7 +72,7 @@ impl ConnectionTask {
             }
             Phase::Open => {
                 if self.frame_deadline().is_some_and(|deadline| deadline <= now) {
-                    let what = "a request was begun and did not arrive in time".to_owned();
+                    let what = "a request did not arrive completely in time".to_owned();
                     return Some(Ending::logged(
                         ClosedBecause::Stalled,
                         what,
@@ -80,11 +80,11 @@ impl ConnectionTask {
                     ));
                 }
                 if self.unread_deadline().is_some_and(|deadline| deadline <= now) {
-                    let what = "the client does not read its answers".to_owned();
+                    let what = "the client does not read its responses".to_owned();
                     return Some(Ending::logged(ClosedBecause::Stalled, what, "check that client"));
                 }
                 if self.login_deadline().is_some_and(|deadline| deadline <= now) {
-                    let what = format!("no login within {IDENTIFIED_WITHIN:?}");
+                    let what = format!("no SASL authentication within {IDENTIFIED_WITHIN:?}");
                     return Some(Ending::logged(ClosedBecause::NotAuthenticated, what, "check that client"));
                 }
                 if self.idle_deadline() > now || self.pipeline.has_outgoing() {
@@ -112,7 +112,7 @@ impl ConnectionTask {
         Some(since.saturating_add(self.shared.options.frame_time(*length, is_short)))
     }
 
-    /// Deadline for the client to read some of its answers: earlier if all clients together have too much unread data.
+    /// Deadline for the client to read some of its responses: earlier if all clients together have too much unread data.
     fn unread_deadline(&self) -> Option<Duration> {
         let options = &self.shared.options;
         Some(
@@ -126,7 +126,7 @@ impl ConnectionTask {
             Phase::Draining { deadline, .. } | Phase::Lingering { deadline, .. } => *deadline,
             Phase::Open => {
                 let idle = match self.idle_deadline() {
-                    // No traffic, but a request waits for its answer: check again after another timeout.
+                    // No traffic, but a request waits for its response: check again after another timeout.
                     passed if passed <= self.now => self.now.saturating_add(self.shared.options.idle_timeout),
                     deadline => deadline,
                 };

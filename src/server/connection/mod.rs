@@ -1,7 +1,7 @@
-//! One connection: one task reads frames, calls the service and writes the answers.
+//! One connection: one task reads frames, calls the service and writes the responses.
 //!
-//! One turn starts the received requests, polls their answers, writes those that are ready and receives more data. It
-//! repeats this until the socket has no data, a limit is reached or the turn's share is used up. The connection is not
+//! One poll of the task starts the received requests, polls their responses, writes those that are ready and receives more data. It
+//! repeats this until the socket has no data, a limit is reached or the poll's budget is used up. The connection is not
 //! read while it has too many requests in flight or while its next request waits for memory ([`super::budget`]), which
 //! causes TCP back-pressure.
 
@@ -32,20 +32,20 @@ use crate::telemetry::labels::ClosedBecause;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::memory::HeldMemory;
 
-/// Maximum number of requests started in one turn.
+/// Maximum number of requests started in one poll.
 const TURN_REQUESTS: usize = 256;
 
 /// Maximum size of a request before the client is authenticated (rule X2).
 const LOGIN_BYTES_MAX: usize = 128 << 10;
 
-/// Maximum number of bytes received in one turn.
+/// Maximum number of bytes received in one poll.
 const TURN_RECEIVED_BYTES: usize = 2 << 20;
 
-/// Time limit for the remaining answers after the client has closed its sending side.
+/// Time limit for the remaining responses after the client has closed its sending side.
 const HALF_CLOSED_GRACE: Duration = Duration::from_secs(5);
 
 /// Time that the client has to close the connection after our last byte. Closing earlier, with unread data in the
-/// socket, would reset the connection and lose answers in flight.
+/// socket, would reset the connection and lose responses in flight.
 const LINGER: Duration = Duration::from_millis(300);
 
 /// A connection starts in [`Phase::Open`]; phases only advance.
@@ -53,13 +53,13 @@ const LINGER: Duration = Duration::from_millis(300);
 enum Phase {
     /// Requests are accepted.
     Open,
-    /// No more requests are accepted. Pending answers are sent until the deadline.
+    /// No more requests are accepted. Pending responses are sent until the deadline.
     Draining { ending: Ending, deadline: Duration },
     /// Our side is closed. The client must close its side before the deadline.
     Lingering { ending: Ending, deadline: Duration },
 }
 
-/// The remaining share of a turn.
+/// What remains of the budget of one poll.
 struct TurnBudget {
     requests: usize,
     received_bytes: usize,
@@ -79,7 +79,7 @@ enum Stopped {
     Waits,
     /// The client has used up a quota.
     Muted,
-    /// The turn's share is used up.
+    /// The budget of this poll is used up.
     TurnOver,
 }
 
@@ -117,20 +117,20 @@ pub(super) struct ConnectionTask {
     /// TLS may hold written data that the socket has not accepted.
     needs_flush: bool,
     about: Arc<Connection>,
-    /// When a client that is not authenticated must be.
+    /// The time by which the client must have authenticated.
     login_deadline: Duration,
     phase: Phase,
     reader: FrameReader,
     pipeline: Pipeline,
     address: FromAddress,
-    /// Size of the frames in `pipeline` whose answer is not ready.
+    /// Size of the frames in `pipeline` whose response is not ready.
     frames_bytes: usize,
     next: NextRequest,
     /// The connection is not read before this time.
     muted_until: Duration,
-    /// Since when the client has read nothing of a pending answer.
+    /// Since when the client has read nothing of a pending response.
     unread_since: Option<Duration>,
-    /// Memory of the answers that the client has not read; 0 while it reads. If all clients together have too much, slow ones get shorter
+    /// Memory of the responses that the client has not read; 0 while it reads. If all clients together have too much, slow ones get shorter
     /// deadlines and no more of their requests are accepted.
     unread: Share,
     is_first_frame: bool,
@@ -176,7 +176,7 @@ impl ConnectionTask {
 
     /// Serves the connection until it ends.
     pub(super) async fn run(mut self) -> Ending {
-        // One poll registers the task for the stop signal: the waker of a task stays the same. Later turns only check the flag.
+        // One poll registers the task for the stop signal: the waker of a task stays the same. Later polls only check the flag.
         let _ = std::future::poll_fn(|cx| Poll::Ready(self.stop.as_mut().poll(cx))).await;
         std::future::poll_fn(|cx| self.poll_turn(cx)).await
     }
@@ -242,7 +242,7 @@ impl ConnectionTask {
                 Stopped::Full | Stopped::Waits | Stopped::NoMemory | Stopped::Muted | Stopped::TurnOver => {
                     return Poll::Pending;
                 }
-                // A response that became ready in this turn.
+                // A response that became ready in this poll.
                 Stopped::NeedsBytes if self.is_muted() => return Poll::Pending,
                 Stopped::NeedsBytes => {}
             }
@@ -392,7 +392,7 @@ impl ConnectionTask {
         }
     }
 
-    /// Releases the memory of frames whose answers are ready.
+    /// Releases the memory of frames whose responses are ready.
     fn frame_done(&mut self, bytes: usize) {
         self.frames_bytes = self.frames_bytes.saturating_sub(bytes);
     }
@@ -445,7 +445,7 @@ impl ConnectionTask {
         received
     }
 
-    /// Accepts no more requests. The connection ends when all pending answers are sent, or after `grace`. The first
+    /// Accepts no more requests. The connection ends when all pending responses are sent, or after `grace`. The first
     /// reason is kept.
     fn drain(&mut self, ending: Ending, grace: Duration) {
         if matches!(self.phase, Phase::Open) {

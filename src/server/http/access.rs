@@ -1,4 +1,4 @@
-//! Who may read the admin port: probes are open and answer yes or no, the files of the page are open; everything else can need a token (rule X16).
+//! Access to the admin port: the plain results of probes and the web UI's files are public; the rest can need a token (rule X16).
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -25,19 +25,19 @@ use crate::security::Secret;
 use crate::security::stream::{self, Stream};
 use crate::security::tls::Tls;
 
-/// Open connections.
+/// The most open connections.
 const CONNECTIONS_MAX: usize = 256;
 /// Probes must not wait for clients that send nothing.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
 const AFTER_ERROR: Duration = Duration::from_millis(100);
 const PROBES: [&str; 4] = ["/livez", "/healthz", "/readyz", "/startupz"];
-/// The folder of the page's scripts and styles.
+/// The folder of the web UI's scripts and styles.
 const PAGE_FILES: &str = "/page/";
 
 /// Who may read what.
 #[derive(Debug, Clone, Default)]
 pub struct AdminAccess {
-    /// Whether everything but yes and no needs the token.
+    /// Whether a token is needed for everything except the plain results of probes and the files of the web UI.
     pub is_restricted: bool,
     pub token: Option<Secret>,
     pub tls: Option<Arc<Tls<ServerConfig>>>,
@@ -92,7 +92,7 @@ pub(in crate::server) async fn check(
         let text = "the Host header names another machine: use this broker's address or advertised name, or set admin.hosts";
         return (StatusCode::MISDIRECTED_REQUEST, text).into_response();
     }
-    // The page asks for the token.
+    // The files of the web UI are public, because it is the web UI that asks for the token.
     let is_of_page = request.uri().path() == "/" || request.uri().path().starts_with(PAGE_FILES);
     if !access.is_restricted || has_token || is_of_page {
         return next.run(request).await;
@@ -110,7 +110,7 @@ pub(in crate::server) async fn check(
 }
 
 /// Serves connections until `stop`, and then lets them finish their response. TLS handshakes do not hold up others. Above
-/// [`CONNECTIONS_MAX`] the oldest connection is closed: probes must get their answer, and logs need the other file descriptors.
+/// [`CONNECTIONS_MAX`] the oldest connection is closed: probes must get their response, and logs need the other file descriptors.
 pub(in crate::server) async fn serve(
     listener: TcpListener,
     tls: Option<Arc<Tls<ServerConfig>>>,
@@ -151,7 +151,7 @@ async fn serve_one(
         router.call(request)
     });
     let mut connection = pin!(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
-    // An error is that of the client's connection.
+    // An error only concerns the client's connection.
     if stop.run_until_cancelled(connection.as_mut()).await.is_none() {
         connection.as_mut().graceful_shutdown();
         let _ = connection.await;

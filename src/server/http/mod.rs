@@ -1,4 +1,4 @@
-//! The admin port: the page, health, metrics and version over HTTP. Read-only; bound to loopback by default (rule X16).
+//! The admin port: the web UI, health, metrics and version over HTTP. Read-only; bound to loopback by default (rule X16).
 
 pub mod access;
 
@@ -111,7 +111,7 @@ pub struct AdminServer {
 }
 
 impl AdminServer {
-    /// Listens on `address` and answers with data from `source`, and with the routes of `page`. Must be called on a runtime.
+    /// Listens on `address` and serves data from `source`, and with the routes of `page`. Must be called on a runtime.
     pub fn start(
         address: SocketAddr,
         source: Arc<dyn AdminSource>,
@@ -168,7 +168,7 @@ fn router(source: Arc<dyn AdminSource>, page: Router, access: AdminAccess) -> Ro
 
 type Source = State<Arc<dyn AdminSource>>;
 
-/// Answers in the format of Kubernetes components: `ok`, or one line per check.
+/// Responds in the format of Kubernetes components: `ok`, or one line per check.
 async fn probe(source: Arc<dyn AdminSource>, probe: Probe, query: Option<&str>) -> Response {
     let checks = tokio::time::timeout(CHECKS_TIMEOUT, source.checks(probe)).await.unwrap_or_else(|_| {
         vec![Check::new("checks", false, format!("no result within {} s", CHECKS_TIMEOUT.as_secs()))]

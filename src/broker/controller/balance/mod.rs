@@ -3,7 +3,7 @@
 //!
 //! The request is stored in etcd as dynamic configuration: [`LEAVING`] for a broker that leaves the cluster, [`REBALANCE`] for the cluster.
 //! So the work continues if the command or the controller that started it ends. Each round computes the plan again from the image.
-//! Brokers that are away for too long are emptied without a request: see [`super::replacement`]. Those replicas move back by themselves:
+//! Brokers that are offline for too long are emptied without a request: see [`super::replacement`]. Those replicas move back by themselves:
 //! see [`crate::controller::substitutes`].
 
 #[cfg(test)]
@@ -44,7 +44,7 @@ pub const REBALANCE: &str = "ketcd.rebalance";
 
 /// Time between two rounds while there is nothing to move.
 const IDLE: Duration = Duration::from_secs(1);
-/// While replicas cannot move, so many topics add [`IDLE`] once more.
+/// While replicas cannot move, the pause grows by [`IDLE`] for every this many topics, because a plan visits them all.
 const TOPICS_PER_IDLE: f64 = 5_000.0;
 /// Time between two rounds while replicas move.
 const BUSY: Duration = Duration::from_millis(200);
@@ -64,7 +64,7 @@ pub(in crate::broker) type Leaves<'a> = &'a (dyn Fn(BrokerId) -> bool + Sync);
 
 /// What a controller remembers from round to round.
 struct Memory {
-    /// Brokers that already got their share.
+    /// Brokers that have already received their part of the replicas.
     supplied: BTreeSet<BrokerId>,
     absences: Absences,
     moving_back: Selection,
@@ -122,8 +122,8 @@ async fn round(broker: &Broker, memory: &mut Memory) -> (Duration, Option<(usize
     }
 }
 
-/// Replicas move back when the brokers have settled, so that a short visit causes no copies. A rebalance does not wait for that: its result
-/// would not last.
+/// Replicas move back only when the set of brokers is stable, so that a broker that returns briefly causes no copies. During a rebalance
+/// they move without delay, because they would otherwise undo its result.
 fn may_move_back(broker: &Broker, keys: Balancing) -> bool {
     keys.asked
         || broker.brokers_settled_for() >= keys.replace_after.map_or(SETTLED, |delay| delay.min(SETTLED))
@@ -216,7 +216,7 @@ async fn move_replicas(
     }
 }
 
-/// The space for the moves that nobody has requested.
+/// The free disk space for automatic moves.
 async fn measure(
     broker: &Broker,
     image: &ClusterImage,
@@ -336,7 +336,7 @@ pub fn has_left(image: &ClusterImage, id: BrokerId) -> bool {
         && !kept_logs::is_needed(image, id)
 }
 
-/// Number of reassignments that make progress. One that waits for a broker that is away, or for a leader, does not count.
+/// Number of reassignments that make progress. One that waits for a broker that is offline, or for a leader, does not count.
 fn under_way(image: &ClusterImage) -> usize {
     let goes_on = |state: &PartitionImage| {
         election::leader_now(image, state).is_some()
@@ -359,8 +359,8 @@ fn waits_for_others(state: &PartitionImage) -> bool {
         && !target_replicas(state).iter().all(is_in_sync)
 }
 
-/// Cancels moves from a leaving broker or a substitute to a broker that is away or takes no records, so that the next plan chooses another
-/// target; and moves to a broker that has left before they were complete.
+/// Cancels moves from a leaving broker or a substitute to a broker that is offline or takes no records, so that the next plan chooses
+/// another target; and moves to a broker that has left before they were complete.
 fn unreachable_additions(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Reassign> {
     image
         .partitions()

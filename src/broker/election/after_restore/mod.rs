@@ -29,7 +29,7 @@ use report::Reports;
 const PACE: Duration = Duration::from_millis(500);
 /// Shortest time between two rounds.
 const REST: Duration = Duration::from_millis(100);
-/// How many held values a problem names.
+/// The most held-back values that the text of a problem lists.
 const HELD_NAMED: usize = 3;
 
 /// Whether the record of one of its partitions comes from a backup.
@@ -48,7 +48,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     }
 }
 
-/// The partitions that wait for logs, and the brokers whose answers they lack.
+/// The partitions that wait for logs, and the brokers whose reports they lack.
 #[derive(Debug, Default)]
 struct Waiting {
     partitions: Vec<PartitionId>,
@@ -83,7 +83,7 @@ impl Broker {
         }
     }
 
-    /// Does what the logs of this broker decide. Returns whether nothing is left to do.
+    /// Carries out the elections and changes that follow from the reported logs. Returns whether nothing is left to do.
     async fn settle_restored(self: &Arc<Self>, image: &Arc<ClusterImage>) -> bool {
         if !self.has_set_logs_aside(image) {
             return false;
@@ -119,7 +119,7 @@ impl Broker {
         let mut changes = Vec::new();
         for (id, index) in restored.iter().copied() {
             let Some(topic) = image.topics.get(&id) else { continue };
-            // Whichever broker starts first would lead: only an operator can ask for that.
+            // An unclean election would let whichever broker starts first lead, so only an operator can request one.
             let rules = ElectionRules { unclean: false, ..self.election_rules(image, topic) };
             let logs = reports.of(image, (id, index));
             let elected = restored::elect(image.at(id, index), rules, &logs);
@@ -234,7 +234,7 @@ impl Broker {
         let source = &held.first()?.source;
         let what: Vec<&str> = held.iter().flat_map(|value| &value.what).map(String::as_str).collect();
         let text = format!(
-            "the restored metadata lacks later changes, so {} of its values do not apply and the safer ones hold ({}): `ketcd meta restore \
+            "the restored metadata lacks later changes, so {} of its values do not apply and safer ones are used ({}): `ketcd meta restore \
              --accept` lists all and with --yes applies them; `ketcd meta restore FILE --replace --yes` brings the newer metadata back from \
              {source}",
             what.len(),

@@ -38,7 +38,7 @@ impl HeldLog {
     }
 }
 
-/// All that a broker has of the partitions that wait for logs, and of those that etcd lacks.
+/// A broker's logs of the partitions that wait for an election by logs, and of the partitions that etcd lacks.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Report {
     /// The restore that it is about.
@@ -46,11 +46,11 @@ pub struct Report {
     logs: Vec<HeldLog>,
     /// Partitions whose logs may still grow, or cannot be read.
     unknown: BTreeSet<PartitionId>,
-    /// It has no log of any other such partition. With a directory that cannot be read, it does not know that.
+    /// The broker has no other log of such a partition. False if one of its log directories cannot be read.
     is_complete: bool,
 }
 
-/// The reports of the brokers that have answered.
+/// The reports of the brokers that have responded.
 #[derive(Debug, Default)]
 pub struct Reports {
     logs: BTreeMap<PartitionId, ComparedLogs>,
@@ -69,7 +69,7 @@ impl Reports {
         self.complete.extend(report.is_complete.then_some((broker, report.unknown)));
     }
 
-    /// The answers about one partition.
+    /// What the brokers report about one partition.
     pub fn of(&self, image: &ClusterImage, partition: PartitionId) -> ComparedLogs {
         // An earlier version does not list every log that has moved to it. If no log is found, it may have the only one.
         let is_found = self.logs.get(&partition).is_some_and(|logs| logs.values().any(|log| log.exists()));

@@ -110,7 +110,7 @@ impl FetchSessions {
         now: Duration,
     ) -> Option<SessionFetch> {
         let mut session = Session::new(request);
-        // Without the lock: a request can name a hundred thousand partitions.
+        // This runs without the lock, because a request can name a hundred thousand partitions.
         for partition in wanted {
             session.put(partition.clone());
             if !self.may_have(session.size_bytes(), request.follower) {

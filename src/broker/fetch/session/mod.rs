@@ -59,7 +59,7 @@ pub struct FetchPartition {
 
 /// Approximate memory for each partition: the partition, its entry in the table, and the spare capacity of both.
 const PARTITION_BYTES: usize = 3 * (size_of::<FetchPartition>() + size_of::<(PartitionKey, usize)>()) / 2;
-/// Most partitions that are read in one go although they have not changed: the cost of an idle session has a limit.
+/// The most unchanged partitions that one fetch reads again. This bounds the cost of an idle session.
 pub(in crate::broker) const READ_AGAIN_MAX: usize = 1_000;
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ pub struct Session {
     watch: Arc<FetchWatch>,
     /// When all partitions were last read, and for which registration of the follower.
     read_all: Option<(Duration, Option<ReplicaEntry>)>,
-    /// Where that read ended, if the session is too large to read all at once.
+    /// Where that read ended, if the session is too large to be read in one fetch.
     read_next: usize,
 }
 
@@ -260,7 +260,7 @@ impl SessionContext {
         }
     }
 
-    /// Completes when the client has sent the next request of the session: the response to this one is then due at once.
+    /// Completes when the client has sent the next request of the session: the response to this one is then due immediately.
     pub fn superseded(&self) -> impl Future<Output = ()> + Send + use<> {
         let next = self.turn().map(|turn| (turn.session().epoch.subscribe(), turn.epoch));
         async move {

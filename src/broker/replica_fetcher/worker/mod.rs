@@ -1,7 +1,7 @@
 //! One fetcher: it follows some partitions of one leader over one connection.
 //!
-//! After each response, it appends the records and sends the next fetch at once: the leader acknowledges records when that fetch shows the
-//! new position. While nothing happens, one request waits at the leader. Changes (a new partition, a late append) go out at once in a
+//! It appends the records of each response and immediately fetches again: the leader acknowledges records when that fetch shows the
+//! new position. While nothing happens, one request waits at the leader. Changes (a new partition, a late append) go out immediately in a
 //! second request, which ends the wait of the first. Partitions do not wait for each other: one that fails, or whose disk is slow, is left
 //! out until it can continue.
 
@@ -159,13 +159,13 @@ impl Worker {
     fn note_end(&self, ended: &Ended, address: &str) {
         let cause = match ended {
             Ended::NotNeeded => return self.inbox.failures.lock().forget_connection(),
-            Ended::Session(code) => format!("{address}: it answers {code}"),
+            Ended::Session(code) => format!("{address}: it returns {code}"),
             Ended::Lost(error) => error.to_string(),
             Ended::Silent => format!("{address}: no response"),
         };
         let text = format!(
-            "the connection to broker {} fails ({cause}): look at that broker, at the network, and at the settings of the listener \
-             between brokers",
+            "the connection to broker {} fails ({cause}): check that broker, the network, and the settings of the \
+             inter-broker listener",
             self.leader
         );
         self.inbox.failures.lock().connection_failed(self.parts.len(), text);
@@ -289,7 +289,7 @@ impl Worker {
     }
 
     /// Returns how long the next request may wait at the leader. The wait doubles while there is nothing new, because each response costs
-    /// both brokers some work. Anything new ends the wait at once.
+    /// both brokers some work. Anything new ends the wait immediately.
     ///
     /// The first request of a session does not wait: partitions can be added only after the leader has assigned the session id.
     fn wait(&self) -> Duration {
@@ -380,7 +380,7 @@ impl Worker {
                 self.leave(key);
                 continue;
             };
-            // A partition that is out of service must not report a position to the leader.
+            // A partition that is offline must not report a position to the leader.
             if partition.withdrawn().is_some() {
                 self.leave(key);
                 continue;

@@ -29,7 +29,7 @@ use crate::types::enumeration;
 /// The entry of the broker's configuration that lists its problems: a JSON array of objects with `kind`, `count` and `text`.
 pub const CONFIG_ENTRY: &str = "ketcd.problems";
 
-/// A failure of replication is a problem when it has lasted so long. A change of leaders takes less.
+/// A failure of replication is a problem when it has lasted this long. A change of leaders takes less.
 pub(in crate::broker) const LASTING: Duration = Duration::from_secs(10);
 
 enumeration! {
@@ -41,7 +41,7 @@ enumeration! {
         LogDirectoryFailed => "log_directory_failed",
         /// Log directories take no records because their disk is full.
         LogDirectoryFull => "log_directory_full",
-        /// The disks of log directories do not answer, or did not a short time ago.
+        /// The disks of log directories do not respond, or did not a short time ago.
         LogDirectoryHangs => "log_directory_hangs",
         /// No files can be written in log directories, although their disks work.
         LogDirectoryNotWritable => "log_directory_not_writable",
@@ -55,11 +55,11 @@ enumeration! {
         LogsNotOpened => "logs_not_opened",
         /// etcd does not respond.
         EtcdUnreachable => "etcd_unreachable",
-        /// etcd's database has reached its limit: etcd rejects every write.
+        /// etcd's database has reached its limit: etcd refuses every write.
         EtcdFull => "etcd_full",
         /// etcd's database is near its limit.
         EtcdNearlyFull => "etcd_nearly_full",
-        /// Members of etcd do not answer, do not vote or are behind.
+        /// Members of etcd do not respond, do not vote or are behind.
         EtcdMembers => "etcd_members",
         /// etcd has found that the data of a member is damaged.
         EtcdCorrupt => "etcd_corrupt",
@@ -128,7 +128,7 @@ impl Problem {
 }
 
 impl Broker {
-    /// Returns the problems of this broker. May wait for a disk. Cost: only partitions with a problem are looked at.
+    /// Returns the problems of this broker. May wait for a disk. Cost: only partitions with a problem are visited.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = disks::of_directories(&self.log_dirs().directories());
         problems.extend(disks::of_logs(&self.log_dirs().failing()));

@@ -27,8 +27,8 @@ impl Broker {
         let followers: BTreeSet<_> = waiting.iter().flat_map(|(_, followers)| followers).collect();
         let followers: Vec<_> = followers.iter().map(ToString::to_string).collect();
         let text = format!(
-            "writes with acks=all to {} partitions have waited for more than {} s for the brokers {}, the first is {first}: look at their \
-             problems, and at their network to this broker; they leave the in-sync replicas after replica.lag.time.max.ms",
+            "writes with acks=all to {} partitions have waited for more than {} s for the brokers {}, the first is {first}: check their \
+             problems, and their network to this broker; they leave the in-sync replicas after replica.lag.time.max.ms",
             waiting.len(),
             LASTING.as_secs(),
             followers.join(", ")
