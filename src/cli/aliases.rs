@@ -1,4 +1,4 @@
-//! What people type because Kafka's tools and kcat have taught them: it works, or the error names the right option.
+//! The option names of Kafka's tools and kcat. Each is accepted as an alias, or the error names the right option.
 
 use std::ffi::OsString;
 

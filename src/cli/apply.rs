@@ -1,4 +1,4 @@
-//! `ketcd apply` and `ketcd export`: topics, users, access rules and quotas as files.
+//! `ketcd apply` and `ketcd export`: topics, users, ACLs and quotas as files.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,7 @@ Examples:
 
 Documents are Strimzi's KafkaTopic and KafkaUser, and ClusterSettings; ketcd export shows them.
 A password is in the file USER.password beside the manifest.
-A topic's config and a user's acls and quotas lose what the files lack.")]
+Entries of a topic's config and of a user's acls and quotas are removed if the files do not list them.")]
 pub struct ApplyArgs {
     /// File, folder with *.yaml, *.yml and *.json, or - for stdin (repeatable)
     #[arg(short = 'f', long = "file", visible_alias = "filename", value_name = "PATH", required = true)]
@@ -31,10 +31,10 @@ pub struct ApplyArgs {
     /// Only print the changes, and ask the cluster whether it would refuse one
     #[arg(long)]
     dry_run: bool,
-    /// Delete what this owner has made or taken over and no owner's files list now (only ketcd)
+    /// Delete resources that this owner has created or taken over and that no owner's files list any more (only ketcd)
     #[arg(long)]
     prune: bool,
-    /// Whose files these are, for --prune
+    /// Name of the owner of these files, for --prune
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     owner: String,
     /// Set the passwords of existing users without comparing them
@@ -75,7 +75,7 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
     let mut plan = Plan::new(wanted, &present, pruned_for);
     owners.iter().for_each(|owners| plan.keep_denials_of_others(&args.owner, owners));
     plan.notes.splice(..0, notes);
-    // They are printed first, so that a person can still say no.
+    // The changes are printed first, so that the user can still decline.
     plan.notes.iter().for_each(|text| remark("note", text));
     plan.warnings.iter().for_each(|text| remark("warning", text));
     let printed_notes = plan.notes.len();
@@ -104,7 +104,7 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
 async fn read_cluster(cluster: &mut Cluster, wanted: &Wanted, args: &ApplyArgs) -> Outcome<Present> {
     let mut present = Present::read(&mut cluster.first, (!args.prune).then_some(wanted)).await?;
     compare_passwords(cluster, wanted, &mut present, args.set_passwords).await?;
-    // They only serve a warning, which a user without the right to read them does not get.
+    // They only serve a warning, which a user without permission to read them does not get.
     if let Some(broker) = present.brokers.first().filter(|_| !wanted.topics.is_empty())
         && let Ok(values) = cluster.describe_configs(&Resource::Broker(broker.id)).await
     {
@@ -176,23 +176,23 @@ fn read(paths: &[PathBuf]) -> Outcome<Files> {
         return Err(files
             .notes()
             .fold(error, CliError::help)
-            .help("to want nothing, write only: kind: ClusterSettings"));
+            .help("to apply an empty set of resources, write only: kind: ClusterSettings"));
     }
     Ok(files)
 }
 
-/// Goes on without knowing what earlier runs have made, unless that is needed.
+/// Continues without the stored owners, unless `--prune` needs them.
 fn without_memory(error: AdminError, prunes: bool, notes: &mut Vec<String>) -> Outcome {
     match (error.is(ErrorCode::InvalidRequest), prunes) {
         (true, true) => Err(CliError::failure(
-            "--prune is refused: this broker does not remember what an apply has made",
+            "--prune is refused: this broker does not record which resources ketcd apply has created",
         )
         .help(
             "Apache Kafka never does: delete with ketcd topic delete, ketcd user delete and ketcd acl delete",
         )),
         (true, false) => Ok(()),
         (false, false) if error.is(ErrorCode::ClusterAuthorizationFailed) => {
-            notes.push("no --prune will know what these files make, list or release: that needs DescribeConfigs and AlterConfigs on the cluster".to_owned());
+            notes.push("the owner of these resources is not recorded for --prune: that needs the DescribeConfigs and AlterConfigs permissions on the cluster".to_owned());
             Ok(())
         }
         (false, _) => Err(error.into()),
@@ -215,7 +215,7 @@ async fn compare_passwords(
 
 fn show(change: &Change, format: Format) {
     if change.error.is_none() && format != Format::Json {
-        // A reader that has left does not stop the changes half-way.
+        // A closed stdout does not stop the changes half-way.
         let _ = output::line(change);
     }
 }
@@ -250,7 +250,7 @@ pub async fn export(args: ExportArgs) -> Outcome {
     export::left_out(&present).iter().for_each(|what| remark("note", &format!("left out: {what}")));
     let text = export::export(present).map_err(|why| CliError::new(Exit::Internal, why))?;
     if text.is_empty() {
-        message!("the cluster has no topics, users, rules or quotas");
+        message!("the cluster has no topics, users, ACLs or quotas");
     }
     output::file(&text)
 }

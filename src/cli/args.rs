@@ -19,8 +19,8 @@ Use a cluster of ketcd or Apache Kafka
   topic    create, list, describe, alter, delete, reassign, produce, consume
   group    list, describe, lag, seek, delete
   txn      transactions: list, describe, abort, hanging
-  user, acl, quota   who may log in, what users may do, how much clients may use
-  apply, export      topics, users, rules and quotas as files
+  user, acl, quota   SCRAM users (authentication), ACLs, client quotas
+  apply, export      topics, users, ACLs and quotas as YAML files
   cluster  brokers and health; rebalance, drain, elect, unregister, features
   perf     measure throughput and latency: produce, consume, e2e
   doctor   find out why a client cannot use its cluster
@@ -68,21 +68,21 @@ commands! {
         /// Manage consumer groups and their offsets
         #[command(subcommand)]
         Group(group::GroupCommand) => group::GroupCommand::run,
-        /// Show transactions, and end those that hang
+        /// Show transactions, and abort hanging ones
         #[command(subcommand)]
         Txn(txn::TxnCommand) => txn::TxnCommand::run,
-        /// Manage users who log in with a password
+        /// Manage SCRAM users, for SASL authentication
         #[command(subcommand)]
         User(user::UserCommand) => user::UserCommand::run,
-        /// Manage access rules: what users may do
+        /// Manage ACLs: the permissions of users
         #[command(subcommand)]
         Acl(acl::AclCommand) => acl::AclCommand::run,
-        /// Manage quotas: how much clients may write, read and ask for
+        /// Manage client quotas: byte rates, request time, connection rates
         #[command(subcommand)]
         Quota(quota::QuotaCommand) => quota::QuotaCommand::run,
-        /// Make topics, users, access rules and quotas look as files say
+        /// Create and update topics, users, ACLs and quotas from YAML files
         Apply(apply::ApplyArgs) => apply::apply,
-        /// Print the topics, users, access rules and quotas of a cluster as such a file
+        /// Print the topics, users, ACLs and quotas of a cluster as YAML for ketcd apply
         Export(apply::ExportArgs) => apply::export,
         /// Show brokers and health; rebalance, drain or remove brokers
         Cluster(cluster::ClusterArgs) => cluster::run,

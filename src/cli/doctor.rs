@@ -85,7 +85,7 @@ impl Report {
         let Some(failed) = self.0.iter().find(|step| !step.ok) else { return Ok(()) };
         let mut error = CliError::failure(format!("{}: {}", failed.step, failed.detail));
         if let Some(key) = &failed.key {
-            error = error.help(format!("the broker's key to look at: {key} (ketcd config explain {key})"));
+            error = error.help(format!("check this broker setting: {key} (ketcd config explain {key})"));
         }
         Err(match &failed.help {
             Some(help) => error.help(help.clone()),
@@ -140,7 +140,7 @@ async fn enter(
     let mut peer = report.note("tcp", connected.map(to))?;
     let spoken = peer.negotiate().await.map_err(protocol_fault);
     let encryption =
-        if security.has_tls() { "the certificate is valid" } else { "none: the listener speaks plain text" };
+        if security.has_tls() { "the certificate is valid" } else { "none: the listener does not use TLS" };
     report.note("tls", spoken.map(|()| ((), encryption.to_owned())))?;
     let logged_in = match peer.log_in(security).await {
         Ok(()) => peer.call(&MetadataRequest::default().with_topics(Some(Vec::new()))).await,
@@ -148,14 +148,14 @@ async fn enter(
     };
     let logged_in = logged_in.map_err(|error| match error {
         PeerError::Closed { .. } => fault(
-            "the broker closes the connection of a client that does not log in",
+            "the broker closes the connection of a client that does not authenticate",
             PROTOCOLS,
-            "this listener asks for SASL: -X security.protocol=SASL_PLAINTEXT or SASL_SSL, with a user and a password",
+            "this listener requires SASL authentication: -X security.protocol=SASL_PLAINTEXT or SASL_SSL, with a user and a password",
         ),
         other => with_key(other.into(), None),
     });
     let who = security.credentials().map_or_else(
-        || "none is asked for".to_owned(),
+        || "not required".to_owned(),
         |credentials| format!("as {} with {}", credentials.user, credentials.mechanism),
     );
     report.note("login", logged_in.map(|_| ((), who)))
@@ -164,16 +164,20 @@ async fn enter(
 /// Explains a port that accepts connections but does not speak Kafka's protocol.
 fn protocol_fault(error: PeerError) -> CliError {
     match error {
-        PeerError::LooksLikeTls { .. } | PeerError::Closed { .. } => {
-            fault(error, PROTOCOLS, "a listener for TLS ends like this: -X security.protocol=SSL or SASL_SSL")
-        }
-        PeerError::LooksLikeHttp { .. } => {
-            fault(error, LISTENERS, "that is the port of something else, admin.listen for one")
-        }
+        PeerError::LooksLikeTls { .. } | PeerError::Closed { .. } => fault(
+            error,
+            PROTOCOLS,
+            "a TLS listener closes the connection like this: -X security.protocol=SSL or SASL_SSL",
+        ),
+        PeerError::LooksLikeHttp { .. } => fault(
+            error,
+            LISTENERS,
+            "that is the port of another service, such as the admin port (admin.listen)",
+        ),
         PeerError::Timeout { .. } => fault(
             error,
             None,
-            "the broker accepts connections and does not answer: ask /readyz?verbose on its admin port",
+            "the broker accepts connections and does not respond: check /readyz?verbose on its admin port",
         ),
         other => with_key(other.into(), None),
     }
@@ -303,7 +307,7 @@ async fn consume(cluster: &Cluster, topic: &MetadataResponseTopic, written: &[(i
     for (partition, offset) in written {
         let mut reader = PartitionReader::connect(cluster, topic, *partition, *offset).await?;
         if reader.fetch().await?.records == 0 {
-            let what = format!("partition {partition} does not give the record that it took");
+            let what = format!("partition {partition} does not return the record that was written");
             return Err(CliError::failure(what));
         }
     }

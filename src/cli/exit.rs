@@ -150,9 +150,9 @@ pub fn check(what: impl fmt::Display, code: i16, message: Option<&str>) -> Outco
 /// Help for an error code that a broker returned.
 const fn cure_of(error: ErrorCode) -> Option<&'static str> {
     match error {
-        ErrorCode::UnknownTopicOrPartition => Some("see what there is: ketcd topic list"),
+        ErrorCode::UnknownTopicOrPartition => Some("list the topics: ketcd topic list"),
         ErrorCode::TopicAlreadyExists => {
-            Some("look at it: ketcd topic describe NAME; or allow it: --if-not-exists")
+            Some("show it: ketcd topic describe NAME; or ignore this error: --if-not-exists")
         }
         ErrorCode::InvalidReplicationFactor => Some(
             "a replication factor cannot exceed the number of brokers (ketcd cluster); -r -1 takes the broker's default",
@@ -164,9 +164,9 @@ const fn cure_of(error: ErrorCode) -> Option<&'static str> {
             Some("fewer replicas are in sync than min.insync.replicas asks for: ketcd cluster health")
         }
         ErrorCode::InvalidConfig => Some("what a key means and allows: ketcd config explain KEY"),
-        ErrorCode::GroupIdNotFound => Some("see what there is: ketcd group list"),
+        ErrorCode::GroupIdNotFound => Some("list the groups: ketcd group list"),
         ErrorCode::NonEmptyGroup => {
-            Some("stop its consumers first; who they are: ketcd group describe GROUP")
+            Some("stop its consumers first; list the members: ketcd group describe GROUP")
         }
         ErrorCode::GroupSubscribedToTopic => {
             Some("a member reads the topic: ketcd group describe GROUP; stop it first")
@@ -218,11 +218,11 @@ impl From<PeerError> for CliError {
                 &["this listener requires TLS: -X security.protocol=SSL, or SASL_SSL with a user"]
             }
             PeerError::Tls { .. } => &[
-                "name the certificate that signed the broker's: -X ssl.truststore.location=FILE",
+                "name the CA certificate that signed the broker's TLS certificate: -X ssl.truststore.location=FILE",
                 "the broker's name must be in its certificate; -X ssl.endpoint.identification.algorithm= skips that check",
             ],
             PeerError::Login { .. } => &[
-                "check the user: -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=USER -X sasl.password=PASSWORD",
+                "check the SASL credentials: -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=USER -X sasl.password=PASSWORD",
             ],
             PeerError::LooksLikeHttp { .. } => {
                 &["that port serves HTTP; a broker's Kafka port is usually 9092"]
@@ -231,7 +231,7 @@ impl From<PeerError> for CliError {
                 "is it the port of a broker's PLAINTEXT listener, usually 9092? Listeners for TLS or SASL, and etcd, close like this",
             ],
             PeerError::Timeout { .. } => {
-                &["--timeout waits longer; `ketcd cluster health` looks at the brokers"]
+                &["--timeout waits longer; `ketcd cluster health` checks the brokers"]
             }
             PeerError::FrameTooLarge { .. }
             | PeerError::WrongCorrelation { .. }

@@ -13,13 +13,14 @@ pub fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| CliError::new(Exit::Internal, format!("no runtime: {error}")))?
+        .map_err(|error| CliError::new(Exit::Internal, format!("cannot start the async runtime: {error}")))?
         .block_on(command)
 }
 
 /// Receives a signal from now on.
 pub fn listen_for(kind: SignalKind) -> Outcome<Signal> {
-    signal(kind).map_err(|error| CliError::new(Exit::Internal, format!("no signals: {error}")))
+    signal(kind)
+        .map_err(|error| CliError::new(Exit::Internal, format!("cannot install a signal handler: {error}")))
 }
 
 /// The signals that stop a broker or a cluster.

@@ -13,7 +13,11 @@ Examples:
   ketcd why orders-3
   ketcd why orders-3 -b kafka-0:9092
   ketcd why __consumer_offsets-17 --etcd http://etcd-0:2379 --cluster prod
-  ketcd why orders-3 -o json | jq .why")]
+  ketcd why orders-3 -o json | jq .why
+
+ISR/ELR: whether the replica is in sync (isr) or an eligible leader replica (elr, KIP-966). DATA: whether it still has the records
+that it had when it was in sync: intact, unknown (its broker is offline), or maybe lost. -o json and -o plain print counts for intact,
+refuted for maybe lost, and away for offline.")]
 pub struct WhyArgs {
     /// Partition, as TOPIC-NUMBER
     #[arg(value_name = "TOPIC-PARTITION")]
@@ -43,7 +47,7 @@ pub async fn run(args: WhyArgs) -> Outcome {
         None => from_etcd(&args, name, index).await?,
     };
     args.output.print(&report, |format| match format {
-        Format::Plain => replicas_table(&report).render(format),
+        Format::Plain => replicas_table(&report, format).render(format),
         _ => screen(&report, format),
     })
 }
@@ -76,7 +80,7 @@ async fn from_etcd(args: &WhyArgs, name: &str, index: usize) -> Outcome<Report> 
     }
     let topic = image.topic(name).ok_or_else(|| {
         CliError::failure(format!("topic {name:?} does not exist"))
-            .help("see what there is: ketcd meta get topics/name")
+            .help("list the topics: ketcd meta get topics/name")
     })?;
     let state = topic.partitions.get(index).ok_or_else(|| no_such_partition(name, topic.partitions.len()))?;
     Ok(report(&image, topic, index, state, &audit))
@@ -96,9 +100,9 @@ fn screen(report: &Report, format: Format) -> Screen {
     let leader = match (report.leader, report.led) {
         (Some(leader), true) => format!("led by broker {leader}"),
         (Some(leader), false) => {
-            format!("NOT LED: broker {leader} was the leader, and is away or has restarted")
+            format!("NO LEADER: broker {leader} was the leader, and is offline or has restarted")
         }
-        (None, _) => "NOT LED".to_owned(),
+        (None, _) => "NO LEADER".to_owned(),
     };
     let mut screen = Screen::line(format!(
         "{}-{}  {leader}  leader epoch {}  topic id {}",
@@ -117,17 +121,17 @@ fn screen(report: &Report, format: Format) -> Screen {
     if let Some(last) = report.last_known_leader {
         screen.push(format!("last known leader: broker {last}"));
     }
-    screen += replicas_table(report).render(format);
+    screen += replicas_table(report, format).render(format);
     if !report.audit.is_empty() {
-        let table = Table::new(&["AT", "WHO", "WHAT"]).wide(&["BROKER", "REVISION"]);
+        let table = Table::new(&["TIME", "CHANGED BY", "CHANGE"]).wide(&["BROKER", "REVISION"]);
         let table = table.rows(&report.audit, |it| json!([it.at, it.who, it.what, it.broker, it.revision]));
         screen = screen.and("") + table.render(format);
     }
     screen
 }
 
-fn replicas_table(report: &Report) -> Table {
-    let table = Table::new(&["REPLICA", "BROKER IS", "IN", "WHICH", "ROLE"]);
+fn replicas_table(report: &Report, format: Format) -> Table {
+    let table = Table::new(&["REPLICA", "BROKER STATE", "ISR/ELR", "DATA", "ROLE"]);
     table.wide(&["IN-SYNC EPOCH", "BROKER EPOCH"]).rows(&report.replicas, |it| {
         let role = match (it.leader, it.preferred) {
             (true, true) => "leader, preferred",
@@ -135,7 +139,9 @@ fn replicas_table(report: &Report) -> Table {
             (false, true) => "preferred",
             (false, false) => "",
         };
-        json!([it.broker, it.state, it.member, it.standing, role, it.entry_epoch, it.broker_epoch])
+        let state = output::state_label(&it.state, format);
+        let data = it.standing.as_deref().map(|data| output::state_label(data, format));
+        json!([it.broker, state, it.member, data, role, it.entry_epoch, it.broker_epoch])
     })
 }
 
@@ -208,13 +214,13 @@ mod tests {
             "\
 or-ders-0  led by broker 2  leader epoch 4  topic id AAAAAAAAAAAAAAAAAAAAAQ
 last change: broker 2 elected: in sync, the leader is gone (revision 77)
-REPLICA  BROKER IS  IN   WHICH    ROLE
-1        away       elr  unknown  preferred
-2        alive      isr  counts   leader
-3        draining   isr  refuted  -
+REPLICA  BROKER STATE  ISR/ELR  DATA        ROLE
+1        offline       elr      unknown     preferred
+2        alive         isr      intact      leader
+3        draining      isr      maybe lost  -
 
-AT                        WHO  WHAT
-2023-11-14T22:13:20.000Z  me   created topic or-ders with 1 partitions
+TIME                      CHANGED BY  CHANGE
+2023-11-14T22:13:20.000Z  me          created topic or-ders with 1 partitions
 "
         );
     }

@@ -1,4 +1,4 @@
-//! Carries a plan out, or asks the cluster whether it would. A change that fails gets its error, and the others go on.
+//! Executes a plan, or lets the cluster validate it. A change that fails gets its error, and the others continue.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::types::ids::encode_uuid;
 
 /// The most changes in one request.
 const AT_ONCE: usize = 100;
-/// How often, and at which interval, a broker is asked until it shows new partitions. Apache Kafka answers a change before it does.
+/// How often, and at which interval, a broker is asked until it shows new partitions. Apache Kafka responds before it shows them.
 const LOOKS: (usize, Duration) = (100, Duration::from_millis(100));
 
 /// Makes the changes, and calls `done` after each. With `owners`, the claims of `owner` are stored after each request.
@@ -56,7 +56,7 @@ pub async fn carry_out(
     }
 }
 
-/// Gives the changes that the cluster would refuse their errors, and changes nothing. No request can try a change of users or rules, or
+/// Gives the changes that the cluster would refuse their errors, and changes nothing. No request can try a change of users or ACLs, or
 /// a deletion.
 pub async fn validate(peer: &mut Peer, plan: &mut Plan, present: &Present) -> Result<(), AdminError> {
     let mut untried = 0;
@@ -111,7 +111,7 @@ fn requests(changes: &mut [Change]) -> impl Iterator<Item = &mut [Change]> {
     changes.chunk_by_mut(go_together).flat_map(|changes| changes.chunks_mut(AT_ONCE))
 }
 
-/// Keys of one configuration may depend on each other, and new topics are many.
+/// Keys of one configuration may depend on each other, and new topics are batched because there may be many.
 fn go_together(one: &Change, next: &Change) -> bool {
     match (&one.step, &next.step) {
         (Step::CreateTopic(..), Step::CreateTopic(..)) => true,
@@ -137,7 +137,7 @@ async fn keep_newly_listed(peer: &mut Peer, changes: &mut [Change], owner: &str)
     Ok(())
 }
 
-/// Sends changes that go together. Returns the ids of new topics.
+/// Sends the changes of one request. Returns the ids of new topics.
 async fn send(peer: &mut Peer, changes: &mut [Change], owner: &str) -> Result<Vec<String>, AdminError> {
     keep_newly_listed(peer, changes, owner).await?;
     let Some(first) = changes.iter_mut().find(|change| change.error.is_none()) else { return Ok(Vec::new()) };
@@ -191,7 +191,7 @@ async fn create_topics(
     Ok(ids.collect())
 }
 
-/// Begins the moves that give each partition so many replicas. The inner error says why no brokers were found for them.
+/// Begins the moves that give each partition this many replicas. The inner error says why no brokers were found for them.
 async fn set_replicas(
     peer: &mut Peer,
     name: &str,

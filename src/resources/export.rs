@@ -80,7 +80,7 @@ pub fn left_out(present: &Present) -> Vec<String> {
 
 fn topic_spec(topic: &PresentTopic) -> TopicSpec {
     let mut factors = topic.replicas.values().map(Vec::len);
-    // One number would change the partitions that have another.
+    // A single replication factor would change the partitions that have a different one.
     let factor = factors.next().filter(|first| factors.all(|factor| factor == *first));
     TopicSpec {
         topic_name: None,
@@ -121,7 +121,7 @@ fn rates(quotas: BTreeMap<String, f64>) -> Rates {
     rates
 }
 
-/// One rule for all operations that differ in nothing else.
+/// One ACL entry for all operations that differ in nothing else.
 fn rules(acls: impl Iterator<Item = Acl>, with_principal: bool) -> Option<Vec<Rule>> {
     let mut operations: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (resource, entry) in acls {

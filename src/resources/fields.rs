@@ -1,4 +1,4 @@
-//! Judges the fields of a document that nothing reads. Unless such a field is known to mean nothing here, it is an error: its writer has
+//! Checks the unknown fields of a document. Unless such a field is known to mean nothing here, it is an error: its writer has
 //! meant something by it, and a default would apply instead.
 
 use serde_json::Value;

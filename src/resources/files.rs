@@ -172,10 +172,8 @@ impl Files {
         let is_reference =
             |given: &Value| given.pointer("/valueFrom/secretKeyRef").is_some_and(Value::is_object);
         if given.is_some_and(|given| !is_reference(given)) {
-            return Err(
-                "a password does not stand in a manifest: put it into a file USER.password beside it"
-                    .to_owned(),
-            );
+            return Err("a manifest must not contain a password: put it into a file USER.password beside it"
+                .to_owned());
         }
         let (name, mut spec) = self.read::<UserSpec>(document)?;
         let name = spec.user_name.take().unwrap_or(name);

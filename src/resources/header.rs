@@ -44,7 +44,7 @@ pub fn kind(document: &Parsed) -> Result<Kind<'_>, String> {
     }
     if let Some(duplicate) = document.duplicates.iter().min_by_key(|duplicate| duplicate.path.len()) {
         let hint = if duplicate.path.len() == 1 { ", or separate two documents with ---" } else { "" };
-        return Err(format!("{} stands twice: remove one{hint}", duplicate.path.join(".")));
+        return Err(format!("{} appears twice: remove one{hint}", duplicate.path.join(".")));
     }
     let kind = match name {
         TOPIC => Kind::Topic,

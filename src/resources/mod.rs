@@ -1,4 +1,4 @@
-//! Topics, users, access rules and quotas as files: `ketcd apply`, `ketcd export`, and the folder that the controller applies.
+//! Topics, users, ACLs and quotas as files: `ketcd apply`, `ketcd export`, and the folder that the controller applies.
 //!
 //! [`files`] reads what is [`Wanted`], [`present`] what a cluster has, [`plan`] compares the two, and [`changes`] carries the plan out.
 //! [`owners`] knows what `--prune` may delete.

@@ -70,7 +70,7 @@ impl Change {
         Self { action, subject, old: None, new: None, error: None, step, is_pruned: false }
     }
 
-    /// Gives a value, another one, or none.
+    /// A change that sets, replaces or removes a value.
     fn of_value<T: ToString>(subject: String, old: Option<T>, new: Option<T>, step: Step) -> Self {
         let action = match (&old, &new) {
             (None, _) => Action::Add,
@@ -159,7 +159,7 @@ impl Plan {
             plan.quotas(entity, present.quotas.get(entity).unwrap_or(&BTreeMap::new()), quotas);
         }
         plan.acls(wanted, present);
-        // Users come last, so that their quotas and access rules apply from their first login.
+        // Users come last, so that their quotas and ACLs apply from their first login.
         plan.users(wanted, present);
         if let Some((owner, owners)) = pruned_for {
             plan.prune(wanted, present, owner, owners);
@@ -169,7 +169,7 @@ impl Plan {
         plan
     }
 
-    /// Takes out the removal of rules that deny and that another owner lists: a user's complete `acls` must not open what that one has closed.
+    /// Takes out the removal of deny ACLs that another owner lists: a user's complete `acls` must not open what that one has closed.
     pub fn keep_denials_of_others(&mut self, owner: &str, owners: &Owners) {
         let notes = &mut self.notes;
         self.changes.retain(|change| {
@@ -264,7 +264,7 @@ impl Plan {
         }
     }
 
-    /// In this order, a client never has a right between two changes that it has neither before nor after them.
+    /// In this order, a client never has a permission between two changes that it has neither before nor after them.
     fn acls(&mut self, wanted: &Wanted, present: &Present) {
         let denies = |(_, entry): &&Acl| entry.permission == Permission::Deny;
         let (new_denials, new_rights): (Vec<_>, Vec<_>) =

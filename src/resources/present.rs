@@ -1,4 +1,4 @@
-//! Reads what a cluster has. Only what is needed: a user who manages topics need not have the right to list users.
+//! Reads the current state of a cluster, but only what is needed: a user who manages topics need not have permission to list users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ pub struct Present {
     pub broker_configs: Configs,
     /// The keys for all brokers whose values no request returns.
     pub hidden_configs: Vec<String>,
-    /// The brokers were asked for access rules, and cannot have any.
+    /// The brokers were asked for ACLs, and cannot have any.
     pub lacks_authorizer: bool,
     /// As far as the caller has found them out: only a broker itself returns its settings.
     pub defaults: Defaults,
@@ -141,7 +141,7 @@ impl Present {
     }
 }
 
-/// Takes the refusal of a list that is not needed as an empty one.
+/// Treats a list as empty if the broker refuses to return it and it is not needed.
 fn unless_refused<T: Default>(listed: Result<T, AdminError>, is_needed: bool) -> Result<T, AdminError> {
     match listed {
         Err(AdminError::Refused { .. }) if !is_needed => Ok(T::default()),
@@ -160,7 +160,7 @@ fn own_values(of: &Resource, source: ConfigSource, values: Vec<ConfigValue>) -> 
     spelt.collect()
 }
 
-/// Whether files that do not name this key of a topic say nothing about it.
+/// Whether a reassignment manages this key of a topic, so that it stays even if the files do not name it.
 pub(super) fn is_of_reassignment(key: &str) -> bool {
     OF_REASSIGNMENTS.contains(&key)
 }

@@ -1,4 +1,4 @@
-//! The notes and warnings of a plan that need the whole of it. Pure.
+//! The notes and warnings that depend on the whole plan. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ pub(super) fn kept_by_users(plan: &Plan, wanted: &Wanted, present: &Present) -> 
     for name in &wanted.described_users {
         if let Some(rules) = rules.get(&Principal::user(name).to_string()) {
             notes.push(format!(
-                "user {name} keeps its rights: its file has no authorization; authorization: {{acls: []}} removes them: {}",
+                "user {name} keeps its ACLs: its file has no authorization; authorization: {{acls: []}} removes them: {}",
                 some_of(rules, "; ")
             ));
         }
@@ -31,7 +31,7 @@ pub(super) fn kept_by_users(plan: &Plan, wanted: &Wanted, present: &Present) -> 
             .filter(|_| !wanted.described_users.contains(&other_login))
         {
             notes.push(format!(
-                "user {other_login} keeps its rights: the file has another type of authentication: {}",
+                "user {other_login} keeps its ACLs: the file has another type of authentication: {}",
                 some_of(rules, "; ")
             ));
         }

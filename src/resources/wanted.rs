@@ -1,4 +1,4 @@
-//! What the files say, checked as far as that is possible without a cluster.
+//! The desired state that the files describe, validated as far as that is possible without a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,14 +24,14 @@ pub struct Wanted {
     pub unmanaged: BTreeSet<String>,
     /// Topics that are left alone for now.
     pub paused_topics: BTreeSet<String>,
-    /// Users that are left alone for now, with their rules and quotas.
+    /// Users that are left alone for now, with their ACLs and quotas.
     pub paused_users: BTreeSet<String>,
     /// The users of the other documents, by the name in their principal.
     pub described_users: BTreeSet<String>,
     /// Users with SCRAM credentials. `None`: no file has the password.
     pub users: BTreeMap<String, Option<Secret>>,
     pub acls: BTreeSet<Acl>,
-    /// Principals that have no other rules than those in `acls`.
+    /// Principals that have no other ACLs than those in `acls`.
     pub principals: BTreeSet<String>,
     /// All quotas of these entities.
     pub quotas: Quotas,
@@ -80,8 +80,9 @@ impl Wanted {
             let principal = Principal::user(&name).to_string();
             for rule in authorization.acls {
                 if rule.principal.is_some() {
-                    return Err("the rules of a KafkaUser have no principal: put it into a ClusterSettings"
-                        .to_owned());
+                    return Err(
+                        "the ACLs of a KafkaUser have no principal: put it into a ClusterSettings".to_owned()
+                    );
                 }
                 self.add_rule(&principal, rule)?;
             }
@@ -121,12 +122,12 @@ impl Wanted {
     fn add_rule(&mut self, principal: &str, rule: Rule) -> Result<(), String> {
         let kind = rule.resource.kind.0;
         let name = if kind == ResourceType::Cluster { Some(CLUSTER.to_owned()) } else { rule.resource.name };
-        let name = name.filter(|name| !name.is_empty()).ok_or("the resource of a rule has no name")?;
+        let name = name.filter(|name| !name.is_empty()).ok_or("the resource of an ACL has no name")?;
         let pattern = rule.resource.pattern_type.map_or(PatternType::Literal, |word| word.0);
         let resource = ResourcePattern { kind, pattern, name };
         let operations: Vec<_> = rule.operations.into_iter().flatten().chain(rule.operation).collect();
         if operations.is_empty() {
-            return Err(format!("the rule for {resource} has no operations"));
+            return Err(format!("the ACL for {resource} has no operations"));
         }
         self.acls.extend(operations.into_iter().map(|operation| {
             let entry = AclEntry {
@@ -171,7 +172,7 @@ fn configs(of: &Resource, config: BTreeMap<String, Value>) -> Result<Configs, St
     let known = if *of == Resource::AllBrokers { &BROKER_KEYS } else { &TOPIC_KEYS };
     let checked = config.into_iter().map(|(name, value)| {
         let text =
-            text_of(&value).ok_or_else(|| format!("spec.config: {name} needs a text, a number or a list"))?;
+            text_of(&value).ok_or_else(|| format!("spec.config: {name} needs a string, a number or a list"))?;
         let Some(key) = known.get(&name) else {
             return match known.misspelt(&name) {
                 Some(meant) => Err(format!("spec.config: {name} is not a key: did you mean {meant}?")),
@@ -179,7 +180,7 @@ fn configs(of: &Resource, config: BTreeMap<String, Value>) -> Result<Configs, St
             };
         };
         if key.sensitive() || key.update == Update::ReadOnly {
-            return Err(format!("spec.config: {name} belongs into the file or the variables of each broker"));
+            return Err(format!("spec.config: {name} belongs in the configuration file or the environment variables of each broker"));
         }
         let value = value::parse(key, &text).or_else(|_| value::parse_human(key, &text));
         let value = value.map_err(|rule| format!("spec.config: {name} is {text:?}: it {rule}"))?;

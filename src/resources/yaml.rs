@@ -1,6 +1,6 @@
 //! Splits a text of YAML or JSON into documents.
 //!
-//! A key that stands twice is reported with its document instead of failing the text, because it matters only in a document that is used.
+//! A key that appears twice is reported with its document instead of failing the text, because it matters only in a document that is used.
 
 use std::fmt;
 
@@ -12,12 +12,12 @@ use serde_saphyr::{DuplicateKeyPolicy, UserMessageFormatter};
 /// A document, or a value in one.
 #[derive(Debug, Default)]
 pub struct Parsed {
-    /// Of a key that stands twice, it has the first value.
+    /// Of a key that appears twice, it has the first value.
     pub value: Value,
     pub duplicates: Vec<Duplicate>,
 }
 
-/// A key that stands in its mapping once more.
+/// A key that is repeated in its mapping.
 #[derive(Debug)]
 pub struct Duplicate {
     pub path: Vec<String>,
@@ -28,7 +28,7 @@ pub struct Duplicate {
 pub fn split(text: &str) -> Result<Vec<Parsed>, String> {
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! { max_documents: 1_000_000, max_events: 50_000_000, max_nodes: 20_000_000, enforce_alias_anchor_ratio: false },
-        // `no` and `007` are names.
+        // `no` and `007` are read as strings, because they can be names.
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
         // A line near the error may have a secret.
@@ -95,7 +95,7 @@ impl<'de> Visitor<'de> for ParsedVisitor {
     type Value = Parsed;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a text, a number, a list or a mapping")
+        f.write_str("a string, a number, a list or a mapping")
     }
 
     fn visit_unit<E>(self) -> Result<Parsed, E> {

@@ -1,4 +1,4 @@
-//! The routes below `/api`. Each answers what a command prints with `-o json`.
+//! The routes below `/api`. Each returns what a command prints with `-o json`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +93,7 @@ async fn lag(page: Of, Query(Group { group }): Query<Group<Option<String>>>) -> 
     answer(page, async move |cluster| group::lag::lags(cluster, group.as_slice(), &[]).await).await
 }
 
-/// The search for the coordinator of a first group would create the topic of the offsets, and the page changes nothing.
+/// FindCoordinator for the first group would create the offsets topic, and the web UI changes nothing.
 fn check_groups_exist(page: &Page, group: &str) -> Result<(), Failure> {
     match page.broker()?.image().topic(OFFSETS_TOPIC) {
         Some(_) => Ok(()),

@@ -1,4 +1,4 @@
-//! The threads and connections that answer the page's questions. None are left a minute after the last question.
+//! The threads and connections that serve the web UI's requests. None are left a minute after the last request.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::broker::Broker;
 use crate::cli::prelude::*;
 
-/// Questions that are answered at the same time. Others wait.
+/// The most requests that are served concurrently. Others wait.
 const AT_ONCE: usize = 4;
 /// Time limit for each response of a broker.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const LIFETIME: Duration = Duration::from_secs(60);
 
 pub struct Clusters {
-    /// With the time at which their connections are closed.
+    /// Idle clients, each with the time at which its connections are closed.
     idle: Mutex<Vec<(Cluster, Instant)>>,
     turns: Arc<Semaphore>,
 }
@@ -33,7 +33,7 @@ impl Default for Clusters {
 }
 
 impl Clusters {
-    /// Answers on another thread: a list of all topics must not hold up elections. The work ends when this future is dropped.
+    /// Serves a request on another thread: a list of all topics must not hold up elections. The work ends when this future is dropped.
     pub async fn ask(
         self: &Arc<Self>,
         broker: &Arc<Broker>,
@@ -45,7 +45,7 @@ impl Clusters {
         let _abandons = abandoned.clone().drop_guard();
         let work = move || {
             let _turn = turn;
-            // As a trait object, so that the runtime's generic code exists once for all questions.
+            // As a trait object, so that the runtime's generic code exists once for all requests.
             let work: Pin<Box<dyn Future<Output = Outcome<Vec<u8>>>>> = Box::pin(async {
                 let (mut cluster, until) = clusters.take(&broker).await?;
                 // After an error the connections are closed: a late response may still come on one.

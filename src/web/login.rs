@@ -1,4 +1,4 @@
-//! Who may see records on the page.
+//! Decides who may see records in the web UI.
 //!
 //! The browser sends its session in a header, not as a cookie: a cookie would also go to the other ports of the host.
 
@@ -67,7 +67,7 @@ impl<S: Sync> FromRequestParts<S> for Visitor {
 }
 
 impl Visitor {
-    /// Fails unless the visitor may read the records of `topic`. The access rules are those of this moment.
+    /// Fails unless the visitor may read the records of `topic`. The current ACLs apply.
     pub fn may_read(&self, page: &Page, topic: &str) -> Result<(), Failure> {
         let refusal = match self.access(page)? {
             Access::Open => return Ok(()),
@@ -78,7 +78,7 @@ impl Visitor {
                 if rights.is_none_or(|rights| rights.topic(Operation::Read, topic)) {
                     return Ok(());
                 }
-                format!("the access rules do not allow user {user:?} to read topic {topic:?}")
+                format!("the ACLs do not allow user {user:?} to read topic {topic:?}")
             }
         };
         Err(Failure::new(StatusCode::FORBIDDEN, refusal))
@@ -107,7 +107,7 @@ fn why_no_login(keys: &BrokerConfig, from: IpAddr) -> Option<&'static str> {
     let has_passwords = sasl.flat_map(|sasl| &sasl.mechanisms).any(|it| *it != Mechanism::OauthBearer);
     if keys.authenticates() && !has_passwords {
         Some(
-            "records are not shown here: clients of this cluster log in with certificates or OAuth, and the page needs a password",
+            "records are not shown here: clients of this cluster authenticate with certificates or OAuth, and the web UI needs a password",
         )
     } else if !keys.admin_tls && !from.is_loopback() {
         Some(
@@ -151,11 +151,11 @@ async fn log_in(
     let sasl = listeners
         .find(|sasl| sasl.mechanisms.contains(&Mechanism::Plain) && sasl.plain_users.contains_key(&user));
     if !has_password(broker, sasl, &user, password.into()).await {
-        // Without the name: people type passwords there.
-        warn!(client = %address, "a login to the page has failed: wrong user or password");
+        // The user name is not logged, because people sometimes type their password into that field.
+        warn!(client = %address, "a login to the web UI has failed: wrong user or password");
         return Err(Failure::new(StatusCode::FORBIDDEN, "wrong user or password"));
     }
-    info!(client = %address, user, "logged in to the page");
+    info!(client = %address, user, "logged in to the web UI");
     let id = format!("{}{}", random::uuid().simple(), random::uuid().simple());
     page.sessions.lock().begin(&attempt, Session { id: id.as_str().into(), user, credential });
     Ok(Json(json!({ "session": id })))

@@ -1,4 +1,4 @@
-//! The page on the admin port. It only reads. Its routes answer the JSON that the commands print, with the same code.
+//! The web UI on the admin port. It only reads. Its routes return the JSON that the commands print, with the same code.
 //!
 //! Read first: [`api`], then [`login`]. The browser's side is in `files/`, and begins with `main.js`.
 
@@ -23,7 +23,7 @@ use crate::cli::prelude::*;
 use clusters::Clusters;
 use sessions::Sessions;
 
-/// On every response. With these a browser runs no script but the page's files, turns no text into markup, and gives nothing to other sites.
+/// The headers of every response. With these a browser runs only the web UI's scripts, turns no text into markup, and gives nothing to other sites.
 const HEADERS: [(&str, &str); 5] = [
     (
         "content-security-policy",
@@ -36,7 +36,7 @@ const HEADERS: [(&str, &str); 5] = [
     ("cache-control", "no-store"),
 ];
 
-/// The state of the page in one broker.
+/// The state of the web UI in one broker.
 struct Page {
     /// Empty while the broker starts.
     broker: Arc<OnceLock<Arc<Broker>>>,
@@ -44,7 +44,7 @@ struct Page {
     sessions: Mutex<Sessions>,
 }
 
-/// The routes of the web UI. They answer 503 until `broker` is set.
+/// The routes of the web UI. They respond with 503 until `broker` is set.
 pub fn router(broker: Arc<OnceLock<Arc<Broker>>>) -> Router {
     let state = Arc::new(Page { broker, clusters: Arc::default(), sessions: Mutex::default() });
     let api = api::routes().merge(login::routes()).layer(middleware::from_fn(only_for_this_site));
@@ -94,7 +94,7 @@ impl From<CliError> for Failure {
     fn from(error: CliError) -> Self {
         let (status, help) = match error.exit {
             Exit::Usage => (StatusCode::BAD_REQUEST, error.cures),
-            // Their help is about the options of commands.
+            // The help of these errors names command line options, which the web UI does not have.
             Exit::Unreachable | Exit::Temporary => (StatusCode::SERVICE_UNAVAILABLE, Vec::new()),
             Exit::Internal => (StatusCode::INTERNAL_SERVER_ERROR, error.cures),
             _ => (StatusCode::UNPROCESSABLE_ENTITY, error.cures),

@@ -1,4 +1,4 @@
-//! Finds records for the page, within limits of time and memory. The browser continues where a response ends.
+//! Finds records for the web UI, within limits of time and memory. The browser continues where a response ends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub struct Search {
     from: Option<String>,
     /// Part of a key, a header or a value, in upper or lower case.
     word: Option<String>,
-    /// That of the last response.
+    /// The `next` of the previous response.
     next: Option<String>,
 }
 
@@ -94,7 +94,7 @@ impl Search {
 
     fn start(&self, partitions: usize) -> Outcome<Start> {
         if let Some(from) = &self.from {
-            return from.parse().map_err(|why| CliError::usage(format!("{from:?} is no position: {why}")));
+            return from.parse().map_err(|why| CliError::usage(format!("{from:?} is not a position: {why}")));
         }
         let partitions = i64::try_from(partitions).unwrap_or(i64::MAX).max(1);
         let each = match self.word {
@@ -108,7 +108,7 @@ impl Search {
         let pattern =
             |word| RegexBuilder::new(&regex::escape(word)).case_insensitive(true).size_limit(1 << 20).build();
         let word = self.word.as_deref().map(pattern).transpose();
-        let word = word.map_err(|_| CliError::usage("the word is too long"))?;
+        let word = word.map_err(|_| CliError::usage("the search text is too long"))?;
         Ok(Finder { word, keeps_newest: self.from.is_none(), ..Finder::default() })
     }
 }

@@ -1,4 +1,4 @@
-//! Who is logged in to the page, and who may try. No clock: `now` is the time since the start.
+//! Who is logged in to the web UI, and who may try. No clock: `now` is the time since the start.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -33,14 +33,14 @@ pub struct Attempt {
 
 #[derive(Debug, Default)]
 pub struct Sessions {
-    /// With their ends, the oldest first.
+    /// The sessions with their expiry times, the oldest first.
     open: VecDeque<(Session, Duration)>,
-    /// Those that have not succeeded.
+    /// The login attempts that have not succeeded.
     attempts: Vec<Attempt>,
 }
 
 impl Sessions {
-    /// Whether a password may be checked. The attempt counts as failed from now on, so that many at once gain nothing.
+    /// Whether a password may be checked. The attempt counts as failed from now on, so that concurrent attempts gain nothing.
     pub fn admits(&mut self, attempt: &Attempt) -> bool {
         self.attempts.retain(|earlier| earlier.at + WINDOW > attempt.at);
         let earlier = || self.attempts.iter();

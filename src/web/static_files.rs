@@ -1,4 +1,4 @@
-//! The files of the page, which are part of the program.
+//! The files of the web UI, which are part of the program.
 
 use axum::Router;
 use axum::http::header;

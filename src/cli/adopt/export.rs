@@ -74,7 +74,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
         continue_as_owner_of(directory.path()).map_err(failed)?;
         let volume = Volume::open(directory.path()).map_err(failed)?;
         own_files(&volume, directory).map_err(failed)?;
-        // Of an earlier export: Kafka would read the snapshot with the highest offset. A broker that ran since then has left a file.
+        // Removes an earlier export: Kafka would read the snapshot with the highest offset. A broker that ran since then has left a file.
         let is_file = read::is_file(&directory.path().join(KRAFT_DIRECTORY));
         let remove = if is_file { Volume::remove_file } else { Volume::remove_directory };
         remove(&volume, KRAFT_DIRECTORY).map_err(failed)?;
@@ -146,7 +146,7 @@ fn check(directory: &SourceDirectory) -> Outcome {
     Ok(())
 }
 
-/// Copies files that another directory shares since an adoption: Kafka would change them there too.
+/// Copies files that an adoption has hard-linked into another directory: Kafka would change them there too.
 fn own_files(volume: &std::sync::Arc<Volume>, directory: &SourceDirectory) -> std::io::Result<()> {
     for log in &directory.logs {
         let partition = log.partition.to_string();

@@ -1,8 +1,8 @@
 //! `ketcd adopt`: takes over the data directories of a stopped cluster of Apache Kafka, or of a ketcd cluster that lost its etcd.
 //!
-//! The old directories stay unchanged: the new ones share their segments. Everything is checked before the first file is written.
+//! The old directories stay unchanged: the new ones get hard links to their segments. Everything is checked before the first file is written.
 //!
-//! Read first: [`original`] (what is there), then [`plan`] (what comes over), then [`run`].
+//! Read first: [`original`] (what is there), then [`plan`] (what is imported), then [`run`].
 
 pub mod export;
 mod original;

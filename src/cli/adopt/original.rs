@@ -41,7 +41,7 @@ pub struct Original {
     pub metadata: Backup,
     /// How new the metadata is: of several directories, the one with the greatest value has the newest.
     pub age: (i32, i64),
-    /// What does not come over.
+    /// What is not imported.
     pub differences: Vec<Difference>,
 }
 
@@ -209,7 +209,7 @@ fn check_all_named(directories: &[SourceDirectory], of: impl Fn(i32) -> Vec<uuid
     Ok(())
 }
 
-/// Kafka creates the log of a replica at once. If it is missing, the directory was copied incompletely.
+/// Kafka creates the log of a replica immediately. If it is missing, the directory was copied incompletely.
 fn check_logs(directories: &[SourceDirectory], metadata: &KafkaMetadata) -> Outcome {
     let mut logs: BTreeMap<i32, Vec<_>> = BTreeMap::new();
     for directory in directories {

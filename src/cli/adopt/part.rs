@@ -55,7 +55,7 @@ pub fn write(plan: &Plan, data: &Path) -> Outcome {
         metadata: original.metadata.clone(),
     };
     let path = data.join(FILE_NAME);
-    // It contains the verifiers of passwords.
+    // It contains the SCRAM credentials of users.
     small_file::replace_secret(&path, &checksum::add(TITLE, serde_json::to_vec(&part)?))
         .map_err(|error| CliError::cannot_write(&path, &error))
 }

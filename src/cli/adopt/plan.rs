@@ -1,4 +1,4 @@
-//! What comes over into the new directories, and what does not.
+//! What is imported into the new directories, and what does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -55,7 +55,7 @@ struct Broker {
 }
 
 impl Plan {
-    /// Decides what comes over. Fails if the new directory cannot take it. With `is_part`, other brokers are taken over on their machines:
+    /// Decides what is imported. Fails if the new directory cannot take it. With `is_part`, other brokers are taken over on their machines:
     /// the metadata stays as it is.
     pub fn new(original: Original, data: &Path, is_part: bool) -> Outcome<Self> {
         check_empty(data)?;
@@ -114,7 +114,7 @@ impl Plan {
         if is_only { self.data.clone() } else { self.data.join(format!("node-{broker}")) }
     }
 
-    /// The logs that come over, with the directories that have them.
+    /// The logs that are imported, with the directories that have them.
     pub fn logs(&self) -> impl Iterator<Item = (&SourceDirectory, &SourceLog)> {
         let logs = self.original.directories.iter().flat_map(|it| it.logs.iter().map(move |log| (it, log)));
         logs.filter(|(_, log)| self.image.topics.contains_key(&log.topic_id))
@@ -201,18 +201,18 @@ impl Plan {
             text.push(format!("  broker {id}: {logs} in {}; {stop}", broker.directories.join(", ")));
         }
         let size = bytes(summary.size_bytes);
-        text = text.and("").and(format!("Comes over to {}", self.data.display()));
+        text = text.and("").and(format!("To be imported into {}", self.data.display()));
         text.push(format!(
             "  {} with {}, {size}, {}",
             count(summary.topics, "topic"),
             count(summary.partitions, "partition"),
-            if self.is_shared { "shared with the old files" } else { "copied" },
+            if self.is_shared { "linked to the old files" } else { "copied" },
         ));
         text.push(format!(
             "  {}, {}, {}, {}",
             count(summary.configurations, "configuration"),
             count(summary.users, "user"),
-            count(summary.access_rules, "access rule"),
+            count(summary.access_rules, "ACL"),
             count(summary.quotas, "quota"),
         ));
         if !summary.differences.is_empty() {
@@ -227,7 +227,7 @@ impl Plan {
 
 /// The file that a process locks while it uses a directory.
 const LOCK: &str = ".lock";
-/// What a directory may have that nothing has used.
+/// The entries that an unused directory may contain.
 const UNUSED: [&str; 3] = ["lost+found", LOCK, "meta.properties.tmp"];
 
 /// Creates the new directory and locks it. Another adoption may have written it since the plan was made.
@@ -252,7 +252,7 @@ pub fn empty(path: &Path, kept: &[&str]) -> std::io::Result<()> {
     Ok(())
 }
 
-/// What to know about the owner of files that are shared by an old and a new directory.
+/// What to know about the owner of files that are hard-linked into an old and a new directory.
 fn owners(old: &Path, data: &Path) -> Option<Difference> {
     let (before, after) = (owner_of(old).ok()?, owner_of_new_files(data, old).ok()?);
     Some(if before == after || after == 0 {

@@ -98,7 +98,7 @@ impl Cluster {
     async fn call<R: Request>(&mut self, broker: i32, request: &impl Fn(i16) -> R) -> Outcome<R::Response> {
         let peer = self.broker(broker).await?;
         let version = peer.version_of::<R>()?;
-        // These are answered when the other members of a group have joined.
+        // The response to these requests comes only when the other members of the group have joined.
         let waits = R::KEY == JoinGroupRequest::KEY || R::KEY == SyncGroupRequest::KEY;
         let timeout = if waits { REBALANCE_MAX } else { peer.timeout() };
         Ok(peer.call_within(&request(version), version, timeout).await?)

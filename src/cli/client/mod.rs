@@ -44,7 +44,7 @@ pub struct ConnectArgs {
     /// Timeout for connections and responses
     #[arg(long, value_name = "TIME", env = "KETCD_TIMEOUT", default_value = "10s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
-    /// TLS and login
+    /// TLS and authentication
     #[command(flatten)]
     pub security: ClientSecurityArgs,
 }
@@ -54,14 +54,14 @@ pub struct Cluster {
     bootstrap: Vec<String>,
     /// Timeout of one response.
     pub timeout: Duration,
-    /// TLS and login of the connections.
+    /// TLS and authentication of the connections.
     pub security: Arc<ClientSecurity>,
     /// The broker of this process.
     own: Option<Arc<Broker>>,
     /// The connection to the bootstrap broker, for requests that any broker serves.
     pub first: Peer,
     peers: BTreeMap<i32, Peer>,
-    /// The answer to the last request for metadata.
+    /// The last Metadata response.
     pub metadata: MetadataResponse,
     /// The coordinators of groups and transactional ids, as last found.
     coordinators: BTreeMap<(coordinators::Kind, String), i32>,
@@ -80,7 +80,7 @@ impl Cluster {
         Ok(Self { bootstrap, ..Self::new(first, Arc::new(security)) })
     }
 
-    /// The cluster of a broker in this process, with that broker's rights at the others.
+    /// The cluster of a broker in this process, which connects to the others with that broker's credentials.
     pub async fn of_broker(broker: &Arc<Broker>, timeout: Duration) -> Outcome<Self> {
         let first = in_process::connect(broker, CLIENT_ID, timeout).await?;
         Ok(Self { own: Some(Arc::clone(broker)), ..Self::new(first, Arc::clone(broker.security())) })
@@ -253,13 +253,13 @@ impl Cluster {
                 return error;
             }
             error.help(format!(
-                "{} answered, but names broker {id} as {address}: its advertised.listeners must be reachable from here",
+                "{} responded, but advertises broker {id} as {address}: its advertised.listeners must be reachable from here",
                 self.first.address()
             ))
         })
     }
 
-    /// Whether a user can log in with this password. `None` if the listener offers SCRAM with none of its `hashes`.
+    /// Whether a user can authenticate with this password. `None` if the listener offers SCRAM with none of its `hashes`.
     pub async fn accepts(
         &self,
         user: &str,
@@ -301,7 +301,7 @@ impl Cluster {
             _ => Err(CliError::failure(format!("topic {name:?} does not exist"))
                 .at(self.address())
                 .help(format!("create it: ketcd topic create {name}"))
-                .help("see what there is: ketcd topic list")),
+                .help("list the topics: ketcd topic list")),
         }
     }
 }
@@ -336,7 +336,7 @@ fn unknown_broker(id: i32) -> CliError {
         .help("list the brokers: ketcd cluster")
 }
 
-/// Rejects everything but HOST and HOST:PORT: URLs, listener names, paths, invalid ports.
+/// Refuses everything but HOST and HOST:PORT: URLs, listener names, paths, invalid ports.
 fn check_address(address: &str) -> Outcome {
     let after_scheme = address.split_once("://").map_or(address, |(_, rest)| rest);
     let plain = after_scheme.split('/').next().unwrap_or_default();

@@ -98,7 +98,7 @@ fn walk(records: &Bytes, next: i64, check_crc: bool) -> Result<Fetched, String> 
         };
         // Only the first batch may begin before the requested offset.
         if header.base_offset > seen.next || header.base_offset < seen.next && seen.bytes > 0 {
-            return Err(format!("offset {} comes where {} is due", header.base_offset, seen.next));
+            return Err(format!("offset {} comes where {} is expected", header.base_offset, seen.next));
         }
         if check_crc {
             header

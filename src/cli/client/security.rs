@@ -1,4 +1,4 @@
-//! TLS and login of the commands that connect to brokers: the client settings of Kafka's tools and of librdkafka.
+//! TLS and authentication of the commands that connect to brokers: the client settings of Kafka's tools and of librdkafka.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -87,7 +87,7 @@ fn read_file(path: &Path) -> Outcome<BTreeMap<String, String>> {
     // Clients have many other settings. But without `security.protocol`, a password would be sent in plain text.
     for key in settings.keys() {
         if let Some(meant) = misspelt(key, KNOWN.iter().copied().chain([SIMILAR])) {
-            return Err(CliError::usage(format!("{key} is not a setting of clients"))
+            return Err(CliError::usage(format!("{key} is not a client setting"))
                 .at(path.display())
                 .help(format!("did you mean {meant}?")));
         }

@@ -78,7 +78,7 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 impl Start {
-    /// The place in each of `partitions` (all, if empty) that has a leader.
+    /// The position in each of `partitions` (all, if empty) that has a leader.
     pub async fn resolve(
         self,
         cluster: &mut Cluster,

@@ -24,14 +24,14 @@ pub struct FeaturesArgs {
     /// Only check whether the levels can be set
     #[arg(long, requires = "levels")]
     dry_run: bool,
-    /// Lower levels even if the earlier versions read existing data wrongly; without this option, the command says what
+    /// Lower levels even if earlier versions would misread existing data; without this option, the command names that data
     #[arg(long = "unsafe", requires = "levels")]
     accepts_loss: bool,
     #[command(flatten)]
     common: CommonArgs,
 }
 
-/// A feature, as reported by the broker that answered.
+/// A feature, as reported by the broker that responded.
 #[derive(Debug, Serialize)]
 struct Feature {
     name: String,
@@ -84,7 +84,7 @@ async fn features(cluster: &mut Cluster) -> Outcome<Vec<Feature>> {
 async fn set(cluster: &mut Cluster, before: &[Feature], args: &FeaturesArgs) -> Outcome {
     let downgrade = if args.accepts_loss { UNSAFE_DOWNGRADE } else { SAFE_DOWNGRADE };
     let updates = args.levels.iter().map(|(name, level)| {
-        // The present level is requested as a downgrade: then the broker names what speaks against an earlier version.
+        // The present level is requested as a downgrade: then the broker names what an earlier version could not read.
         let is_higher = before.iter().any(|feature| feature.name == *name && feature.level < *level);
         update_features_request::FeatureUpdateKey::default()
             .with_feature(text(name))
@@ -97,7 +97,7 @@ async fn set(cluster: &mut Cluster, before: &[Feature], args: &FeaturesArgs) -> 
         .with_feature_updates(updates.collect());
     let answer = cluster.ask(&request).await?;
     cluster.check("no level was changed", answer.error_code, &answer.error_message)?;
-    // Apache Kafka before 4.0 answers for each feature.
+    // Apache Kafka before 4.0 returns a result for each feature.
     let mut results = answer.results.iter();
     results.try_for_each(|one| cluster.check("no level was changed", one.error_code, &one.error_message))
 }

@@ -77,7 +77,7 @@ pub struct Report {
     broker_problems: Vec<BrokerProblem>,
     /// Risks that are not yet failures. They do not change `healthy`.
     warnings: Vec<String>,
-    /// The same by broker, with their kinds.
+    /// The warnings by broker, with their kinds.
     broker_warnings: Vec<BrokerProblem>,
     brokers: Vec<Broker>,
     topics: usize,
@@ -102,10 +102,10 @@ struct Broker {
     fenced: bool,
     /// `ok`, `draining`, `drained`, `unreachable` or `away`.
     state: &'static str,
-    /// Of ketcd.
+    /// The version of ketcd that it runs.
     version: Option<String>,
     disks: Vec<Disk>,
-    /// Its newest sample.
+    /// Its newest traffic sample.
     traffic: Option<Sample>,
 }
 
@@ -119,14 +119,14 @@ pub async fn run(args: ClusterArgs) -> Outcome {
     }
     let report = state(&mut Cluster::connect(&args.common.connect).await?).await?;
     args.common.output.print(&report, |format| match format {
-        Format::Plain => brokers_table(&report).render(format),
-        _ => health(&report) + brokers_table(&report).render(format),
+        Format::Plain => brokers_table(&report, format),
+        _ => health(&report) + brokers_table(&report, format),
     })
 }
 
 async fn list_brokers(args: ViewArgs) -> Outcome {
     let report = state(&mut Cluster::connect(&args.common.connect).await?).await?;
-    args.common.output.print(&report.brokers, |format| brokers_table(&report).render(format))
+    args.common.output.print(&report.brokers, |format| brokers_table(&report, format))
 }
 
 async fn check_health(args: ViewArgs) -> Outcome {
@@ -202,7 +202,7 @@ fn warnings(reported: &[BrokerProblem]) -> Vec<String> {
     by_text.into_iter().map(line).collect()
 }
 
-/// What is wrong with a broker that does not answer, and the repair.
+/// What is wrong with a broker that does not respond, and the remedy.
 fn absence(seen: &Seen, broker: &Broker) -> Option<String> {
     let Broker { id, host, port, .. } = broker;
     if !broker.fenced {
@@ -219,7 +219,9 @@ fn absence(seen: &Seen, broker: &Broker) -> Option<String> {
         0 => format!("unregister {id}"),
         _ => format!("drain {id} --replicas --wait"),
     };
-    Some(format!("broker {id} is away: {known}; start it, or if it is gone for good: ketcd cluster {repair}"))
+    Some(format!(
+        "broker {id} is offline: {known}; start it, or if it is gone for good: ketcd cluster {repair}"
+    ))
 }
 
 /// All brokers: registered ones, fenced ones, and those that only have replicas.
@@ -318,23 +320,16 @@ fn health(report: &Report) -> Screen {
     Screen::line(sentence(report)) + problems.chain(warnings).collect()
 }
 
-fn brokers_table(report: &Report) -> Table {
+fn brokers_table(report: &Report, format: Format) -> Screen {
     let table = Table::new(&["ID", "ADDRESS", "RACK", "LEADERS", "DISK", "STATE"]);
-    table.wide(&["REPLICAS", "CONTROLLER"]).rows(&report.brokers, |broker| {
+    let table = table.wide(&["REPLICAS", "CONTROLLER"]).rows(&report.brokers, |broker| {
         let address = (!broker.host.is_empty()).then(|| format!("{}:{}", broker.host, broker.port));
         let disk = broker.size_bytes.map(output::bytes);
         let controller = (report.controller == Some(broker.id)).then_some("yes");
-        json!([
-            broker.id,
-            address,
-            broker.rack,
-            broker.leaders,
-            disk,
-            broker.state,
-            broker.replicas,
-            controller
-        ])
-    })
+        let state = output::state_label(broker.state, format);
+        json!([broker.id, address, broker.rack, broker.leaders, disk, state, broker.replicas, controller])
+    });
+    table.render(format)
 }
 
 #[cfg(test)]
@@ -376,7 +371,7 @@ mod tests {
         let disks = BTreeMap::from([(0, vec![Disk { size_bytes: 1_258_291, ..Disk::default() }])]);
         let report = report(Seen { disks, ..seen(metadata(0, &[0])) });
         assert_eq!(
-            health(&report) + brokers_table(&report).render(Format::Table),
+            health(&report) + brokers_table(&report, Format::Table),
             "\
 cluster dev-7f3a  healthy  1 broker  1 topic  1 partition  0 under-replicated
 ID  ADDRESS         RACK  LEADERS  DISK     STATE
@@ -409,8 +404,8 @@ ID  ADDRESS         RACK  LEADERS  DISK     STATE
 cluster dev-7f3a  NOT HEALTHY  1 broker  1 topic  1 partition  1 under-replicated  1 under min ISR  1 without leader
   ! no controller is elected
   ! broker 0 cannot be reached at localhost:9092
-  ! broker 7 is away: it has replicas and is not registered; start it, or if it is gone for good: ketcd cluster drain 7 --replicas --wait
-  ! broker 8 is away: it was last seen at old:9092; start it, or if it is gone for good: ketcd cluster unregister 8
+  ! broker 7 is offline: it has replicas and is not registered; start it, or if it is gone for good: ketcd cluster drain 7 --replicas --wait
+  ! broker 8 is offline: it was last seen at old:9092; start it, or if it is gone for good: ketcd cluster unregister 8
   ! broker 0: /a is full
   ! 1 partition without a leader: t-0; see ketcd why t-0
   ! 1 partition under min.insync.replicas: t-0; see ketcd why t-0

@@ -54,9 +54,7 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
         Err(CliError::new(Exit::Temporary, format!("{copies} are still to be copied"))
             .help("the move continues without this command; to check again, repeat the command"))
     });
-    args.common
-        .output
-        .print(&done.await?, |_| Screen::line("every broker has its share of replicas and leaders"))
+    args.common.output.print(&done.await?, |_| Screen::line("replicas and leaders are balanced"))
 }
 
 /// The planned moves, as reported by any broker.
@@ -83,7 +81,7 @@ async fn asked(cluster: &mut Cluster, id: i32) -> Outcome<Outlook> {
 fn sentence(outlook: &Outlook, dry_run: bool) -> String {
     let Outlook { partitions, copies, leaders, .. } = outlook;
     if *partitions == 0 && *leaders == 0 {
-        return "every broker has its share already".to_owned();
+        return "replicas and leaders are balanced already".to_owned();
     }
     let (would, verb) = if dry_run { ("would be ", "would get") } else { ("are ", "get") };
     let mut sentence =
@@ -107,7 +105,7 @@ mod tests {
             let outlook = Outlook { partitions, copies, leaders, ..Outlook::default() };
             sentence(&outlook, dry_run)
         };
-        assert_eq!(printed(0, 0, 0, true), "every broker has its share already");
+        assert_eq!(printed(0, 0, 0, true), "replicas and leaders are balanced already");
         assert_eq!(
             printed(1, 2, 3, true),
             "2 replicas of 1 partition would be copied, 3 partitions would get another preferred leader; not listed: 1"

@@ -43,9 +43,9 @@ pub struct BrokerProblem {
 pub struct Disk {
     pub path: String,
     pub online: bool,
-    /// Of the partitions in it.
+    /// The size of the partitions in it.
     pub size_bytes: u64,
-    /// Of its file system.
+    /// The size of its file system.
     pub total_bytes: Option<u64>,
     pub usable_bytes: Option<u64>,
 }
@@ -76,7 +76,7 @@ pub struct Seen {
     /// Problems that the brokers report.
     pub problems: Vec<BrokerProblem>,
     pub warnings: Vec<BrokerProblem>,
-    /// The topics that can come back. Requested only if a broker is away.
+    /// The topics that can be undeleted. Requested only if a broker is offline.
     pub deleted: Vec<DeletedTopic>,
     /// Brokers that do not respond.
     pub silent: BTreeSet<i32>,
@@ -115,7 +115,7 @@ pub async fn look(cluster: &mut Cluster) -> Outcome<Seen> {
     seen.fenced = fenced(cluster).await?;
     seen.min_isr = min_isr(cluster, &seen.metadata).await?;
     if !seen.min_isr.is_empty() {
-        // Without the right to list reassignments, new replicas count like others.
+        // Without permission to list reassignments, new replicas count like others.
         let running = running(cluster, None).await.unwrap_or_default();
         seen.adding = running.into_iter().map(|one| ((one.topic, one.partition), one.adding)).collect();
     }

@@ -29,7 +29,7 @@ pub async fn run(args: TrafficArgs) -> Outcome {
     })
 }
 
-/// The traffic of all brokers that answer, the oldest sample first.
+/// The traffic of all brokers that respond, the oldest sample first.
 pub async fn traffic(cluster: &mut Cluster) -> Outcome<Vec<Sample>> {
     let mut histories = Vec::new();
     for id in cluster.brokers().await? {
@@ -41,7 +41,7 @@ pub async fn traffic(cluster: &mut Cluster) -> Outcome<Vec<Sample>> {
     if histories.is_empty() {
         return Err(CliError::failure("no broker reports its traffic")
             .at(cluster.address())
-            .help("it needs the right DescribeConfigs on the cluster")
+            .help("this needs the DescribeConfigs permission on the cluster")
             .help("for Apache Kafka and an earlier ketcd: ketcd topic list --rate"));
     }
     Ok(sum(&histories))

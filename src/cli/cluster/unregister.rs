@@ -17,7 +17,7 @@ pub struct UnregisterArgs {
     /// Id of the broker, which must be stopped
     #[arg(value_name = "ID")]
     broker: i32,
-    /// Do not ask, although a deleted topic may need its logs to come back
+    /// Do not ask, even if its logs may be needed to undelete a topic
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -45,6 +45,6 @@ pub async fn run(args: UnregisterArgs) -> Outcome {
     let answer = cluster.ask(&request).await?;
     let what = format_args!("broker {} was not unregistered", args.broker);
     cluster.check(what, answer.error_code, &answer.error_message)?;
-    message!("broker {} is forgotten", args.broker);
+    message!("broker {} is unregistered", args.broker);
     Ok(())
 }

@@ -61,7 +61,7 @@ pub async fn commit(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Ou
     Ok(())
 }
 
-/// The first error code in the answer to a commit.
+/// The first error code in the response to a commit.
 pub fn first_code(answer: &OffsetCommitResponse) -> i16 {
     let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
     codes.find(|code| *code != ErrorCode::None.code()).unwrap_or_default()

@@ -138,7 +138,7 @@ async fn ends(cluster: &mut Cluster, groups: &[(Group, Offsets, Lags)]) -> Outco
     Ok(ends)
 }
 
-/// `None` if the record cannot be read: the user may lack the right, or retention has deleted it.
+/// `None` if the record cannot be read: the user may lack the permission, or retention has deleted it.
 async fn behind_ms(cluster: &mut Cluster, of: &PartitionLag) -> Option<i64> {
     if of.lag? == 0 {
         return Some(0);

@@ -84,7 +84,7 @@ impl Group {
         let members = count(self.members.len(), "member");
         Err(CliError::failure(format!("group {name:?} is active ({state}, {members}): nothing was {done}"))
             .help("stop its consumers first; a member that died is gone when its session timeout has passed")
-            .help(format!("who they are: ketcd group describe {name}")))
+            .help(format!("list the members: ketcd group describe {name}")))
     }
 }
 
@@ -146,7 +146,7 @@ pub async fn describe_existing(cluster: &mut Cluster, name: &str) -> Outcome<Gro
 pub fn no_such_group(cluster: &Cluster, group: &str) -> CliError {
     CliError::failure(format!("group {group:?} does not exist"))
         .at(cluster.address())
-        .help("see what there is: ketcd group list")
+        .help("list the groups: ketcd group list")
 }
 
 fn of_consumer(found: &DescribedConsumerGroup, coordinator: i32) -> Group {

@@ -100,7 +100,9 @@ fn shifted(topic: &str, partition: i32, committed: Option<i64>, by: i64) -> Outc
         CliError::failure(format!(
             "the group has no committed offset for {topic}-{partition}: there is nothing to shift"
         ))
-        .help("name partitions that it has (--partition N), or give the place: --to-earliest, --to-offset N")
+        .help(
+            "name partitions that it has (--partition N), or give the position: --to-earliest, --to-offset N",
+        )
     })
 }
 

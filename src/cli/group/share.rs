@@ -1,4 +1,4 @@
-//! The start offsets of a share group, which stand where other groups have committed offsets.
+//! The start offsets of a share group, which correspond to the committed offsets of other groups.
 
 use std::collections::BTreeMap;
 

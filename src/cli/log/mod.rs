@@ -32,7 +32,7 @@ pub fn lock_to_change(directory: &Path) -> Outcome<DirectoryLock> {
     let failed = |error: std::io::Error| CliError::cannot_write(directory, &error);
     continue_as_owner_of(directory).map_err(failed)?;
     DirectoryLock::take(directory).map_err(failed)?.ok_or_else(|| {
-        CliError::failure("a broker uses this data directory, or another command")
+        CliError::failure("a broker or another command uses this data directory")
             .at(directory.display())
             .help("stop it first")
     })

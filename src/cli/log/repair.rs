@@ -80,7 +80,7 @@ pub async fn run(args: RepairArgs) -> Outcome {
         let offsets = is_known.then(|| format!("{}-{}", it.first_offset, it.end_offset - 1));
         json!([it.segment, it.position, output::bytes(it.size_bytes), offsets.as_deref().unwrap_or("none")])
     })?;
-    let holes = count(found.len(), "damaged place");
+    let holes = count(found.len(), "damaged range");
     if args.execute {
         mend(&volume, name, &found).map_err(cannot)?;
         message!("{holes} repaired; start the broker again");

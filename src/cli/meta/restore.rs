@@ -11,11 +11,11 @@ use crate::metadata::backup::difference::{self, TopicDefaults};
 use crate::metadata::keys::{ConfigEntity, Key};
 use crate::metadata::restore::held;
 
-/// Backups of several brokers that are older or newer than this by each other are not of the same time.
+/// Backups of several brokers count as simultaneous if their times differ by at most this much.
 const SAME_TIME_MS: i64 = 600_000;
 
 /// What the brokers do about changes that only they have seen.
-const BROKERS_COMPARE: &str = "Brokers compare it with their own copies. Where those keep more records or allow less, their values hold: see ketcd cluster health.";
+const BROKERS_COMPARE: &str = "Brokers compare it with their own copies. Where those have a longer retention or fewer permissions, their values apply: see ketcd cluster health.";
 
 /// Options of `ketcd meta restore`.
 #[derive(Debug, clap::Args)]
@@ -27,7 +27,7 @@ Examples:
   ketcd meta restore --accept --yes                     etcd was restored from a backup: go on with the older metadata
 
 Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the logs of each partition, and the most
-complete one leads. --yes confirms only the changes that are printed. If a broker has seen a longer retention or fewer rights, those hold until
+complete one leads. --yes confirms only the changes that are printed. If a broker has seen a longer retention or fewer permissions, those apply until
 --accept confirms the restored ones.")]
 pub struct RestoreArgs {
     /// Backups, directories of backups, or the first of log.dirs of brokers
@@ -77,7 +77,11 @@ pub async fn restore(args: RestoreArgs) -> Outcome {
         return Err(CliError::failure("this etcd has the cluster already: nothing was changed")
             .help("to replace its metadata by that of the backup, add --replace"));
     };
-    message!("{} written from {}. Start the brokers that do not run.", count(keys, "key"), path.display());
+    message!(
+        "{} written from {}. Start the brokers that are not running.",
+        count(keys, "key"),
+        path.display()
+    );
     Ok(())
 }
 
@@ -116,7 +120,7 @@ fn newest(from: &[PathBuf]) -> Outcome<(Backup, PathBuf)> {
 fn print_changes(present: &Present, backup: &Backup) {
     if present.image.cluster_id.is_empty() {
         message!(
-            "This etcd does not have the cluster, so there is nothing to compare the backup with. Topics that it lacks become strays. {BROKERS_COMPARE}"
+            "This etcd does not have the cluster, so there is nothing to compare the backup with. The logs of topics that it lacks become stray logs. {BROKERS_COMPARE}"
         );
         return;
     }
@@ -124,7 +128,7 @@ fn print_changes(present: &Present, backup: &Backup) {
     // The brokers that etcd knows stay, and so do the newer owners of `ketcd apply`.
     differences.retain(|one| !matches!(one.key, Key::BrokerMeta(_) | Key::Config(ConfigEntity::Applied(_))));
     let (harmful, others): (Vec<_>, Vec<_>) = differences.iter().partition(|one| one.harm.is_some());
-    print_list("These changes can cost records or open access:", harmful.iter().map(|one| &one.what));
+    print_list("These changes can delete records or grant access:", harmful.iter().map(|one| &one.what));
     print_list("Other changes:", others.iter().map(|one| &one.what));
     if differences.is_empty() {
         message!("The backup has the same topics, settings and ACLs as this etcd.");
@@ -160,9 +164,9 @@ async fn accept(args: &RestoreArgs) -> Outcome {
     let held: Vec<&String> = held::in_force(&present.image).flat_map(|(_, value)| &value.what).collect();
     let confirms = !held.is_empty() && !present.was_restored();
     if confirms {
-        print_list("These restored values can cost records or open access:", held.iter().copied());
+        print_list("These restored values can delete records or grant access:", held.iter().copied());
     } else {
-        message!("Topics that the metadata lacks become strays. {BROKERS_COMPARE}");
+        message!("The logs of topics that the metadata lacks become stray logs. {BROKERS_COMPARE}");
     }
     if !args.yes {
         message!("Nothing was written. To go on with the metadata under {place}, add --yes.");
@@ -173,7 +177,7 @@ async fn accept(args: &RestoreArgs) -> Outcome {
         copy::accept(&stored, &present).await.map_err(failed)?;
         let cluster_id = &present.image.cluster_id;
         message!(
-            "cluster {cluster_id} goes on with the metadata under {place}. Start the brokers that do not run."
+            "cluster {cluster_id} goes on with the metadata under {place}. Start the brokers that are not running."
         );
     }
     Ok(())

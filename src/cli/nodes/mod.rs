@@ -99,8 +99,9 @@ pub async fn dev(args: DevArgs, count: u8) -> Outcome {
 
 /// Starts the nodes and waits until they form a cluster.
 async fn serve<'a>(plan: &'a Plan, log_level: Option<&str>, nodes: &mut Vec<Running<'a>>) -> Outcome {
-    let program = std::env::current_exe()
-        .map_err(|error| CliError::new(Exit::Internal, format!("where this program is: {error}")))?;
+    let program = std::env::current_exe().map_err(|error| {
+        CliError::new(Exit::Internal, format!("cannot find the path of this program: {error}"))
+    })?;
     for node in &plan.nodes {
         let mut arguments = vec!["broker".to_owned(), "--config".to_owned(), node.file.display().to_string()];
         arguments.extend(log_level.iter().flat_map(|level| ["--log-level".to_owned(), (*level).to_owned()]));
@@ -169,7 +170,7 @@ fn store_error(plan: &Plan, error: StartError) -> CliError {
     let port = (plan.etcd_port - ETCD_PORT_OFFSET).saturating_add(10_000);
     CliError::new(Exit::Config, format!("the metadata store of the cluster did not start: {cause}"))
         .at(plan.data.display())
-        .help("if the cluster runs already, look at it: ketcd cluster")
+        .help("if the cluster runs already, show it: ketcd cluster")
         .help(format!("a second cluster: ketcd dev --nodes {count} --port {port} --data DIR"))
 }
 
@@ -233,7 +234,7 @@ fn print_screen(plan: &Plan, nodes: &[Running<'_>], ephemeral: bool, reused: boo
     };
     let mut text = format!(
         "ketcd {} dev cluster   {} nodes on this machine, metadata in this process\n\
-         \x20 page       http://127.0.0.1:{}\n\
+         \x20 web UI     http://127.0.0.1:{}\n\
          \x20 etcd       http://127.0.0.1:{:<15} data   {} ({state})\n",
         env!("CARGO_PKG_VERSION"),
         nodes.len(),

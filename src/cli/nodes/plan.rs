@@ -60,7 +60,7 @@ impl Plan {
         let port = port.unwrap_or(DEV_PORT);
         if port == 0 {
             return Err(CliError::usage(
-                "--port 0 does not go with --nodes: a node that is started again needs its old port",
+                "--port 0 cannot be used with --nodes: a node that is started again needs its old port",
             )
             .help("ketcd dev --nodes 3 --port 19092"));
         }
@@ -71,9 +71,9 @@ impl Plan {
         }
         if let Some((key, _)) = set.iter().find(|(key, _)| OWN_KEYS.contains(&key.as_str())) {
             return Err(CliError::usage(format!(
-                "--set {key} does not go with --nodes: each node has its own"
+                "--set {key} cannot be used with --nodes: each node has its own"
             ))
-            .help("--port and --data place the whole cluster"));
+            .help("--port and --data set the ports and directories of all nodes"));
         }
         let etcd_port = port + ETCD_PORT_OFFSET;
         let nodes = (1..=count).map(|id| {

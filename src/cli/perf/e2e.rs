@@ -69,7 +69,7 @@ pub async fn run(args: E2eArgs) -> Outcome {
             }
             if schedule.moment(arrived.saturating_add(ON_THE_WAY_MAX)) < run.now() {
                 return Err(
-                    CliError::failure("the broker does not keep the pace").help("give a lower --rate")
+                    CliError::failure("the broker cannot keep up with the rate").help("give a lower --rate")
                 );
             }
         }

@@ -22,7 +22,7 @@ impl Pacer {
         Ok(Self { clock: Clock::system(), timer: PreciseTimer::new()? })
     }
 
-    /// Returns at `moment`, or at once if it has passed.
+    /// Returns at `moment`, or immediately if it has passed.
     pub async fn until(&self, moment: Duration) -> io::Result<()> {
         if moment.saturating_sub(self.clock.elapsed()) > SPIN {
             self.timer.until(moment - SPIN).await?;

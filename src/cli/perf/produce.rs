@@ -38,7 +38,7 @@ pub struct ProduceArgs {
     /// Number of connections, which are distributed over the partitions
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: u32,
-    /// Maximum number of unanswered requests per connection
+    /// Maximum number of in-flight requests per connection
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     inflight: u32,
     /// Acknowledgements to wait for: 0, 1 or all
@@ -133,7 +133,7 @@ impl Link {
         Ok(Self { reader, writer, pacer: Pacer::new()?, acks, batch: batch.clone(), frame, version })
     }
 
-    /// Sends until the future is dropped, with at most `inflight` unanswered requests. Responses are read concurrently, so that a full
+    /// Sends until the future is dropped, with at most `inflight` requests in flight. Responses are read concurrently, so that a full
     /// socket does not delay the measurement.
     pub async fn drive(mut self, run: &Run, inflight: u32, schedule: Option<Schedule>) -> Outcome {
         let window = Semaphore::new(usize::try_from(inflight).unwrap_or(1));
@@ -182,7 +182,7 @@ fn check_answer(mut answer: Bytes, version: i16) -> Outcome {
     let decoded = ResponseHeader::decode(&mut answer, ProduceResponse::header_version(version))
         .and_then(|_| ProduceResponse::decode(&mut answer, version));
     let answer = decoded
-        .map_err(|error| CliError::failure(format!("an answer to Produce cannot be decoded: {error}")))?;
+        .map_err(|error| CliError::failure(format!("a Produce response cannot be decoded: {error}")))?;
     let mut results = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
     results.try_for_each(|result| check("produce", result.error_code, None))
 }

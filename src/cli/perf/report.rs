@@ -133,7 +133,7 @@ impl Sample {
             let name = pid.map_or_else(|| "this process".to_owned(), |pid| format!("process {pid}"));
             let unreadable = CliError::failure(format!("the CPU time and memory of {name} cannot be read"));
             process::usage(pid)
-                .ok_or_else(|| unreadable.help("--pid wants the process id of a broker on this machine"))
+                .ok_or_else(|| unreadable.help("--pid needs the process id of a broker on this machine"))
         };
         let broker = pid.map(|id| Outcome::Ok((id, usage(pid)?))).transpose()?;
         Ok(Self { at, broker, client: usage(None)? })

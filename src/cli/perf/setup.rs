@@ -54,7 +54,7 @@ pub async fn ensure(
     let name = topic.name.to_string();
     for result in topics::create(&mut cluster.first, vec![topic], false).await?.topics {
         if result.error_code != ErrorCode::TopicAlreadyExists.code() {
-            let what = format_args!("topic {name:?} was not made");
+            let what = format_args!("topic {name:?} was not created");
             cluster.check(what, result.error_code, &result.error_message)?;
         }
     }

@@ -30,7 +30,7 @@ Examples:
   ketcd perf transactions -p 4
   ketcd perf transactions -p 4 --producers 16 --pid $(pidof ketcd) -o json")]
 pub struct TransactionsArgs {
-    /// Producers that work at the same time
+    /// Number of concurrent producers
     #[arg(long, value_name = "N", default_value_t = 1)]
     producers: u32,
     /// Records in a transaction, spread over the partitions

@@ -1,4 +1,4 @@
-//! `ketcd dev --tls --sasl`: a certificate authority, a certificate and a user in the data directory, and settings for clients.
+//! `ketcd dev --tls --sasl`: a CA, a certificate and a user in the data directory, and settings for clients.
 
 use std::path::{Path, PathBuf};
 
@@ -72,7 +72,7 @@ impl DevSecurity {
                 ("sasl.enabled.mechanisms", "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN".to_owned()),
                 ("sasl.mechanism.inter.broker.protocol", MECHANISM.to_owned()),
                 ("sasl.jaas.config", login),
-                // Users may do everything that no rule is about.
+                // Users have full access to resources that have no ACL.
                 ("authorizer.class.name", AUTHORIZER.to_owned()),
                 ("super.users", format!("User:{USER}")),
                 ("allow.everyone.if.no.acl.found", "true".to_owned()),

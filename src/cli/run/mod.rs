@@ -56,10 +56,10 @@ pub struct DevArgs {
     /// Delete all data when the broker stops
     #[arg(long, conflicts_with = "data")]
     pub ephemeral: bool,
-    /// Encrypt connections, with a new certificate authority in the data directory
+    /// Use TLS, with a new CA in the data directory
     #[arg(long, conflicts_with = "nodes")]
     pub tls: bool,
-    /// Let clients log in with a user and a password, which are created in the data directory
+    /// Require SASL authentication, with a user created in the data directory
     #[arg(long, conflicts_with = "nodes")]
     pub sasl: bool,
     /// Create a topic if it does not exist: NAME[:PARTITIONS[:REPLICAS[:compact]]] (repeatable)
@@ -337,7 +337,7 @@ fn screen(node: &Node, data: &str, security: Option<&DevSecurity>, seconds: f64)
     }
     format!(
         "ketcd {version} dev broker   {what}\n\
-         \x20 page       {admin}\n\
+         \x20 web UI     {admin}\n\
          \x20 kafka      {kafka:<25} data   {data}\n\
          \x20 admin      {admin:<25} etcd   {etcd}\n\
          {for_clients}\

@@ -1,4 +1,4 @@
-//! `ketcd acl`: access rules, over Kafka's protocol.
+//! `ketcd acl`: ACLs, over Kafka's protocol.
 
 use std::convert::Infallible;
 
@@ -14,14 +14,14 @@ commands! {
     AclCommand {
         /// Allow or deny operations on a topic, a group, a transactional id or the cluster
         Add(AddArgs) => add,
-        /// List access rules
+        /// List ACLs
         List(ListArgs) => list,
-        /// Delete access rules
+        /// Delete ACLs
         Delete(DeleteArgs) => delete,
     }
 }
 
-/// The resource of a rule.
+/// The resource of an ACL.
 #[derive(Debug, Clone, clap::Args)]
 #[group(multiple = false)]
 struct ResourceArgs {
@@ -72,7 +72,7 @@ pub struct AddArgs {
     user: String,
     #[command(flatten)]
     resource: ResourceArgs,
-    /// The name is the beginning of the resources' names
+    /// Match all resources whose names start with this name (pattern type PREFIXED)
     #[arg(long)]
     prefixed: bool,
     /// Operations, separated by commas
@@ -94,7 +94,7 @@ pub struct AddArgs {
     after_help = "Examples:\n  ketcd acl list\n  ketcd acl list --user alice\n  ketcd acl list --topic orders"
 )]
 pub struct ListArgs {
-    /// Only rules for this user
+    /// Only the ACLs of this user
     #[arg(long, value_name = "USER", value_parser = user)]
     user: Option<String>,
     #[command(flatten)]
@@ -109,7 +109,7 @@ pub struct ListArgs {
     after_help = "Examples:\n  ketcd acl delete --user alice\n  ketcd acl delete --user alice --topic orders --yes"
 )]
 pub struct DeleteArgs {
-    /// Delete rules for this user
+    /// Delete the ACLs of this user
     #[arg(long, value_name = "USER", value_parser = user)]
     user: String,
     #[command(flatten)]
@@ -121,7 +121,7 @@ pub struct DeleteArgs {
     connect: ConnectArgs,
 }
 
-/// One rule, as `-o json` prints it.
+/// One ACL, as `-o json` prints it.
 #[derive(Debug, Serialize)]
 struct AccessRule {
     principal: String,
@@ -182,17 +182,15 @@ async fn list(args: ListArgs) -> Outcome {
             host: entry.host,
         });
     let table = Table::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
-    args.common.output.list(
-        &rules.collect::<Vec<_>>(),
-        table.wide(&["HOST"]).if_empty("no access rules"),
-        |it| json!([it.principal, it.permission, it.operation, it.resource, it.name, it.pattern, it.host]),
-    )
+    args.common.output.list(&rules.collect::<Vec<_>>(), table.wide(&["HOST"]).if_empty("no ACLs"), |it| {
+        json!([it.principal, it.permission, it.operation, it.resource, it.name, it.pattern, it.host])
+    })
 }
 
 async fn delete(args: DeleteArgs) -> Outcome {
     let resource = args.resource.get();
     let of = resource.map_or_else(String::new, |(kind, name)| format!(" on {} {name}", word(&kind)));
-    confirm(args.yes, &format!("delete the access rules for {}{of}", args.user))?;
+    confirm(args.yes, &format!("delete the ACLs for {}{of}", args.user))?;
     let mut cluster = Cluster::connect(&args.connect).await?;
     let filter = Filter { resource, principal: Some(principal(&args.user)) };
     let deleted = acls::delete_all(&mut cluster.first, &filter).await?;

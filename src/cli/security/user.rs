@@ -31,7 +31,7 @@ Examples:
   pass show kafka/alice | ketcd user add alice --password-file -
   ketcd user add alice --replace                    a new password for an existing user
 
-The user can log in with SCRAM-SHA-256, SCRAM-SHA-512, and PLAIN.")]
+The user can authenticate with SCRAM-SHA-256, SCRAM-SHA-512, and PLAIN.")]
 pub struct AddArgs {
     /// Name of the user
     #[arg(value_name = "USER")]
@@ -57,7 +57,7 @@ pub struct ListArgs {
 /// Options of `ketcd user delete`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Open connections of the users stay open. Their access rules stay too.
+Open connections of the users stay open. Their ACLs stay too.
 
 Examples:
   ketcd user delete alice

@@ -48,7 +48,7 @@ pub fn can_confirm(yes: bool, what: &str) -> Outcome {
         return Ok(());
     }
     Err(CliError::usage(format!("would {what}: this needs --yes, or a terminal to ask"))
-        .help("add --yes if you mean it"))
+        .help("add --yes to confirm"))
 }
 
 /// Asks on the terminal for a confirmation of `what`, unless `yes` is set.

@@ -307,6 +307,17 @@ pub fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+/// The state of a broker or of a replica's data in Kafka's terms. `-o plain` keeps the values of `-o json`, because scripts read them.
+pub fn state_label(state: &str, format: Format) -> &str {
+    match state {
+        _ if format == Format::Plain => state,
+        "away" => "offline",
+        "counts" => "intact",
+        "refuted" => "maybe lost",
+        _ => state,
+    }
+}
+
 /// Comma-separated items.
 pub fn list<T: Display>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")

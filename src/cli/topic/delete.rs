@@ -50,7 +50,7 @@ pub async fn run(args: DeleteArgs) -> Outcome {
     let all: Vec<String> =
         args.topics.iter().cloned().chain(args.ids.iter().map(ToString::to_string)).collect();
     let what = format!("delete {} and all records in it", all.join(", "));
-    // A wrong command line comes before a broker that is away.
+    // A usage error is reported before an unreachable broker.
     let connected = Cluster::connect(&args.common.connect).await;
     let mut cluster = connected.or_else(|error| can_confirm(args.yes, &what).and(Err(error)))?;
     if !args.ids.is_empty() && cluster.first.version_of::<DeleteTopicsRequest>()? < DELETES_BY_ID {
@@ -127,7 +127,7 @@ async fn describe(cluster: &mut Cluster, names: &[String], ids: &[TopicId]) -> V
     lines
 }
 
-/// Makes the deletion of these topics final, where the cluster has kept them. Others have nothing left, and answer that they are unknown.
+/// Makes the deletion of these topics final, where the cluster has kept them. Others have nothing left, and report the topics as unknown.
 async fn end_undo(cluster: &mut Cluster, answer: &DeleteTopicsResponse) -> Outcome {
     let deleted = answer.responses.iter().filter(|result| result.error_code == ErrorCode::None.code());
     let ids: Vec<TopicId> = deleted.filter_map(|result| TopicId::new(result.topic_id)).collect();

@@ -18,7 +18,7 @@ Examples:
   ketcd topic list --size --rate --retention
   ketcd topic list -o json | jq -r '.[].name'")]
 pub struct ListArgs {
-    /// List the deleted topics that can come back instead
+    /// List the deleted topics that can be undeleted instead
     #[arg(long, conflicts_with_all = ["internal", "size", "rate", "retention"])]
     deleted: bool,
     #[command(flatten)]

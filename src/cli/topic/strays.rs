@@ -93,7 +93,7 @@ async fn find(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
     Ok(strays)
 }
 
-/// The stray logs, and those of deleted topics that can come back.
+/// The stray logs, and those of deleted topics that can be undeleted.
 pub(super) async fn all(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
     let mut strays = Vec::new();
     for broker in cluster.brokers().await? {

@@ -30,7 +30,7 @@ pub struct UndeleteArgs {
     /// Which one of the deleted topics with that name, if there are several
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     id: Option<TopicId>,
-    /// Go on without logs that may have the only copy of some records: their broker is unregistered, or their disk has failed
+    /// Continue without logs that may have the only copy of some records: their broker is unregistered, or their disk has failed
     #[arg(long)]
     unclean: bool,
     #[command(flatten)]
@@ -46,7 +46,7 @@ pub async fn run(args: UndeleteArgs) -> Outcome {
         [only] => (only.id, only.logs.clone().unwrap_or_default()),
         [] => {
             return Err(CliError::failure(format!("no deleted topic {:?} is kept", args.topic))
-                .help("see what there is: ketcd topic list --deleted")
+                .help("list the deleted topics: ketcd topic list --deleted")
                 .help("topics are kept only if delete.undo.ms was set when they were deleted"));
         }
         several => {
@@ -82,7 +82,7 @@ pub async fn run(args: UndeleteArgs) -> Outcome {
     Ok(())
 }
 
-/// Fails if the topic might come back with only a part of its records.
+/// Fails if the topic might be undeleted with only a part of its records.
 fn check_logs(topic: &str, logs: &KeptLogs) -> Outcome {
     let Some(first) = logs.missing.first() else {
         let cause = format!(
@@ -94,14 +94,14 @@ fn check_logs(topic: &str, logs: &KeptLogs) -> Outcome {
         return if logs.may_be_incomplete { Err(error) } else { Ok(()) };
     };
     let cause = format!(
-        "the only complete logs of {topic} may be on {}: away, or with a disk that is offline",
+        "the only complete logs of {topic} may be on {}: offline, or with an offline log directory",
         brokers(&logs.missing)
     );
     Err(CliError::failure(cause)
         .help(format!("start broker {first} with its disks, then repeat the command"))
         .help("if those logs are gone for good, --unclean brings back the records that are left")
         .help(format!(
-            "a broker that is away must be unregistered for that: ketcd cluster unregister {first} --yes"
+            "an offline broker must be unregistered for that: ketcd cluster unregister {first} --yes"
         )))
 }
 
@@ -109,7 +109,7 @@ fn brokers(ids: &[crate::types::BrokerId]) -> String {
     ids.iter().map(|id| format!("broker {id}")).collect::<Vec<_>>().join(", ")
 }
 
-/// Words for the logs that deleted topics need from a broker to come back whole; `None` if they need none.
+/// Describes the logs on a broker that are needed to undelete topics completely; `None` if they need none.
 pub fn needed_from(deleted: &[DeletedTopic], broker: i32) -> Option<String> {
     let needs =
         |topic: &&DeletedTopic| topic.logs.iter().flat_map(|logs| &logs.needed).any(|id| id.get() == broker);
@@ -123,7 +123,7 @@ pub fn needed_from(deleted: &[DeletedTopic], broker: i32) -> Option<String> {
     ))
 }
 
-/// Prints the topics that can come back.
+/// Prints the topics that can be undeleted.
 pub async fn list(cluster: &mut Cluster, output: OutputArgs) -> Outcome {
     let table = Table::new(&["NAME", "PARTITIONS", "DELETED", "KEPT UNTIL", "ID"]);
     output.list(
@@ -133,7 +133,7 @@ pub async fn list(cluster: &mut Cluster, output: OutputArgs) -> Outcome {
     )
 }
 
-/// The topics that can come back.
+/// The topics that can be undeleted.
 pub async fn deleted(cluster: &mut Cluster) -> Outcome<Vec<DeletedTopic>> {
     let mut listed = Err(CliError::new(Exit::Temporary, "the cluster has no brokers"));
     for broker in cluster.brokers().await? {

@@ -65,7 +65,7 @@ pub async fn describe(cluster: &mut Cluster, id: &str) -> Outcome<Described> {
     let state = answer.transaction_states.pop().unwrap_or_default();
     cluster
         .check(format_args!("transactional id {id:?}"), state.error_code, &None)
-        .map_err(|error| error.help("see what there is: ketcd txn list"))?;
+        .map_err(|error| error.help("list the transactional ids: ketcd txn list"))?;
     let partitions = state.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| format!("{}-{partition}", topic.topic.as_str()))
     });

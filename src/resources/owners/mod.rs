@@ -1,4 +1,4 @@
-//! Whose files list an object, and whose apply has made it. Pure; [`stored`] keeps it in the cluster.
+//! Tracks which owners list an object in their files, and which one created it. Pure; [`stored`] keeps it in the cluster.
 //!
 //! `--prune` deletes an object only if its owner has made it or taken it over, and no owner lists it. An owner takes an object over by
 //! listing one that another owner has made. An apply without `--prune` may have only some of an owner's files, so it ends no listing.
@@ -16,7 +16,7 @@ use crate::client::admin::quotas::Quotas;
 use crate::security::Principal;
 use crate::types::quota::{QuotaEntity, QuotaName};
 
-/// What one owner has to do with an object. Clusters store it as JSON.
+/// The relation of one owner to an object. Clusters store it as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     /// The owner's files list the object.
@@ -50,7 +50,7 @@ pub type Edits = BTreeMap<String, BTreeMap<String, Option<Claim>>>;
 pub struct Owners {
     /// By subject and owner.
     claims: BTreeMap<String, BTreeMap<String, Claim>>,
-    /// The subjects that stand in the one list that earlier versions kept for each owner. `claims` has them too.
+    /// The subjects that are in the single list that earlier versions kept for each owner. `claims` has them too.
     earlier_lists: BTreeMap<String, Vec<String>>,
 }
 
@@ -222,7 +222,7 @@ fn values(quotas: &Quotas, broker_configs: &super::Configs) -> Vec<(String, Stri
     quotas.chain(configs).collect()
 }
 
-/// The subjects of a user's credentials, and of the rules and quotas that it has.
+/// The subjects of a user's credentials, and of the ACLs and quotas that it has.
 fn objects_of_user(name: &str, present: &Present) -> Vec<String> {
     let principal = Principal::user(name).to_string();
     let rules = present.acls.iter().filter(|(_, entry)| entry.principal == principal).map(subject::rule);

@@ -1,4 +1,4 @@
-//! Keeps the claims in the cluster, as configurations of the type [`Resource::Applied`]. Only ketcd has it: other brokers answer
+//! Keeps the claims in the cluster, as configurations of the type [`Resource::Applied`]. Only ketcd has it: other brokers return
 //! INVALID_REQUEST.
 //!
 //! | name of the resource | keys | values |
@@ -18,7 +18,7 @@ use crate::resources::{Configs, Wanted};
 
 /// Begins the name of the resource of one object. Alone it is the name of the resource with all entries.
 pub const OBJECT: &str = "object:";
-/// The key that tells an empty answer from that of a broker that does not compose the resource with all entries.
+/// The key that tells an empty response from that of a broker that does not compose the resource with all entries.
 const COMPLETE: &str = "complete";
 
 /// The name of the resource with the claims on an object.
@@ -26,7 +26,7 @@ pub fn name_of(subject: &str) -> String {
     format!("{OBJECT}{subject}")
 }
 
-/// A broker's answer for the resource with all entries.
+/// A broker's response for the resource with all entries.
 pub fn all_entries<'a>(resources: impl Iterator<Item = (&'a String, &'a Configs)>) -> Vec<(String, String)> {
     // The resource without a name is the controller's own, and has a digest of passwords.
     let entries = resources.filter(|(name, _)| !name.is_empty()).flat_map(|(name, entries)| {
@@ -43,7 +43,7 @@ pub fn forget_who_made(entries: &mut Configs) {
     *entries = remaining.collect();
 }
 
-/// A claim that cannot be read keeps its object.
+/// A claim that cannot be read protects its object from `--prune`.
 fn claim_in(text: &str) -> Claim {
     serde_json::from_str(text).unwrap_or(Claim::listed(None))
 }
@@ -119,7 +119,7 @@ pub async fn take_over_earlier_lists(peer: &mut Peer, owners: &Owners) -> Result
     Ok(())
 }
 
-/// Stores each object's edits at once.
+/// Stores the edits of each object together.
 pub async fn write(peer: &mut Peer, edits: &Edits) -> Result<(), AdminError> {
     let changes = edits.iter().map(|(subject, claims)| {
         let values = claims.iter().map(|(owner, claim)| (owner.clone(), claim.as_ref().map(text_of)));

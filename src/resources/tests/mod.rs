@@ -151,7 +151,7 @@ fn rights_quotas_and_password_that_stay_because_a_block_was_removed_get_a_note()
     assert_eq!(plan(ALICE, &present).notes, [""; 0]);
     let bare = plan("kind: KafkaUser\nmetadata: {name: alice}\nspec: {}", &present);
     let [rights, quotas, password] = &bare.notes[..] else { panic!("{bare:?}") };
-    assert!(rights.contains("alice keeps its rights") && rights.contains("allow Write on topic"), "{rights}");
+    assert!(rights.contains("alice keeps its ACLs") && rights.contains("allow Write on topic"), "{rights}");
     assert!(quotas.contains("alice keeps producer_byte_rate, request_percentage"), "{quotas}");
     assert!(password.contains("alice keeps its password") && bare.changes.is_empty(), "{bare:?}");
     let emptied = plan(
@@ -225,7 +225,7 @@ fn wrong_documents_are_errors_that_name_the_place() {
         (topic("t", "partitions: 0"), "1 or more"),
         (topic("t", "config: {retention.sm: 1}"), "did you mean retention.ms?"),
         (topic("t", "config: {retention.ms: soon}"), "retention.ms is \"soon\""),
-        (topic("t", "config: {retention.ms: }"), "needs a text"),
+        (topic("t", "config: {retention.ms: }"), "needs a string"),
         (
             topic("t", "") + "kind: KafkaTopic\nmetadata: {name: u}\nconfig: {}",
             "config is in the wrong place",
@@ -240,11 +240,14 @@ fn wrong_documents_are_errors_that_name_the_place() {
         ("[".repeat(100_000), "f.yaml"),
         (ALICE.replace("Write", "Wirte"), "\"Wirte\" is none of All, Read, Write"),
         (ALICE.replace("1024", "0"), "greater than 0"),
-        (with_password("hunter2"), "does not stand in a manifest"),
+        (with_password("hunter2"), "must not contain a password"),
         (with_password("{valueFrom: {secretKeyRef: {name: s, key: k}}}"), "/nonexistent/s/k"),
         (with_password("{valueFrom: {secretKeyRef: {name: .., key: k}}}"), "a path"),
         (SETTINGS.replace("principal: 'User:*', ", ""), "needs a principal"),
-        (SETTINGS.replace("log.retention.ms: 1d", "ssl.key.password: hunter2"), "belongs into the file"),
+        (
+            SETTINGS.replace("log.retention.ms: 1d", "ssl.key.password: hunter2"),
+            "belongs in the configuration file",
+        ),
     ] {
         let errors: String = files(&text).errors.iter().map(ToString::to_string).collect();
         assert!(errors.contains(why) && !errors.contains("hunter2"), "{why}: {errors}");

@@ -104,10 +104,10 @@ fn what_could_be_taken_for_something_else_is_an_error() {
             USER_OF_KUBECTL.replace("{secret:", "{quotas: {}, secret:"),
             "spec.template.quotas is in the wrong place",
         ),
-        (topic("t", "config: {retention.ms: -1, retention.ms: 1}"), "spec.config.retention.ms stands twice"),
+        (topic("t", "config: {retention.ms: -1, retention.ms: 1}"), "spec.config.retention.ms appears twice"),
         ("kind: Secret\nkind: KafkaTopic\nkind: Service".to_owned(), "separate two documents with ---"),
-        ("kind: List\nitems: []\nitems: [{kind: KafkaTopic}]".to_owned(), "items stands twice"),
-        ("kind: List\nitems: [{kind: KafkaTopic, spec: {}, spec: {}}]".to_owned(), "spec stands twice"),
+        ("kind: List\nitems: []\nitems: [{kind: KafkaTopic}]".to_owned(), "items appears twice"),
+        ("kind: List\nitems: [{kind: KafkaTopic, spec: {}, spec: {}}]".to_owned(), "spec appears twice"),
         ("kind: KafkaTopicList\nitem: [{kind: KafkaTopic}]".to_owned(), "needs a list of items"),
     ] {
         assert!(errors(&text).contains(why), "{why}: {}", errors(&text));
@@ -183,5 +183,5 @@ fn topic_with_a_released_and_a_plain_document_is_an_error() {
 fn rights_of_a_user_with_another_type_of_authentication_get_a_note() {
     let with_tls = ALICE.replace("scram-sha-512", "tls");
     let notes = plan(ALICE, &cluster(&with_tls)).notes;
-    assert!(notes.iter().any(|note| note.starts_with("user CN=alice keeps its rights")), "{notes:?}");
+    assert!(notes.iter().any(|note| note.starts_with("user CN=alice keeps its ACLs")), "{notes:?}");
 }

@@ -1,11 +1,11 @@
-// Asks the broker. The token and the session are kept for this tab only.
+// Sends requests to the broker. The token and the session are kept for this tab only.
 
 import { query } from "./address.js";
 
 /** A broker that is frozen or cut off does not close its connections. */
 const TIMEOUT_MS = 20_000;
 
-/** The broker has answered with an error, or not at all: then `status` is 0. */
+/** The broker has responded with an error, or not at all: then `status` is 0. */
 export class Failure extends Error {
   /** @param {number} status @param {string} message @param {string[]} help */
   constructor(status, message, help = []) {
@@ -51,7 +51,7 @@ async function send(method, path, body) {
     response = await fetch(`api/${path}`, { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(TIMEOUT_MS) });
     text = await response.text();
   } catch {
-    throw new Failure(0, "the broker does not answer");
+    throw new Failure(0, "the broker does not respond");
   }
   if (response.ok) return JSON.parse(text);
   if (response.headers.get("content-type") === "application/json") {
@@ -59,5 +59,5 @@ async function send(method, path, body) {
     throw new Failure(response.status, error, help);
   }
   // Such errors come from a proxy.
-  throw response.status >= 502 ? new Failure(0, "the broker does not answer") : new Failure(response.status, text);
+  throw response.status >= 502 ? new Failure(0, "the broker does not respond") : new Failure(response.status, text);
 }

@@ -12,6 +12,13 @@ const TIME_UNITS = [
 /** The most characters or bytes that are shown of a key, a header or a value. */
 const SHOWN_MAX = 16_384;
 
+/** The state of a broker or of a replica's data, in the words of the command line's tables. @param {string} state */
+export function stateLabel(state) {
+  /** @type {Record<string, string>} */
+  const labels = { away: "offline", counts: "intact", refuted: "maybe lost" };
+  return labels[state] ?? state;
+}
+
 export const number = NUMBER.format;
 export const short = SHORT.format;
 

@@ -60,7 +60,7 @@ async function load() {
   if (mine !== loads) return;
   if (outcome instanceof Failure && outcome.status === 401) return askForToken(outcome);
   if (outcome instanceof Error) {
-    const age = current.loadedAt ? [`what you see is from ${timeOfDay(current.loadedAt)}; the page keeps trying`] : [];
+    const age = current.loadedAt ? [`what you see is from ${timeOfDay(current.loadedAt)}; retrying`] : [];
     show(notice, problems([outcome.message, ...(outcome instanceof Failure ? outcome.help : []), ...age]));
   } else {
     current.loadedAt = Date.now();

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { facts, h, problems, show, state } from "./dom.js";
-import { bytes, number, short } from "./format.js";
+import { bytes, number, short, stateLabel } from "./format.js";
 import { plot } from "./plot.js";
 import { table } from "./table.js";
 
@@ -58,9 +58,9 @@ function brokerTable({ brokers, controller }) {
   /** @type {import("./table.js").Column<Broker>[]} */
   const columns = [
     { name: "Broker", value: (it) => (it.id === controller ? `${it.id} (controller)` : it.id) },
-    { name: "State", value: (it) => it.state, cell: (it) => state(it.state === "ok", it.state) },
+    { name: "State", value: (it) => it.state, cell: (it) => state(it.state === "ok", stateLabel(it.state)) },
     { name: "Address", value: (it) => it.host && `${it.host}:${it.port}` },
-    { name: "Zone", value: (it) => it.rack },
+    { name: "Rack", value: (it) => it.rack },
     { name: "Leaders", value: (it) => it.leaders, unit: number },
     { name: "Replicas", value: (it) => it.replicas, unit: number },
     { name: "In/s", value: (it) => it.traffic?.bytes_in, unit: bytes },

@@ -177,7 +177,7 @@ function results(search) {
   const command = `ketcd topic consume ${search.query.topic} -n 1`;
   const missing = [
     ...last.leaderless.map((index) => `partition ${index} has no leader: its records are missing`),
-    ...search.tooLarge.map(([index, offset]) => `a record is too large for the page: ${command} --partition ${index} --from ${offset}`),
+    ...search.tooLarge.map(([index, offset]) => `a record is too large for the web UI: ${command} --partition ${index} --from ${offset}`),
   ];
   const more = search.pages && search.isDone && !last.at_end && h("a", { href: here({ next: last.next }) }, "Next records");
   return [

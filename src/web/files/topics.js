@@ -3,7 +3,7 @@
 import { to } from "./address.js";
 import { get } from "./api.js";
 import { facts, h, problems, show, state } from "./dom.js";
-import { bytes, duration, number } from "./format.js";
+import { bytes, duration, number, stateLabel } from "./format.js";
 import { pauseFor } from "./overview.js";
 import { mainTable, search, table } from "./table.js";
 
@@ -37,7 +37,7 @@ const SOURCES = {
   topic: "this topic",
   broker: "this broker, set at run time",
   "all-brokers": "all brokers, set at run time",
-  start: "this broker's start",
+  start: "this broker's static configuration",
 };
 
 /** @returns {View} */
@@ -136,16 +136,16 @@ function partitionColumns(name) {
 /** @type {Column<Why["replicas"][number]>[]} */
 const REPLICAS = [
   { name: "Broker", value: (it) => (it.preferred ? `${it.broker} (preferred)` : it.broker) },
-  { name: "State", value: (it) => it.state },
-  { name: "Member of", value: (it) => it.member },
-  { name: "Standing", value: (it) => it.standing },
+  { name: "Broker state", value: (it) => stateLabel(it.state) },
+  { name: "ISR/ELR", value: (it) => it.member },
+  { name: "Data", value: (it) => it.standing && stateLabel(it.standing) },
 ];
 
 /** @type {Column<Why["audit"][number]>[]} */
 const AUDIT = [
-  { name: "At", value: (it) => it.at },
-  { name: "Who", value: (it) => it.who, wraps: true },
-  { name: "What", value: (it) => it.what, wraps: true },
+  { name: "Time", value: (it) => it.at },
+  { name: "Changed by", value: (it) => it.who, wraps: true },
+  { name: "Change", value: (it) => it.what, wraps: true },
 ];
 
 /** @param {string} name @param {string} index @returns {View} */

@@ -106,7 +106,7 @@ impl Member {
         Ok(())
     }
 
-    /// Returns false if the group has gone on without this member.
+    /// Returns false if the group has rebalanced without this member.
     async fn commit(&mut self, cluster: &mut Cluster, topic: &str) -> Outcome<bool> {
         let new =
             self.read.iter().filter(|(partition, offset)| self.committed.get(partition) != Some(offset));

@@ -97,7 +97,7 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
     Ok(())
 }
 
-/// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that the others take over at once.
+/// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that the others take over immediately.
 async fn in_group(mut consumer: Reading<Printer>, mut member: Member, cluster: &mut Cluster) -> Outcome {
     let mut stop = StopSignals::new()?;
     let reading = async {
@@ -131,7 +131,7 @@ struct Printer {
     /// Records left to print.
     left: u64,
     records: u64,
-    /// Of keys and values.
+    /// The bytes of keys and values.
     bytes: u64,
     meter: Meter,
     /// Until it has said so.

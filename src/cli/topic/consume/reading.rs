@@ -114,7 +114,7 @@ impl<S: Sink> Reading<S> {
                 ErrorCode::OffsetOutOfRange => {
                     let offset = self.next.get(&index).copied().unwrap_or_default();
                     return Err(CliError::failure(format!("{}-{index} has no offset {offset}", self.name))
-                        .help(format!("what there is: ketcd topic describe {}", self.name))
+                        .help(format!("show its offsets: ketcd topic describe {}", self.name))
                         .help("begin elsewhere: --from start"));
                 }
                 error if error.retriable() => is_stale = true,
@@ -200,6 +200,6 @@ impl<S: Sink> Reading<S> {
 
     fn corrupt(&self, partition: i32, base_offset: i64, why: impl std::fmt::Display) -> CliError {
         CliError::failure(format!("{}-{partition}: batch at offset {base_offset}: {why}", self.name))
-            .help("look at the broker's files: ketcd log verify DIR")
+            .help("check the broker's files: ketcd log verify DIR")
     }
 }

@@ -20,7 +20,7 @@ pub struct Line {
     /// `None`: now.
     pub timestamp: Option<i64>,
     pub partition: Option<i32>,
-    /// Of the line in the input.
+    /// The number of the line in the input.
     pub size_bytes: usize,
 }
 
@@ -56,7 +56,7 @@ struct JsonHeader {
 #[serde(
     untagged,
     deny_unknown_fields,
-    expecting = "a key or a value is a text, {\"base64\": \"...\"} or null"
+    expecting = "a key or a value is a string, {\"base64\": \"...\"} or null"
 )]
 enum Data {
     Text(String),
@@ -80,7 +80,7 @@ fn timestamp<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<i64>, 
 }
 
 fn of_json(line: &[u8]) -> Result<Line, String> {
-    // Its place would be that in the line.
+    // The parser's position counts within this line, not within the input.
     let record: JsonRecord =
         serde_json::from_slice(line).map_err(|error| error.to_string().replace(" at line 1 ", " at "))?;
     let bytes = |data: Option<Data>| data.map(Data::bytes).transpose();
@@ -215,7 +215,7 @@ mod tests {
         for (line, why) in [
             (r#"{"key": "k"}"#, "missing field `value`"),
             (r#"{"kye": "k", "value": "v"}"#, "unknown field `kye`"),
-            (r#"{"value": {"price": 3}}"#, "a key or a value is a text"),
+            (r#"{"value": {"price": 3}}"#, "a key or a value is a string"),
             (r#"{"value": {"base64": "?"}}"#, "not base64"),
             ("hello", "expected value at column 1"),
         ] {

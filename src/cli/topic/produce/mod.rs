@@ -1,5 +1,5 @@
 //! `ketcd topic produce`: turns lines into record batches. A separate thread reads lines. All waiting lines are sent together, one batch
-//! for each partition and request, so that typed lines are sent at once and files are sent fast.
+//! for each partition and request, so that typed lines are sent immediately and files are sent fast.
 
 mod input;
 mod lines;
@@ -135,7 +135,7 @@ struct Producer<'a> {
     sent_lines: u64,
     /// How many lines were sent or are in the batches.
     lines: u64,
-    /// Of their keys and values.
+    /// The bytes of their keys and values.
     added_bytes: u64,
 }
 
@@ -148,11 +148,11 @@ impl<'a> Producer<'a> {
             available.retain(|partition| *partition == wanted);
             if available.is_empty() {
                 let cause = format!("topic {:?} has no partition {wanted} with a leader", args.topic);
-                let look = format!("look: ketcd topic describe {}", args.topic);
+                let look = format!("show the partitions: ketcd topic describe {}", args.topic);
                 return Err(CliError::failure(cause).help(look));
             }
         }
-        // Without the right to read the configuration, a batch above the topic's limit is refused.
+        // Without permission to read the configuration, a batch above the topic's limit is refused.
         let configs = sender.cluster.describe_configs(&Resource::Topic(args.topic.clone())).await;
         let limit = configs.unwrap_or_default().into_iter().find(|config| config.key == "max.message.bytes");
         let limit = limit.and_then(|config| config.value?.parse().ok()).unwrap_or(usize::MAX);

@@ -139,11 +139,11 @@ impl Sender {
     }
 
     fn check(&self, result: &produce_response::PartitionProduceResponse) -> Outcome {
-        // Of a retry: the batch is there already.
+        // An earlier attempt has written the batch already.
         if result.error_code == ErrorCode::DuplicateSequenceNumber.code() {
             return Ok(());
         }
-        let what = format_args!("{}-{} took no records", self.name, result.index);
+        let what = format_args!("{}-{} refused the records", self.name, result.index);
         self.cluster.check(what, result.error_code, &result.error_message)
     }
 

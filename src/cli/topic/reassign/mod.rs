@@ -15,7 +15,7 @@ use running::running;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ketcd topic reassign                                 what moves now
+  ketcd topic reassign                                 reassignments in progress
   ketcd topic reassign orders --replication-factor 3 --wait
   ketcd topic reassign orders 0=1,2 1=2,3              replicas of partitions 0 and 1; the first one is the preferred leader
   ketcd topic reassign orders --cancel
@@ -23,7 +23,7 @@ Examples:
 Only missing replicas are copied. To spread replicas evenly: ketcd cluster rebalance; to empty a broker: ketcd cluster drain.")]
 #[group(id = "change", multiple = true, args = ["partitions", "replication_factor", "brokers", "cancel"], requires = "topic")]
 pub struct ReassignArgs {
-    /// Name of the topic [default: list the moves of all topics]
+    /// Name of the topic [default: list the reassignments of all topics]
     #[arg(value_name = "TOPIC")]
     topic: Option<String>,
     /// New replicas of a partition: its number, and the ids of brokers
@@ -35,7 +35,7 @@ pub struct ReassignArgs {
     /// Keep replicas on these brokers only, separated by commas [default: all brokers]
     #[arg(long, value_name = "ID", value_delimiter = ',', conflicts_with = "cancel")]
     brokers: Vec<i32>,
-    /// Cancel the moves of the topic: the old replicas stay
+    /// Cancel the reassignments of the topic: the old replicas stay
     #[arg(long)]
     cancel: bool,
     /// Only print what would move
@@ -128,7 +128,7 @@ async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outco
     Ok(moves.filter(|one| one.from != one.to).collect())
 }
 
-/// Warns if partitions get a number of replicas of which none may fail. A user who may not read the topic's configuration can still move it.
+/// Warns if partitions get a replication factor that tolerates no failed replica. A user who may not read the topic's configuration can still move it.
 async fn warn_without_spare(cluster: &mut Cluster, topic: &str, moves: &[Move]) {
     let resized = moves.iter().filter(|one| one.to.len() != one.from.len());
     let Some(fewest) = resized.map(|one| one.to.len()).min() else { return };
@@ -161,7 +161,7 @@ async fn wait(cluster: &mut Cluster, topic: Option<&str>, limit: Option<Duration
         }
         running::add_sizes(cluster, &mut moving).await?;
         progress.show(|| running::progress(&moving));
-        let cause = format!("the replicas of {} still move", count(moving.len(), "partition"));
+        let cause = format!("the replicas of {} are still moving", count(moving.len(), "partition"));
         Err(CliError::new(Exit::Temporary, cause)
             .help("the moves continue without this command; to see them: ketcd topic reassign"))
     })
