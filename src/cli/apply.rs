@@ -75,7 +75,7 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
     let mut plan = Plan::new(wanted, &present, pruned_for);
     owners.iter().for_each(|owners| plan.keep_denials_of_others(&args.owner, owners));
     plan.notes.splice(..0, notes);
-    // The changes are printed first, so that the user can still decline.
+    // Notes and warnings are printed first, so that the user can still decline.
     plan.notes.iter().for_each(|text| remark("note", text));
     plan.warnings.iter().for_each(|text| remark("warning", text));
     let printed_notes = plan.notes.len();

@@ -328,6 +328,9 @@ mod tests {
         report.note::<()>("later", Err(fault("x", None, "y")));
         let error = report.ended().unwrap_err();
         assert_eq!(error.cause, "tcp: a:9092: connection refused");
-        assert!(error.cures[0].contains("look at: listeners") && error.cures[1] == "look there", "{error}");
+        assert!(
+            error.cures[0].contains("broker setting: listeners") && error.cures[1] == "look there",
+            "{error}"
+        );
     }
 }

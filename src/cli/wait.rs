@@ -9,7 +9,7 @@ use crate::types::Clock;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Repeats `attempt` while its error is retriable, at most for `limit`: temporary errors, and within a limit also brokers that cannot be reached.
+/// Repeats `attempt` for at most `limit` while it fails with a temporary error or, if there is a limit, with an unreachable broker.
 pub async fn retry<T>(limit: Option<Duration>, mut attempt: impl AsyncFnMut() -> Outcome<T>) -> Outcome<T> {
     let clock = Clock::system();
     let begun = clock.elapsed();

@@ -23,7 +23,7 @@ use crate::cli::prelude::*;
 use clusters::Clusters;
 use sessions::Sessions;
 
-/// The headers of every response. With these a browser runs only the web UI's scripts, turns no text into markup, and gives nothing to other sites.
+/// Sent with every response, so that a browser runs only the web UI's scripts, turns no text into markup, and gives nothing to other sites.
 const HEADERS: [(&str, &str); 5] = [
     (
         "content-security-policy",

@@ -1,4 +1,4 @@
-//! Who is logged in to the web UI, and who may try. No clock: `now` is the time since the start.
+//! The sessions of the web UI, and the rate limit for logins. It reads no clock: `now` is the time since the start.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;

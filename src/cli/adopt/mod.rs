@@ -1,6 +1,6 @@
 //! `ketcd adopt`: takes over the data directories of a stopped cluster of Apache Kafka, or of a ketcd cluster that lost its etcd.
 //!
-//! The old directories stay unchanged: the new ones get hard links to their segments. Everything is checked before the first file is written.
+//! The old directories stay unchanged: the new ones link to their segments. Everything is checked before the first file is written.
 //!
 //! Read first: [`original`] (what is there), then [`plan`] (what is imported), then [`run`].
 

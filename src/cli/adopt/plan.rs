@@ -252,7 +252,7 @@ pub fn empty(path: &Path, kept: &[&str]) -> std::io::Result<()> {
     Ok(())
 }
 
-/// What to know about the owner of files that are hard-linked into an old and a new directory.
+/// What to know about the owner of files that are linked into both an old and a new directory.
 fn owners(old: &Path, data: &Path) -> Option<Difference> {
     let (before, after) = (owner_of(old).ok()?, owner_of_new_files(data, old).ok()?);
     Some(if before == after || after == 0 {

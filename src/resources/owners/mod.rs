@@ -205,7 +205,7 @@ pub(super) fn listings(wanted: &Wanted, present: &Present) -> BTreeMap<String, L
     paused.map(|subject| (subject, Listing::Paused)).chain(released).chain(topics).chain(others).collect()
 }
 
-/// The objects of a cluster by subject, each with its identity: the id of a topic, the value of a quota or setting. Users and rules have
+/// The objects of a cluster by subject, each with its identity: the id of a topic, the value of a quota or setting. Users and ACLs have
 /// none: the broker that deletes one forgets who has made it.
 pub(super) fn identities(present: &Present) -> BTreeMap<String, String> {
     let topics = present.topics.iter().map(|(name, topic)| (subject::topic(name), topic.id.to_string()));

@@ -97,7 +97,7 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
     Ok(())
 }
 
-/// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that the others take over immediately.
+/// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that others need not wait.
 async fn in_group(mut consumer: Reading<Printer>, mut member: Member, cluster: &mut Cluster) -> Outcome {
     let mut stop = StopSignals::new()?;
     let reading = async {

@@ -20,7 +20,7 @@ pub struct Line {
     /// `None`: now.
     pub timestamp: Option<i64>,
     pub partition: Option<i32>,
-    /// The number of the line in the input.
+    /// The size of the line in the input.
     pub size_bytes: usize,
 }
 

@@ -148,8 +148,8 @@ impl<'a> Producer<'a> {
             available.retain(|partition| *partition == wanted);
             if available.is_empty() {
                 let cause = format!("topic {:?} has no partition {wanted} with a leader", args.topic);
-                let look = format!("show the partitions: ketcd topic describe {}", args.topic);
-                return Err(CliError::failure(cause).help(look));
+                let hint = format!("show the partitions: ketcd topic describe {}", args.topic);
+                return Err(CliError::failure(cause).help(hint));
             }
         }
         // Without permission to read the configuration, a batch above the topic's limit is refused.

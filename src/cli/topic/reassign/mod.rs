@@ -128,7 +128,7 @@ async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outco
     Ok(moves.filter(|one| one.from != one.to).collect())
 }
 
-/// Warns if partitions get a replication factor that tolerates no failed replica. A user who may not read the topic's configuration can still move it.
+/// Warns if the new replication factor tolerates no failed replica. A user who may not read the topic's configuration can still move it.
 async fn warn_without_spare(cluster: &mut Cluster, topic: &str, moves: &[Move]) {
     let resized = moves.iter().filter(|one| one.to.len() != one.from.len());
     let Some(fewest) = resized.map(|one| one.to.len()).min() else { return };
