@@ -39,8 +39,8 @@ pub enum PeerError {
         /// The operation in progress.
         during: &'static str,
     },
-    /// No answer within the timeout.
-    #[error("{address}: no answer to {api} within {after:?}")]
+    /// No response within the timeout.
+    #[error("{address}: no response to {api} within {after:?}")]
     Timeout {
         /// The configured address.
         address: Arc<str>,
@@ -50,7 +50,7 @@ pub enum PeerError {
         after: Duration,
     },
     /// The TLS handshake failed.
-    #[error("{address}: no TLS connection: {source}")]
+    #[error("{address}: the TLS handshake failed: {source}")]
     Tls {
         /// The configured address.
         address: Arc<str>,
@@ -67,43 +67,43 @@ pub enum PeerError {
         /// The broker's message.
         reason: String,
     },
-    /// The answer starts like a TLS record.
+    /// The response starts like a TLS record.
     #[error("{address}: answered with TLS, but the connection is plain text")]
     LooksLikeTls {
         /// The configured address.
         address: Arc<str>,
     },
-    /// The answer starts like HTTP.
+    /// The response starts like HTTP.
     #[error("{address}: answered with HTTP, not with Kafka's protocol")]
     LooksLikeHttp {
         /// The configured address.
         address: Arc<str>,
     },
-    /// The announced size of the answer exceeds the limit.
-    #[error("{address}: announced an answer of {size} bytes, which is too large")]
+    /// The announced size of the response exceeds the limit.
+    #[error("{address}: announced a response of {size} bytes, which is too large")]
     FrameTooLarge {
         /// The configured address.
         address: Arc<str>,
         /// The announced size, in bytes.
         size: usize,
     },
-    /// The answer does not belong to the request.
+    /// The response does not belong to the request.
     #[error("{address}: answered request {got} instead of {expected}")]
     WrongCorrelation {
         /// The configured address.
         address: Arc<str>,
         /// The id that was sent.
         expected: i32,
-        /// The id in the answer.
+        /// The id in the response.
         got: i32,
     },
-    /// The answer cannot be decoded.
-    #[error("{address}: the answer to {api} version {version} cannot be decoded: {reason}")]
+    /// The response cannot be decoded.
+    #[error("{address}: the response to {api} version {version} cannot be decoded: {reason}")]
     Undecodable {
         /// The configured address.
         address: Arc<str>,
         api: &'static str,
-        /// Version of the answer.
+        /// Version of the response.
         version: i16,
         /// The codec's error.
         reason: String,
@@ -159,7 +159,7 @@ impl PeerError {
             ConnectError::Remembered(_) => {
                 Self::Io { address: Arc::clone(address), source: io::Error::other(error) }
             }
-            ConnectError::Io(source) => Self::io(address, source, "at its start"),
+            ConnectError::Io(source) => Self::io(address, source, "while connecting"),
         }
     }
 

@@ -16,7 +16,7 @@ const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 /// Maximum number of bytes read beyond the current frame, so that one system call can read several small responses.
 const READ_AHEAD_BYTES: usize = 16 << 10;
 
-/// What carries the frames: a socket, or the handlers of a broker in this process.
+/// The stream that carries the frames: a socket, or the handlers of a broker in this process.
 pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
@@ -52,11 +52,11 @@ impl PeerReader {
                 .socket
                 .read_buf(&mut self.buffer)
                 .await
-                .map_err(|e| PeerError::io(&self.address, e, "while an answer was due"))?;
+                .map_err(|e| PeerError::io(&self.address, e, "before it responded"))?;
             if read == 0 {
                 return Err(PeerError::Closed {
                     address: Arc::clone(&self.address),
-                    during: "while an answer was due",
+                    during: "before it responded",
                 });
             }
         }

@@ -33,7 +33,7 @@ pub struct Range {
 pub type Partitions = BTreeMap<String, BTreeSet<i32>>;
 
 impl Peer {
-    /// Returns when the broker answers, with any answer. Waits at most `limit`.
+    /// Returns as soon as the broker sends any response. Waits at most `limit`.
     pub async fn is_there(&mut self, limit: Duration) -> Result<(), PeerError> {
         self.request(&ApiVersionsRequest::default(), 0, limit).await.map(drop)
     }

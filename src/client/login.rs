@@ -1,4 +1,4 @@
-//! The client's side of a SASL login, and of the next one before its session expires (KIP-368).
+//! The client's side of SASL authentication, and of re-authentication before the session expires (KIP-368).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::types::random;
 /// The version of SaslHandshake after which tokens are sent in SaslAuthenticate.
 const HANDSHAKE_VERSION: i16 = 1;
 
-/// The next login of a connection whose session expires.
+/// When and how a connection whose session expires re-authenticates.
 #[derive(Debug)]
 pub(super) struct NextLogin {
     credentials: Credentials,
@@ -33,7 +33,7 @@ impl NextLogin {
 }
 
 impl Peer {
-    /// Logs in, if `security` has a user.
+    /// Authenticates, if `security` has a user.
     ///
     /// Errors: [`PeerError::Login`] if the broker refuses the user, else see [`PeerError`].
     pub async fn log_in(&mut self, security: &ClientSecurity) -> Result<(), PeerError> {
@@ -41,15 +41,15 @@ impl Peer {
         self.log_in_with(credentials).await
     }
 
-    /// The time until the connection has to log in again; `None`: never.
+    /// The time until the connection has to re-authenticate; `None` means never.
     pub(super) fn until_next_login(&self) -> Option<Duration> {
         self.next_login.as_ref().map(|next| next.due.saturating_duration_since(tokio::time::Instant::now()))
     }
 
-    /// No request may be in flight. A broker also accepts a login after the session has expired, so an idle connection needs none.
+    /// No request may be in flight. A broker allows re-authentication after the session has expired, so an idle connection can wait.
     pub(super) async fn log_in_again_if_due(&mut self) -> Result<(), PeerError> {
         match self.next_login.take_if(|next| next.due <= tokio::time::Instant::now()) {
-            // Boxed, so that the future of every call does not grow by that of a login.
+            // The future is boxed, so that authentication does not enlarge the future of every call.
             Some(next) => Box::pin(self.log_in_with(&next.credentials)).await,
             None => Ok(()),
         }
@@ -63,7 +63,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Whether the broker accepts a login, on a connection without one. `None` if its listener does not offer the mechanism.
+    /// Whether the broker accepts the credentials, on a connection that is not authenticated. `None` if the mechanism is not enabled.
     pub async fn accepts(&mut self, credentials: &Credentials) -> Result<Option<bool>, PeerError> {
         match self.choose(credentials.mechanism).await {
             Err(PeerError::Login { .. }) => return Ok(None),

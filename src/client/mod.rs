@@ -118,24 +118,24 @@ pub struct Peer {
     writer: PeerWriter,
     address: Arc<str>,
     remote: Option<SocketAddr>,
-    /// Set while `remote` is only a remembered address of the name.
+    /// Set while `remote` is a cached address that DNS has not confirmed yet.
     unconfirmed: Option<Box<Unconfirmed>>,
     client_id: Arc<str>,
     timeout: Duration,
     versions: BTreeMap<i16, (i16, i16)>,
     last_correlation_id: i32,
-    /// `None`: the connection has no login, or one that does not expire.
+    /// `None` if the connection has no SASL session, or one that does not expire.
     next_login: Option<Box<NextLogin>>,
 }
 
 impl Peer {
     /// Connects to `address` (`host:port`; without a port 9092) and requests the supported versions. `timeout` applies
-    /// to the connection attempt, to the TLS handshake and to each later call. The look-up of the name has its own time.
+    /// to the connection attempt, to the TLS handshake and to each later call. The lookup of the name has its own time.
     pub async fn connect(address: &str, client_id: &str, timeout: Duration) -> Result<Self, PeerError> {
         Self::connect_as(&ClientSecurity::default(), address, client_id, timeout).await
     }
 
-    /// As [`Peer::connect`], with TLS and a login if `security` has them.
+    /// As [`Peer::connect`], with TLS and SASL if `security` has them.
     pub async fn connect_as(
         security: &ClientSecurity,
         address: &str,
@@ -163,7 +163,7 @@ impl Peer {
         Ok(self)
     }
 
-    /// As [`Peer::connect_as`], but without requesting versions and without a login: [`Peer::call`] then fails, [`Peer::call_at`] works.
+    /// As [`Peer::connect_as`], but without ApiVersions and without SASL: [`Peer::call`] then fails, [`Peer::call_at`] works.
     pub async fn connect_bare(
         security: &ClientSecurity,
         address: &str,
@@ -196,7 +196,7 @@ impl Peer {
         })
     }
 
-    /// As [`Peer::connect_bare`], over an open connection to the broker that messages call `address`.
+    /// As [`Peer::connect_bare`], over a connection that is already open. `address` names the broker in error messages.
     pub fn over(
         transport: Box<dyn Transport>,
         address: Arc<str>,
@@ -262,13 +262,13 @@ impl Peer {
         self.version_of::<R>().is_ok()
     }
 
-    /// Sends a request in the highest common version and waits for its answer.
+    /// Sends a request in the highest common version and waits for its response.
     pub async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, PeerError> {
         let version = self.version_of::<R>()?;
         self.call_at(request, version).await
     }
 
-    /// Sends a request in `version` and waits for its answer.
+    /// Sends a request in `version` and waits for its response.
     pub async fn call_at<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, PeerError> {
         self.call_within(request, version, self.timeout).await
     }
@@ -284,7 +284,7 @@ impl Peer {
         self.request(request, version, timeout).await
     }
 
-    /// As [`Peer::call_within`], for requests that need no login.
+    /// As [`Peer::call_within`], for requests that need no authentication.
     async fn request<R: Request>(
         &mut self,
         request: &R,
@@ -343,7 +343,7 @@ impl Peer {
         tokio::time::timeout(timeout, answered).await.map_err(|_| late())?
     }
 
-    /// Fails if the connection was made to a remembered address, and the name has turned out to have others.
+    /// Fails if the connection was made to a cached address, and DNS has since returned other addresses for the name.
     pub(crate) fn check_remote(&mut self) -> Result<(), PeerError> {
         let Some(unconfirmed) = &mut self.unconfirmed else { return Ok(()) };
         let moved = |source| PeerError::Io { address: Arc::clone(&self.address), source };

@@ -1,6 +1,6 @@
 //! A follower's connection to a leader: pipelined Fetch requests, with responses in the order of the requests.
 //!
-//! A request may be sent before the response to an earlier one has arrived. A new login needs a connection without requests in
+//! A request may be sent before the response to an earlier one has arrived. Re-authentication needs a connection without requests in
 //! flight, so no request waits at the leader beyond the time at which one is due.
 
 use std::collections::VecDeque;
@@ -30,7 +30,7 @@ pub struct ReplicaConnection {
     last_correlation_id: i32,
     /// Correlation ids of the requests in flight. The caller bounds their number, because it waits for responses.
     under_way: VecDeque<i32>,
-    /// The responses to the oldest of them, if they had to be read before a login.
+    /// The responses to the oldest of these requests, if they had to be read before a re-authentication.
     arrived: VecDeque<Bytes>,
 }
 
@@ -88,7 +88,7 @@ impl ReplicaConnection {
         self.peer.log_in_again_if_due().await
     }
 
-    /// `request` with a wait that ends when the next login is due; `None` if its own wait ends before.
+    /// `request` with its wait shortened to the next re-authentication; `None` if its own wait ends before that.
     fn waiting_until_next_login(&self, request: &FetchRequest) -> Option<FetchRequest> {
         let left_ms = i32::try_from(self.peer.until_next_login()?.as_millis() + 1).ok()?;
         (left_ms < request.max_wait_ms).then(|| FetchRequest { max_wait_ms: left_ms, ..request.clone() })

@@ -20,7 +20,7 @@ enumeration! {
     pub enum AlterOp {
         /// Give it a value.
         Set = 0,
-        /// Take its value away.
+        /// Remove its value.
         Delete = 1,
         /// Add entries to a list.
         Append = 2,
@@ -46,7 +46,7 @@ impl Change {
     }
 }
 
-/// What has a dynamic configuration.
+/// A resource that has a dynamic configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
     Topic,
@@ -67,7 +67,7 @@ impl Owner {
     }
 }
 
-/// Why a change is rejected, as a text for the response.
+/// Why a change is refused, as a text for the response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AlterError {
     /// The request itself is malformed (INVALID_REQUEST).
@@ -79,7 +79,7 @@ pub enum AlterError {
 }
 
 impl AlterError {
-    /// The value breaks a rule, which is the end of a sentence that starts with "it".
+    /// The error for an invalid value. The reason is the end of a sentence that starts with "it".
     pub fn invalid(name: &str, value: &str, rule: &str) -> Self {
         Self::Config(format!("invalid value {value} for configuration {name}: it {rule}"))
     }
@@ -101,7 +101,7 @@ impl AlterError {
     }
 }
 
-/// What to say about a key that Kafka changes at run time.
+/// The hint for a key that Kafka can change at run time, but ketcd cannot.
 fn read_only_hint(name: &str) -> &'static str {
     if name == "num.replica.fetchers" {
         return " (a partition cannot move between running fetchers: both could write its log)";
@@ -277,7 +277,7 @@ fn checked(key: &Key, text: &str) -> Result<Value, AlterError> {
     value::parse(key, &once).map_err(|rule| AlterError::invalid(key.name, shown, &rule))
 }
 
-/// Kafka rejects `delete,delete` in a broker's file, but treats it as `delete` in a request.
+/// Kafka refuses `delete,delete` in a broker's file, but treats it as `delete` in a request.
 fn without_repetitions(text: &str) -> String {
     let mut entries: Vec<&str> = Vec::new();
     for entry in text.split(',').map(str::trim) {

@@ -95,7 +95,7 @@ fn check_etcd(config: &BrokerConfig, settings: &Settings, problems: &mut Vec<Pro
         problems.push(
             Problem::error("clients authenticate, but the connection to etcd is not encrypted")
                 .at(&settings.origin("etcd.endpoints"))
-                .detail("a client that can write to etcd can create users and access rules")
+                .detail("a client that can write to etcd can create users and ACLs")
                 .help("use https:// endpoints with etcd.tls.cert, or allow it: etcd.insecure=true"),
         );
     }

@@ -13,11 +13,11 @@ pub fn run(keys: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>
     groups(&keys.groups, settings, problems);
 }
 
-/// The problem of `process.roles` without a broker.
+/// The error for a `process.roles` that does not include `broker`.
 pub(super) fn no_broker(roles: &[String], origin: &Origin) -> Option<Problem> {
     let is_broker = roles.is_empty() || roles.iter().any(|role| role == "broker");
     (!is_broker).then(|| {
-        Problem::error(format!("process.roles = {:?} makes no broker", roles.join(",")))
+        Problem::error(format!("process.roles = {:?} does not include broker", roles.join(",")))
             .at(origin)
             .detail("ketcd has no controller processes: its controller is elected among brokers")
             .help("do not start this node, or remove the key")
@@ -34,7 +34,7 @@ fn node(keys: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>) {
                 .help("label the nodes with topology.kubernetes.io/zone; Kubernetes copies that to pods from 1.35 on"),
         );
     }
-    // Kafka's tools accept any text. Reject only what does not fit into meta.properties or on one line.
+    // Kafka's tools accept any text. Refuse only what does not fit into meta.properties or on one line.
     let fits = |id: &String| id.len() <= 249 && id.bytes().all(|b| b.is_ascii_graphic());
     if let Some(id) = keys.cluster_id.as_ref().filter(|id| !fits(id)) {
         problems.push(
@@ -74,7 +74,7 @@ fn replication(settings: &Settings, problems: &mut Vec<Problem>) {
 pub(super) const WITH_RULES: [&str; 4] =
     ["log.retention.ms", "log.retention.minutes", "log.retention.hours", "log.roll.ms"];
 
-/// The rule that a value of one of [`WITH_RULES`] breaks. It would delete all records. Below 1, `log.roll.ms` means no limit.
+/// Checks a value of one of [`WITH_RULES`]. An invalid one would delete all records. Below 1, `log.roll.ms` means no limit.
 pub(super) fn broken_rule(name: &str, value: i64) -> Option<&'static str> {
     match name {
         "log.roll.ms" => (value < 1).then_some("must be at least 1"),
@@ -156,13 +156,13 @@ fn groups(keys: &GroupConfig, settings: &Settings, problems: &mut Vec<Problem>) 
     let name = "group.consumer.assignors";
     for (given, assignor) in settings.list(name).iter().zip(&keys.consumer_assignors) {
         if !["uniform", "range"].contains(&&**assignor) {
-            error(name, format!("names {given:?}, which is no assignor of this broker"), "uniform,range");
+            error(name, format!("names {given:?}, which is not an assignor of this broker"), "uniform,range");
         }
     }
     for name in ["offsets.topic.compression.codec", "share.coordinator.state.topic.compression.codec"] {
         let codec = settings.integer(name);
         if !(0..=4).contains(&codec) {
-            error(name, format!("= {codec} is no codec"), "0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd");
+            error(name, format!("= {codec} is not a codec"), "0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd");
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::types::memory::Share;
 /// Log directories that get no new replicas (KIP-1066).
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
-/// Configuration of a topic that deletes no records: for values in etcd that cannot be read.
+/// A topic configuration that deletes no records. It replaces values in etcd that cannot be parsed.
 pub const KEEP_ALL_RECORDS: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 /// The same for all topics without their own values.

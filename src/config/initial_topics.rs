@@ -8,7 +8,7 @@ use crate::types::TopicName;
 const KEY: &str = "create.topics";
 const POLICIES: [&str; 2] = ["compact", "delete"];
 
-/// What is `None` is the broker's default.
+/// A field that is `None` gets the broker's default.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitialTopic {
     pub name: TopicName,
@@ -19,7 +19,7 @@ pub struct InitialTopic {
 
 pub(super) fn read(settings: &Settings, problems: &mut Vec<Problem>) -> Vec<InitialTopic> {
     let origin = settings.origin(KEY);
-    // Kafka's images start whatever this variable has.
+    // This is only a warning, because Kafka's images start with any value of this variable.
     let is_of_kafka = matches!(&origin, Origin::Env { name } if name.starts_with("KAFKA_"));
     parse(&settings.text(KEY).unwrap_or_default()).unwrap_or_else(|why| {
         let problem = Problem::error_if(!is_of_kafka, format!("{KEY} {why}"))
@@ -32,7 +32,7 @@ pub(super) fn read(settings: &Settings, problems: &mut Vec<Problem>) -> Vec<Init
 
 fn parse(text: &str) -> Result<Vec<InitialTopic>, String> {
     let mut topics: Vec<InitialTopic> = Vec::new();
-    // No name has one of these, so the image's variable for the separator is not needed.
+    // No topic name contains these characters, so the image's variable for the separator is not needed.
     for entry in text
         .split(|letter: char| ",;|".contains(letter) || letter.is_whitespace())
         .filter(|entry| !entry.is_empty())

@@ -155,7 +155,7 @@ pub enum Update {
     Group,
 }
 
-/// What ketcd does with a key.
+/// How far ketcd supports a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tier {
     /// The key takes effect.

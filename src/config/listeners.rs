@@ -145,13 +145,13 @@ fn parse_host(text: &str) -> Result<&str, String> {
     };
     let is_name = host.strip_suffix('.').unwrap_or(host).split('.').all(is_label);
     if is_wrong_ipv4(host) {
-        Err(format!("{host:?} is no IPv4 address"))
+        Err(format!("{host:?} is not an IPv4 address"))
     } else if is_name || matches!(host, "" | "*") || is_address(host) {
         Ok(host)
     } else if host.contains("${") {
-        Err(format!("{host:?} is no host name: an environment variable is written ${{env:NAME}}"))
+        Err(format!("{host:?} is not a host name: an environment variable is written ${{env:NAME}}"))
     } else {
-        Err(format!("{host:?} is no host name"))
+        Err(format!("{host:?} is not a host name"))
     }
 }
 

@@ -57,7 +57,7 @@ impl ListenerKey {
         Self { listener: listener_id(listener), mechanism, name }
     }
 
-    /// Reads `listener.name.`, the listener, perhaps a mechanism, and a key of security.
+    /// Parses `listener.name.`, the listener, an optional SASL mechanism, and a security key.
     pub fn parse(name: &str) -> Option<Self> {
         let text = name.strip_prefix(OF_LISTENER)?;
         text.match_indices('.').find_map(|(dot, _)| {
@@ -74,7 +74,7 @@ impl ListenerKey {
         })
     }
 
-    /// The key of security that a misspelt name probably means.
+    /// The security key that a misspelt name probably means.
     fn nearest(name: &str) -> Option<&'static str> {
         let text = name.strip_prefix(OF_LISTENER)?;
         let mut keys = text.match_indices('.').filter_map(|(dot, _)| text.get(dot + 1..));
@@ -245,7 +245,7 @@ impl<'a> Merger<'a> {
             (Ok(value), None) => self.settings.put(key.name, Setting { value, origin: entry.origin }),
             (Err(rule), _) => {
                 let problem = invalid(key, &entry, &rule);
-                // Without the class of a plug-in, the default serves.
+                // The plug-in class is not available, so the default applies.
                 let is_class = matches!(key.check, Check::BuiltInClass(_));
                 let severity = if is_class { Severity::Warning } else { problem.severity };
                 self.problems.push(Problem { severity, ..problem });
@@ -256,7 +256,7 @@ impl<'a> Merger<'a> {
     fn unknown(&mut self, entry: &Entry, strict: bool) {
         let meant = ListenerKey::nearest(&entry.name);
         if meant.is_some() {
-            // A warning could leave a listener open.
+            // A mere warning could leave a listener unprotected.
             let problem = Problem::unknown(&entry.name, &entry.name, Severity::Error);
             self.problems.push(problem.at(&entry.origin).did_you_mean(meant));
             return;
@@ -297,7 +297,7 @@ const FAMILIES: &[(&str, &str)] = &[
     ("KAFKA_", "it configures the JVM or a script of Kafka's images"),
 ];
 
-/// The key behind one of security for a single listener: `ssl.client.auth` for `listener.name.out.ssl.client.auth`.
+/// The general key behind a security key of one listener: `ssl.client.auth` for `listener.name.out.ssl.client.auth`.
 pub(super) fn key_of_listener(name: &str) -> Option<&'static Key> {
     BROKER_KEYS.get(ListenerKey::parse(name)?.name)
 }

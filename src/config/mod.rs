@@ -2,7 +2,7 @@
 //!
 //! - [`registry`]: all keys with type, default, checks and description, and the structs with their values ([`BrokerConfig`],
 //!   [`TopicConfig`], ...).
-//! - [`load()`] reads and merges all sources: `server.properties` or `ketcd.toml`, environment, flags. It reports all errors at once.
+//! - [`load()`] reads and merges all sources: `server.properties` or `ketcd.toml`, environment, flags. It reports all errors together.
 //! - [`Dynamic`] values in etcd override them while the broker runs. [`alter`] checks changes, [`describe`] lists values.
 //!
 //! This module never opens a socket and never writes. It reads files through [`ReadText`], which the caller provides.

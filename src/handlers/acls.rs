@@ -1,4 +1,4 @@
-//! CreateAcls (key 30), DescribeAcls (key 29) and DeleteAcls (key 31), all v1-3: the access rules, which are stored in etcd. Without an
+//! CreateAcls (key 30), DescribeAcls (key 29) and DeleteAcls (key 31), all v1-3: the ACLs, which are stored in etcd. Without an
 //! authorizer they return SECURITY_DISABLED, as in Kafka.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +52,7 @@ impl AsyncApi for CreateAclsRequest {
     }
 }
 
-/// Whether the client may do `operation` on the access rules.
+/// Whether the client may do `operation` on the ACLs.
 fn check(context: &RequestContext, access: &Access, operation: Operation) -> Result<(), Refusal> {
     if context.broker.broker_config().access.is_none() {
         let message = "no authorizer is configured on this broker";
@@ -74,7 +74,7 @@ fn created(creation: &AclCreation) -> Result<Acl, Refusal> {
     let pattern = PatternType::from_code(creation.resource_pattern_type);
     let principal = creation.principal.to_string();
     if !principal.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty()) {
-        return Err(Refusal::invalid("the principal has not the form User:NAME"));
+        return Err(Refusal::invalid("the principal must have the form User:NAME"));
     }
     let entry = AclEntry {
         principal,
@@ -130,7 +130,7 @@ fn matching((resource, entry): &Acl) -> DeleteAclsMatchingAcl {
         .with_permission_type(entry.permission.code())
 }
 
-/// In filters: every value.
+/// The filter code that matches every value.
 const ANY: i8 = 1;
 /// `PatternType.MATCH`
 const MATCH: i8 = 2;

@@ -64,7 +64,7 @@ fn move_log(
         if let Some(kept_back) = context.admits_line() {
             let (directory, error) = (directory.to_string_lossy(), error.to_string());
             let [directory, error] = [&*directory, &error].map(|text| shortened(text, LOGGED_CHARS_MAX));
-            tracing::info!(%partition, %directory, %error, kept_back, "move of a log rejected");
+            tracing::info!(%partition, %directory, %error, kept_back, "move of a log refused");
         }
         let image = broker.image();
         let exists = image.topic(topic).is_some_and(|topic| topic.partition(index).is_some());
@@ -75,7 +75,7 @@ fn move_log(
     })
 }
 
-/// The code for a rejected move to another log directory (`ReplicaManager.alterReplicaLogDirs`).
+/// The code for a refused move to another log directory (`ReplicaManager.alterReplicaLogDirs`).
 const fn code_of(error: &MoveError) -> ErrorCode {
     match error {
         MoveError::UnknownDirectory(_) => ErrorCode::LogDirNotFound,

@@ -56,7 +56,7 @@ impl Api for SyncGroup {
         }
         let allowed = access.group(Operation::Read, &self.group);
         ask_coordinator(&context, allowed, &self.group.clone(), self, |error| match error {
-            // For this request, the Java client does not know the code, and fails. It joins again after the other one.
+            // The Java client fails on this error code in this response. The substitute makes it join again.
             ErrorCode::CoordinatorLoadInProgress => {
                 SyncGroupResponse::with_error(ErrorCode::RebalanceInProgress)
             }

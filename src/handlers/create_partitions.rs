@@ -17,7 +17,7 @@ use super::dispatch::wire::repeated;
 use crate::broker::errors::Refusal;
 use crate::types::BrokerId;
 
-/// In earlier versions, a client above its quota for changes only pauses (KIP-599).
+/// In earlier versions, a client above its mutation quota is throttled but not refused (KIP-599).
 const FIRST_VERSION_WITH_QUOTAS: i16 = 3;
 
 impl AsyncApi for CreatePartitionsRequest {

@@ -25,9 +25,9 @@ use crate::metadata::{Metadata, NewTopic};
 use crate::protocol::error::ErrorCode;
 use crate::types::BrokerId;
 
-/// In earlier versions, a client above its quota for changes only pauses (KIP-599).
+/// In earlier versions, a client above its mutation quota is throttled but not refused (KIP-599).
 const FIRST_VERSION_WITH_QUOTAS: i16 = 6;
-/// A request with more topics gets one line in the log.
+/// A request with more topics than this is logged in one line, not in one per topic.
 pub(super) const LOGGED_ONE_BY_ONE: usize = 10;
 
 impl AsyncApi for CreateTopicsRequest {
@@ -70,7 +70,7 @@ fn check(access: &Access, topic: &CreatableTopic) -> Result<(), ErrorCode> {
     if !access.may(|rights| rights.whole_cluster(Operation::Create)) {
         access.topic(Operation::Create, &topic.name)?;
     }
-    // Logs of a deleted topic can hold records that this client had no right to read.
+    // Logs of a deleted topic can hold records that this client had no permission to read.
     if topic.configs.iter().any(|config| config.name.as_str() == TOPIC_ID_CONFIG) {
         access.cluster(Operation::Alter).map_err(|_| ErrorCode::TopicAuthorizationFailed)?;
     }

@@ -29,7 +29,7 @@ const USER: &str = "User";
 impl RequestContext {
     /// The name of a client that may use delegation tokens, and the key that signs them.
     ///
-    /// Fails if the client is anonymous or logged in with a token, or if the broker has no key.
+    /// Fails if the client is anonymous or authenticated with a token, or if the broker has no key.
     fn token_user(&self) -> Result<(String, &Secret), ErrorCode> {
         let login = &self.connection.login;
         let principal = login.principal().filter(|principal| **principal != Principal::anonymous());
@@ -66,9 +66,9 @@ fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Most tokens that one user may request: etcd and the image of every broker have them all.
+/// Maximum number of tokens that one user may request, because etcd and the image of every broker hold all tokens.
 const TOKENS_MAX: usize = 10_000;
-/// Most users that may renew a token.
+/// Maximum number of users that may renew a token.
 const RENEWERS_MAX: usize = 100;
 
 impl AsyncApi for CreateDelegationTokenRequest {
@@ -101,7 +101,7 @@ async fn create(
     }
     let broker = &context.broker;
     let (now_ms, who) = (broker.clock().now_ms(), context.who());
-    // Tokens that have ended only take space when there are new ones.
+    // Expired tokens are deleted only when new ones are created, because only then their space matters.
     broker.delete_ended_tokens().await.map_err(|error| of_metadata(&error))?;
     let own = broker.tokens().iter().filter(|token| token.requester == requester).count();
     if own >= TOKENS_MAX || request.renewers.len() > RENEWERS_MAX {
@@ -155,7 +155,7 @@ impl AsyncApi for RenewDelegationTokenRequest {
     }
 }
 
-/// A negative period ends the token at once.
+/// A negative period ends the token immediately.
 impl AsyncApi for ExpireDelegationTokenRequest {
     const VERSIONS: Versions = 1..=2;
 

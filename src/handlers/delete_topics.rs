@@ -19,7 +19,7 @@ use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::types::TopicId;
 
-/// In earlier versions, a client above its quota for changes only pauses (KIP-599).
+/// In earlier versions, a client above its mutation quota is throttled but not refused (KIP-599).
 const FIRST_VERSION_WITH_QUOTAS: i16 = 5;
 
 impl AsyncApi for DeleteTopicsRequest {

@@ -86,7 +86,7 @@ async fn reports(
 /// An entry that this broker reports about itself. Every Kafka client can read it.
 struct Report {
     name: &'static str,
-    /// It is too expensive for requests of all entries.
+    /// The entry is returned only if it is requested by name, because it is expensive.
     only_by_name: bool,
     /// As JSON. May wait for a disk.
     value: fn(&Broker) -> serde_json::Result<String>,
@@ -122,7 +122,7 @@ const REPORTS: &[Report] = &[
         name: undelete::CONFIG_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&broker.deleted_topics()),
-        documentation: "Deleted topics that can come back, as JSON; not a setting",
+        documentation: "Deleted topics that can be undeleted, as JSON; not a setting",
     },
     Report {
         name: after_restore::report::CONFIG_ENTRY,
@@ -221,7 +221,7 @@ async fn without_keys(
             access.cluster(Operation::DescribeConfigs)?;
             let topic = image.topic(name.as_str()).ok_or_else(|| not_found(&name))?;
             let state = topic.partitions.get(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            // The rest is of use in an outage of etcd too.
+            // The rest of the report is also useful while etcd is unavailable.
             let trail = context.broker.metadata().audit_trail().await.unwrap_or_default();
             let report = serde_json::to_string(&why::report(&image, topic, index, state, &trail));
             Ok(vec![(key.to_string(), report.unwrap_or_default())])

@@ -37,7 +37,7 @@ impl AsyncApi for ElectLeadersRequest {
                     let name: Arc<str> = topic.topic.as_str().into();
                     topic.partitions.iter().map(move |index| Elect { topic: name.clone(), partition: *index })
                 });
-                // Handle partitions that are named twice once.
+                // A partition that is named twice is handled once.
                 named.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
             }
         };

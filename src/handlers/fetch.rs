@@ -41,9 +41,9 @@ const FIRST_VERSION_WITH_STORAGE_ERRORS: i16 = 6;
 const FIRST_VERSION_WITH_RACKS: i16 = 11;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_WITH_ENDPOINTS: i16 = 16;
-/// A fetch waits no longer, whatever it asks for: it holds the memory of its request.
+/// Maximum wait of a fetch, whatever it requests, because a waiting fetch holds the memory of its request.
 const WAIT_MAX: Duration = Duration::from_secs(300);
-/// The same for requests of more than [`SMALL_REQUEST_BYTES`], which followers may need the memory of. Clients send the next one at once.
+/// The same for requests above [`SMALL_REQUEST_BYTES`], whose memory followers may need. Clients send the next fetch immediately.
 const WAIT_MAX_LARGE: Duration = Duration::from_secs(1);
 const SMALL_REQUEST_BYTES: usize = 8 << 10;
 const READ_COMMITTED: i8 = 1;

@@ -2,7 +2,7 @@
 //!
 //! - v1 key types; v4 many keys in one request, each with its own error; v6 share keys.
 //! - The first request creates the topic of the coordinator, and its response waits for that: a retry would take clients longer.
-//! - Only brokers look for share coordinators: that needs the right ClusterAction.
+//! - Only brokers look up share coordinators: that needs the permission ClusterAction.
 //! - As in Kafka, an empty group id is accepted.
 
 use std::sync::Arc;

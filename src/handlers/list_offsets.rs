@@ -71,14 +71,14 @@ async fn look_up(
     let epoch = partition.check_leader(leader_epoch(asked.current_leader_epoch))?;
     let begun = partition.ready_before(tokio::time::Instant::now() + BEGINS_WITHIN).await;
     begun.map_err(|error| {
-        // librdkafka's look-ups repeat only after this code.
+        // librdkafka retries a ListOffsets request only after this error code.
         let is_early = matches!(error, PartitionError::NotBegun { .. });
         let refusal = Refusal::from(error);
         if is_early { Refusal { code: ErrorCode::LeaderNotAvailable, ..refusal } } else { refusal }
     })?;
     let log = partition.log();
     let end = if read_committed { log.last_stable_offset() } else { log.high_watermark() };
-    // The answer could go back later (rule C2, KIP-207).
+    // A later response could return a lower offset (rule C2, KIP-207).
     let is_early = partition.latest().is_none();
     let found = match asked.timestamp {
         LATEST if is_early => None,

@@ -3,7 +3,7 @@
 //! - v0: no topics named means all; v1+: null means all, an empty list none. v4 `allow_auto_topic_creation`, v7 leader epochs, v8
 //!   authorized operations, v10 topic ids (KIP-516), v13 top-level error (KIP-1102).
 //! - The response waits up to 100 ms while the leader of a requested partition is dead and its successor is being elected. It lists a dead
-//!   broker for some seconds: see `broker::elect::absent`.
+//!   broker for some seconds: see `broker::election::suspected`.
 //! - A topic that does not exist is created if the client and `auto.create.topics.enable` allow it, and the response waits for that. The
 //!   number of new topics is limited ([`crate::broker::admin::auto_create`]): the others are unknown until the client asks again.
 
@@ -251,7 +251,7 @@ impl Query<'_> {
                 .with_topic_id(asked.topic_id)
         };
         match (&asked.name, TopicId::new(asked.topic_id)) {
-            // v10-11 have ids, but Kafka rejects them.
+            // v10-11 have ids, but Kafka refuses them.
             (_, Some(_)) if version < 12 => refused(ErrorCode::InvalidRequest),
             (Some(name), None) => match (self.check(name), image.topic(name)) {
                 (Err(code), _) => refused(code),

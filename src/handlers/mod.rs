@@ -1,9 +1,9 @@
 //! A file for each Kafka API or for a few that belong together, and a line for each API in [`REGISTRY`].
 //!
 //! Handlers keep no state between requests: fetch sessions, partitions and metadata are in `broker/` and below. The one exception:
-//! each connection keeps the rejected batches of its idempotent producers ([`dispatch::refused_batches`]). A handler takes one decoded request and
-//! returns its response at once or later ([`MaybeFuture`](crate::types::MaybeFuture)). It never blocks, and never waits for etcd while later
-//! requests of the connection wait for it.
+//! each connection keeps the refused batches of its idempotent producers ([`dispatch::refused_batches`]). A handler takes one decoded
+//! request and returns its response immediately or later ([`MaybeFuture`](crate::types::MaybeFuture)). It never blocks, and never waits for
+//! etcd while later requests of the connection wait for it.
 //!
 //! Read first: [`dispatch::endpoint`], then one handler, e.g. [`describe_cluster`].
 

@@ -68,7 +68,7 @@ pub fn take_refused(
     OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
 }
 
-/// Writes the coordinator's answer to the topics of a response.
+/// Writes the coordinator's response to the topics of a response.
 pub fn fill_topics(topics: &mut [CommittedTopic], answer: Result<PartitionErrors, ErrorCode>) {
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     match answer {

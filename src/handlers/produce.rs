@@ -45,7 +45,7 @@ const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 12;
 const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 11;
 const ACKS_ALL: i16 = -1;
 const ACKS_NONE: i16 = 0;
-/// Clients whose acknowledgement has no time limit send 0; a role still needs a moment to begin.
+/// Clients without a timeout for acknowledgements send 0, but a replica still needs a moment to become leader.
 const BEGINS_WITHIN_MIN: Duration = Duration::from_secs(1);
 /// `AdminUtils.ADMIN_CLIENT_ID`.
 const ADMIN_CLIENT: &str = "__admin_client";
@@ -123,7 +123,7 @@ fn acknowledgement(context: &RequestContext, acks: i16, timeout_ms: i32) -> Acks
     }
 }
 
-/// What was appended to a partition, or the answer if nothing was.
+/// What was appended to a partition, or the response if nothing was.
 type Outcome = Result<AppendInfo, Box<PartitionAnswer>>;
 
 fn refused(refusal: &Refusal) -> Box<PartitionAnswer> {
@@ -177,7 +177,7 @@ impl TopicAppend {
             let mut appends = appends.map(|append| append.finish(name, id, refused_batches));
             match (appends.next(), appends.len()) {
                 (Some(only), 0) => only.await,
-                // All at once: a partition that is committed now may have another leader when a slower one is.
+                // Waits for all concurrently: a partition that is committed now may have another leader by the time a slower one is.
                 (first, _) => drop(join_all(first.into_iter().chain(appends)).await),
             }
         }
@@ -358,7 +358,7 @@ fn silent(topics: impl IntoIterator<Item = TopicAppend>, pause: Duration) -> Res
     }
 }
 
-/// The error message of an answer.
+/// The error message of a response.
 fn cause(answer: &PartitionAnswer) -> &str {
     answer.error_message.as_ref().map_or("", |message| message.as_str())
 }

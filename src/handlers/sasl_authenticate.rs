@@ -30,7 +30,7 @@ use crate::types::{MaybeFuture, random};
 static PROCESS_KEY: LazyLock<Uuid> = LazyLock::new(random::uuid);
 
 /// Limits the passwords that are checked at the same time to half of the cores: a check takes a core for milliseconds, and
-/// clients need no login for it.
+/// clients need no authentication for it.
 static CHECKS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     Arc::new(Semaphore::new((cores / 2).max(1)))

@@ -2,7 +2,7 @@
 //!
 //! - v2: a strict limit of records (KIP-1206), and locks that are renewed (KIP-1222).
 //! - A fetch may carry acknowledgements. Its records are slices of mapped segments, and count for the quota of consumers.
-//! - The member needs the right to read the group and each topic.
+//! - The member needs the permission to read the group and each topic.
 
 use std::time::Duration;
 

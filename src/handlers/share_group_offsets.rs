@@ -139,7 +139,7 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
             (summary.start_offset, summary.leader_epoch, summary.error);
         if let Some(range) = ranges.get(&partition).filter(|_| summary.start_offset != NO_START) {
             place.lag = (range.end - summary.start_offset).saturating_sub(summary.finished.into()).max(0);
-            // The summary does not say which of the finished records the log still has.
+            // The summary does not tell which of the finished records are still in the log.
             if summary.start_offset < range.start {
                 let key = ShareKey { group: group.clone(), topic, index: place.index };
                 if let Ok(progress) = broker.stored_progress(&key).await {

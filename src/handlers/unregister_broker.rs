@@ -1,6 +1,6 @@
 //! UnregisterBroker (key 64), v0. Removes a broker that will not return, so that it is no longer listed as fenced.
 //!
-//! - A live broker is rejected: it would register again at once. Its replicas must be reassigned first.
+//! - A live broker is refused: it would register again immediately. Its replicas must be reassigned first.
 
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 

@@ -17,7 +17,7 @@ use crate::protocol::messages::partition_errors::{PartitionError, PartitionError
 use crate::protocol::messages::transactions::{TxnMarker, WriteTxnMarkers, WriteTxnMarkersResponse};
 use crate::security::authorizer::Operation;
 
-/// Not an ordinary API, because quotas do not hold for brokers.
+/// This is a raw API, because quotas do not apply to brokers.
 impl RawApi for WriteTxnMarkers {
     const KEY: i16 = <Self as Request>::KEY;
     const VERSIONS: Versions = 1..=2;

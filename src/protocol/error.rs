@@ -17,7 +17,7 @@ const RETRY: bool = true;
 /// Declares the codes in numerical order: number, Kafka's name, whether clients retry, and the default message.
 macro_rules! error_codes {
     ($($(#[$default:meta])? $code:ident = $number:literal, $name:literal, $retriable:ident, $message:literal;)*) => {
-        /// The error of an answer. The discriminant is the number in the protocol.
+        /// The error of a response. The discriminant is the number in the protocol.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         #[repr(i16)]
         pub enum ErrorCode {

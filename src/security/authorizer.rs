@@ -1,6 +1,6 @@
 //! ACLs, and the decision whether a client may do something (`StandardAuthorizer`).
 //!
-//! An operation is allowed if a rule allows it and none denies it. Superusers may do everything.
+//! An operation is allowed if an ACL allows it and none denies it. Superusers may do everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -75,13 +75,13 @@ enumeration! {
 }
 
 enumeration! {
-    /// Whether a rule allows or denies (`AclPermissionType`).
+    /// Whether an ACL allows or denies (`AclPermissionType`).
     #[derive(Serialize, Deserialize)]
     #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
     pub enum Permission {
-        /// The rule denies.
+        /// The ACL denies.
         Deny = 2,
-        /// The rule allows.
+        /// The ACL allows.
         Allow = 3,
     }
 }
@@ -93,7 +93,7 @@ pub const ANY: &str = "*";
 /// Every principal.
 const ANY_USER: &str = "User:*";
 
-/// The resources that rules apply to.
+/// The resources that ACLs apply to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResourcePattern {
     pub kind: ResourceType,
@@ -103,26 +103,26 @@ pub struct ResourcePattern {
     pub name: String,
 }
 
-/// One rule for the resources of a [`ResourcePattern`].
+/// One ACL for the resources of a [`ResourcePattern`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AclEntry {
     /// `User:NAME`, or `User:*` for all clients.
     pub principal: String,
     /// The client's IP address, or `*`.
     pub host: String,
-    /// What the rule is about.
+    /// What the ACL is about.
     pub operation: Operation,
     /// Whether it allows or denies.
     pub permission: Permission,
 }
 
-/// A rule with its resource.
+/// An ACL with its resource.
 pub type Acl = (ResourcePattern, AclEntry);
 
-/// All rules of a cluster.
+/// All ACLs of a cluster.
 pub type Acls = BTreeMap<ResourcePattern, Arc<BTreeSet<AclEntry>>>;
 
-/// Who asks.
+/// The client whose request is authorized.
 #[derive(Debug, Clone, Copy)]
 pub struct Client<'a> {
     /// `User:NAME`
@@ -131,7 +131,7 @@ pub struct Client<'a> {
     pub host: &'a str,
 }
 
-/// The rules of the configuration.
+/// The settings of the authorizer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AccessConfig {
     /// `super.users`: principals that may do everything.
@@ -166,7 +166,7 @@ impl AclEntry {
             && (self.host == client.host || self.host == ANY || is_same_address(&self.host, client.host))
     }
 
-    /// Whether an ALLOW of this rule includes `operation` (`AclAuthorizer`'s implied operations).
+    /// Whether an ALLOW of this ACL includes `operation` (`AclAuthorizer`'s implied operations).
     fn implies(&self, operation: Operation) -> bool {
         use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         match operation {
@@ -187,7 +187,7 @@ impl AccessConfig {
     /// Whether `client` may do `operation` on the resource called `name`.
     ///
     /// # Cost
-    /// A few look-ups in a map, whatever the number of rules.
+    /// A few lookups in a map, whatever the number of ACLs.
     pub fn allows(
         &self,
         acls: &Acls,
@@ -238,7 +238,7 @@ impl AccessConfig {
         let mut allowed =
             of_kind().filter(|(_, entries)| has(entries, &allows)).map(|(resource, _)| resource);
         allowed.any(|resource| !denied.iter().any(|denied| denied.covers(resource)))
-            // As Kafka: a resource that no rule names.
+            // As in Kafka, this checks a resource that no ACL names.
             || self.allows(acls, client, operation, kind, "hardcode")
     }
 }
@@ -268,7 +268,7 @@ impl ResourcePattern {
     }
 }
 
-/// The rules of all patterns that match the resource called `name`.
+/// The ACLs of all patterns that match the resource called `name`.
 fn matching<'a>(
     acls: &'a Acls,
     kind: ResourceType,
@@ -306,7 +306,7 @@ fn prefixes<'a>(acls: &'a Acls, mut at: ResourcePattern, found: &mut Vec<&'a Arc
     }
 }
 
-/// Selects rules, as the requests DescribeAcls and DeleteAcls do.
+/// Selects ACLs, as the requests DescribeAcls and DeleteAcls do.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AclFilter {
     /// The resource's type.
@@ -315,10 +315,10 @@ pub struct AclFilter {
     pub name: NameFilter,
     /// `User:NAME`
     pub principal: Option<String>,
-    /// The host of the rule.
+    /// The host of the ACL.
     pub host: Option<String>,
     pub operation: Option<Operation>,
-    /// Whether the rule allows or denies.
+    /// Whether the ACL allows or denies.
     pub permission: Option<Permission>,
 }
 
@@ -337,7 +337,7 @@ pub enum NameFilter {
 }
 
 impl AclFilter {
-    /// Whether rules of `resource` can be selected.
+    /// Whether ACLs of `resource` can be selected.
     pub fn selects_resource(&self, resource: &ResourcePattern) -> bool {
         self.kind.is_none_or(|kind| kind == resource.kind)
             && match &self.name {
@@ -350,7 +350,7 @@ impl AclFilter {
             }
     }
 
-    /// Whether a rule of a selected resource is selected.
+    /// Whether an ACL of a selected resource is selected.
     pub fn selects(&self, entry: &AclEntry) -> bool {
         self.principal.as_ref().is_none_or(|principal| *principal == entry.principal)
             && self.host.as_ref().is_none_or(|host| *host == entry.host)

@@ -39,7 +39,7 @@ impl ClientSecurity {
         self.tls.is_some()
     }
 
-    /// The user to log in as, if the brokers require SASL.
+    /// The user to authenticate as, if the brokers require SASL.
     pub const fn credentials(&self) -> Option<&Credentials> {
         self.credentials.as_ref()
     }

@@ -1,4 +1,4 @@
-//! What the client of a connection was allowed, so that most requests need not search the ACLs.
+//! Caches the operations that the client of a connection was allowed, so that most requests need not search the ACLs.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ const GRANTS_MAX: usize = 32;
 
 type Grant = (Operation, ResourceType, Box<str>);
 
-/// Decisions of one connection. They count as long as the ACLs are the same.
+/// The cached decisions of one connection. They are valid as long as the ACLs do not change.
 #[derive(Debug, Default)]
 pub struct Grants(Mutex<Option<(Arc<Acls>, Vec<Grant>)>>);
 
@@ -24,7 +24,7 @@ impl Grants {
         same.is_some_and(|(_, grants)| grants.iter().any(is_it))
     }
 
-    /// The client is allowed this.
+    /// Caches that this operation is allowed.
     pub fn add(&self, acls: &Arc<Acls>, operation: Operation, kind: ResourceType, name: &str) {
         let mut known = self.0.lock();
         let (of, grants) = known.get_or_insert_with(|| (Arc::clone(acls), Vec::new()));

@@ -1,6 +1,6 @@
 //! TLS, SASL and access control: who a client is, and what it may do.
 //!
-//! Everything here works without a broker: SASL exchanges and access rules are pure, TLS settings are built from key stores. The server
+//! Everything here works without a broker: SASL exchanges and ACLs are pure, TLS settings are built from key stores. The server
 //! accepts connections with them, and the client for other brokers opens connections with them.
 //!
 //! - [`tls`]: certificates and keys from PEM, PKCS12 and JKS files, which are read again when they change

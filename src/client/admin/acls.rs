@@ -1,4 +1,4 @@
-//! Lists, creates and deletes access rules.
+//! Lists, creates and deletes ACLs.
 
 use super::{AdminError, text};
 use crate::client::Peer;
@@ -9,10 +9,10 @@ use crate::security::authorizer::{
     Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType,
 };
 
-/// In filters: every value.
+/// The filter code that matches every value.
 const ANY: i8 = 1;
 
-/// The rules for a resource and a principal; `None` stands for all.
+/// Selects the ACLs of a resource and a principal; `None` matches all.
 #[derive(Debug, Clone, Default)]
 pub struct Filter<'a> {
     pub resource: Option<(ResourceType, &'a str)>,
@@ -43,7 +43,7 @@ pub async fn list(peer: &mut Peer, filter: &Filter<'_>) -> Result<Vec<Acl>, Admi
         .with_operation(ANY)
         .with_permission_type(ANY);
     let answer = peer.call(&request).await?;
-    peer.check("the rules cannot be listed", answer.error_code, &answer.error_message)?;
+    peer.check("the ACLs cannot be listed", answer.error_code, &answer.error_message)?;
     let rules = answer.resources.iter().flat_map(|of| {
         // A broker sends only the codes that the version of the request has.
         of.acls.iter().filter_map(|acl| {
@@ -77,10 +77,10 @@ pub async fn create(peer: &mut Peer, (resource, entry): &Acl) -> Result<(), Admi
     answer
         .results
         .iter()
-        .try_for_each(|it| peer.check("the rule was not added", it.error_code, &it.error_message))
+        .try_for_each(|it| peer.check("the ACL was not added", it.error_code, &it.error_message))
 }
 
-/// Deletes exactly this rule.
+/// Deletes exactly this ACL.
 pub async fn delete(peer: &mut Peer, (resource, entry): &Acl) -> Result<(), AdminError> {
     let filter =
         Filter { resource: Some((resource.kind, &resource.name)), principal: Some(entry.principal.clone()) };
@@ -93,7 +93,7 @@ pub async fn delete(peer: &mut Peer, (resource, entry): &Acl) -> Result<(), Admi
     send_deletion(peer, filter).await.map(drop)
 }
 
-/// Returns how many rules were deleted.
+/// Returns how many ACLs were deleted.
 pub async fn delete_all(peer: &mut Peer, filter: &Filter<'_>) -> Result<usize, AdminError> {
     send_deletion(peer, filter.on_the_wire()).await
 }
@@ -102,9 +102,9 @@ async fn send_deletion(peer: &mut Peer, filter: DeleteAclsFilter) -> Result<usiz
     let answer = peer.call(&DeleteAclsRequest::default().with_filters(vec![filter])).await?;
     let mut deleted = 0;
     for result in &answer.filter_results {
-        peer.check("the rules were not deleted", result.error_code, &result.error_message)?;
+        peer.check("the ACLs were not deleted", result.error_code, &result.error_message)?;
         for rule in &result.matching_acls {
-            peer.check("a rule was not deleted", rule.error_code, &rule.error_message)?;
+            peer.check("an ACL was not deleted", rule.error_code, &rule.error_message)?;
             deleted += 1;
         }
     }

@@ -20,7 +20,7 @@ const DESCRIBED_AT_ONCE: usize = 1_000;
 /// Resources in one IncrementalAlterConfigs request.
 const ALTERED_AT_ONCE: usize = 100;
 
-/// What has a configuration.
+/// A resource that has a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resource {
     Topic(String),
@@ -28,7 +28,7 @@ pub enum Resource {
     Broker(i32),
     /// All brokers: the values that apply where a broker has none of its own.
     AllBrokers,
-    /// Only in ketcd: what `ketcd apply` remembers under this name, as keys and values.
+    /// Only in ketcd: the keys and values that `ketcd apply` stores under this name.
     Applied(String),
 }
 
@@ -51,7 +51,7 @@ impl Resource {
         }
     }
 
-    /// Asks for the values of `keys`, or of all.
+    /// Builds the request for the values of `keys`, or of all keys.
     pub fn query(&self, keys: Option<&[&str]>) -> describe_configs_request::DescribeConfigsResource {
         describe_configs_request::DescribeConfigsResource::default()
             .with_resource_type(self.code())
@@ -59,7 +59,7 @@ impl Resource {
             .with_configuration_keys(keys.map(|keys| keys.iter().map(|key| text(key)).collect()))
     }
 
-    /// Asks for other values of keys; `None` removes a value.
+    /// Builds the request that changes these keys; `None` removes a value.
     fn change<'a>(
         &self,
         values: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
@@ -87,7 +87,7 @@ impl Resource {
         }
     }
 
-    /// The value as brokers read it: `7d` becomes milliseconds. A text that is not understood stays, for the broker to refuse.
+    /// The value as brokers read it: `7d` becomes milliseconds. A value that cannot be parsed is sent unchanged, and the broker refuses it.
     fn plain(&self, name: &str, value: &str) -> String {
         let key = self.key(name).filter(|key| value::parse(key, value).is_err());
         let parsed = key.and_then(|key| value::parse_human(key, value).ok());
@@ -169,7 +169,7 @@ pub fn number(values: &[ConfigValue], key: &str) -> Option<usize> {
     values.iter().find(|one| one.key == key)?.value.as_ref()?.parse().ok()
 }
 
-/// Gives keys other values in one request; `None` removes a value.
+/// Changes the values of keys in one request; `None` removes a value.
 pub async fn alter<'a>(
     peer: &mut Peer,
     resource: &Resource,

@@ -1,4 +1,4 @@
-//! An admin client: Kafka's requests for topics, configurations, users, access rules and quotas, with plain types. They work with any Kafka
+//! An admin client: Kafka's requests for topics, configurations, users, ACLs and quotas, with plain types. They work with any Kafka
 //! broker. The commands send them over a connection, the controller to its own handlers.
 
 pub mod acls;
@@ -15,7 +15,7 @@ use crate::client::{Peer, PeerError, StrBytes};
 use crate::protocol::error::ErrorCode;
 
 impl Peer {
-    /// Fails with `what` if an answer has an error code.
+    /// Fails with `what` if a response has an error code.
     pub fn check(&self, what: impl Display, code: i16, message: &Option<StrBytes>) -> Result<(), AdminError> {
         if code == ErrorCode::None.code() {
             return Ok(());
@@ -28,7 +28,7 @@ impl Peer {
 /// Why an admin request has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    /// There was no answer.
+    /// There was no response.
     #[error(transparent)]
     Peer(#[from] PeerError),
     /// The broker `by` has answered with an error code.

@@ -44,7 +44,7 @@ pub async fn list(peer: &mut Peer, entity: &QuotaEntity) -> Result<Quotas, Admin
     Ok(entries.collect())
 }
 
-/// Gives quotas other values; `None` removes one.
+/// Changes the values of quotas; `None` removes one.
 pub async fn alter(
     peer: &mut Peer,
     entity: &QuotaEntity,

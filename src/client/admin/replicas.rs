@@ -59,8 +59,8 @@ pub fn place(
     Ok(placed)
 }
 
-/// A warning if a partition with so many replicas needs all of them for a write. Without a minimum above 1 there is none: whoever asks for
-/// one replica knows that it has no other.
+/// Returns a warning if a partition with this many replicas needs all of them for a write. There is no warning unless `min.insync.replicas`
+/// is above 1: a user who chooses one replica knows that there is no redundancy.
 pub fn without_spare(replicas: usize, min_in_sync: usize) -> Option<String> {
     (min_in_sync > 1 && replicas <= min_in_sync).then(|| {
         format!(

@@ -58,9 +58,9 @@ keys! {
         /// Listeners to whose advertised addresses the broker connects after its start. It reports a problem while the connection is refused, as
         /// at a node port without a Service.
         checked_listeners: Vec<String> = "advertised.listeners.checked (list ketcd see=advertised.listeners)";
-        /// How this broker connects to others.
+        /// How this broker connects to other brokers.
         between_brokers: ClientKeys;
-        /// Who may do what; `None`: every client may do everything.
+        /// The settings of the authorizer; `None` if every client may do everything.
         access: Option<AccessConfig>;
         /// Maximum size of a request. The connection is closed if a request is larger.
         socket_request_max_bytes: usize = "socket.request.max.bytes = 104857600 (int >=1 high)";
@@ -91,7 +91,7 @@ keys! {
         /// Topics to create when the broker starts, if they do not exist: NAME[:PARTITIONS[:REPLICAS[:CLEANUP.POLICY]]], separated by
         /// commas or line ends, as in orders:6:1,state:1:1:compact.
         initial_topics: Vec<InitialTopic> = "create.topics (string ketcd see=resources.path)", set_later;
-        /// Folder with files as for `ketcd apply`: topics, users, access rules and quotas. The controller applies them when they differ from
+        /// Folder with files as for `ketcd apply`: topics, users, ACLs and quotas. The controller applies them when they differ from
         /// those that were applied last. All brokers need the same files.
         resources_path: Option<PathBuf> = "resources.path (string ketcd see=create.topics)";
         /// Allow clients to delete topics.
@@ -148,16 +148,16 @@ keys! {
             |count| count.unless(|count| count == 0);
 
         ["Admin port and logging"]
-        /// Address of the HTTP port for the page, health checks, metrics and the version. Empty: no such port. Port 0: any free port.
+        /// Address of the admin port, which serves the web UI, health checks and metrics over HTTP. Empty: disabled. Port 0: any free port.
         admin_listen: Option<SocketAddr> = "admin.listen = 127.0.0.1:9192 (string ketcd)", set_later;
-        /// Token that clients of the admin port send as Authorization: Bearer TOKEN. It is needed for all but yes and no, if admin.listen is
-        /// not on loopback and clients of Kafka listeners authenticate, or if it is set.
+        /// Token that clients of the admin port send as Authorization: Bearer TOKEN. It is required if it is set, or if admin.listen is not
+        /// on loopback and Kafka clients authenticate. Health probes work without it, but then return only ok or failed.
         admin_token: Option<Secret> = "admin.token (password ketcd see=admin.listen,admin.tls)";
         /// Serve the admin port over TLS, with the certificate of ssl.keystore.location.
         admin_tls: bool = "admin.tls = false (boolean ketcd see=admin.token)";
         /// Other host names under which browsers open the admin port, such as that of an ingress.
         admin_hosts: Vec<String> = "admin.hosts (list ketcd see=admin.listen)";
-        /// The page shows records without a login, unless clients of Kafka listeners authenticate or need rights.
+        /// Show records in the web UI without a login. It has no effect if Kafka clients authenticate or ACLs are enabled.
         admin_records_open: bool = "admin.records.open = false (boolean ketcd see=admin.listen)";
         /// The certificate of the admin port, if it has one.
         admin_certificate: Option<TlsKeys>;
@@ -181,15 +181,15 @@ keys! {
         /// User name for etcd. Unset: no authentication.
         credentials: Option<(String, String)> = "etcd.user (string ketcd)", set_later;
         /// For an etcd of this cluster alone. If it has no authentication and no other broker is registered, the broker creates the user root with
-        /// etcd.password and enables authentication. Until then it works without a login. The password may be sent without TLS.
+        /// etcd.password and enables authentication. Until then it works without authentication. The password may be sent without TLS.
         creates_login: bool = "etcd.login.create = false (boolean ketcd see=etcd.user,etcd.password)";
         /// PEM file with the CA certificates of the etcd servers.
         tls_ca: Option<PathBuf> = "etcd.tls.ca (string ketcd)";
         /// PEM file with the client certificate of this broker for etcd.
         tls_identity: Option<(PathBuf, PathBuf)> = "etcd.tls.cert (string ketcd see=etcd.tls.key)", set_later;
-        /// A broker counts as failed if etcd does not hear from it for this long, and a log directory if its disk does not answer.
+        /// A broker counts as failed if etcd does not hear from it for this long, and a log directory if its disk does not respond.
         session_ttl: Duration = "etcd.session.ttl = 9000 (int 2000..300000 ms high ketcd)";
-        /// Maximum wait for one answer of etcd. A longer one suits a slow etcd, but delays the change to another member when one hangs.
+        /// Maximum wait for one response of etcd. A longer one suits a slow etcd, but delays the change to another member when one hangs.
         request_timeout: Duration = "etcd.request.timeout = 2000 (int 500..300000 ms ketcd)";
         /// Maximum time that a broker waits for etcd when it starts. Then it exits. Negative: no limit, for pods on Kubernetes.
         start_timeout: Duration = "initial.broker.registration.timeout.ms = 60000 (int)",
@@ -212,12 +212,12 @@ impl BrokerConfig {
         self.replication.inter_broker_listener.as_deref().filter(|_| self.listeners.len() > 1)
     }
 
-    /// Whether clients authenticate or need rights.
+    /// Whether clients authenticate or ACLs are enabled.
     pub fn is_secured(&self) -> bool {
         self.access.is_some() || self.authenticates()
     }
 
-    /// Whether the clients of some listener show a certificate or log in.
+    /// Whether the clients of any listener authenticate, by a certificate or by SASL.
     pub fn authenticates(&self) -> bool {
         let identifies = |listener: &ListenerConfig| {
             let has_certificates =

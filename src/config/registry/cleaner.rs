@@ -25,7 +25,7 @@ keys! {
         dedupe_buffer_bytes: u64 = "log.cleaner.dedupe.buffer.size = 134217728 (long cluster-wide bytes)";
         /// Memory of all cleaner threads together for reading and writing.
         io_buffer_bytes: usize = "log.cleaner.io.buffer.size = 524288 (int >=0 cluster-wide bytes)";
-        /// Maximum share of log.cleaner.dedupe.buffer.size that is filled. More keys need another pass.
+        /// Maximum fraction of log.cleaner.dedupe.buffer.size that is filled. More keys need another pass.
         load_factor: f64 = "log.cleaner.io.buffer.load.factor = 0.9 (double cluster-wide)";
         /// Pause before the cleaner searches again for logs to compact, if there were none.
         backoff_ms: Millis = "log.cleaner.backoff.ms = 15000 (long >=0 cluster-wide)";

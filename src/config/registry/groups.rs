@@ -98,7 +98,7 @@ impl Range {
         Self { key, default: number("."), min: number(".min."), max: number(".max.") }
     }
 
-    /// The value for a group with this configuration of its own.
+    /// The value for a group with these configuration overrides.
     pub fn in_group(&self, group: Option<&BTreeMap<String, String>>) -> i32 {
         let value = group.and_then(|group| group.get(self.key)?.trim().parse::<i32>().ok());
         value.map_or(self.default, |value| value.max(self.min).min(self.max))

@@ -58,19 +58,19 @@ keys! {
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct Balancing {
         ["Adding and removing brokers"]
-        /// The controller moves replicas until all brokers have their share. Then it deletes this value. `ketcd cluster rebalance` sets it.
+        /// Move replicas until the brokers are balanced. `ketcd cluster rebalance` sets this value; the controller then deletes it.
         asked: bool = "ketcd.rebalance = false (boolean cluster-wide ketcd see=auto.replica.rebalance.enable,max.moving.partitions)";
         /// Rebalance automatically after brokers have joined, as soon as no broker has joined or left for 30 seconds.
         on_join: bool = "auto.replica.rebalance.enable = false \
             (boolean cluster-wide ketcd see=ketcd.rebalance,auto.leader.rebalance.enable)";
         /// Maximum number of partitions whose replicas the controller moves at a time.
         partitions_max: usize = "max.moving.partitions = 10 (int >=1 cluster-wide ketcd)";
-        /// The controller gives the replicas of a broker to others when it has been away for this time, and then unregisters it. A new
-        /// controller counts from the beginning. -1: never.
+        /// Time after which the controller reassigns the replicas of an offline broker to other brokers, and then unregisters it. The time
+        /// starts again with a new controller. -1: never.
         replace_after: Option<Duration> = "replica.replacement.delay.ms = 900000 \
             (long >=-1 cluster-wide ketcd see=replica.replacement.disk.percent,max.moving.partitions)",
             |ms| ms.unless(|ms| ms < 0);
-        /// A broker gets such replicas only while its disks stay filled to less than this.
+        /// A broker receives the replicas of a replaced broker only while its disk usage stays below this percentage.
         disk_percent_max: usize = "replica.replacement.disk.percent = 90 (int 0..100 cluster-wide ketcd see=replica.replacement.delay.ms)";
     }
 }

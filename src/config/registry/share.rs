@@ -1,4 +1,4 @@
-//! The configuration of share groups: that of the broker, and what follows from it for a single group.
+//! The configuration of share groups: the broker's values, and the effective values for a single group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,12 +69,12 @@ pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 #[derive(Debug, Clone, Copy)]
 pub struct DeadLetterTopic<'a> {
     pub name: &'a str,
-    /// It gets key and value of each record, not only the headers that name it.
+    /// Whether dead letters contain the key and value of the record, besides the headers that identify it.
     pub has_copies: bool,
 }
 
 impl<'a> DeadLetterTopic<'a> {
-    /// Of a group with this configuration of its own.
+    /// The dead-letter topic of a group with these configuration overrides.
     pub fn of(group: Option<&'a BTreeMap<String, String>>) -> Option<Self> {
         let has_copies = own(group, "errors.deadletterqueue.copy.record.enable").eq_ignore_ascii_case("true");
         Some(Self { name: own(group, DEAD_LETTER_TOPIC), has_copies }).filter(|topic| !topic.name.is_empty())
@@ -113,7 +113,7 @@ impl DeliveryRules {
 }
 
 impl ShareConfig {
-    /// The rules of a group with this configuration of its own.
+    /// The delivery rules of a group with these configuration overrides.
     pub fn delivery_rules(&self, group: Option<&BTreeMap<String, String>>) -> DeliveryRules {
         let text = |key| own(group, key);
         DeliveryRules {

@@ -49,13 +49,13 @@ keys! {
         log_append_time: bool =
             "message.timestamp.type = CreateTime (string CreateTime|LogAppendTime from=log.message.timestamp.type)",
             |kind| kind.includes("LogAppendTime");
-        /// Records with an older timestamp are rejected.
+        /// Records with an older timestamp are refused.
         message_timestamp_before_max_ms: Millis =
             "message.timestamp.before.max.ms = 9223372036854775807 (long >=0 from=log.message.timestamp.before.max.ms)";
-        /// Records with a timestamp further in the future than this are rejected.
+        /// Records with a timestamp further in the future than this are refused.
         message_timestamp_after_max_ms: Millis =
             "message.timestamp.after.max.ms = 3600000 (long >=0 from=log.message.timestamp.after.max.ms)";
-        /// Minimum share of uncompacted bytes before a log is compacted.
+        /// Minimum fraction of uncompacted bytes before a log is compacted.
         min_cleanable_dirty_ratio: f64 =
             "min.cleanable.dirty.ratio = 0.5 (double 0..1 from=log.cleaner.min.cleanable.ratio)";
         /// Minimum age of a record before it is compacted.
@@ -68,7 +68,7 @@ keys! {
         throttled_followers: ThrottledReplicas = "follower.replication.throttled.replicas = (list throttled-replicas)";
         /// Minimum number of in-sync replicas for writes with acks=all.
         min_insync_replicas: u32 = "min.insync.replicas = 1 (int >=1 from=min.insync.replicas)";
-        /// Allocate the full size of a new segment file at once.
+        /// Allocate the full size of a new segment file in advance.
         preallocate: bool = "preallocate = false (boolean from=log.preallocate)";
         /// Size of a partition above which its oldest segments are deleted. -1: no limit.
         retention_bytes: Option<u64> = "retention.bytes = -1 (long from=log.retention.bytes)",
@@ -81,7 +81,7 @@ keys! {
         segment_bytes: u32 = "segment.bytes = 1073741824 (int >=1048576 from=log.segment.bytes)";
         /// Maximum size of an index file.
         segment_index_bytes: u32 = "segment.index.bytes = 10485760 (int >=4 from=log.index.size.max.bytes)";
-        /// Maximum random reduction of the time after which a new segment begins, so that not all logs do this at once.
+        /// Maximum random reduction of the time after which a new segment begins, so that not all logs do this at the same time.
         segment_jitter_ms: Millis = "segment.jitter.ms = 0 (long >=0 from=log.roll.jitter.ms,log.roll.jitter.hours)";
         /// Time after which a new segment begins even if the current one is not full.
         segment_ms: Millis = "segment.ms = 604800000 (long >=1 from=log.roll.ms,log.roll.hours)",

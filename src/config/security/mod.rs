@@ -172,7 +172,7 @@ fn broker_credentials(keys: &Keys<'_>, problems: &mut Vec<Problem>) -> Option<Cr
     };
     if !keys.list("sasl.enabled.mechanisms").iter().any(|enabled| enabled == mechanism.name()) {
         let what = format!("{key} = {} is not one of sasl.enabled.mechanisms", mechanism.name());
-        problems.push(keys.problem(key, what).help("add it there, or other brokers cannot log in"));
+        problems.push(keys.problem(key, what).help("add it there, or other brokers cannot authenticate"));
     }
     let before = problems.len();
     let config = keys.jaas(mechanism, problems);
@@ -218,7 +218,7 @@ pub(super) fn access(
         && !config.superusers.contains(&format!("User:{user}"))
     {
         problems.push(
-            Problem::warning(format!("brokers log in as {user}, which is not in super.users"))
+            Problem::warning(format!("brokers authenticate as {user}, which is not in super.users"))
                 .at(&settings.origin("super.users"))
                 .detail("without an ACL for ClusterAction on the cluster, replicas cannot follow")
                 .help(format!("add User:{user} to super.users")),
@@ -227,7 +227,7 @@ pub(super) fn access(
     Some(config)
 }
 
-/// `scram.initial.users`. A user without a password is an error only if users log in.
+/// `scram.initial.users`. A user without a password is an error only if users authenticate.
 pub(super) fn initial_users(
     settings: &Settings,
     has_sasl: bool,

@@ -35,7 +35,7 @@ impl Keys<'_> {
             return None;
         };
         if !["file:", "http://", "https://"].iter().any(|scheme| url.starts_with(scheme)) {
-            problems.push(self.problem(key, format!("{key} = {url:?} is no file:, http: or https: URL")));
+            problems.push(self.problem(key, format!("{key} = {url:?} is not a file:, http: or https: URL")));
         }
         Some(url)
     }
@@ -44,7 +44,7 @@ impl Keys<'_> {
     fn tls_of_provider(&self, problems: &mut Vec<Problem>) -> TlsKeys {
         let mut malformed = Vec::new();
         let jaas = self.jaas(Mechanism::OauthBearer, &mut malformed);
-        // The listener also works without this entry, with the authorities of the system.
+        // The listener also works without this entry, with the CAs of the system.
         problems
             .extend(malformed.into_iter().map(|problem| Problem { severity: Severity::Warning, ..problem }));
         let option = |name: &str| jaas.as_ref()?.get(name);

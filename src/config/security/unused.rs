@@ -1,4 +1,4 @@
-//! Finds settings of security that nothing uses: a listener has another name or protocol than its user thinks.
+//! Finds security settings that nothing uses: a listener has another name or protocol than its user thinks.
 //!
 //! A refused or misspelt key is an error only if it would have an effect.
 
@@ -10,7 +10,7 @@ use crate::config::problem::{Problem, Severity};
 use crate::config::registry::{BROKER_KEYS, BrokerConfig};
 use crate::security::sasl::listener::SecurityProtocol;
 
-/// Other keys without which a broker may be open to everyone.
+/// Other keys that protect a broker: if one is misspelt, the broker may be open to everyone.
 const ALSO_PROTECT: &[&str] = &[
     "admin.tls",
     "admin.token",
@@ -86,7 +86,7 @@ impl Unused {
     }
 }
 
-/// Whether the value names a class of Kafka whose work ketcd does itself.
+/// Whether the value names a Kafka class whose function is built into ketcd.
 fn is_built_in(key: &Key, value: &str) -> bool {
     const HANDLERS: [&str; 4] = [
         "oauthbearer.OAuthBearerValidatorCallbackHandler",
@@ -127,7 +127,7 @@ impl Used {
         Self { tls, only_tls: tls, sasl: protocol.has_sasl(), access: true }
     }
 
-    /// Whether the key called `name` is one of security and has an effect.
+    /// Whether the key called `name` is a security key and has an effect.
     fn protects(&self, name: &str) -> bool {
         let has_effect = |key: &Key| !matches!(key.tier, Tier::NoEffect(_)) && self.reason(name).is_none();
         (is_of_security(name) || ALSO_PROTECT.contains(&name))

@@ -58,7 +58,7 @@ const OF_SCRIPTS: &[&str] = &[
 const BITNAMI_USERS: [(&str, &str); 2] =
     [("KAFKA_CLIENT_USERS", "KAFKA_CLIENT_PASSWORDS"), BITNAMI_BROKER_USER];
 
-/// The one of them that Bitnami's brokers log in with.
+/// The variable that names the user as which Bitnami's brokers authenticate.
 const BITNAMI_BROKER_USER: (&str, &str) = ("KAFKA_INTER_BROKER_USER", "KAFKA_INTER_BROKER_PASSWORD");
 
 /// The user of a password without a name.

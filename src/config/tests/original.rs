@@ -62,9 +62,9 @@ fn original_files_load_and_their_conversions_have_the_same_effect() {
 fn file_of_a_controller_is_refused_with_the_reason() {
     let text = fixture("kafka-4.3-controller.properties");
     let report = load_file(one_broker(), "controller.properties", &text).unwrap_err().to_string();
-    assert!(report.contains("process.roles = \"controller\" makes no broker"), "{report}");
+    assert!(report.contains("process.roles = \"controller\" does not include broker"), "{report}");
     let (_, problems) = to_toml("controller.properties", &text);
-    assert!(problems[0].headline.contains("makes no broker"), "{problems:?}");
+    assert!(problems[0].headline.contains("does not include broker"), "{problems:?}");
 }
 
 #[test]

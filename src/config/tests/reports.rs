@@ -150,7 +150,7 @@ fn host_of_a_listener_must_be_a_name_or_an_address() {
         assert!(report.contains("is not a listener: "), "{host}: {report}");
     }
     let report = load("${HOSTNAME}").unwrap_err().to_string();
-    let reason = "\"${HOSTNAME}\" is no host name: an environment variable is written ${env:NAME}";
+    let reason = "\"${HOSTNAME}\" is not a host name: an environment variable is written ${env:NAME}";
     assert!(report.contains(reason), "{report}");
 }
 
@@ -280,8 +280,8 @@ fn contradicting_group_keys_are_reported() {
             "is not less than group.consumer.session.timeout.ms",
         ),
         (&["group.coordinator.rebalance.protocols=consumer"], "does not have classic"),
-        (&["group.consumer.assignors=mine"], "no assignor of this broker"),
-        (&["offsets.topic.compression.codec=7"], "is no codec"),
+        (&["group.consumer.assignors=mine"], "not an assignor of this broker"),
+        (&["offsets.topic.compression.codec=7"], "is not a codec"),
         (&["group.min.session.timeout.ms=9", "group.max.session.timeout.ms=8"], "is more than"),
     ] {
         let message = message(set);

@@ -1,4 +1,4 @@
-//! What the groups have in common whose partitions the coordinator assigns, and whose members only send heartbeats.
+//! Code common to consumer groups and share groups: the coordinator assigns their partitions, and members only send heartbeats.
 
 use super::command::{
     ConsumerGroupHeartbeatResponse, DescribedAssignment, DescribedPartitions, Name, Partitions,
@@ -28,7 +28,7 @@ impl Refused {
     }
 }
 
-/// The answers to classic members have no message.
+/// The responses to classic members have no message.
 impl From<Refused> for ErrorCode {
     fn from(refused: Refused) -> Self {
         refused.error

@@ -2,8 +2,8 @@
 //!
 //! A [`shard::GroupShard`] holds every group of one partition of `__consumer_offsets`. Its input is a
 //! [`command::Command`] with a ticket and the time. Its output is a [`context::Turn`] with the records to write and the
-//! answers for tickets. An answer may come in a later turn: a join waits for the other members. The state changes at
-//! once; if the records of a turn cannot be appended, the shard is dropped and replayed from its log, as after a
+//! responses for tickets. A response may come in a later step: a join waits for the other members. The state changes at
+//! once; if the records of a step cannot be appended, the shard is dropped and replayed from its log, as after a
 //! change of leaders.
 //!
 //! Read first: [`command`], [`shard`]. Then [`classic`] (the protocol in which clients assign), [`consumer`] (KIP-848)

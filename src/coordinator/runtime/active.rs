@@ -1,7 +1,7 @@
-//! A loaded shard: its state, the waiting requests, and the turns that are not below the high watermark yet.
+//! A loaded shard: its state, the waiting requests, and the steps that are not below the high watermark yet.
 //!
-//! Turns are appended one after another. While the disk delays one, the turns behind it are queued here: the log never
-//! contains a turn without all turns before it, also when an append fails.
+//! Steps are appended one after another. While the disk delays one, the steps behind it are queued here: the log never
+//! contains a step without all steps before it, also when an append fails.
 
 use futures_util::future::BoxFuture;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -31,11 +31,11 @@ pub(super) struct Target<'a> {
     pub now: Duration,
 }
 
-/// The output of a turn, which waits until the turn is committed.
+/// The output of a step, which waits until the step is committed.
 struct Output<S: Shard> {
     answers: Vec<(Ticket, S::Answer)>,
     tasks: Vec<S::Task>,
-    /// When the answers started to wait.
+    /// When the responses started to wait.
     since: Duration,
 }
 
@@ -54,9 +54,9 @@ pub(super) enum Work {
 enum Waiting {
     /// No task waits.
     Nothing,
-    /// An append. Turns are queued until it is done.
+    /// An append. Steps are queued until it is done.
     Append,
-    /// The high watermark. Turns are appended meanwhile, until the disk delays one: the task waits for that append next.
+    /// The high watermark. Steps are appended meanwhile, until the disk delays one: the task waits for that append next.
     Commit { delayed: Option<Append> },
 }
 
@@ -66,16 +66,16 @@ pub(super) struct Active<S: Shard> {
     pub timers: Timers<S::Timer>,
     /// Number of the load. Tasks of an earlier load must not change this state.
     pub attempt: u64,
-    /// Requests without an answer. Bound: requests in flight, which the server bounds.
+    /// Requests without a response. Bound: requests in flight, which the server bounds.
     requests: HashMap<Ticket, oneshot::Sender<Reply<S>>>,
-    /// Turns that are not in the log yet, with the batches that are missing there. Oldest first.
+    /// Steps that are not in the log yet, with the batches that are missing there. Oldest first.
     queued: VecDeque<(VecDeque<Bytes>, Output<S>)>,
-    /// Turns that are in the log, with its end after each. Oldest first.
+    /// Steps that are in the log, with its end after each. Oldest first.
     appended: VecDeque<(Offset, Output<S>)>,
     /// The log's end after the last append.
     end: Offset,
     waiting: Waiting,
-    /// Tasks of committed turns, not started yet.
+    /// Tasks of committed steps, not started yet.
     pub due: Vec<S::Task>,
     /// Started tasks. They end with this state.
     pub started: JoinSet<()>,
@@ -84,7 +84,7 @@ pub(super) struct Active<S: Shard> {
 impl<S: Shard> Active<S> {
     /// A shard whose state matches the log below `end`.
     pub fn new(shard: S, attempt: u64, end: Offset) -> Self {
-        // No answer may be sent before all replayed records are committed.
+        // No response may be sent before all replayed records are committed.
         let loaded = Output { answers: Vec::new(), tasks: Vec::new(), since: Duration::ZERO };
         Self {
             shard,
@@ -100,12 +100,12 @@ impl<S: Shard> Active<S> {
         }
     }
 
-    /// Registers `sender` for the answer to `ticket`.
+    /// Registers `sender` for the response to `ticket`.
     pub fn wait(&mut self, ticket: Ticket, sender: oneshot::Sender<Reply<S>>) {
         self.requests.insert(ticket, sender);
     }
 
-    /// Appends the records of a turn and sends the answers that are ready. Returns what a new task has to wait for.
+    /// Appends the records of a step and sends the responses that are ready. Returns what a new task has to wait for.
     pub fn finish_turn(
         &mut self,
         turn: Turn<S>,
@@ -137,7 +137,7 @@ impl<S: Shard> Active<S> {
         Ok(None)
     }
 
-    /// Appends and releases what can be now. Returns what to wait for next.
+    /// Appends queued records and sends the responses that are ready. Returns what to wait for next.
     fn go_on(&mut self, target: &Target<'_>) -> Result<Option<Work>, LogRefused> {
         let delayed = self.append(target)?;
         let (waiting, work) = match (delayed, self.release(target)?) {
@@ -149,7 +149,7 @@ impl<S: Shard> Active<S> {
         Ok(work)
     }
 
-    /// Appends the queued turns. Returns the first append that the disk delays: the others must wait for it.
+    /// Appends the queued steps. Returns the first append that the disk delays: the others must wait for it.
     fn append(&mut self, target: &Target<'_>) -> Result<Option<Append>, LogRefused> {
         while let Some((batches, _)) = self.queued.front_mut() {
             if let Some(batch) = batches.pop_front() {
@@ -164,8 +164,8 @@ impl<S: Shard> Active<S> {
         Ok(None)
     }
 
-    /// Sends the answers of turns that are below the high watermark, in the order of the turns (rule G1). Their tasks are
-    /// then due. Returns the wait for the first turn that is not.
+    /// Sends the responses of steps that are below the high watermark, in the order of the steps (rule G1). Their tasks are
+    /// then due. Returns the wait for the first step that is not.
     fn release(&mut self, target: &Target<'_>) -> Result<Option<Commit>, LogRefused> {
         while let Some((end, _)) = self.appended.front() {
             match target.log.committed(*end, target.epoch) {
@@ -209,12 +209,12 @@ impl<S: Shard> Active<S> {
         self.go_on(target)
     }
 
-    /// When the oldest waiting answer started to wait; `None` if none does.
+    /// When the oldest waiting response started to wait; `None` if none does.
     pub fn waiting_since(&self) -> Option<Duration> {
         self.outputs().find(|output| !output.answers.is_empty()).map(|output| output.since)
     }
 
-    /// The turns that are not committed, oldest first.
+    /// The steps that are not committed, oldest first.
     fn outputs(&self) -> impl Iterator<Item = &Output<S>> {
         self.appended.iter().map(|(_, output)| output).chain(self.queued.iter().map(|(_, output)| output))
     }

@@ -1,4 +1,4 @@
-//! What a broker does with a coordinator, whatever it coordinates.
+//! The interface through which a broker runs a coordinator of any kind.
 
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ pub trait AnyCoordinator: Send + Sync {
     /// set.
     fn run_timers(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, ()>;
 
-    /// Called when the broker stops: refuses new requests and answers parked ones with NOT_COORDINATOR. Answers that
+    /// Called when the broker stops: refuses new requests and answers parked ones with NOT_COORDINATOR. Responses that
     /// wait for the log are still sent.
     fn stop(&self);
 

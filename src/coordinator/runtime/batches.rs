@@ -1,4 +1,4 @@
-//! Encodes the records of a turn as batches, and replays batches.
+//! Encodes the records of a step as batches, and replays batches.
 
 use std::collections::VecDeque;
 
@@ -17,7 +17,7 @@ const RECORD_OVERHEAD_BYTES: usize = 40;
 /// Upper estimate for the overhead of a batch.
 const BATCH_OVERHEAD_BYTES: usize = 128;
 
-/// The batches of one turn: one, so that the turn is atomic in the log; several only if one would not fit into a
+/// The batches of one step: one, so that the step is atomic in the log; several only if one would not fit into a
 /// segment.
 ///
 /// Errors: [`LogRefused::TooLarge`] if one record alone is larger than `max_bytes`.

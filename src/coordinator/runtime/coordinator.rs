@@ -77,7 +77,7 @@ impl<S: Shard> Coordinator<S> {
     }
 
     /// Sends a request to the shard of `key`. The call runs the step, so steps run in call order; the future waits
-    /// until the answer may be sent.
+    /// until the response may be sent.
     ///
     /// Errors: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE. UNKNOWN_SERVER_ERROR if the records are too large
     /// for the log, as in Kafka.
@@ -142,7 +142,7 @@ impl<S: Shard> Coordinator<S> {
     }
 }
 
-/// Waits for the reply to a request and extracts the answer.
+/// Waits for the reply to a request and extracts the response.
 async fn answer<S: Shard, A: Ask<S>>(
     asked: Result<oneshot::Receiver<Reply<S>>, ErrorCode>,
     name: &'static str,
@@ -150,7 +150,7 @@ async fn answer<S: Shard, A: Ask<S>>(
     // A dropped sender means that the shard is gone.
     let reply = asked?.await.unwrap_or(Err(ErrorCode::NotCoordinator))?;
     A::from_answer(reply).ok_or_else(|| {
-        error!("a {name} shard returned the answer to another request");
+        error!("a {name} shard returned the response to another request");
         ErrorCode::UnknownServerError
     })
 }

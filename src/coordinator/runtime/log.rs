@@ -1,4 +1,4 @@
-//! The log interface of the coordinator. `broker/` implements it for led partitions; tests use a log in memory.
+//! The log interface of the coordinator. `broker/` implements it for the partitions that it leads; tests use an in-memory log.
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ pub enum LogRefused {
     #[error("{0}")]
     Unusable(Arc<str>),
     /// The logic of the shard panicked: its state may be inconsistent.
-    #[error("the coordinator's core panicked")]
+    #[error("the coordinator's shard panicked")]
     Panicked,
 }
 

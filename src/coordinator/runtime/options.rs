@@ -7,15 +7,15 @@ use crate::protocol::records::compression::Codec;
 /// The configuration of the runtime, beside [`Shard::Settings`].
 #[derive(Debug, Clone)]
 pub struct RuntimeOptions {
-    /// What the coordinator coordinates, in the singular, for log lines: `group`.
+    /// The kind of coordinator for log lines, in the singular: `group`.
     pub name: &'static str,
-    /// Where its records are.
+    /// The internal topic that stores its records.
     pub topic: InternalTopic,
     /// Codec of its records.
     pub codec: Codec,
     /// Bytes read at a time when a shard is loaded.
     pub load_bytes: usize,
-    /// How long an answer may wait for the replicas.
+    /// How long a response may wait for the replicas.
     pub commit_timeout: Duration,
 }
 
@@ -26,7 +26,7 @@ pub struct InternalTopic {
     /// Its name in log lines: `offsets topic`.
     pub title: &'static str,
     pub partitions: i32,
-    /// The most replicas. With fewer live brokers, the topic gets fewer.
+    /// The replication factor. With fewer live brokers, the topic gets fewer replicas.
     pub replication_factor: i16,
     /// The topic is created when every broker knows this feature.
     pub feature: Option<&'static str>,

@@ -26,7 +26,7 @@ const TICK_AGAIN_MS: Millis = 100;
 /// Pause before the result of a task is tried again.
 const TASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// One led partition in one leader epoch. A new epoch creates a new value; the old one becomes [`State::Gone`].
+/// The shard of one partition in one leader epoch. A new epoch creates a new value; the old one becomes [`State::Gone`].
 pub(super) struct LedShard<S: Shard> {
     pub index: i32,
     pub topic: TopicId,
@@ -63,7 +63,7 @@ impl<S: Shard> State<S> {
 }
 
 impl<S: Shard> LedShard<S> {
-    /// Starts to load. Completes at once if the log is empty.
+    /// Starts to load. Completes immediately if the log is empty.
     pub fn begin(
         index: i32,
         topic: TopicId,
@@ -93,7 +93,7 @@ impl<S: Shard> LedShard<S> {
         matches!(&*self.state.lock(), State::Gone)
     }
 
-    /// Passes a command to the shard. The receiver gets the answer.
+    /// Passes a command to the shard. The receiver gets the response.
     ///
     /// Errors: COORDINATOR_LOAD_IN_PROGRESS, NOT_COORDINATOR. COORDINATOR_NOT_AVAILABLE if the command needs records and too few replicas
     /// are in sync: the log would refuse them, and the state would be dropped for all.
@@ -112,7 +112,7 @@ impl<S: Shard> LedShard<S> {
         Ok(receiver)
     }
 
-    /// Handles a new image and expired deadlines. While too few replicas are in sync, they wait: the records of the turn would be refused,
+    /// Handles a new image and expired deadlines. While too few replicas are in sync, they wait: the records of the step would be refused,
     /// and the state dropped and loaded again, with the same deadlines.
     pub fn tick(self: &Arc<Self>) {
         let state = self.state.lock();
@@ -146,7 +146,7 @@ impl<S: Shard> LedShard<S> {
         }
     }
 
-    /// Ends the parked requests because the broker stops. Answers that wait for the log are still sent.
+    /// Ends the parked requests because the broker stops. Responses that wait for the log are still sent.
     pub fn end_parked(&self) {
         if let State::Active(active) = &mut *self.state.lock() {
             active.end_parked(ErrorCode::NotCoordinator);
@@ -162,7 +162,7 @@ impl<S: Shard> LedShard<S> {
         }
     }
 
-    /// Runs a turn of an active shard. The lock is held from the step to the append.
+    /// Runs a step of an active shard. The lock is held from the step to the append.
     fn turn(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, State<S>>,
@@ -215,7 +215,7 @@ impl<S: Shard> LedShard<S> {
         work
     }
 
-    /// Starts the tasks of committed turns.
+    /// Starts the tasks of committed steps.
     fn start_tasks(self: &Arc<Self>, active: &mut Active<S>) {
         // Tasks that are done.
         while active.started.try_join_next().is_some() {}
@@ -242,7 +242,7 @@ impl<S: Shard> LedShard<S> {
         }
     }
 
-    /// Waits for appends and for the high watermark until all turns are committed.
+    /// Waits for appends and for the high watermark until all steps are committed.
     async fn wait_for_log(self: Arc<Self>, attempt: u64, mut work: Work) {
         loop {
             let next = match work {
@@ -274,7 +274,7 @@ impl<S: Shard> LedShard<S> {
             _ => None,
         };
         let waited = since.map_or(Duration::ZERO, |since| self.shared.clock.elapsed().saturating_sub(since));
-        // If no answer waits now, one may start to wait during the sleep.
+        // If no response waits now, one may start to wait during the sleep.
         tokio::time::sleep(timeout.saturating_sub(waited)).await;
         if let State::Active(active) = &mut *self.state.lock()
             && active.attempt == attempt

@@ -10,19 +10,19 @@ use crate::types::{LeaderEpoch, Millis, Producer, ProducerId};
 
 /// The logic of a coordinator, and its state for one partition of the internal topic.
 ///
-/// It has no I/O, no clock and no randomness. A step changes the state at once. Its records are appended to the partition, and its
-/// answers are sent when they are committed. A replay of all records on an empty shard must give the same state, except for waiting
+/// It has no I/O, no clock and no randomness. A step changes the state immediately. Its records are appended to the partition, and its
+/// responses are sent when they are committed. A replay of all records on an empty shard must give the same state, except for waiting
 /// requests and deadlines.
 pub trait Shard: Default + Send + 'static {
     /// A record of the internal topic.
     type Record: LogRecord;
     /// A request, or the result of a task.
     type Command: Send + 'static;
-    /// The answer to a request.
+    /// The response to a request.
     type Answer: Send + 'static;
     /// The purpose of a deadline.
     type Timer: Ord + Clone + Send + 'static;
-    /// Work outside of the shard that may start when the records of its turn are committed, for example requests to other brokers.
+    /// Work outside of the shard that may start when the records of its step are committed, for example requests to other brokers.
     /// Its result is a command. [`std::convert::Infallible`] if there is none.
     type Task: Send + 'static;
     /// The part of the configuration that the logic needs.
@@ -42,7 +42,7 @@ pub trait Shard: Default + Send + 'static {
     /// [`Shard::image_changed`] follows.
     fn loaded(&mut self, context: &mut Context<'_, Self>);
 
-    /// Handles a command. The answer to `ticket` may be given in this turn or in a later one.
+    /// Handles a command. The response to `ticket` may be given in this step or in a later one.
     fn step(&mut self, context: &mut Context<'_, Self>, ticket: Ticket, command: Self::Command);
 
     /// Handles a deadline that has expired. It is no longer in [`Context::timers`].
@@ -70,7 +70,7 @@ pub trait LogRecord: Sized {
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self>, DecodeError>;
 }
 
-/// Identifies a request that waits for its answer. The runtime keeps the sender.
+/// Identifies a request that waits for its response. The runtime keeps the sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
@@ -83,12 +83,12 @@ pub struct Now {
     pub elapsed_ms: Millis,
 }
 
-/// What a turn does to a transaction in the partition of the shard.
+/// What a step does to a transaction in the partition of the shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionPart {
-    /// The records of the turn count once this producer's transaction is committed.
+    /// The records of the step count once this producer's transaction is committed.
     Records(Producer),
-    /// The turn has no records, and ends this producer's transaction.
+    /// The step has no records, and ends this producer's transaction.
     Marker(Producer, EndMarker),
 }
 
@@ -97,11 +97,11 @@ pub struct Turn<S: Shard> {
     /// To be appended in this order, atomically. A replay of these and all earlier records on an empty shard gives the
     /// state after the step.
     pub records: Vec<S::Record>,
-    /// `None`: the records count at once.
+    /// `None`: the records count immediately.
     pub transaction: Option<TransactionPart>,
-    /// May be sent when the records of this turn, and of all turns before, are below the high watermark.
+    /// May be sent when the records of this step, and of all steps before, are below the high watermark.
     pub answers: Vec<(Ticket, S::Answer)>,
-    /// May start at the same time as the answers are sent.
+    /// May start at the same time as the responses are sent.
     pub tasks: Vec<S::Task>,
 }
 
@@ -140,14 +140,14 @@ impl<S: Shard> Context<'_, S> {
     }
 }
 
-/// Links a request struct to its command and its answer. The macro `ask!` implements it.
+/// Links a request struct to its command and its response. The macro `ask!` implements it.
 pub trait Ask<S: Shard>: 'static {
     type Answer;
 
     /// Wraps the request in its command.
     fn into_command(self) -> S::Command;
 
-    /// Extracts the answer; `None` if it belongs to another command.
+    /// Extracts the response; `None` if it belongs to another command.
     fn from_answer(answer: S::Answer) -> Option<Self::Answer>;
 }
 

@@ -10,7 +10,7 @@ use crate::protocol::records::compression::{DECOMPRESSED_BYTES_MAX, decompress};
 use crate::protocol::records::{self, BatchBuilder, NewRecord};
 use crate::types::{Millis, TopicPartition};
 
-/// The most that the lengths and deltas of a record and of its six headers take.
+/// Maximum size of the lengths and deltas of a record and of its six headers.
 const RECORD_OVERHEAD_BYTES: usize = 56;
 
 /// Key and value of a record.
@@ -61,7 +61,7 @@ impl Letters {
         Ok((built.build(), count))
     }
 
-    /// Returns whether the batch has room for the letter. The first one always has: if it is too large, it loses its value, and then its key.
+    /// Returns whether the dead letter fits. The first one of a batch always does: if it is too large, it loses its value, then its key.
     fn add(
         &self,
         batch: &mut BatchBuilder,

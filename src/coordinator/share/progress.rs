@@ -1,4 +1,4 @@
-//! How far a share group has come in a partition: the part of the state that outlives a leader.
+//! The progress of a share group in a partition: the part of the state that survives a change of leaders.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use rangemap::RangeMap;
 
 use crate::protocol::messages::share_state::{NO_START, StateBatch};
 
-/// What became of a record. A later variant never changes back to an earlier one.
+/// The delivery state of a record. A later variant never changes back to an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Outcome {
     /// It is delivered again.
@@ -91,7 +91,7 @@ impl Progress {
         })
     }
 
-    /// Gives these records the state that `later` returns, where that is a later one. Returns whether it is for any.
+    /// Advances these records to the state that `later` returns, unless they are past it. Returns whether any record changed.
     pub fn advance(&mut self, offsets: Range<i64>, later: impl Fn(Delivery) -> Delivery) -> bool {
         let mut has_changed = false;
         for (offsets, delivery) in self.states(offsets).collect::<Vec<_>>() {

@@ -31,7 +31,7 @@ pub enum Command {
     Summarize((ShareKey, SummarizeState)),
 }
 
-/// The answer to the [`Command`] of the same name.
+/// The response to the [`Command`] of the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Initialize(PartitionOutcome),
@@ -53,7 +53,7 @@ ask! {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ShareShard {
     states: BTreeMap<ShareKey, State>,
-    /// States that depend on updates of Apache Kafka. Compaction would keep only the last of them, so a snapshot is written at once.
+    /// States that depend on updates of Apache Kafka. Compaction would keep only the last of them, so a snapshot is written immediately.
     updated: BTreeSet<ShareKey>,
 }
 
@@ -148,7 +148,7 @@ impl ShareShard {
         all.filter(|(_, progress)| progress.start() != NO_START)
     }
 
-    /// The states with a start offset that the present leader of their partition has not loaded. A log loses nothing in its first epoch.
+    /// The states with a start offset that their partition's present leader has not loaded. In its first epoch a log cannot be truncated.
     pub fn of_earlier_leaders(&self, image: &ClusterImage) -> impl Iterator<Item = &ShareKey> {
         self.states.iter().filter_map(|(key, state)| {
             let epoch = image.partition(key.topic, key.index)?.leader_epoch.get();

@@ -1,4 +1,4 @@
-//! The requests to the coordinator, and its answers.
+//! The requests to the coordinator, and its responses.
 
 use super::state::{Partitions, TransactionalId};
 use crate::protocol::error::ErrorCode;
@@ -13,7 +13,7 @@ pub struct Init {
     pub id: TransactionalId,
     /// `transaction.timeout.ms` of the producer.
     pub timeout_ms: i32,
-    /// What the producer had before (KIP-360).
+    /// The previous id and epoch of the producer (KIP-360).
     pub expected: Option<Producer>,
     /// An unused producer id, for [`Refusal::NeedsProducerId`].
     pub fresh: Option<ProducerId>,

@@ -20,9 +20,9 @@ type Context<'a> = runtime::Context<'a, TransactionShard>;
 
 /// How long a request waits for the markers of the transaction before it. After that the client tries again.
 const WAIT_MS: Millis = 500;
-/// Most requests that wait for one transaction.
+/// Maximum number of requests that wait for one transaction.
 const WAITING_MAX: usize = 16;
-/// Most ids that one turn removes, so that other requests can run in between.
+/// Maximum number of ids that one step removes, so that other requests can run in between.
 const EXPIRED_MAX: usize = 1_000;
 
 /// The purpose of a deadline.

@@ -41,7 +41,7 @@ enumeration! {
 pub struct Transaction {
     /// The producer; while a transaction ends, its epoch is that of the markers.
     pub producer: Producer,
-    /// What the same producer instance had before. It repeats a request with that if the answer was lost (KIP-360, KIP-890). `None` if
+    /// What the same producer instance had before. It repeats a request with that if the response was lost (KIP-360, KIP-890). `None` if
     /// another instance has started, or if the last transaction ended without a new epoch.
     pub previous: Option<Producer>,
     /// Its id after this transaction.
@@ -56,10 +56,10 @@ pub struct Transaction {
     pub started_ms: Millis,
 }
 
-/// What the producer continues with, or why its request is not done.
+/// The producer id and epoch to continue with, or why the request failed.
 pub type Ended = Result<Producer, Refusal>;
 
-/// Why a request is not done now.
+/// Why a request cannot be completed now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
     /// An earlier transaction is not complete: the request waits for that.
@@ -71,7 +71,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// What the client gets. It retries after the errors that are not its fault.
+    /// The error code for the client. It retries after the errors that are not its fault.
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::Incomplete => ErrorCode::ConcurrentTransactions,
@@ -256,7 +256,7 @@ impl Transaction {
     }
 
     fn check(&self, producer: Producer) -> Result<(), Refusal> {
-        // The answer to EndTxn had the next id: the producer may use it before all markers are written.
+        // The response to EndTxn had the next id: the producer may use it before all markers are written.
         if self.next_id.is_some() && producer == self.next_producer() {
             return Err(Refusal::Incomplete);
         }
@@ -270,7 +270,7 @@ impl Transaction {
     }
 }
 
-/// How a producer id starts.
+/// A new producer id with its first epoch.
 pub const fn first(id: ProducerId) -> Producer {
     Producer { id, epoch: ProducerEpoch(0) }
 }

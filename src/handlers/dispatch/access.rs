@@ -1,4 +1,4 @@
-//! What the client of a request may do (rule X9).
+//! The authorization of requests: what the client of a request may do (rule X9).
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use crate::types::TopicId;
 
 pub use crate::security::authorizer::{CLUSTER, Operation, ResourceType};
 
-/// The rights of the client of one request. Every handler gets them as an argument, and refuses what the client may not do: a part of the
-/// request that is refused has an error like any other. Without an authorizer, every client may do everything.
+/// The permissions of the client of one request. Every handler gets them as an argument, and refuses what the client may not do: a part of
+/// the request that is refused has an error like any other. Without an authorizer, every client may do everything.
 #[derive(Clone)]
 pub struct Access(Option<Arc<Restricted>>);
 
@@ -21,7 +21,7 @@ struct Restricted {
 }
 
 impl Access {
-    /// The rights for a request of `api`.
+    /// The permissions for a request of `api`.
     pub fn new(context: &RequestContext, api: &'static str) -> Self {
         let restricted = |rights| Arc::new(Restricted { rights, context: context.clone(), api });
         Self(context.rights().map(restricted))
@@ -47,7 +47,7 @@ impl Access {
         self.0.as_deref().is_none_or(|restricted| has(&restricted.rights))
     }
 
-    /// Whether the client has the rights that `has` looks for. Logs the first denial of the request.
+    /// Whether the client has the permissions that `has` checks. Logs the first denial of the request.
     pub fn may(&self, has: impl FnOnce(&Rights) -> bool) -> bool {
         let Some(Restricted { rights, context, api }) = self.0.as_deref() else { return true };
         let is_logged = rights.denied().is_some();
@@ -58,7 +58,7 @@ impl Access {
         may
     }
 
-    /// Errors: the one for resources of this type, such as TOPIC_AUTHORIZATION_FAILED.
+    /// Errors: the authorization error of the resource type, such as TOPIC_AUTHORIZATION_FAILED.
     pub fn check(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), ErrorCode> {
         if self.may(|rights| rights.allows(operation, kind, name)) { Ok(()) } else { Err(refused(kind)) }
     }
@@ -105,7 +105,7 @@ const fn refused(kind: ResourceType) -> ErrorCode {
 }
 
 impl RequestContext {
-    /// The rights of the client; `None` if every client may do everything.
+    /// The permissions of the client; `None` if every client may do everything.
     pub fn rights(&self) -> Option<Rights> {
         self.broker.rights(&self.connection.login, self.connection.peer.ip())
     }

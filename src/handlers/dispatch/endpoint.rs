@@ -24,7 +24,7 @@ use crate::security::Principal;
 use crate::telemetry::metrics;
 use crate::types::{MaybeFuture, shortened};
 
-/// Most characters of a client's text in a log line.
+/// Maximum number of characters of a client's text in a log line.
 pub const LOGGED_CHARS_MAX: usize = 100;
 
 /// Context of a request for its handler. Cheap to clone.
@@ -107,7 +107,7 @@ impl<R: AsyncApi> Api for R {
 pub trait RawApi: 'static {
     const KEY: i16;
     const VERSIONS: Versions;
-    /// The lowest version that clients see. It is below `VERSIONS` only where old clients draw conclusions from it (KAFKA-18659).
+    /// The lowest advertised version. It is below `VERSIONS` only where old clients infer features from it (KAFKA-18659).
     const ADVERTISED_MIN: i16 = *Self::VERSIONS.start();
     /// Which other requests may run at the same time.
     const CONCURRENCY: Concurrency = Concurrency::Exclusive;
@@ -171,8 +171,8 @@ impl<R: Api> RawApi for R {
     }
 }
 
-/// Calls a handler with the client's rights, and counts its time for the client's quota. `finish` gets its result, and how long the client
-/// must pause.
+/// Calls a handler with the client's permissions, and counts its time for the client's quota. `finish` gets its result, and how long the
+/// client must pause.
 pub fn handled<T: Send + 'static>(
     context: RequestContext,
     key: i16,

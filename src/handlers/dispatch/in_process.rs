@@ -1,4 +1,4 @@
-//! A broker's connection to its own handlers. Requests are checked and logged like those of a client, but need no listener and no rights.
+//! A broker's connection to its own handlers. Requests are checked and logged like a client's, but need no listener and no ACLs.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

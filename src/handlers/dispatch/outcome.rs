@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::broker::errors::Refusal;
 
-/// Writes the refusal of an item, if there is one, into its result. The results of the codec crate have no common trait.
+/// Writes the error of an item, if there is one, into its result. The results of the codec crate have no common trait.
 macro_rules! with_outcome {
     ($result:expr, $outcome:expr) => {
         match $outcome {

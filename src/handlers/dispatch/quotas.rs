@@ -29,7 +29,7 @@ impl RequestContext {
         if !self.broker.has_quotas() {
             return None;
         }
-        // Requests of a login have no quota.
+        // Authentication requests are exempt from quotas.
         let principal = self.connection.login.principal()?;
         self.broker.limit(quota, principal.name(), self.client_id.as_ref().map_or("", StrBytes::as_str))
     }

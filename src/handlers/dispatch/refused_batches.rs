@@ -1,8 +1,8 @@
-//! Remembers the rejected batches of a connection's idempotent producers.
+//! Remembers the refused batches of a connection's idempotent producers.
 //!
-//! A client sends several batches of a partition before it gets a response. If the first is rejected (the leader is not elected yet), a log
+//! A client sends several batches of a partition before it gets a response. If the first is refused (the leader is not elected yet), a log
 //! without state of the producer may accept the second a moment later. Its log would then take the second batch for the producer's
-//! first. Every retry of the rejected batch would fail with OUT_OF_ORDER_SEQUENCE_NUMBER, or be appended after the second (KAFKA-14359). So
+//! first. Every retry of the refused batch would fail with OUT_OF_ORDER_SEQUENCE_NUMBER, or be appended after the second (KAFKA-14359). So
 //! the connection remembers the sequence at which the producer must start.
 
 use std::collections::HashMap;
@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::protocol::records::batch::BatchHeader;
 
-/// Most batches that are remembered for one connection: usually, they belong to partitions of one producer.
+/// Maximum number of batches that are remembered for one connection: usually, they belong to partitions of one producer.
 const BATCHES_MAX: usize = 4_096;
 
 /// A batch of an idempotent producer.
@@ -51,7 +51,7 @@ pub struct Destination<'a> {
 /// Hash of a [`Destination`]. Clients choose names of any length, so only the hash is kept.
 type DestinationHash = u64;
 
-/// For each producer and partition, the first batch that was rejected and not accepted since.
+/// For each producer and partition, the first batch that was refused and not accepted since.
 #[derive(Debug, Default)]
 pub struct RefusedBatches {
     batches: Mutex<HashMap<(DestinationHash, i64), (i16, i32)>>,

@@ -19,7 +19,7 @@ pub struct Connection {
     pub listener: Arc<str>,
     /// The client's address.
     pub peer: SocketAddr,
-    /// Rejected batches of its idempotent producers.
+    /// Refused batches of its idempotent producers.
     pub refused_batches: RefusedBatches,
     /// Its share sessions end with it.
     pub share_sessions: ShareConnection,
@@ -67,7 +67,7 @@ pub enum Concurrency {
     Read,
 }
 
-/// Response to a request: at once, or later (acks=all, a long-polling fetch, an admin change). Responses are sent in the order of the
+/// Response to a request: immediately, or later (acks=all, a long-polling fetch, an admin change). Responses are sent in the order of the
 /// requests. On an error the connection cannot continue: the server logs the reason, and closes it after the pending responses.
 pub type Reply = MaybeFuture<Result<Response, CloseReason>>;
 

@@ -15,11 +15,11 @@ use crate::protocol::codec::{apis, guard, header};
 use crate::telemetry::events;
 use crate::types::memory::Share;
 
-/// The only requests before a login (rule X6).
+/// The only requests that are allowed before authentication (rule X6).
 const BEFORE_LOGIN: [i16; 3] =
     [ApiKey::SaslHandshake as i16, ApiKey::ApiVersions as i16, ApiKey::SaslAuthenticate as i16];
 
-/// Serves the registry over one broker.
+/// Serves the APIs of the registry for one broker.
 pub struct BrokerService {
     broker: Arc<Broker>,
 }

@@ -99,7 +99,7 @@ pub fn unknown(name: &str) -> ErrorCode {
     }
 }
 
-/// Returns what a request names more than once. Kafka rejects these items, because a response has only one outcome for each.
+/// Returns what a request names more than once. Kafka refuses these items, because a response has only one outcome for each.
 pub fn repeated<T: Ord>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let (mut seen, mut repeated) = (BTreeSet::new(), BTreeSet::new());
     for one in all {

@@ -91,8 +91,8 @@ pub fn check_share_groups(context: &RequestContext) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::UnsupportedVersion, why))
 }
 
-/// Sends a request to the coordinator of `group`. `refused` makes the answer if the client is not `allowed`, if there is no coordinator, or
-/// if it cannot answer.
+/// Sends a request to the coordinator of `group`. `refused` makes the response if the client is not `allowed`, if there is no coordinator,
+/// or if it cannot answer.
 pub fn ask_coordinator<Q: Ask<GroupShard, Answer: Send>>(
     context: &RequestContext,
     allowed: Result<(), ErrorCode>,

@@ -12,7 +12,7 @@ message! {
     /// A member asks to join the next generation.
     pub struct JoinGroup {
         pub group: Arc<str>,
-        /// After how much silence its session ends.
+        /// Its session ends after this many milliseconds without a heartbeat.
         pub session_timeout_ms: i32,
         /// How long a rebalance waits for it to join again. In version 0 the session timeout is used.
         pub rebalance_timeout_ms: i32 [1+],
@@ -122,7 +122,7 @@ message! {
 
     pub struct LeaveGroupResponse {
         pub throttle_time_ms: i32 [1+],
-        /// An error that holds for all members.
+        /// An error that applies to all members.
         pub error: ErrorCode,
         /// The result for each member, in the order of the request.
         pub members: Vec<LeftMember> [3+],

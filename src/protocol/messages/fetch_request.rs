@@ -20,9 +20,9 @@ message! {
         pub replica_state: ReplicaState [15+, tag 1],
         /// Maximum time to wait for `min_bytes`, in milliseconds.
         pub max_wait_ms: i32,
-        /// Minimum size of the answer before the wait ends.
+        /// Minimum size of the response before the wait ends.
         pub min_bytes: i32,
-        /// Maximum size of the answer; the first batch may be larger (KIP-74).
+        /// Maximum size of the response; the first batch may be larger (KIP-74).
         pub max_bytes: i32,
         /// 0 read uncommitted, 1 read committed.
         pub isolation_level: i8,

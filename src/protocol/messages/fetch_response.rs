@@ -27,14 +27,14 @@ message! {
         pub node_endpoints: Vec<NodeEndpoint> [16+, tag 0],
     }
 
-    /// One topic of the answer.
+    /// One topic of the response.
     pub struct FetchedTopic {
         pub name: StrBytes [0-12],
         pub id: Uuid [13+],
         pub partitions: Vec<FetchedPartition>,
     }
 
-    /// One partition of the answer.
+    /// One partition of the response.
     pub struct FetchedPartition {
         pub index: i32,
         pub error: ErrorCode = ErrorCode::None,

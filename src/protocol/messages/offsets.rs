@@ -105,7 +105,7 @@ message! {
         pub group: Arc<str>,
         /// The requested partitions, or all.
         pub topics: Vec<FetchedOffsets>,
-        /// An error that holds for the whole group.
+        /// An error that applies to the whole group.
         pub error: ErrorCode,
     }
 
@@ -138,7 +138,7 @@ message! {
     }
 
     pub struct OffsetDeleteResponse {
-        /// An error that holds for the whole request.
+        /// An error that applies to the whole request.
         pub error: ErrorCode,
         pub throttle_time_ms: i32,
         /// The requested partitions, with GROUP_SUBSCRIBED_TO_TOPIC if a member still subscribes to the topic.

@@ -1,4 +1,4 @@
-//! ShareFetch and ShareAcknowledge, v1-2: members of a share group acquire records, and say what became of them.
+//! ShareFetch and ShareAcknowledge, v1-2: members of a share group acquire records and acknowledge them.
 
 use std::sync::Arc;
 

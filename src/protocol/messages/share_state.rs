@@ -1,4 +1,4 @@
-//! The five requests of brokers to a share coordinator. Each names a group and asks one [`Question`] for each of some partitions.
+//! The five requests of brokers to a share coordinator. Each names a group and has one [`Question`] per partition.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ pub const NO_START: i64 = -1;
 pub const NOT_CHECKED: i32 = i32::MIN;
 
 message! {
-    /// The group begins in this partition, or begins again.
+    /// Initializes or resets the state of the group in this partition.
     pub struct InitializeState {
         pub index: i32,
-        /// Higher for each new beginning.
+        /// Increases with each initialization.
         pub state_epoch: i32,
         /// With [`NO_START`], `share.auto.offset.reset` applies.
         pub start_offset: i64,
@@ -102,7 +102,7 @@ pub fn by_topic<T>(items: impl IntoIterator<Item = (TopicId, T)>) -> ByTopic<T> 
     topics
 }
 
-/// What a request asks about one partition.
+/// The part of a request for one partition.
 pub trait Question: Clone + Send + Sync + 'static {
     type Request: Request<Response: ResponseFields + Send> + Send + Sync;
     type Answer: Send + 'static;
@@ -115,7 +115,7 @@ pub trait Question: Clone + Send + Sync + 'static {
     fn answers(response: <Self::Request as Request>::Response) -> ByTopic<Self::Answer>;
 }
 
-/// Declares the request and the response of each question.
+/// Declares the whole request and the response for each type of partition request.
 macro_rules! questions {
     ($($key:literal: $request:ident($question:ident) -> $response:ident($answer:ident);)*) => {$(
         message! {

@@ -26,7 +26,7 @@ message! {
         pub id: Option<Arc<str>>,
         /// `transaction.timeout.ms` of the producer.
         pub timeout_ms: i32,
-        /// What the producer had before (KIP-360).
+        /// The previous id and epoch of the producer (KIP-360).
         pub producer: Producer [3+] = NO_PRODUCER,
     }
 

@@ -134,7 +134,7 @@ fn window_log(bytes: usize) -> u32 {
     (usize::BITS - bytes.saturating_sub(1).leading_zeros()).max(10)
 }
 
-/// Decompressed records, with their share of the memory budget.
+/// Decompressed records, with their part of the memory budget.
 #[derive(Debug)]
 pub struct Decompressed<'a> {
     bytes: Cow<'a, [u8]>,
@@ -195,7 +195,7 @@ pub(in crate::protocol) fn decompress_within<'a>(
 }
 
 /// As [`decompress`], into a buffer that is cleared first. It may grow to `max_bytes`; after an error its content is
-/// undefined. The returned value holds the share of `budget`: drop it when the content is no longer needed.
+/// undefined. The returned value holds its part of `budget`: drop it when the content is no longer needed.
 pub fn decompress_into(
     budget: &Arc<MemoryBudget>,
     codec: Codec,
@@ -218,7 +218,7 @@ pub fn decompress_into(
         Codec::Gzip => bound.read(flate2::bufread::MultiGzDecoder::new(data), output),
         Codec::Snappy => snappy::decompress(data, &mut bound, output),
         Codec::Lz4 => lz4::decompress(data, &mut bound, output),
-        // The memory for its window is released at once.
+        // The memory for its window is released immediately.
         Codec::Zstd if has_large_window(data) => {
             expand_zstd(&mut bound, &mut DCtx::create(), ZSTD_READ_WINDOW_LOG_MAX, data, output)
         }
@@ -263,7 +263,7 @@ fn has_large_window(frame: &[u8]) -> bool {
     u32::from(window >> 3) + 10 + u32::from(window & 7 != 0) > ZSTD_WINDOW_LOG_MAX
 }
 
-/// The output limit of one decompression, and its share of the budget.
+/// The output limit of one decompression, and its part of the budget.
 pub(in crate::protocol) struct Bound {
     codec: Codec,
     compressed_bytes: usize,

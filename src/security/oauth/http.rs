@@ -24,14 +24,14 @@ use crate::security::tls::TlsKeys;
 use crate::sys;
 use crate::sys::files::text_file;
 
-/// Time limit of a connection attempt, and of a request. The first look-up of a name has its own time.
+/// Time limit of a connection attempt, and of a request. The first lookup of a name has its own time.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest response.
 const BYTES_MAX: usize = 1 << 20;
-/// Most redirects in a row.
+/// Maximum number of redirects in a row.
 const REDIRECTS_MAX: usize = 10;
 
-/// Why the content behind a URL is not there.
+/// Why the content of a URL cannot be fetched.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FetchError {
     /// The server is unreachable or overloaded.
@@ -56,7 +56,7 @@ impl FetchError {
     fn of_handshake(error: &io::Error) -> Self {
         match error.get_ref().and_then(|cause| cause.downcast_ref()) {
             Some(rustls::Error::InvalidCertificate(_)) => Self::Permanent(format!(
-                "{error}; ssl.truststore.location among the options of sasl.jaas.config names a private authority"
+                "{error}; ssl.truststore.location among the options of sasl.jaas.config names a private CA"
             )),
             _ => Self::Temporary(format!("no TLS connection: {error}")),
         }
@@ -131,8 +131,8 @@ fn redirected(from: &Uri, location: &str) -> Result<Uri, String> {
         let target = UriReferenceStr::new(location).ok()?.resolve_against(UriAbsoluteStr::new(&base).ok()?);
         target.to_string().parse::<Uri>().ok()
     };
-    let to =
-        resolve().ok_or_else(|| format!("a redirect leads to {location:?}, which is no URL of a server"))?;
+    let to = resolve()
+        .ok_or_else(|| format!("a redirect leads to {location:?}, which is not the URL of a server"))?;
     match (from.scheme_str(), to.scheme_str()) {
         (_, Some("https")) | (Some("http"), Some("http")) => Ok(to),
         _ => Err(format!("a redirect leads to {to}, which is not HTTPS")),

@@ -109,7 +109,7 @@ impl KeySet {
         struct Set {
             keys: Vec<Value>,
         }
-        let set: Set = serde_json::from_slice(text).map_err(|error| format!("it is no key set: {error}"))?;
+        let set: Set = serde_json::from_slice(text).map_err(|error| format!("it is not a JWKS: {error}"))?;
         let keys = set.keys.into_iter().filter_map(|json| serde_json::from_value(json).ok());
         let keys = keys.filter(JsonKey::is_for_signatures);
         let keys: Vec<_> = keys.filter_map(|json| Some((json.kid.clone(), Key::read(&json)?))).collect();
@@ -133,7 +133,7 @@ impl KeySet {
         for (_, key) in self.0.iter().filter(|(own, _)| id.is_none() || own.as_deref() == id) {
             match key.check(algorithm, signed, signature) {
                 Ok(()) => return Ok(()),
-                // That the algorithm does not fit to one key says less than a wrong signature of another.
+                // A wrong signature for one key is a more useful error than an algorithm that does not fit another key.
                 Err(error) if refusal != TokenError::Signature => refusal = error,
                 Err(_) => {}
             }

@@ -22,7 +22,7 @@ use tokio::sync::{Notify, watch};
 use super::Secret;
 pub use key_set::KeySet;
 
-/// How long a login waits for the key set if its token names an unknown key.
+/// How long an authentication waits for the key set if its token names an unknown key.
 const NEW_KEYS_WAIT: Duration = Duration::from_secs(5);
 
 /// What tokens must have: `sasl.oauthbearer.*`.
@@ -111,7 +111,7 @@ impl TokenVerifier {
         has_changed
     }
 
-    /// Checks the token of a login. If it may have a newer key, the keys are requested again ([`provider::KeyProvider::follow`]).
+    /// Checks the token of a client. If it may have a newer key, the keys are requested again ([`provider::KeyProvider::follow`]).
     pub async fn log_in(&self, bearer: &Bearer, now_seconds: impl Fn() -> i64) -> Result<Claims, TokenError> {
         let check = || self.check(bearer.token.reveal(), now_seconds());
         let mut requests = self.is_rate_limited.subscribe();
@@ -186,7 +186,7 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
 }
 
-/// What a client sends to log in.
+/// What a client sends to authenticate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bearer {
     pub token: Secret,
@@ -209,7 +209,7 @@ pub fn read_bearer(message: &[u8]) -> Result<Bearer, &'static str> {
     let token = token.ok_or("the message has no token")?;
     let (scheme, token) = token.split_once(' ').ok_or("the token has no type")?;
     if !scheme.eq_ignore_ascii_case("bearer") {
-        return Err("the token is no bearer token");
+        return Err("the token is not a bearer token");
     }
     Ok(Bearer { token: token.trim().into(), acts_as })
 }

@@ -1,4 +1,4 @@
-//! How far a connection is authenticated.
+//! The authentication state of a connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,13 +12,13 @@ use crate::security::Principal;
 use crate::security::grants::Grants;
 use crate::security::oauth::TokenVerifier;
 
-/// How far the client of one connection is authenticated.
+/// The authentication state of the client of one connection.
 #[derive(Debug, Default)]
 pub struct Login {
     /// `None` until the client is authenticated.
     client: ArcSwapOption<Client>,
     exchange: Mutex<Exchange>,
-    /// The next tokens of the client have no header, after a SaslHandshake v0. Beside `exchange`, because every frame asks for it.
+    /// Set after SaslHandshake v0: the next tokens have no header. It is outside of `exchange`, because it is read for every frame.
     bare_tokens: AtomicBool,
     /// What the client was allowed.
     grants: Arc<Grants>,
@@ -32,7 +32,7 @@ pub struct Login {
 #[derive(Debug)]
 pub struct Client {
     pub principal: Arc<Principal>,
-    /// It logged in with a delegation token.
+    /// It authenticated with a delegation token.
     pub by_token: bool,
     /// When it must authenticate again, by the broker's clock; `None`: never.
     pub expires: Option<Duration>,
@@ -56,12 +56,12 @@ enum Exchange {
 }
 
 impl Login {
-    /// The login of a client that is known without SASL: by its certificate, or anonymous.
+    /// The state of a client that is known without SASL: by its certificate, or anonymous.
     pub fn of(principal: Principal) -> Self {
         Self { client: ArcSwapOption::from_pointee(Client::from(principal)), ..Self::default() }
     }
 
-    /// The login for requests that a broker hands to itself, without a socket. Access rules do not apply to it.
+    /// The state for requests that a broker sends to itself, without a socket. ACLs do not apply to them.
     pub fn of_this_broker() -> Self {
         Self { is_this_broker: true, ..Self::of(Principal::anonymous()) }
     }
@@ -70,7 +70,7 @@ impl Login {
         self.is_this_broker
     }
 
-    /// The login of a client that may send a token.
+    /// The state of a client that may send a token.
     pub fn with_tokens(tokens: Option<Arc<TokenVerifier>>) -> Self {
         Self { tokens, ..Self::default() }
     }
@@ -100,7 +100,7 @@ impl Login {
         self.client.load().as_ref().is_some_and(|client| client.expires.is_none_or(|end| now() < end))
     }
 
-    /// Whether the client logged in with a delegation token.
+    /// Whether the client authenticated with a delegation token.
     pub fn is_by_token(&self) -> bool {
         self.client.load().as_ref().is_some_and(|client| client.by_token)
     }

@@ -15,7 +15,7 @@ use super::oauth;
 /// A supported mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mechanism {
-    /// User and password as they are: needs TLS.
+    /// User and password in clear text, so it needs TLS.
     Plain,
     /// SCRAM with this hash function.
     Scram(Hash),
@@ -28,7 +28,7 @@ impl Mechanism {
     pub const ALL: [Self; 4] =
         [Self::Scram(Hash::Sha512), Self::Scram(Hash::Sha256), Self::OauthBearer, Self::Plain];
 
-    /// Those with which a broker can log in to another: it cannot request tokens.
+    /// The mechanisms for connections between brokers. A broker cannot request OAuth tokens.
     pub const BETWEEN_BROKERS: [Self; 3] =
         [Self::Scram(Hash::Sha512), Self::Scram(Hash::Sha256), Self::Plain];
 
@@ -57,7 +57,7 @@ impl fmt::Display for Mechanism {
 /// A user with its password, for connections to brokers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credentials {
-    /// How to log in.
+    /// How to authenticate.
     pub mechanism: Mechanism,
     /// The user. OAUTHBEARER ignores it.
     pub user: String,
@@ -70,7 +70,7 @@ pub fn read_plain(message: &[u8]) -> Result<(String, Secret), &'static str> {
     let text = std::str::from_utf8(message).map_err(|_| "the message is not UTF-8")?;
     let parts: Vec<&str> = text.split('\0').collect();
     let [acts_as, user, password] = parts.as_slice() else {
-        return Err("the message has not three parts");
+        return Err("the message does not have three parts");
     };
     if user.is_empty() || password.is_empty() {
         return Err("the user or the password is missing");

@@ -12,7 +12,7 @@ use crate::types::enumeration;
 
 /// Iterations of new credentials (`ScramMechanism`).
 pub const ITERATIONS: u32 = 4_096;
-/// Most iterations that a credential may have: one login then costs some 20 ms.
+/// Maximum number of iterations that a credential may have: one authentication then costs some 20 ms.
 pub const ITERATIONS_MAX: u32 = 100_000;
 
 enumeration! {
@@ -132,7 +132,7 @@ impl Verifier {
 pub struct ClientFirst {
     /// The user, or the id of a delegation token.
     pub user: String,
-    /// Whether the client logs in with a delegation token.
+    /// Whether the client authenticates with a delegation token.
     pub is_token: bool,
     nonce: String,
     /// `n,,` or `y,,` with the user to act as.
@@ -207,7 +207,7 @@ impl ServerExchange {
         if fields.next().and_then(|field| field.strip_prefix("c=")) != Some(&self.binding) {
             return Err("the last message has another header than the first one");
         }
-        // Without this check, an attacker could repeat the messages of another login (CVE-2024-56128).
+        // Without this check, an attacker could repeat the messages of another exchange (CVE-2024-56128).
         // librdkafka before 2.6.1 sends its own part twice.
         let repeated = fields.next().and_then(|field| field.strip_prefix("r=")?.strip_suffix(&self.nonce));
         if !repeated.is_some_and(|repeated| repeated.is_empty() || repeated == self.client_nonce) {
@@ -243,7 +243,7 @@ impl ClientExchange {
 
     /// Returns the last message, and the one that the server must answer.
     pub fn answer(&self, message: &[u8]) -> Result<(String, String), &'static str> {
-        let text = std::str::from_utf8(message).map_err(|_| "the answer is not UTF-8")?;
+        let text = std::str::from_utf8(message).map_err(|_| "the response is not UTF-8")?;
         let value = |name: &str| text.split(',').find_map(|part| part.strip_prefix(name));
         let nonce = value("r=").filter(|nonce| nonce.starts_with(&self.nonce)).ok_or("another nonce")?;
         let salt = value("s=").and_then(|salt| STANDARD.decode(salt).ok()).ok_or("no salt")?;

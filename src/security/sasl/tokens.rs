@@ -1,4 +1,4 @@
-//! Delegation tokens (KIP-48, KIP-373): a client creates one for programs that then log in as the client, without its password.
+//! Delegation tokens (KIP-48, KIP-373): a client creates one for programs that then authenticate as the client, without its password.
 //!
 //! A token is used like a user with a password, which is an HMAC of its id. etcd has no secret: only whose token it is, and until when.
 
@@ -15,7 +15,7 @@ use crate::security::Secret;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegationToken {
     pub id: String,
-    /// Whom it stands for.
+    /// The user as whom its holder is authenticated.
     pub owner: String,
     /// Who created it.
     pub requester: String,
@@ -23,9 +23,9 @@ pub struct DelegationToken {
     pub renewers: Vec<String>,
     /// When it was created.
     pub issued_ms: i64,
-    /// When it ends, unless it is renewed.
+    /// When it expires, unless it is renewed.
     pub expires_ms: i64,
-    /// When it ends in any case.
+    /// When it expires at the latest.
     pub ends_ms: i64,
 }
 
@@ -38,7 +38,7 @@ impl DelegationToken {
         hmac::sign(&key, id.as_bytes()).as_ref().to_vec()
     }
 
-    /// The credential for a login with SCRAM. Costs some milliseconds.
+    /// The credential for authentication with SCRAM. Costs some milliseconds.
     pub fn verifier(id: &str, key: &Secret, hash: Hash) -> Verifier {
         let password = STANDARD.encode(Self::hmac(id, key));
         Verifier::of_password(hash, &password, id.as_bytes(), ITERATIONS)

@@ -1,4 +1,4 @@
-//! What a certificate says. Nothing here checks a signature.
+//! Reads the fields of a certificate. Nothing here checks a signature.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub enum Purpose {
     Client,
 }
 
-/// What an operator needs to know of an own certificate.
+/// What an operator needs to know about this side's certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
     pub subject: String,

@@ -20,7 +20,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Whether the trust store lacks the certificate and its authority.
+    /// Whether the trust store lacks the certificate and its CA.
     pub const fn is_untrusted(&self) -> bool {
         matches!(
             self.of_certificate(),
@@ -32,7 +32,7 @@ impl Failure {
     pub const fn repair(&self) -> &'static str {
         match (self, self.of_certificate()) {
             _ if self.is_untrusted() => {
-                "ssl.truststore.location must have the authority of the certificate, and ssl.keystore.location its intermediates"
+                "ssl.truststore.location must have the CA of the certificate, and ssl.keystore.location its intermediates"
             }
             (
                 _,

@@ -1,4 +1,4 @@
-//! Keeps the settings of one side, and replaces them when their files change. What does not work never replaces what works.
+//! Keeps the TLS settings of one side, and reloads them when their files change. Invalid files never replace valid settings.
 
 use std::fmt;
 use std::sync::Arc;

@@ -49,7 +49,7 @@ impl<'a> Layout<'a> {
         self.ranges.get(&topic).cloned().unwrap_or_default()
     }
 
-    /// The places of the partitions in `owned`, ascending. Partitions that do not exist are left out.
+    /// The positions of the partitions in `owned`, ascending. Partitions that do not exist are left out.
     pub fn places_of(&self, owned: &Partitions) -> impl Iterator<Item = Place> {
         owned.iter().flat_map(|(topic, partitions)| {
             let places = self.topic(*topic);

@@ -47,7 +47,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether it is known which offsets are in use: not if the members are no consumers.
+    /// Whether the subscribed topics are known. They are not if the members are not consumers.
     pub fn knows_its_topics(&self) -> bool {
         self.phase == Phase::Empty || self.has_consumers()
     }

@@ -23,7 +23,7 @@ pub fn refused_outright(settings: &GroupConfig, request: &JoinGroup) -> ErrorCod
 }
 
 impl JoinGroup {
-    /// Whether the answer only returns a member id, with which the client must join again (KIP-394). Static members
+    /// Whether the response only returns a member id, with which the client must join again (KIP-394). Static members
     /// are identified by their instance id.
     fn needs_an_id(&self) -> bool {
         self.must_know_member && self.member.is_empty() && self.instance.is_none()
@@ -31,7 +31,7 @@ impl JoinGroup {
 }
 
 impl ClassicGroup {
-    /// JoinGroup. Answers at once or when the join phase ends. A group that this creates is written to the log, as in
+    /// JoinGroup. Answers immediately or when the join phase ends. A group that this creates is written to the log, as in
     /// Kafka, unless the join is refused.
     pub fn join(&mut self, context: &mut Context<'_>, request: JoinGroup, ticket: Ticket) {
         if let Err((error, member)) = self.try_join(context, request, ticket) {
@@ -132,7 +132,7 @@ impl ClassicGroup {
         if let Some(before) = before {
             self.replace_static(context, before, request, ticket);
         } else if request.needs_an_id() {
-            // KIP-394: otherwise a client that loses the answer would join repeatedly, each time as a new member.
+            // KIP-394: otherwise a client that loses the response would join repeatedly, each time as a new member.
             self.pending.insert(fresh.clone());
             let key = TimerKey::PendingMember(self.group.clone(), fresh.clone());
             context.timers.set(key, context.now.elapsed_ms + i64::from(request.session_timeout_ms));
@@ -163,7 +163,7 @@ impl ClassicGroup {
         let id = request.member.clone();
         let unchanged = self.members.get(&id).is_some_and(|member| member.protocols == request.protocols);
         let what = match self.phase {
-            // The client repeats its join because it lost the answer.
+            // The client repeats its join because it lost the response.
             Phase::Completing { .. } if unchanged => None,
             // A follower gets the present generation and continues with a sync.
             Phase::Stable { .. } if unchanged && !self.is_leader(&id) => None,
@@ -185,7 +185,7 @@ impl ClassicGroup {
 
     /// Updates a known member from the request and parks the join.
     fn update(&mut self, context: &mut Context<'_>, id: &Name, request: JoinGroup, ticket: Ticket) {
-        // An earlier join of this member is still parked: the client timed out or sent two at once.
+        // An earlier join of this member is still parked: the client timed out or sent two concurrently.
         self.release(context, id, ErrorCode::RebalanceInProgress);
         let Some(mut member) = self.members.remove(id) else { return };
         self.count_protocols(&member, false);
@@ -212,7 +212,7 @@ impl ClassicGroup {
         let reason = request.reason.clone();
         let can_skip_assignment = request.can_skip_assignment;
         let old_leader = self.leader.clone();
-        tracing::info!(group = %self.group, %before, member = %id, "static member comes back with a new id");
+        tracing::info!(group = %self.group, %before, member = %id, "static member rejoins with a new id");
         self.release(context, &before, ErrorCode::FencedInstanceId);
         context.timers.cancel(&TimerKey::Session(self.group.clone(), before.clone()));
         let Some(mut member) = self.members.remove(&before) else { return };
@@ -256,7 +256,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The answer with the present generation for `id`.
+    /// The response with the present generation for `id`.
     pub(super) fn joined(&self, id: &Name, with_members: bool) -> JoinGroupResponse {
         let protocol = self.protocol.as_deref();
         let seen = |(id, member): (&Name, &Member)| JoinedMember {

@@ -28,7 +28,7 @@ pub struct Member {
     pub client_host: Name,
     /// How long a rebalance waits for it, in milliseconds.
     pub rebalance_timeout_ms: i32,
-    /// After how much silence its session ends, in milliseconds.
+    /// Its session ends after this many milliseconds without a heartbeat.
     pub session_timeout_ms: i32,
     /// Its supported protocols, the preferred one first.
     pub protocols: Vec<Protocol>,
@@ -105,7 +105,7 @@ impl Member {
             .unwrap_or_default()
     }
 
-    /// Whether its session can expire: false while it waits for an answer from the coordinator.
+    /// Whether its session can expire: false while it waits for a response from the coordinator.
     pub(super) fn is_silent(&self) -> bool {
         self.is_new || self.waiting == Waiting::No
     }

@@ -296,7 +296,7 @@ impl ClassicGroup {
             Waiting::No => return false,
             Waiting::Join(ticket) => {
                 self.awaiting_join -= 1;
-                // As in Kafka, the answer contains no member id with UNKNOWN_MEMBER_ID.
+                // As in Kafka, the response contains no member id with UNKNOWN_MEMBER_ID.
                 let returned_id =
                     if error == ErrorCode::UnknownMemberId { Name::default() } else { member.clone() };
                 context.answer(ticket, Answer::Join(JoinGroupResponse::refused(error, returned_id)));

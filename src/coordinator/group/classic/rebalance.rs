@@ -244,7 +244,7 @@ impl ClassicGroup {
     }
 
     /// The session timeout of a member passed. Members with a parked request do not expire: their session restarts
-    /// with the answer.
+    /// with the response.
     fn session_expired(&mut self, context: &mut Context<'_>, member: &Name) {
         if self.members.get(member).is_some_and(super::Member::is_silent) {
             tracing::info!(group = %self.group, %member, "session of a member expired");

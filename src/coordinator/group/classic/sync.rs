@@ -12,7 +12,7 @@ use crate::coordinator::group::timers::TimerKey;
 use crate::protocol::error::ErrorCode;
 
 impl ClassicGroup {
-    /// SyncGroup. Errors and syncs in a stable group are answered at once; other members wait for the leader's sync.
+    /// SyncGroup. Errors and syncs in a stable group are answered immediately; other members wait for the leader's sync.
     /// The leader's sync makes the group stable and is written. Members missing in its list get an empty assignment;
     /// unknown members are ignored.
     pub fn sync(&mut self, context: &mut Context<'_>, request: SyncGroup, ticket: Ticket) {
@@ -31,7 +31,7 @@ impl ClassicGroup {
         }
         self.synced(context, member);
         if matches!(self.phase, Phase::Completing { .. }) {
-            // The client timed out on an earlier sync or sent two at once.
+            // The client timed out on an earlier sync or sent two concurrently.
             self.release(context, member, ErrorCode::RebalanceInProgress);
             if let Some(member) = self.members.get_mut(member) {
                 member.waiting = Waiting::Sync(ticket);

@@ -50,7 +50,7 @@ pub struct ListedGroup {
 }
 
 impl DescribedGroup {
-    /// The answer for a group that does not exist, or is not a classic one.
+    /// The response for a group that does not exist, or is not a classic one.
     pub fn not_found(group: &Name, message: String) -> Self {
         let (error, state) = (ErrorCode::GroupIdNotFound, GroupState::Dead.name().into());
         Self { error, message: Some(message), group: group.clone(), state, ..Self::default() }
@@ -58,7 +58,7 @@ impl DescribedGroup {
 }
 
 impl DescribedConsumerGroup {
-    /// The answer for a group that does not exist, or is not a consumer group.
+    /// The response for a group that does not exist, or is not a consumer group.
     pub fn not_found(group: &Name, message: String) -> Self {
         let (error, state) = (ErrorCode::GroupIdNotFound, GroupState::Dead.name().into());
         Self { error, message: Some(message), group: group.clone(), state, ..Self::default() }
@@ -66,7 +66,7 @@ impl DescribedConsumerGroup {
 }
 
 impl DescribedShareGroup {
-    /// The answer for a group that does not exist, or is not a share group.
+    /// The response for a group that does not exist, or is not a share group.
     pub fn refused(group: &Name, Refused { error, message }: Refused) -> Self {
         Self { error, message: Some(message), group: group.clone(), ..Self::default() }
     }

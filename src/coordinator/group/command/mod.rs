@@ -1,5 +1,5 @@
-//! Commands and answers of a group shard. Where a request of Kafka has all that the shard needs, it is the command, as
-//! it is declared for the protocol; and its response is the answer.
+//! The commands and responses of a group shard. If a Kafka request contains all that the shard needs, the request itself is the command,
+//! and the shard returns Kafka's response.
 
 mod description;
 mod visible_topics;
@@ -58,7 +58,7 @@ pub enum Command {
     StatesChanged(Name, Result<(), ErrorCode>),
 }
 
-/// The answer to the [`Command`] of the same name.
+/// The response to the [`Command`] of the same name.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
     Join(JoinGroupResponse),
@@ -106,7 +106,7 @@ pub struct InitializedPartitions(pub Name);
 /// Start offsets by topic and partition.
 pub type StartOffsets = BTreeMap<(TopicId, i32), i64>;
 
-/// Lets a share group without members begin again at these offsets. Creates the group if there is none.
+/// Resets the start offsets of a share group without members. Creates the group if there is none.
 #[derive(Debug, Clone)]
 pub struct AlterStartOffsets {
     pub group: Name,
@@ -148,7 +148,7 @@ pub struct TransactionOffsetCommit {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransactionOffsetCommitAnswer {
     /// Nothing was written. The transaction coordinator must confirm the transaction; then the request can be repeated with this number.
-    /// The answer has another number if the transaction ended in between.
+    /// The response has another number if the transaction ended in between.
     Unverified(u64),
     Answered(PartitionErrors),
 }

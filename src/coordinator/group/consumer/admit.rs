@@ -87,7 +87,7 @@ impl ConsumerGroup {
             Some(instance) => match self.static_member(instance) {
                 None if joins => None,
                 Some(owner) if joins => {
-                    // The owner itself joins again if it lost the answer to its first join.
+                    // The owner itself joins again if it lost the response to its first join.
                     let is_free = owner.is_classic() || owner.current.epoch == LEAVE_FOR_A_WHILE;
                     if !is_free && owner.id != *id {
                         return Err(unreleased(id, instance, owner));
@@ -176,7 +176,7 @@ fn unreleased(member: &str, instance: &str, owner: &Member) -> Refused {
 }
 
 /// The epoch must be the member's present one. The previous one is accepted if the member owns only partitions
-/// assigned to it: it lost the answer with the new epoch. Epoch 0 joins again.
+/// assigned to it: it lost the response with the new epoch. Epoch 0 joins again.
 fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeat) -> Result<(), Refused> {
     let current = &member.current;
     let fenced = |how: &str| {

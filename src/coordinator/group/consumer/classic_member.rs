@@ -21,7 +21,7 @@ use crate::coordinator::group::records::{ClassicMemberValue, ConsumerMemberValue
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::consumer_protocol::{self, Subscription};
 
-/// Most member ids that a group remembers until their first use. A client uses its id at once.
+/// Maximum number of member ids that a group remembers until their first use. A client uses its id immediately.
 const UNUSED_IDS_MAX: usize = 100;
 
 impl ConsumerGroup {
@@ -159,7 +159,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// SyncGroup of a classic member. Answers at once with the present assignment of the member.
+    /// SyncGroup of a classic member. Answers immediately with the present assignment of the member.
     pub fn sync(&mut self, context: &mut Context<'_>, request: SyncGroup) -> SyncGroupResponse {
         match self.try_sync(context, &request) {
             Ok(assignment) => SyncGroupResponse {

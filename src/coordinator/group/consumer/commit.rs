@@ -14,7 +14,7 @@ impl ConsumerGroup {
     /// Whether the commit is allowed, apart from the checks per partition.
     ///
     /// Errors: UNKNOWN_MEMBER_ID; for an epoch that is too new STALE_MEMBER_EPOCH, or ILLEGAL_GENERATION for a classic member;
-    /// UNSUPPORTED_VERSION if the answer would be STALE_MEMBER_EPOCH but the request version does not support it.
+    /// UNSUPPORTED_VERSION if the response would be STALE_MEMBER_EPOCH but the request version does not support it.
     pub fn check_commit(&mut self, _: &mut Context<'_>, request: &OffsetCommit) -> Result<(), ErrorCode> {
         if self.is_admins(request) {
             return Ok(());

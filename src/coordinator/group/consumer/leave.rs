@@ -10,7 +10,7 @@ use crate::coordinator::group::records::{ConsumerRecord, Record};
 use crate::coordinator::group::timers::TimerKey;
 use crate::types::Millis;
 
-/// How long at least a new coordinator keeps the offsets of a group that is empty.
+/// Minimum time for which a new coordinator keeps the offsets of an empty group.
 const KEPT_AFTER_LOAD_MS: Millis = 3_600_000;
 
 impl ConsumerGroup {

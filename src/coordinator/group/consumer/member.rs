@@ -8,7 +8,7 @@ use crate::types::TopicId;
 
 /// Epoch of a heartbeat that leaves the group.
 pub(super) const LEAVE: i32 = -1;
-/// Epoch of a heartbeat with which a static member leaves temporarily, and its epoch while it is away.
+/// Epoch of a heartbeat with which a static member leaves temporarily, and its epoch until it rejoins.
 pub(super) const LEAVE_FOR_A_WHILE: i32 = -2;
 
 /// Owned partitions, each with the member epoch at which it was assigned: commits with older epochs are refused.
@@ -38,7 +38,7 @@ impl MemberState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Current {
     pub(super) epoch: i32,
-    /// Its previous epoch: accepted if the answer with the new one was lost.
+    /// Its previous epoch: accepted if the response with the new one was lost.
     pub(super) previous_epoch: i32,
     /// Its reconciliation state.
     pub(super) state: MemberState,

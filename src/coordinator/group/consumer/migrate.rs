@@ -184,7 +184,7 @@ impl TakenOver {
     }
 
     /// The member may not have revoked partitions that it claims beyond its assignment, so no other member may get
-    /// them before it joins again. Kafka uses the assignment alone and may reassign such a partition at once.
+    /// them before it joins again. Kafka uses the assignment alone and may reassign such a partition immediately.
     fn current(self, epoch: i32) -> Current {
         let at_epoch = |partitions: Partitions| -> Owned {
             let of = |(topic, indexes): (_, BTreeSet<i32>)| {

@@ -17,10 +17,10 @@
 //!   rebalances finish in a fraction of the configured interval;
 //! - a target delayed by `group.consumer.assignment.interval.ms` is computed when the interval ends, not at the next
 //!   heartbeat;
-//! - a pattern is resolved in the heartbeat that sends it, so that the first answer already contains the assignment;
+//! - a pattern is resolved in the heartbeat that sends it, so that the first response already contains the assignment;
 //! - the offsets of an empty group are kept for the whole retention after the last member left.
 //!
-//! No request is parked: each one is answered in its own turn.
+//! No request is parked: each one is answered in its own step.
 //!
 //! Read first: [`heartbeat`], [`reconcile`], [`target`].
 

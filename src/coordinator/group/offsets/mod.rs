@@ -38,7 +38,7 @@ pub enum Aging {
 /// The retention time of the broker applies (OffsetCommit v2-4).
 const RETENTION_OF_BROKER: Millis = -1;
 
-/// Most tombstones that the coordinator writes on its own in one turn. The next turn continues.
+/// Maximum number of tombstones that a cleanup writes in one step. The next step continues the cleanup.
 pub const FORGOTTEN_PER_TURN_MAX: usize = 10_000;
 
 /// Committed offsets: group -> topic -> partition.
@@ -119,7 +119,7 @@ impl Offsets {
         self.pending.verify(producer, verification)
     }
 
-    /// Writes the offsets as a part of the producer's transaction, which must be verified. The turn must have no other records. Offsets
+    /// Writes the offsets as a part of the producer's transaction, which must be verified. The step must have no other records. Offsets
     /// with too much metadata get OFFSET_METADATA_TOO_LARGE.
     pub fn commit_in_transaction(
         &mut self,
@@ -140,7 +140,7 @@ impl Offsets {
             Ok(true) => context.turn.transaction = Some(TransactionPart::Marker(producer, marker)),
             Ok(false) => {}
         }
-        // Also without a marker: a verification that began before must not count any more.
+        // This applies even if no marker is written: a verification that began earlier is no longer valid.
         let commits = marker.commits && !seeded(Bug::T8NotApplied);
         self.replay_marker(producer.id, EndMarker { commits, ..marker });
         ErrorCode::None
@@ -282,7 +282,7 @@ impl Offsets {
         for (topic, partition) in all {
             self.delete_one(context, group, &topic, partition);
         }
-        // Those without a committed offset.
+        // Deletes the pending offsets of partitions without a committed offset.
         let pending: Vec<GroupPartition> = self.pending.of_group(group).cloned().collect();
         for (group, topic, partition) in pending {
             self.delete_one(context, &group, &topic, partition);
@@ -331,7 +331,7 @@ impl Offsets {
 
     /// Deletes offsets of topics that are being deleted, and of topics that were recreated under the same name. Keeps
     /// offsets of topics that are only missing in the image or can come back. Costs one lookup in the image per topic with offsets.
-    /// Returns whether [`FORGOTTEN_PER_TURN_MAX`] left some for the next turn.
+    /// Returns whether [`FORGOTTEN_PER_TURN_MAX`] left some for the next step.
     pub fn forget_deleted_topics(&mut self, context: &mut Context<'_>) -> bool {
         if self.forget_pending_of_deleted_topics(context) {
             return true;

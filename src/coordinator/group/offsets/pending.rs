@@ -15,10 +15,10 @@ use crate::types::{Producer, ProducerEpoch, ProducerId, TopicId};
 /// Group, topic, partition.
 pub(super) type GroupPartition = (Name, Name, i32);
 
-/// Producers whose verification is remembered at least. Older ones must be verified again.
+/// Minimum number of producers whose verification is remembered. Older ones must be verified again.
 const VERIFYING: usize = 5_000;
-/// Producers whose last coordinator is remembered at least. A coordinator that was replaced sends markers for seconds, so only the last
-/// ones matter.
+/// Minimum number of producers whose last coordinator is remembered. A replaced coordinator sends markers only for seconds, so only recent
+/// producers matter.
 const COORDINATORS: usize = 50_000;
 
 /// Offsets of open transactions, and the transactions themselves.
@@ -29,7 +29,7 @@ pub(super) struct Pending {
     values: BTreeMap<GroupPartition, Vec<(ProducerId, OffsetCommitValue)>>,
     /// Producers whose transaction is being verified, each with the number of its verification. Not in the log.
     verifying: Recent<(ProducerEpoch, u64), VERIFYING>,
-    /// The last number.
+    /// The number of the latest verification.
     verifications: u64,
     /// The epoch of the transaction coordinator that wrote the last marker of a producer.
     coordinators: Recent<i32, COORDINATORS>,

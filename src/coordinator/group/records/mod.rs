@@ -165,7 +165,7 @@ message! {
     /// The current assignment of a member of a consumer group.
     pub struct CurrentAssignmentValue {
         pub epoch: i32,
-        /// Its previous epoch, still accepted if the answer with the new one was lost.
+        /// Its previous epoch, still accepted if the response with the new one was lost.
         pub previous_epoch: i32,
         /// `org.apache.kafka.coordinator.group.modern.MemberState`: 0 stable, 1 unrevoked partitions, 2 unreleased partitions, 127 unknown.
         pub state: i8,

@@ -49,16 +49,16 @@ message! {
     /// The current assignment of a member.
     pub struct ShareAssignmentValue {
         pub epoch: i32,
-        /// Its previous epoch, still accepted if the answer with the new one was lost.
+        /// Its previous epoch, still accepted if the response with the new one was lost.
         pub previous_epoch: i32,
         /// Always 0, stable: no member waits for another.
         pub state: i8,
         pub assigned: Partitions,
     }
 
-    /// The partitions of which the share coordinator has a state.
+    /// The partitions for which the share coordinator stores state.
     pub struct ShareStatesValue {
-        /// It may have one. They are initialized before a member gets them.
+        /// Partitions that may or may not have state. They are initialized before a member gets them.
         pub unsettled: Vec<DescribedPartitions>,
         pub initialized: Vec<DescribedPartitions>,
         /// Apache Kafka lists topics here while it deletes their state.

@@ -96,7 +96,7 @@ impl GroupShard {
                 return not_found(format!("Group {name} is not a consumer group."));
             }
             None if leaves => return not_found(format!("Consumer group {name} not found.")),
-            // The group was deleted or downgraded after the member's session ended. GROUP_ID_NOT_FOUND, Kafka's answer, is
+            // The group was deleted or downgraded after the member's session ended. GROUP_ID_NOT_FOUND, Kafka's response, is
             // fatal for its clients; with this one the member joins again.
             _ if request.epoch != 0 => return Err(unknown_member(&request.member, name)),
             Some(Group::Classic(classic)) => ConsumerGroup::upgraded(context, classic, heartbeat)?,

@@ -53,7 +53,7 @@ macro_rules! any_kind {
     };
 }
 
-/// Delay until the next turn if one turn could not delete everything that is due, so that other requests can run in
+/// Delay until the next step if one step could not delete everything that is due, so that other requests can run in
 /// between.
 const SOON_MS: Millis = 1;
 
@@ -323,7 +323,7 @@ impl GroupShard {
         ErrorCode::None
     }
 
-    /// Deletes expired offsets, and groups that have nothing left. Returns whether some are left for the next turn.
+    /// Deletes expired offsets, and groups that have nothing left. Returns whether some are left for the next step.
     fn expire(&mut self, context: &mut Context<'_>) -> bool {
         let mut gone = Vec::new();
         let mut is_full = false;
@@ -371,7 +371,7 @@ impl Group {
     }
 }
 
-/// Sets the deadline for the next search for expired offsets, which is soon if the last turn left some.
+/// Sets the deadline for the next search for expired offsets, which is soon if the last step left some.
 fn set_next_expiry(context: &mut Context<'_>, more: bool) {
     let wait_ms = if more { SOON_MS } else { context.settings.offsets_retention_check_interval_ms };
     context.timers.set(TimerKey::Expiry, context.now.elapsed_ms + wait_ms);

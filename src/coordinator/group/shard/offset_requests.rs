@@ -10,7 +10,7 @@ use crate::coordinator::group::context::Context;
 use crate::protocol::error::ErrorCode;
 
 impl GroupShard {
-    /// Rule G1: the member is checked in the same step that writes the offsets.
+    /// The member is checked in the same step that writes the offsets, so that a fenced member cannot commit (rule G1).
     pub(super) fn commit(&mut self, context: &mut Context<'_>, request: &OffsetCommit) -> PartitionErrors {
         let checked = match self.groups.get_mut(&request.group) {
             _ if is_too_large(context, request) => Err(ErrorCode::InvalidCommitOffsetSize),
@@ -109,7 +109,7 @@ fn is_too_large(context: &Context<'_>, request: &OffsetCommit) -> bool {
     request.record_bytes_max() > context.batch_bytes_max
 }
 
-/// The answer to a commit of which nothing was written.
+/// The response to a commit of which nothing was written.
 fn refused(request: &OffsetCommit, error: ErrorCode) -> PartitionErrors {
     let refused = |one: &CommitPartition| PartitionError { index: one.index, error };
     let partitions = |topic: &CommitTopic| topic.partitions.iter().map(refused).collect();

@@ -20,7 +20,7 @@ impl GroupShard {
         }
     }
 
-    /// For requests that an empty group never refuses: the new group gets its first record in this turn.
+    /// For requests that an empty group never refuses: the new group gets its first record in this step.
     fn share_group_or_new(&mut self, name: &Name) -> Result<&mut ShareGroup, Refused> {
         self.groups.entry(name.clone()).or_insert_with(|| Group::Share(ShareGroup::new(name.clone())));
         self.share_group(name)
@@ -43,7 +43,7 @@ impl GroupShard {
         group.heartbeat(context, request)
     }
 
-    /// Unless it fails, the answer follows later.
+    /// Unless it fails, the response follows later.
     pub(super) fn alter_start_offsets(
         &mut self,
         context: &mut Context<'_>,

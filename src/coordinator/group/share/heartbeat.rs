@@ -64,7 +64,7 @@ impl ShareGroup {
         self.arm_session(context, id);
 
         let current = self.members.get(id).map(|member| &member.current);
-        // A member with another epoch may have lost the answer with its assignment.
+        // A member with another epoch may have lost the response with its assignment.
         let may_lack_it =
             has_new_assignment || request.topic_names.is_some() || request.epoch != self.assignment.epoch;
         let assignment = current.filter(|_| may_lack_it);

@@ -46,7 +46,7 @@ impl States {
         self.initialized.get(&topic).is_some_and(|indexes| indexes.contains(&index))
     }
 
-    /// The partitions from this one on were added to the topic since the group has state in it.
+    /// The first partition that was added to the topic after the group began to read it.
     fn first_added(&self, topic: TopicId) -> i32 {
         self.initialized.get(&topic).and_then(BTreeSet::last).map_or(i32::MAX, |last| last.saturating_add(1))
     }
@@ -74,7 +74,7 @@ impl ShareGroup {
         &self.states.initialized
     }
 
-    /// Errors: NON_EMPTY_GROUP; COORDINATOR_LOAD_IN_PROGRESS, which clients retry, while a task runs. Otherwise the answer follows later.
+    /// Errors: NON_EMPTY_GROUP; COORDINATOR_LOAD_IN_PROGRESS, which clients retry, while a task runs. Otherwise the response follows later.
     pub fn alter_offsets(
         &mut self,
         context: &mut Context<'_>,
@@ -139,12 +139,12 @@ impl ShareGroup {
         });
     }
 
-    /// Whether an operator's request is running, which has found the group empty.
+    /// Whether an admin request is running that requires the group to stay empty.
     pub(super) fn must_stay_empty(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.waiting.is_some())
     }
 
-    /// Initializes the partitions of these topics that are not, unless a task is running.
+    /// Initializes the uninitialized partitions of these topics, unless a task is running.
     pub(super) fn initialize_topics(&mut self, context: &mut Context<'_>, names: &BTreeSet<Name>) {
         let topics = names.iter().filter_map(|name| context.image.topic(name));
         let offsets = topics.flat_map(|topic| self.states.missing(topic)).collect();

@@ -1,4 +1,4 @@
-//! Acknowledgements: a member says what became of the records that it has acquired.
+//! Acknowledgements: a member accepts, releases or rejects the records that it has acquired.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use crate::protocol::messages::share_fetch::AcknowledgementBatch;
 /// An error, and its message.
 pub type Refused = (ErrorCode, &'static str);
 
-/// What a member says about a record.
+/// The type of an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Compaction has removed it from its batch.
@@ -59,7 +59,7 @@ impl Acknowledgements {
         Ok(Self(all))
     }
 
-    /// The number of records with this verdict.
+    /// The number of records with this type of acknowledgement.
     pub fn count(&self, verdict: Verdict) -> i64 {
         let with_it = self.0.iter().filter(|(_, of_these)| *of_these == verdict);
         with_it.map(|(offsets, _)| offsets.end - offsets.start).sum()

@@ -19,7 +19,7 @@ pub struct LogBatch {
 /// What one fetch acquires in one partition.
 #[derive(Debug, Clone)]
 pub struct Acquisition {
-    /// The first offset that it has not looked at.
+    /// The first offset that it has not checked.
     next: i64,
     /// The number of records that it still wants.
     wanted: i64,
@@ -29,7 +29,7 @@ pub struct Acquisition {
     batch_size: i64,
     /// The fetch has records of other partitions.
     follows_others: bool,
-    /// It has finished offsets that have nothing to deliver.
+    /// It has archived offsets that have no record to deliver.
     has_archived: bool,
     pub acquired: Vec<AcquiredRecords>,
 }
@@ -169,7 +169,7 @@ impl SharePartition {
         without(self.in_delivery(offsets), &self.locks)
     }
 
-    /// Finishes the available ones among offsets that have nothing to deliver. Returns whether there were any.
+    /// Archives the available ones among offsets that have no record to deliver. Returns whether there were any.
     fn archive(&mut self, offsets: Range<i64>) -> bool {
         let available: Vec<_> = self.available(offsets).collect();
         for (offsets, _) in &available {
@@ -191,7 +191,7 @@ where
         .flat_map(|(offsets, delivery)| taken.gaps(&offsets).map(|free| (free, delivery)).collect::<Vec<_>>())
 }
 
-/// For records of which half of the deliveries have failed: how many are delivered at once, and without others. One of them may make its
+/// For records of which half of the deliveries have failed: how many are delivered together, and without others. One of them may make its
 /// consumers fail, and must not take the rest with it. As in Kafka, the number halves with each delivery, and is 1 for the last.
 fn suspects_at_once(step: &Step, delivery: Delivery, batch: &LogBatch) -> Option<i64> {
     let deliveries_max = step.rules.deliveries_max;

@@ -4,8 +4,8 @@
 //! lock that expires is a release. A released record is available again, perhaps after a pause, unless it has reached the limit of deliveries.
 //! Such a record, or a rejected one, is *archiving* until it is in the group's dead-letter topic, if there is one.
 //!
-//! There is no I/O and no clock here. A step changes the memory at once; if it has raised [`SharePartition::version`], the caller stores
-//! [`SharePartition::progress`] before it answers (rule G4).
+//! There is no I/O and no clock here. A step changes the memory immediately; if it has raised [`SharePartition::version`], the caller
+//! stores [`SharePartition::progress`] before it answers (rule G4).
 
 mod acknowledgement;
 mod acquisition;
@@ -20,7 +20,7 @@ use super::progress::{Delivery, Outcome, Progress};
 use crate::config::DeliveryRules;
 use crate::types::Millis;
 
-/// The holder of locks: one share session.
+/// The owner of locks: one share session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Holder(pub u64);
 
@@ -29,7 +29,7 @@ impl Holder {
     pub const NONE: Self = Self(u64::MAX);
 }
 
-/// Who takes a step, when, and by which rules.
+/// The input of a step: the lock owner, the time and the group's delivery rules.
 #[derive(Debug, Clone, Copy)]
 pub struct Step {
     pub holder: Holder,
@@ -66,7 +66,7 @@ pub struct SharePartition {
     locks: RangeMap<i64, Lock>,
     /// Released records that are not available before a time.
     pauses: RangeMap<i64, Millis>,
-    /// The archiving records that were rejected at this leader. Of others, only the number of deliveries tells.
+    /// The archiving records that were rejected at this leader. For the others, the reason is inferred from the delivery count.
     rejected: RangeSet<i64>,
     /// See [`SharePartition::take_given_up`].
     given_up: Vec<Range<i64>>,
@@ -74,7 +74,7 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
-    /// With the stored progress. Its version is 0.
+    /// A share partition with the stored progress. Its version is 0.
     pub fn new(progress: Progress) -> Self {
         let (locks, pauses, rejected) = Default::default();
         Self { progress, locks, pauses, rejected, given_up: Vec::new(), version: 0 }
@@ -84,7 +84,7 @@ impl SharePartition {
         &self.progress
     }
 
-    /// Rises with every step whose answer must wait until the progress is stored.
+    /// Rises with every step whose response must wait until the progress is stored.
     pub const fn version(&self) -> u64 {
         self.version
     }
@@ -150,7 +150,7 @@ impl SharePartition {
         self.version += 1;
     }
 
-    /// The records that were finished since the last call, although neither a member has accepted them nor a dead-letter topic has them.
+    /// The records that were discarded since the last call: no member accepted them, and no dead-letter topic has them.
     pub fn take_given_up(&mut self) -> Vec<Range<i64>> {
         std::mem::take(&mut self.given_up)
     }
@@ -165,7 +165,7 @@ impl SharePartition {
         count
     }
 
-    /// Applies a verdict on acquired records.
+    /// Applies an acknowledgement to acquired records.
     fn apply(&mut self, step: &Step, offsets: Range<i64>, verdict: Verdict) {
         if verdict == Verdict::Renew {
             return self.locks.insert(offsets, step.lock());

@@ -164,7 +164,7 @@ impl Store {
             Content::Pkcs12(bytes) => pkcs12::entries(bytes, password)?,
             Content::Jks(bytes) => jks::entries(bytes, password)?,
         };
-        // As in Java, the certificate of a key is trusted but its chain is not, and only an authority may sign.
+        // As in Java, the certificate of a key is trusted but its chain is not, and only a CA may sign.
         let of_keys = entries.keys.into_iter().filter_map(|entry| entry.chain.into_iter().next());
         let (authorities, peers) =
             entries.trusted.into_iter().chain(of_keys).partition(certificate::may_sign);

@@ -23,7 +23,7 @@ pub fn key_and_chain(text: &str, password: Password<'_>) -> Result<KeyAndChain, 
     Ok(KeyAndChain { key, chain })
 }
 
-/// Every certificate of a PEM file may sign others, also without `CA:TRUE`: authorities without it are in use.
+/// Every certificate of a PEM file may sign others, also without `CA:TRUE`: CAs without it are in use.
 pub fn trusted(text: &str) -> Result<Trusted, TlsError> {
     // Such a certificate comes with uses that OpenSSL allows or rejects, which would be ignored here.
     if text.contains("BEGIN TRUSTED CERTIFICATE") {

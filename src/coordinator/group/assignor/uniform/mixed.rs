@@ -10,7 +10,7 @@ use super::super::subscriptions::Audience;
 use super::super::{Assignment, GroupSpec};
 use super::Kept;
 
-/// Most rounds of balancing. Each round balances every topic; only long chains of overlapping subscriptions need many.
+/// Maximum number of rounds of balancing. Each round balances every topic; only long chains of overlapping subscriptions need many.
 const ROUNDS_MAX: usize = 64;
 
 /// Gives free partitions to their least loaded subscribers, starting with topics that have few subscribers. Then moves
