@@ -84,7 +84,7 @@ fn purpose(info: &str) -> Option<Use> {
         }
         ("properties" | "yaml", [file]) => Some(Use::File((*file).to_owned())),
         ("python", []) => Some(Use::Python),
-        ("yaml" | "java", []) => Some(Use::Show),
+        ("yaml" | "java" | "text", []) => Some(Use::Show),
         _ => None,
     }
 }
