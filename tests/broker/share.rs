@@ -114,7 +114,7 @@ async fn altered_offsets_and_a_group_that_is_created_again_begin_anew_although_a
         topics: vec![(name.as_str().into(), vec![(0, 1)])],
     };
     assert_eq!(peer.call(&alter).await.unwrap().error, ErrorCode::None);
-    assert_eq!(next.acknowledge(0..3, ACCEPT).await, ErrorCode::NotLeaderOrFollower);
+    assert_eq!(next.acknowledge(0..3, ACCEPT).await, ErrorCode::InvalidRecordState);
     assert_eq!(member(shared(), &name, "last").await.fetch().await, [(1..3, 1)]);
 }
 

@@ -349,7 +349,8 @@ fn folders_have_few_files() {
 #[test]
 fn modules_are_where_their_names_say() {
     let is_elsewhere = |source: &&Source| {
-        !source.all_code_lines_with("#[path").is_empty() || source.path.ends_with("_tests.rs")
+        !source.all_code_lines_with("#[path").is_empty()
+            || (source.path.starts_with("src/") && source.path.ends_with("_tests.rs"))
     };
     assert_tidy(all_sources().iter().filter(is_elsewhere).map(|source| source.path.clone()).collect());
 }

@@ -25,14 +25,14 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Most requests that are under way.
 const REQUESTS_MAX: usize = 8;
 
-/// Finds the states of this broker's share coordinator that the present leader has not loaded.
+/// Finds the states of this broker's share coordinator that need a load.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     let rounds = async {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let (image, mut keys) = (broker.image(), Vec::new());
             if image.has_share_groups() {
-                broker.shares().look(|shard| keys.extend(shard.of_earlier_leaders(&image).cloned()));
+                broker.shares().look(|shard| keys.extend(shard.to_load(&image).cloned()));
             }
             broker.load_at_leaders(keys).await;
         }

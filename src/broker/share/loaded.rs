@@ -223,7 +223,7 @@ impl Broker {
             _ if loaded.is_dropped() => false,
             Task::Store => loaded.stored.load(SeqCst) < core.version(),
             _ if self.fetches_end.is_cancelled() => false,
-            Task::WriteDeadLetters => core.has_dead_letters(),
+            Task::WriteDeadLetters => core.progress().has_dead_letters(),
             Task::Expire => loaded.expiry_ms.load(SeqCst) < Millis::MAX,
         }
     }

@@ -70,6 +70,11 @@ impl Progress {
         finished.map(|(offsets, _)| offsets.end - offsets.start).sum()
     }
 
+    /// Whether records wait for the dead-letter topic.
+    pub fn has_dead_letters(&self) -> bool {
+        self.records.iter().any(|(_, delivery)| delivery.outcome == Outcome::Archiving)
+    }
+
     /// The number of these offsets that are not finished.
     pub fn unfinished(&self, offsets: Range<i64>) -> i64 {
         let unfinished = self.states(offsets).filter(|(_, delivery)| !delivery.is_finished());

@@ -148,11 +148,13 @@ impl ShareShard {
         all.filter(|(_, progress)| progress.start() != NO_START)
     }
 
-    /// The states with a start offset that their partition's present leader has not loaded. In its first epoch a log cannot be truncated.
-    pub fn of_earlier_leaders(&self, image: &ClusterImage) -> impl Iterator<Item = &ShareKey> {
-        self.states.iter().filter_map(|(key, state)| {
+    /// The states that have dead letters, or a start offset that the present leader of their partition has not compared with its log. A log
+    /// loses nothing in its first epoch.
+    pub fn to_load(&self, image: &ClusterImage) -> impl Iterator<Item = &ShareKey> {
+        self.states.iter().filter_map(|(key, State { leader_epoch, progress, .. })| {
             let epoch = image.partition(key.topic, key.index)?.leader_epoch.get();
-            (state.progress.start() != NO_START && epoch != state.leader_epoch && epoch > 0).then_some(key)
+            let is_unchecked = progress.start() != NO_START && epoch != *leader_epoch && epoch > 0;
+            (is_unchecked || progress.has_dead_letters()).then_some(key)
         })
     }
 

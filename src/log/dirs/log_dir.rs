@@ -155,7 +155,7 @@ pub(in crate::log) struct Home {
     /// Directories of stray logs that were renamed because another topic uses their name.
     pub renamed_strays: Mutex<Vec<Renamed>>,
     /// Logs whose files are to be removed.
-    pub removals: Mutex<Removals>,
+    pub(super) removals: Mutex<Removals>,
     /// Logs with damaged records.
     pub damaged: Mutex<BTreeSet<TopicPartition>>,
     open_sealed: Mutex<VecDeque<Weak<Segment>>>,

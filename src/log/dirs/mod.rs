@@ -69,7 +69,7 @@ pub(super) struct LogDirsInner {
     /// Stray logs whose metadata was read already, by directory.
     pub seen_strays: Mutex<HashMap<PathBuf, Stray>>,
     /// Directory names of logs that are being deleted. Lock order: `logs`, `found`, this.
-    pub names: Arc<Names>,
+    names: Arc<Names>,
     was_clean: bool,
     data_may_be_lost: bool,
     /// Ids of the directories in use, and of those that could not be opened.

@@ -125,10 +125,6 @@ impl SharePartition {
         self.release_where(step, |lock| lock.holder == step.holder);
     }
 
-    pub fn has_dead_letters(&self) -> bool {
-        self.progress.states(0..self.progress.end()).any(|(_, it)| it.outcome == Outcome::Archiving)
-    }
-
     /// The archiving records, in order.
     pub fn dead_letters(&self, rules: &DeliveryRules) -> impl Iterator<Item = DeadLetter> {
         let all = self.progress.states(0..self.progress.end());
