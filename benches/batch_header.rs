@@ -6,7 +6,7 @@ use std::hint::black_box;
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use ketcd::protocol::messages::fetch_response::{FetchResponse, FetchedPartition, FetchedTopic};
-use ketcd::protocol::messages::produce::{PartitionAnswer, ProduceResponse, TopicAnswer};
+use ketcd::protocol::messages::produce::{PartitionResponse, ProduceResponse, TopicResponse};
 use ketcd::protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
 use ketcd::protocol::records::compression::{self, Codec};
 use ketcd::protocol::records::{self, BatchBuilder, NewRecord};
@@ -59,7 +59,7 @@ fn answers(c: &mut Criterion) {
     c.bench_function("answer/fetch v12", |b| {
         b.iter_batched(|| (), |()| black_box(&fetched).encode_frame(12, 7), BatchSize::SmallInput);
     });
-    let topic = TopicAnswer { partitions: vec![PartitionAnswer::default()], ..TopicAnswer::default() };
+    let topic = TopicResponse { partitions: vec![PartitionResponse::default()], ..TopicResponse::default() };
     let produced = ProduceResponse { topics: vec![topic], ..ProduceResponse::default() };
     c.bench_function("answer/produce v11", |b| b.iter(|| black_box(&produced).encode_frame(11, 7)));
 }

@@ -8,13 +8,13 @@ use harness::measure::{Mark, create, ms, start_broker};
 use harness::{TIMEOUT, logs};
 use ketcd::client::messages::TopicName;
 use ketcd::client::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use ketcd::client::{Peer, StrBytes};
+use ketcd::client::{BrokerConn, StrBytes};
 use ketcd::types::Clock;
 
 const RUNS: usize = 5;
 
 /// Sends one record to each partition of `partitions`, in one request.
-async fn produce(peer: &mut Peer, topic: &str, partitions: std::ops::Range<i32>) {
+async fn produce(peer: &mut BrokerConn, topic: &str, partitions: std::ops::Range<i32>) {
     let batch = logs::batch(1, 100);
     let data = partitions
         .map(|index| PartitionProduceData::default().with_index(index).with_records(Some(batch.clone())))
@@ -103,7 +103,7 @@ async fn four_thousand(clock: &Clock) -> [Mark; 3] {
 }
 
 /// Makes the broker allocate what the first topic and the first append need once, so that it is not counted per partition.
-async fn produce_nothing(peer: &mut Peer) {
+async fn produce_nothing(peer: &mut BrokerConn) {
     create(peer, "warm", 1).await;
     produce(peer, "warm", 0..1).await;
 }

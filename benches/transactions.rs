@@ -13,7 +13,7 @@ use harness::{Broker, TIMEOUT};
 use ketcd::client::messages::{
     DescribeTransactionsRequest, FindCoordinatorRequest, InitProducerIdRequest, TransactionalId,
 };
-use ketcd::client::{Peer, StrBytes};
+use ketcd::client::{BrokerConn, StrBytes};
 use ketcd::types::Clock;
 
 /// Runs of each measurement.
@@ -135,7 +135,7 @@ async fn load() -> Mark {
     Mark { name: "1,000,000 transactional ids loaded after a restart", unit: "ms", runs }
 }
 
-async fn init(peer: &mut Peer, number: usize) {
+async fn init(peer: &mut BrokerConn, number: usize) {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(id(number)))
         .with_transaction_timeout_ms(60_000);

@@ -12,7 +12,7 @@ use ketcd::client::messages::sync_group_request::SyncGroupRequestAssignment;
 use ketcd::client::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, SyncGroupRequest,
 };
-use ketcd::client::{Peer, StrBytes};
+use ketcd::client::{BrokerConn, StrBytes};
 use ketcd::types::Clock;
 use tokio::sync::{Barrier, mpsc, watch};
 
@@ -79,7 +79,7 @@ async fn until_synced(settled: &mut mpsc::Receiver<i32>, members: usize) {
 }
 
 struct Member {
-    peer: Peer,
+    peer: BrokerConn,
     group: String,
     id: StrBytes,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use harness::measure::{Mark, create, ms, start_broker};
 use harness::{Broker, TIMEOUT};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -87,7 +87,7 @@ pub async fn load(clock: &Clock) -> Mark {
     Mark { name: "1,000,000 commits loaded after a restart, first answer", unit: "ms", runs }
 }
 
-async fn commit(peer: &mut Peer, name: &str, partitions: std::ops::Range<i32>, offset: i64) {
+async fn commit(peer: &mut BrokerConn, name: &str, partitions: std::ops::Range<i32>, offset: i64) {
     let partitions = partitions.map(|index| {
         OffsetCommitRequestPartition::default()
             .with_partition_index(index)
@@ -111,7 +111,7 @@ async fn commit(peer: &mut Peer, name: &str, partitions: std::ops::Range<i32>, o
 }
 
 /// Whether the broker returns the offsets of the last round.
-async fn fetch(peer: &mut Peer, name: &str) -> bool {
+async fn fetch(peer: &mut BrokerConn, name: &str) -> bool {
     let asked = OffsetFetchRequestGroup::default().with_group_id(group(name)).with_topics(None);
     let request = OffsetFetchRequest::default().with_groups(vec![asked]);
     let answer = peer.call_within(&request, 8, TIMEOUT).await.expect("an answer");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use harness::measure::ms;
 use harness::{Broker, TIMEOUT};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::ConsumerGroupHeartbeatRequest;
 use ketcd::client::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ketcd::types::{Clock, random};
@@ -60,7 +60,7 @@ async fn until_even(owned_counts: &mut mpsc::Receiver<(usize, usize)>, owned: &m
 }
 
 struct Member {
-    peer: Peer,
+    peer: BrokerConn,
     group: String,
     id: String,
     epoch: i32,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use harness::TIMEOUT;
 use ketcd::client::messages::{FindCoordinatorRequest, GroupId, TopicName};
-use ketcd::client::{Peer, StrBytes};
+use ketcd::client::{BrokerConn, StrBytes};
 
 /// The topic that groups read.
 pub const TOPIC: &str = "bench-topic";
@@ -29,7 +29,7 @@ pub fn passes(error_code: i16) -> bool {
 }
 
 /// Requests the coordinator until there is one: the first request creates its topic.
-pub async fn find_coordinator(peer: &mut Peer) {
+pub async fn find_coordinator(peer: &mut BrokerConn) {
     loop {
         let request =
             FindCoordinatorRequest::default().with_key_type(0).with_coordinator_keys(vec![text("any")]);

@@ -12,7 +12,7 @@ use ketcd::client::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest,
     ProduceRequest, TopicName,
 };
-use ketcd::client::{Peer, StrBytes};
+use ketcd::client::{BrokerConn, StrBytes};
 
 use crate::cluster::PATIENCE;
 
@@ -21,7 +21,7 @@ pub fn name(text: String) -> TopicName {
 }
 
 /// Creates topics of one partition with three replicas, in one request.
-pub async fn create(peer: &mut Peer, names: impl IntoIterator<Item = TopicName>) {
+pub async fn create(peer: &mut BrokerConn, names: impl IntoIterator<Item = TopicName>) {
     let topic =
         |name| CreatableTopic::default().with_name(name).with_num_partitions(1).with_replication_factor(3);
     let request = CreateTopicsRequest::default().with_topics(names.into_iter().map(topic).collect());
@@ -29,14 +29,14 @@ pub async fn create(peer: &mut Peer, names: impl IntoIterator<Item = TopicName>)
     assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{:?}", response.topics.first());
 }
 
-pub async fn delete(peer: &mut Peer, names: impl IntoIterator<Item = TopicName>) {
+pub async fn delete(peer: &mut BrokerConn, names: impl IntoIterator<Item = TopicName>) {
     let request = DeleteTopicsRequest::default().with_topic_names(names.into_iter().collect());
     let response = peer.call_at(&request.with_timeout_ms(300_000), 5).await.unwrap();
     assert!(response.responses.iter().all(|topic| topic.error_code == 0), "{:?}", response.responses.first());
 }
 
 /// Finds the leader of a topic and produces to it with acks=all, until a record is acknowledged. `peers`: the brokers 1 to 3.
-pub async fn produce(peers: &mut [Peer], topic: &TopicName) {
+pub async fn produce(peers: &mut [BrokerConn], topic: &TopicName) {
     let asked = MetadataRequestTopic::default().with_name(Some(topic.clone()));
     let metadata =
         MetadataRequest::default().with_topics(Some(vec![asked])).with_allow_auto_topic_creation(false);
@@ -59,14 +59,14 @@ pub async fn produce(peers: &mut [Peer], topic: &TopicName) {
 }
 
 /// All topics, in the order of their ids.
-pub async fn all_topics(peer: &mut Peer) -> Vec<MetadataResponseTopic> {
+pub async fn all_topics(peer: &mut BrokerConn) -> Vec<MetadataResponseTopic> {
     let mut topics = peer.call(&MetadataRequest::default().with_topics(None)).await.unwrap().topics;
     topics.sort_by_key(|topic| topic.topic_id);
     topics
 }
 
 /// Those of `topics` that `gone` leads, or no broker. Not asked with Metadata, whose response ketcd delays during an election.
-pub async fn without_new_leader(peer: &mut Peer, topics: &[TopicName], gone: i32) -> Vec<TopicName> {
+pub async fn without_new_leader(peer: &mut BrokerConn, topics: &[TopicName], gone: i32) -> Vec<TopicName> {
     let asked = topics.iter().map(|name| TopicRequest::default().with_name(name.clone()));
     let request = DescribeTopicPartitionsRequest::default().with_topics(asked.collect());
     let mut topics = peer.call(&request).await.unwrap().topics;

@@ -1,4 +1,4 @@
-//! The error of a request, or of a part of it. Code that knows the reason builds a [`Refusal`]; errors of lower layers get their Kafka
+//! The error of a request, or of a part of it. Code that knows the reason builds a [`ApiError`]; errors of lower layers get their Kafka
 //! error code here. Each match is exhaustive, so a new variant does not compile without a code.
 
 use kafka_protocol::protocol::StrBytes;
@@ -16,13 +16,13 @@ use crate::types::InvalidTopicName;
 /// A Kafka error code with a message for the client, like Kafka's `ApiError`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Refusal {
+pub struct ApiError {
     pub code: ErrorCode,
     /// What failed, where, and how to solve it.
     pub message: String,
 }
 
-impl Refusal {
+impl ApiError {
     pub fn new(code: ErrorCode, message: impl ToString) -> Self {
         Self { code, message: message.to_string() }
     }
@@ -38,7 +38,7 @@ impl Refusal {
     }
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for ApiError {
     fn from(code: ErrorCode) -> Self {
         Self::new(code, code.message())
     }
@@ -46,7 +46,7 @@ impl From<ErrorCode> for Refusal {
 
 macro_rules! refusals {
     ($($code:path: $error:ty;)*) => {
-        $(impl From<$error> for Refusal {
+        $(impl From<$error> for ApiError {
             fn from(error: $error) -> Self {
                 Self::new($code(&error), error)
             }
@@ -59,7 +59,7 @@ refusals! {
     of_read: ReadError;
     of_metadata: MetadataError;
     of_placement: PlacementError;
-    of_reassignment: reassignment::Refusal;
+    of_reassignment: reassignment::ReassignmentError;
     of_alter: AlterError;
     of_feature_update: UpdateError;
     of_topic_name: InvalidTopicName;
@@ -69,7 +69,9 @@ refusals! {
 pub fn of_partition(error: &PartitionError) -> ErrorCode {
     match error {
         // Kafka has no code for a leader that is not ready. All clients try again after this one.
-        PartitionError::NotLeader { .. } | PartitionError::NotBegun { .. } => ErrorCode::NotLeaderOrFollower,
+        PartitionError::NotLeader { .. } | PartitionError::RoleNotReady { .. } => {
+            ErrorCode::NotLeaderOrFollower
+        }
         PartitionError::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
         PartitionError::UnknownLeaderEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
         PartitionError::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
@@ -175,14 +177,14 @@ const fn of_placement(error: &PlacementError) -> ErrorCode {
     }
 }
 
-const fn of_reassignment(error: &reassignment::Refusal) -> ErrorCode {
-    use reassignment::Refusal;
+const fn of_reassignment(error: &reassignment::ReassignmentError) -> ErrorCode {
+    use reassignment::ReassignmentError;
     match error {
-        Refusal::NoPartition => ErrorCode::UnknownTopicOrPartition,
-        Refusal::CatchingUp { .. } | Refusal::TooFewInSync { .. } | Refusal::NoLeader => {
-            ErrorCode::InvalidReplicaAssignment
-        }
-        Refusal::NotInProgress => ErrorCode::NoReassignmentInProgress,
+        ReassignmentError::NoPartition => ErrorCode::UnknownTopicOrPartition,
+        ReassignmentError::CatchingUp { .. }
+        | ReassignmentError::TooFewInSync { .. }
+        | ReassignmentError::NoLeader => ErrorCode::InvalidReplicaAssignment,
+        ReassignmentError::NotInProgress => ErrorCode::NoReassignmentInProgress,
     }
 }
 

@@ -53,11 +53,11 @@ use crate::replication::{IsrCheckQueue, Partition, PartitionError};
 use crate::security::Principal;
 use crate::security::client::ClientSecurity;
 use crate::telemetry::line_limit::LineLimit;
-use crate::types::memory::Share;
+use crate::types::memory::MemoryPool;
 use crate::types::throttle::SharedThrottle;
 use crate::types::{BrokerId, Clock, TopicId, TopicPartition};
 
-use errors::Refusal;
+use errors::ApiError;
 pub use partitions::{Partitions, Topic};
 
 /// A client in [`Broker::denials`]: its principal, if it is authenticated, and its address.
@@ -77,7 +77,7 @@ pub struct Broker {
     shares: Arc<ShareCoordinator>,
     share_sessions: share::sessions::ShareSessions,
     shared_topic_config: Mutex<Option<admin::configs::SharedTopicConfig>>,
-    links: peers::pool::Links,
+    links: peers::pool::ConnectionPool,
     /// How this broker connects to others.
     security: Arc<ClientSecurity>,
     /// Partitions whose ISR must be checked.
@@ -86,7 +86,7 @@ pub struct Broker {
     /// What this broker has sent of the partitions in `leader.replication.throttled.replicas`.
     leader_throttle: SharedThrottle,
     connection_limits: watch::Sender<ConnectionLimits>,
-    creating: coordinators::internal_topics::Creating,
+    creating: coordinators::internal_topics::TopicCreations,
     replica_counts: Mutex<ReplicaCounts>,
     /// See [`Broker::set_problem`].
     found_problems: Mutex<Vec<reports::problems::Problem>>,
@@ -98,7 +98,7 @@ pub struct Broker {
     sharing_racks: Mutex<controller::racks::Selection>,
     /// The limit of topics that Metadata requests create.
     pub auto_creations: admin::auto_create::AutoCreations,
-    pub listings: metadata::response_cache::Listings,
+    pub listings: metadata::response_cache::MetadataResponseCache,
     traffic: reports::status::Traffic,
     elections: election::Elections,
     remote_ranges: coordinators::group_lag::RemoteRanges,
@@ -156,7 +156,7 @@ impl Broker {
         leader_throttle.set_rate(config.send_rate(&Dynamic::default()));
         let sessions = fetch::session::FetchSessions::new(
             config.broker().max_incremental_fetch_session_cache_slots,
-            Share::FetchSessions.of(config.broker().memory_limit_bytes),
+            MemoryPool::FetchSessions.of(config.broker().memory_limit_bytes),
         );
         let start_transactions = |broker: &Weak<Self>| {
             let broker = broker.clone();
@@ -175,10 +175,10 @@ impl Broker {
             shares,
             share_sessions: share::sessions::ShareSessions::new(
                 group_config.share.sessions_max,
-                Share::ShareSessions.of(config.broker().memory_limit_bytes),
+                MemoryPool::ShareSessions.of(config.broker().memory_limit_bytes),
             ),
             shared_topic_config: Mutex::default(),
-            links: peers::pool::Links::default(),
+            links: peers::pool::ConnectionPool::default(),
             security,
             config: Arc::clone(&config),
             metadata: metadata.clone(),
@@ -189,7 +189,7 @@ impl Broker {
             fetchers,
             leader_throttle,
             connection_limits,
-            creating: coordinators::internal_topics::Creating::default(),
+            creating: coordinators::internal_topics::TopicCreations::default(),
             replica_counts: Mutex::default(),
             found_problems: Mutex::default(),
             found_warnings: Mutex::default(),
@@ -197,7 +197,7 @@ impl Broker {
             set_aside_after: Mutex::default(),
             sharing_racks: Mutex::new(controller::racks::Selection::new(controller::racks::shares_rack)),
             auto_creations: admin::auto_create::AutoCreations::default(),
-            listings: metadata::response_cache::Listings::default(),
+            listings: metadata::response_cache::MetadataResponseCache::default(),
             traffic: reports::status::Traffic::default(),
             elections: election::Elections::default(),
             remote_ranges: coordinators::group_lag::RemoteRanges::default(),
@@ -258,7 +258,7 @@ impl Broker {
 
     /// The `NotLeader` error for a partition without a replica on this broker, with its current leader. `None` if the partition does not
     /// exist.
-    pub fn held_elsewhere_by_id(&self, topic: TopicId, index: i32) -> Option<PartitionError> {
+    pub fn not_leader_error_by_id(&self, topic: TopicId, index: i32) -> Option<PartitionError> {
         let image = self.image();
         let topic = image.topic_by_id(topic)?;
         let state = topic.partition(index)?;
@@ -269,10 +269,10 @@ impl Broker {
         })
     }
 
-    /// As [`Broker::held_elsewhere_by_id`], by name.
-    pub fn held_elsewhere(&self, topic: &str, index: i32) -> Option<PartitionError> {
+    /// As [`Broker::not_leader_error_by_id`], by name.
+    pub fn not_leader_error(&self, topic: &str, index: i32) -> Option<PartitionError> {
         let id = *self.image().topic_names.get(topic)?;
-        self.held_elsewhere_by_id(id, index)
+        self.not_leader_error_by_id(id, index)
     }
 
     pub const fn clock(&self) -> &Clock {
@@ -282,11 +282,11 @@ impl Broker {
     /// The replica of a partition on this broker.
     ///
     /// Errors: NOT_LEADER_OR_FOLLOWER if only other brokers have replicas, UNKNOWN_TOPIC_OR_PARTITION if the partition does not exist.
-    pub fn replica(&self, topic: &str, index: i32) -> Result<Arc<Partition>, Refusal> {
+    pub fn replica(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ApiError> {
         let held = self.partitions.topic(topic).and_then(|topic| topic.partition(index).cloned());
-        held.ok_or_else(|| match self.held_elsewhere(topic, index) {
+        held.ok_or_else(|| match self.not_leader_error(topic, index) {
             Some(error) => error.into(),
-            None => Refusal::new(ErrorCode::UnknownTopicOrPartition, "the partition does not exist"),
+            None => ApiError::new(ErrorCode::UnknownTopicOrPartition, "the partition does not exist"),
         })
     }
 

@@ -13,19 +13,19 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
 use super::partitions::PartitionId;
-use super::replicas::removal::{Departed, Work, WorkDone};
+use super::replicas::removal::{ReplicaRemover, Work, WorkDone};
 use super::{Broker, Topic};
 use crate::config::{Dynamic, TopicConfig};
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, ReplicaEntry, TopicImage};
 use crate::replication::leader::Rules;
-use crate::replication::{Applied, Partition, Withdrawal};
-use crate::types::mutation::{Bug, seeded};
+use crate::replication::{Applied, OfflineReason, Partition};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerEpoch, BrokerId, MaybeFuture, TopicId, TopicPartition};
 
 /// Time until a partition that could not be opened is tried again.
 const OPEN_AGAIN: Duration = Duration::from_secs(5);
 /// Topics in one step of [`Reconciler::sweep_next`].
-const SWEPT_AT_ONCE: usize = 512;
+const SWEEP_BATCH: usize = 512;
 
 /// Applies every image until `stop`. The first image is applied before this future first waits.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
@@ -60,7 +60,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
                 Vec::new()
             }
             Some(done) = workers.join_next() => match done {
-                Ok(done) => reconciler.departed.done(done, &broker, &reconciler.seen),
+                Ok(done) => reconciler.remover.done(done, &broker, &reconciler.seen),
                 // The panic is already logged. The work is not retried until a restart.
                 Err(_) => Vec::new(),
             }
@@ -73,7 +73,7 @@ struct Reconciler {
     seen: Arc<ClusterImage>,
     /// This broker's id and epoch when `seen` was applied.
     me: ReplicaEntry,
-    departed: Departed,
+    remover: ReplicaRemover,
     /// A partition went offline or came back online: `seen` must be applied again.
     roles_are_due: bool,
     /// The partitions that this broker leads have not seen the registrations in `seen` yet, from this topic on.
@@ -81,7 +81,7 @@ struct Reconciler {
     /// Topics with partitions that could not be opened: the next run tries again.
     not_opened: BTreeSet<TopicId>,
     /// Partitions whose logs may be in a directory that could not be opened.
-    out_of_reach: BTreeSet<PartitionId>,
+    in_offline_dir: BTreeSet<PartitionId>,
     /// Logs that were found missing and are not logged yet.
     missing_logs: usize,
     /// The first registration of this process; 0 after a later restore.
@@ -95,11 +95,11 @@ impl Reconciler {
             broker: Arc::clone(broker),
             seen: Arc::default(),
             me: ReplicaEntry { id: BrokerId(-1), epoch: BrokerEpoch(0) },
-            departed: Departed::default(),
+            remover: ReplicaRemover::default(),
             roles_are_due: false,
             sweep: None,
             not_opened: BTreeSet::new(),
-            out_of_reach: BTreeSet::new(),
+            in_offline_dir: BTreeSet::new(),
             missing_logs: 0,
             began: broker.replica_entry().epoch,
         }
@@ -135,7 +135,7 @@ impl Reconciler {
         }
         let changed = image.changed_topics(&self.seen);
         // Deletions come first, because a topic that was created since may have the name of a deleted one.
-        let mut work = self.departed.delete_topics(&self.broker, image, &self.seen, &changed);
+        let mut work = self.remover.delete_topics(&self.broker, image, &self.seen, &changed);
         if is_restore {
             work.extend(self.set_renamed_topics_aside(image));
         }
@@ -178,17 +178,17 @@ impl Reconciler {
         }
         self.broker.lead_coordinators(image);
         if image.revision > 0 {
-            self.broker.log_dirs.all_known_are_open();
+            self.broker.log_dirs.finish_loading();
         }
         self.seen = Arc::clone(image);
         if brokers_changed && !all_changed {
             self.sweep = Some(TopicId::ZERO);
             self.sweep_next();
         }
-        if is_restore && !seeded(Bug::E18Deletes) {
-            work.extend(self.departed.keep(&self.broker, |_| true));
+        if is_restore && !mutated(Mutation::E18Deletes) {
+            work.extend(self.remover.keep(&self.broker, |_| true));
         }
-        work.extend(self.departed.next(&self.broker, image));
+        work.extend(self.remover.next(&self.broker, image));
         self.broker.applied.send_replace(image.revision);
         work
     }
@@ -197,7 +197,7 @@ impl Reconciler {
     /// has died, the elections for its partitions need this thread.
     fn sweep_next(&mut self) {
         let Some(from) = self.sweep else { return };
-        let (topics, next) = self.seen.topics_from(from, SWEPT_AT_ONCE);
+        let (topics, next) = self.seen.topics_from(from, SWEEP_BATCH);
         let leads = |state: &Arc<PartitionImage>| state.leader.is_some_and(|leader| leader.id == self.me.id);
         for topic in topics.into_iter().filter(|topic| topic.partitions.iter().any(leads)) {
             if let Some(held) = self.broker.partitions.topic_by_id(topic.id) {
@@ -212,17 +212,17 @@ impl Reconciler {
         let mut renamed = self.broker.partitions.topics();
         renamed.retain(|held| image.topic_by_id(held.id).is_some_and(|topic| topic.name != held.name));
         let ids: Vec<TopicId> = renamed.iter().map(|held| held.id).collect();
-        renamed.iter().flat_map(|held| held.partitions()).for_each(|partition| self.departed.add(partition));
+        renamed.iter().flat_map(|held| held.partitions()).for_each(|partition| self.remover.add(partition));
         self.broker.partitions.change(Vec::new(), &ids);
         self.not_opened.extend(&ids);
-        self.departed.keep(&self.broker, |id| ids.contains(&id))
+        self.remover.keep(&self.broker, |id| ids.contains(&id))
     }
 
     /// Topics that this broker holds and that are missing in `image`. They were not marked as deleted, so their logs stay.
     fn lost_topics(&mut self, image: &ClusterImage, changed: &BTreeSet<TopicId>) -> Vec<TopicId> {
         let lost: Vec<_> = changed.iter().filter(|id| !image.topics.contains_key(*id)).copied().collect();
         for held in lost.iter().filter_map(|id| self.broker.partitions.topic_by_id(*id)) {
-            held.partitions().for_each(|partition| self.departed.add(partition));
+            held.partitions().for_each(|partition| self.remover.add(partition));
         }
         lost
     }
@@ -247,27 +247,27 @@ impl Reconciler {
         for (index, state) in (0..).zip(&source.partitions) {
             let known = held.as_ref().and_then(|held| held.partition(index)).cloned();
             if !state.replicas.contains(&me.id) {
-                known.iter().for_each(|partition| self.departed.add(partition));
+                known.iter().for_each(|partition| self.remover.add(partition));
                 partitions.push(None);
                 continue;
             }
-            let known = known.or_else(|| self.departed.take_back(source.id, index));
+            let known = known.or_else(|| self.remover.take_back(source.id, index));
             let opened = known.or_else(|| {
                 let name = TopicPartition::new(source.name.clone(), index);
-                if self.departed.is_being_kept(source.id) {
+                if self.remover.is_being_kept(source.id) {
                     // Until it has its new name, the log would not be found.
                     not_opened = true;
                     return None;
                 }
                 let is_older = source.mod_revision < self.began.get();
                 let existed = !state.adding.contains(&me.id)
-                    && (is_older || self.out_of_reach.contains(&(source.id, index)));
-                if existed && let Some(directory) = self.broker.log_dirs.out_of_reach(&name) {
+                    && (is_older || self.in_offline_dir.contains(&(source.id, index)));
+                if existed && let Some(directory) = self.broker.log_dirs.in_offline_dir(&name) {
                     // A new log in another directory would hide the old one.
                     if !is_retry {
                         error!(partition = %name, directory = %directory.display(), "the log of this partition may be in a directory that cannot be used: repair the directory, or remove it from log.dirs to give up its logs");
                     }
-                    self.out_of_reach.insert((source.id, index));
+                    self.in_offline_dir.insert((source.id, index));
                     not_opened = true;
                     return None;
                 }
@@ -282,7 +282,7 @@ impl Reconciler {
                         // Whether the replica was assigned here before this process started.
                         let was_here = !state.adding.contains(&me.id) && is_older;
                         if was_here && self.broker.log_dirs.misses_files(partition.log()) {
-                            drop(partition.withdraw(Withdrawal::Gone));
+                            drop(partition.take_offline(OfflineReason::Gone));
                             self.missing_logs += 1;
                         } else {
                             self.broker.log_dirs.create_directory_of(partition.log());
@@ -301,7 +301,7 @@ impl Reconciler {
         // After a restore of etcd, the topic may have fewer partitions.
         let lost = held.iter().flat_map(|held| held.partitions());
         lost.filter(|lost| source.partition(lost.name().partition).is_none())
-            .for_each(|lost| self.departed.add(lost));
+            .for_each(|lost| self.remover.add(lost));
         if not_opened {
             self.not_opened.insert(source.id);
         }

@@ -24,8 +24,8 @@ use crate::metadata::{ConnectionOptions, Metadata, MetadataOptions};
 use crate::protocol::error::ErrorCode;
 use crate::replication::fetch_waiter::TopicKey;
 use crate::replication::tests::world::{World, rules, topic};
-use crate::replication::{Applied, Partition, Stage, Withdrawal};
-use crate::types::mutation::{Bug, guarded};
+use crate::replication::{Applied, OfflineReason, Partition, Stage};
+use crate::types::mutation::{Mutation, guarded};
 use crate::types::{BrokerId, Clock, LeaderEpoch};
 
 /// Longer than any test takes.
@@ -117,7 +117,7 @@ fn leader_of(log: Arc<Log>) -> Arc<Partition> {
 #[test]
 fn consumer_with_another_leader_epoch_gets_no_records() {
     let broker = IdleBroker::start();
-    guarded(&[Bug::L8NoEpochCheck], || {
+    guarded(&[Mutation::L8NoEpochCheck], || {
         let fixture = Fixture::new();
         let log = filled_log(&fixture);
         log.update_high_watermark(at(3));
@@ -132,7 +132,7 @@ fn consumer_with_another_leader_epoch_gets_no_records() {
 #[test]
 fn consumer_beyond_the_high_watermark_of_a_new_leader_is_not_out_of_range() {
     let broker = IdleBroker::start();
-    guarded(&[Bug::C3OutOfRange], || {
+    guarded(&[Mutation::C3OutOfRange], || {
         let fixture = Fixture::new();
         let partition = leader_of(filled_log(&fixture));
         let read = broker.consume(&partition, 2, 1).map(|data| (data.high_watermark, data.size_bytes));
@@ -143,7 +143,7 @@ fn consumer_beyond_the_high_watermark_of_a_new_leader_is_not_out_of_range() {
 #[test]
 fn damaged_records_are_not_truncated_while_the_replica_is_in_the_record() {
     let broker = IdleBroker::start();
-    guarded(&[Bug::S9CutInService], || {
+    guarded(&[Mutation::S9CutInService], || {
         let mut fixture = Fixture::new();
         filled_log(&fixture).update_high_watermark(at(3));
         fixture.close();
@@ -162,6 +162,9 @@ fn damaged_records_are_not_truncated_while_the_replica_is_in_the_record() {
         let repaired = repair(&broker.broker, &partition, &damaged).now_or_never();
         fixture.storage.settle();
         assert_eq!(log.log_end_offset(), at(3), "the record after the damage is committed");
-        assert_eq!((repaired, partition.withdrawn()), (None, Some((Withdrawal::Damaged, Stage::Pending))));
+        assert_eq!(
+            (repaired, partition.offline_state()),
+            (None, Some((OfflineReason::Damaged, Stage::Pending)))
+        );
     });
 }

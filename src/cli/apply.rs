@@ -10,8 +10,8 @@ use crate::client::admin::configs::Resource;
 use crate::resources::files::{FileError, Files};
 use crate::resources::owners::{Owners, stored};
 use crate::resources::plan::{Change, Plan};
-use crate::resources::present::{Defaults, Present};
-use crate::resources::{Wanted, changes, export};
+use crate::resources::present::{Current, Defaults};
+use crate::resources::{Desired, changes, export};
 
 /// Options of `ketcd apply`.
 #[derive(Debug, clap::Args)]
@@ -69,7 +69,7 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
     let present = read_cluster(&mut cluster, wanted, &args).await?;
     let mut owners = match stored::read(&mut cluster.first, &args.owner, wanted, &present).await {
         Ok(owners) => Some(owners),
-        Err(error) => without_memory(error, args.prune, &mut notes).map(|()| None)?,
+        Err(error) => without_owners(error, args.prune, &mut notes).map(|()| None)?,
     };
     let pruned_for = owners.as_ref().filter(|_| args.prune).map(|owners| (args.owner.as_str(), owners));
     let mut plan = Plan::new(wanted, &present, pruned_for);
@@ -79,7 +79,7 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
     plan.notes.iter().for_each(|text| remark("note", text));
     plan.warnings.iter().for_each(|text| remark("warning", text));
     let printed_notes = plan.notes.len();
-    name_pruned(&mut cluster, &plan, &present).await;
+    print_pruned(&mut cluster, &plan, &present).await;
     let show = |change: &Change| show(change, args.common.output.format);
     if args.dry_run {
         changes::validate(&mut cluster.first, &mut plan, &present).await?;
@@ -91,18 +91,18 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
         if let Some(known) = &owners
             && let Err(error) = store_claims(&mut cluster, known, (wanted, &present), &plan, &args).await
         {
-            without_memory(error, false, &mut plan.notes)?;
+            without_owners(error, false, &mut plan.notes)?;
             owners = None;
         }
-        changes::carry_out(&mut cluster.first, &mut plan, (&args.owner, owners.as_ref()), show).await;
+        changes::apply_plan(&mut cluster.first, &mut plan, (&args.owner, owners.as_ref()), show).await;
     }
     plan.notes.iter().skip(printed_notes).for_each(|text| remark("note", text));
     args.common.output.print(&plan, |_| Screen::default())?;
     summary(&plan, args.dry_run)
 }
 
-async fn read_cluster(cluster: &mut Cluster, wanted: &Wanted, args: &ApplyArgs) -> Outcome<Present> {
-    let mut present = Present::read(&mut cluster.first, (!args.prune).then_some(wanted)).await?;
+async fn read_cluster(cluster: &mut Cluster, wanted: &Desired, args: &ApplyArgs) -> Outcome<Current> {
+    let mut present = Current::read(&mut cluster.first, (!args.prune).then_some(wanted)).await?;
     compare_passwords(cluster, wanted, &mut present, args.set_passwords).await?;
     // They only serve a warning, which a user without permission to read them does not get.
     if let Some(broker) = present.brokers.first().filter(|_| !wanted.topics.is_empty())
@@ -117,7 +117,7 @@ async fn read_cluster(cluster: &mut Cluster, wanted: &Wanted, args: &ApplyArgs) 
 async fn store_claims(
     cluster: &mut Cluster,
     owners: &Owners,
-    compared: (&Wanted, &Present),
+    compared: (&Desired, &Current),
     plan: &Plan,
     args: &ApplyArgs,
 ) -> Result<(), AdminError> {
@@ -126,7 +126,7 @@ async fn store_claims(
 }
 
 /// Prints what `--prune` deletes, topics with their partitions and size.
-async fn name_pruned(cluster: &mut Cluster, plan: &Plan, present: &Present) {
+async fn print_pruned(cluster: &mut Cluster, plan: &Plan, present: &Current) {
     let pruned: Vec<&Change> = plan.changes.iter().filter(|change| change.is_pruned).collect();
     if pruned.is_empty() {
         return;
@@ -182,7 +182,7 @@ fn read(paths: &[PathBuf]) -> Outcome<Files> {
 }
 
 /// Continues without the stored owners, unless `--prune` needs them.
-fn without_memory(error: AdminError, prunes: bool, notes: &mut Vec<String>) -> Outcome {
+fn without_owners(error: AdminError, prunes: bool, notes: &mut Vec<String>) -> Outcome {
     match (error.is(ErrorCode::InvalidRequest), prunes) {
         (true, true) => Err(CliError::failure(
             "--prune is refused: this broker does not record which resources ketcd apply has created",
@@ -201,8 +201,8 @@ fn without_memory(error: AdminError, prunes: bool, notes: &mut Vec<String>) -> O
 
 async fn compare_passwords(
     cluster: &Cluster,
-    wanted: &Wanted,
-    present: &mut Present,
+    wanted: &Desired,
+    present: &mut Current,
     sets_all: bool,
 ) -> Outcome {
     for (user, password) in wanted.passwords() {
@@ -246,7 +246,7 @@ fn summary(plan: &Plan, dry_run: bool) -> Outcome {
 
 /// Runs `ketcd export`.
 pub async fn export(args: ExportArgs) -> Outcome {
-    let present = Present::read(&mut Cluster::connect(&args.connect).await?.first, None).await?;
+    let present = Current::read(&mut Cluster::connect(&args.connect).await?.first, None).await?;
     export::left_out(&present).iter().for_each(|what| remark("note", &format!("left out: {what}")));
     let text = export::export(present).map_err(|why| CliError::new(Exit::Internal, why))?;
     if text.is_empty() {

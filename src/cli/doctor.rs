@@ -13,7 +13,7 @@ use super::terminal::input::Acks;
 use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
 use crate::client::admin::topics::{self, new_topic};
-use crate::client::{Peer, PeerError};
+use crate::client::{BrokerConn, ClientError};
 use crate::protocol::records::compression::Codec;
 use crate::security::client::ClientSecurity;
 use crate::types::{Clock, random};
@@ -103,7 +103,7 @@ pub async fn run(args: DoctorArgs) -> Outcome {
         is_there |= enter(&mut report, &security, &address, args.common.connect.timeout).await.is_some();
     }
     if is_there {
-        look_inside(&mut report, &args, security).await?;
+        check_cluster(&mut report, &args, security).await?;
     }
     args.common.output.list(&report.0, Table::new(&["STEP", "RESULT", "DETAIL"]).wide(&["KEY"]), |step| {
         json!([step.step, if step.ok { "ok" } else { "FAILED" }, step.detail, step.key])
@@ -118,13 +118,13 @@ async fn enter(
     address: &str,
     timeout: Duration,
 ) -> Option<()> {
-    let connected = Peer::connect_bare(security, address, CLIENT_ID, timeout).await;
-    if let Err(error @ PeerError::Unresolved { .. }) = &connected {
+    let connected = BrokerConn::connect_bare(security, address, CLIENT_ID, timeout).await;
+    if let Err(error @ ClientError::Unresolved { .. }) = &connected {
         let help = "the name cannot be resolved on this machine: check the name and the DNS server";
         return report.note("name", Err(fault(error, None, help)));
     }
     report.note("name", Ok(((), address.to_owned())))?;
-    if let Err(error @ PeerError::Tls { .. }) = connected {
+    if let Err(error @ ClientError::Tls { .. }) = connected {
         report.note("tcp", Ok(((), "connected".to_owned())));
         return report.note("tls", Err(with_key(error.into(), Some("ssl.keystore.location"))));
     }
@@ -133,7 +133,7 @@ async fn enter(
                     localhost is for its own machine only";
         fault(error, LISTENERS, help)
     });
-    let to = |peer: Peer| {
+    let to = |peer: BrokerConn| {
         let detail = peer.remote().map_or_else(String::new, |remote| format!("connected to {remote}"));
         (peer, detail)
     };
@@ -147,7 +147,7 @@ async fn enter(
         Err(error) => Err(error),
     };
     let logged_in = logged_in.map_err(|error| match error {
-        PeerError::Closed { .. } => fault(
+        ClientError::Closed { .. } => fault(
             "the broker closes the connection of a client that does not authenticate",
             PROTOCOLS,
             "this listener requires SASL authentication: -X security.protocol=SASL_PLAINTEXT or SASL_SSL, with a user and a password",
@@ -162,19 +162,19 @@ async fn enter(
 }
 
 /// Explains a port that accepts connections but does not speak Kafka's protocol.
-fn protocol_fault(error: PeerError) -> CliError {
+fn protocol_fault(error: ClientError) -> CliError {
     match error {
-        PeerError::LooksLikeTls { .. } | PeerError::Closed { .. } => fault(
+        ClientError::LooksLikeTls { .. } | ClientError::Closed { .. } => fault(
             error,
             PROTOCOLS,
             "a TLS listener closes the connection like this: -X security.protocol=SSL or SASL_SSL",
         ),
-        PeerError::LooksLikeHttp { .. } => fault(
+        ClientError::LooksLikeHttp { .. } => fault(
             error,
             LISTENERS,
             "that is the port of another service, such as the admin port (admin.listen)",
         ),
-        PeerError::Timeout { .. } => fault(
+        ClientError::Timeout { .. } => fault(
             error,
             None,
             "the broker accepts connections and does not respond: check /readyz?verbose on its admin port",
@@ -184,7 +184,7 @@ fn protocol_fault(error: PeerError) -> CliError {
 }
 
 /// Checks the cluster's metadata, each advertised address, and a record written and read back.
-async fn look_inside(report: &mut Report, args: &DoctorArgs, security: ClientSecurity) -> Outcome {
+async fn check_cluster(report: &mut Report, args: &DoctorArgs, security: ClientSecurity) -> Outcome {
     let mut cluster = Cluster::connect_as(security, &args.common.connect).await?;
     let metadata = cluster.refresh(Some(&[]), false).await?.clone();
     let id = metadata.cluster_id.as_ref().map(|id| id.to_string()).unwrap_or_default();
@@ -229,8 +229,8 @@ async fn advertised(
         let help = "clients connect to this address: it must lead to this broker from where they run";
         fault(cause, ADVERTISED, help)
     };
-    let failed = |error: PeerError| wrong(format!("advertises {error}"));
-    let mut peer = Peer::connect_as(security, address, CLIENT_ID, timeout).await.map_err(failed)?;
+    let failed = |error: ClientError| wrong(format!("advertises {error}"));
+    let mut peer = BrokerConn::connect_as(security, address, CLIENT_ID, timeout).await.map_err(failed)?;
     let answer =
         peer.call(&MetadataRequest::default().with_topics(Some(Vec::new()))).await.map_err(failed)?;
     let there = answer.cluster_id.map(|id| id.to_string()).unwrap_or_default();
@@ -290,7 +290,7 @@ async fn produce(cluster: &mut Cluster, topic: &MetadataResponseTopic) -> Outcom
         (leader, produce_request(topic, Acks::All, timeout_ms, [(partition, batch.bytes.clone())]))
     });
     let mut written = Vec::new();
-    for (leader, answer) in cluster.ask_brokers(requests.collect(), version_max(topic)).await {
+    for (leader, answer) in cluster.call_brokers(requests.collect(), version_max(topic)).await {
         for result in answer?.responses.iter().flat_map(|topic| &topic.partition_responses) {
             let checked = cluster.check("produce", result.error_code, &result.error_message);
             checked.map_err(|error| error.at(format!("broker {leader}")))?;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use super::terminal::output;
 use super::terminal::screen::Screen;
-use crate::client::PeerError;
+use crate::client::ClientError;
 use crate::client::admin::{self, AdminError};
 use crate::protocol::error::ErrorCode;
 
@@ -200,47 +200,47 @@ pub fn first_error(results: impl IntoIterator<Item = Outcome>) -> Outcome {
     successes(results).1
 }
 
-impl From<PeerError> for CliError {
-    fn from(error: PeerError) -> Self {
+impl From<ClientError> for CliError {
+    fn from(error: ClientError) -> Self {
         let cures: &[&str] = match &error {
-            PeerError::Refused { .. } => &[
+            ClientError::Refused { .. } => &[
                 "start a broker there: ketcd dev",
                 "or name another one: -b HOST:PORT, or KETCD_BROKERS=HOST:PORT",
             ],
-            PeerError::Unresolved { .. } => &[
+            ClientError::Unresolved { .. } => &[
                 "name a broker that this machine can resolve: -b HOST:PORT",
                 "if the name came from a broker's metadata, its advertised.listeners must be a name that clients know",
             ],
-            PeerError::ConnectTimeout { .. } => &[
+            ClientError::ConnectTimeout { .. } => &[
                 "is the address reachable from here (firewall, advertised.listeners)? --timeout waits longer",
             ],
-            PeerError::LooksLikeTls { .. } => {
+            ClientError::LooksLikeTls { .. } => {
                 &["this listener requires TLS: -X security.protocol=SSL, or SASL_SSL with a user"]
             }
-            PeerError::Tls { .. } => &[
+            ClientError::Tls { .. } => &[
                 "name the CA certificate that signed the broker's TLS certificate: -X ssl.truststore.location=FILE",
                 "the broker's name must be in its certificate; -X ssl.endpoint.identification.algorithm= skips that check",
             ],
-            PeerError::Login { .. } => &[
+            ClientError::Login { .. } => &[
                 "check the SASL credentials: -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=USER -X sasl.password=PASSWORD",
             ],
-            PeerError::LooksLikeHttp { .. } => {
+            ClientError::LooksLikeHttp { .. } => {
                 &["that port serves HTTP; a broker's Kafka port is usually 9092"]
             }
-            PeerError::Closed { .. } => &[
+            ClientError::Closed { .. } => &[
                 "is it the port of a broker's PLAINTEXT listener, usually 9092? Listeners for TLS or SASL, and etcd, close like this",
             ],
-            PeerError::Timeout { .. } => {
+            ClientError::Timeout { .. } => {
                 &["--timeout waits longer; `ketcd cluster health` checks the brokers"]
             }
-            PeerError::FrameTooLarge { .. }
-            | PeerError::WrongCorrelation { .. }
-            | PeerError::Undecodable { .. } => &["is it a Kafka broker that listens there?"],
-            PeerError::NotServed { .. } => &["the broker is too old or too new for this command"],
-            PeerError::Unencodable { .. } | PeerError::Io { .. } => &[],
+            ClientError::FrameTooLarge { .. }
+            | ClientError::WrongCorrelation { .. }
+            | ClientError::Undecodable { .. } => &["is it a Kafka broker that listens there?"],
+            ClientError::NotServed { .. } => &["the broker is too old or too new for this command"],
+            ClientError::Unencodable { .. } | ClientError::Io { .. } => &[],
         };
         let exit = match &error {
-            PeerError::Unencodable { .. } => Exit::Internal,
+            ClientError::Unencodable { .. } => Exit::Internal,
             error if error.is_unreachable() => Exit::Unreachable,
             _ => Exit::Failure,
         };
@@ -251,7 +251,7 @@ impl From<PeerError> for CliError {
 impl From<AdminError> for CliError {
     fn from(error: AdminError) -> Self {
         match error {
-            AdminError::Peer(error) => error.into(),
+            AdminError::BrokerConn(error) => error.into(),
             AdminError::Refused { what, code, message, by } => {
                 Self::from_code(what, code, message.as_deref()).at(by)
             }
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn refused_connection_exits_with_69_and_broken_pipe_exits_silently_with_0() {
-        let refused = CliError::from(PeerError::Refused { address: "localhost:9092".into() });
+        let refused = CliError::from(ClientError::Refused { address: "localhost:9092".into() });
         assert_eq!(refused.exit.code(), 69);
         assert!(refused.to_string().contains("ketcd dev"), "{refused}");
         let pipe = CliError::from(io::Error::from(io::ErrorKind::BrokenPipe));

@@ -43,7 +43,7 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 pub use args::{Cli, Command};
 pub use exit::{CliError, Exit, Outcome};
 
-use crate::config::sources::environment::is_of_service;
+use crate::config::sources::environment::is_service_variable;
 use crate::types::text::printable;
 use runtime::block_on;
 
@@ -101,7 +101,7 @@ fn parse(mut arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
 fn without_foreign_variables(command: clap::Command) -> clap::Command {
     let is_foreign = |name: &OsStr| {
         let value = std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
-        value.is_some_and(|value| value.is_empty() || is_of_service(&name.to_string_lossy(), &value))
+        value.is_some_and(|value| value.is_empty() || is_service_variable(&name.to_string_lossy(), &value))
     };
     let command = command.mut_args(|option| {
         if option.get_env().is_some_and(is_foreign) { option.env(None::<&str>) } else { option }

@@ -8,7 +8,7 @@ use crate::net::ConnectError;
 
 /// Why a request to a broker failed. The variants contain the address of the broker.
 #[derive(Debug, thiserror::Error)]
-pub enum PeerError {
+pub enum ClientError {
     /// The host name cannot be resolved.
     #[error("{address}: the name cannot be resolved: {source}")]
     Unresolved {
@@ -133,7 +133,7 @@ pub enum PeerError {
     },
 }
 
-impl PeerError {
+impl ClientError {
     /// Whether there was no usable connection: no request was sent, or the connection is lost.
     pub const fn is_unreachable(&self) -> bool {
         matches!(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
-use super::PeerError;
+use super::ClientError;
 
 /// Maximum size of the first response in bytes. A larger size means that the server does not use the Kafka protocol.
 const FIRST_RESPONSE_BYTES_MAX: usize = 128 << 20;
@@ -29,7 +29,7 @@ impl fmt::Debug for dyn Transport {
 
 /// The receiving half of a connection.
 #[derive(Debug)]
-pub struct PeerReader {
+pub struct ResponseReader {
     socket: ReadHalf<Box<dyn Transport>>,
     buffer: BytesMut,
     /// The limit for the next response.
@@ -37,13 +37,13 @@ pub struct PeerReader {
     address: Arc<str>,
 }
 
-impl PeerReader {
+impl ResponseReader {
     pub(super) fn new(socket: ReadHalf<Box<dyn Transport>>, address: Arc<str>) -> Self {
         Self { socket, buffer: BytesMut::new(), bytes_max: FIRST_RESPONSE_BYTES_MAX, address }
     }
 
     /// The next response, without its length. Cancel-safe: data that was read stays buffered.
-    pub async fn recv(&mut self) -> Result<Bytes, PeerError> {
+    pub async fn recv(&mut self) -> Result<Bytes, ClientError> {
         loop {
             if let Some(frame) = self.take_frame()? {
                 return Ok(frame);
@@ -52,9 +52,9 @@ impl PeerReader {
                 .socket
                 .read_buf(&mut self.buffer)
                 .await
-                .map_err(|e| PeerError::io(&self.address, e, "before it responded"))?;
+                .map_err(|e| ClientError::io(&self.address, e, "before it responded"))?;
             if read == 0 {
-                return Err(PeerError::Closed {
+                return Err(ClientError::Closed {
                     address: Arc::clone(&self.address),
                     during: "before it responded",
                 });
@@ -62,20 +62,20 @@ impl PeerReader {
         }
     }
 
-    /// See [`super::Peer::closed`].
-    pub(super) async fn closed(&mut self) -> PeerError {
+    /// See [`super::BrokerConn::closed`].
+    pub(super) async fn closed(&mut self) -> ClientError {
         let during = "while no request was pending";
         loop {
             self.buffer.clear();
             match self.socket.read_buf(&mut self.buffer).await {
-                Ok(0) => return PeerError::Closed { address: Arc::clone(&self.address), during },
+                Ok(0) => return ClientError::Closed { address: Arc::clone(&self.address), during },
                 Ok(_) => {}
-                Err(error) => return PeerError::io(&self.address, error, during),
+                Err(error) => return ClientError::io(&self.address, error, during),
             }
         }
     }
 
-    fn take_frame(&mut self) -> Result<Option<Bytes>, PeerError> {
+    fn take_frame(&mut self) -> Result<Option<Bytes>, ClientError> {
         let Some(prefix) = self.buffer.get(..4) else {
             self.buffer.reserve(READ_AHEAD_BYTES);
             return Ok(None);
@@ -84,9 +84,9 @@ impl PeerReader {
         if size > self.bytes_max {
             let address = Arc::clone(&self.address);
             return Err(match prefix {
-                [0x15 | 0x16, 0x03, ..] => PeerError::LooksLikeTls { address },
-                b"HTTP" => PeerError::LooksLikeHttp { address },
-                _ => PeerError::FrameTooLarge { address, size },
+                [0x15 | 0x16, 0x03, ..] => ClientError::LooksLikeTls { address },
+                b"HTTP" => ClientError::LooksLikeHttp { address },
+                _ => ClientError::FrameTooLarge { address, size },
             });
         }
         let missing = (size + 4).saturating_sub(self.buffer.len());
@@ -102,23 +102,23 @@ impl PeerReader {
 
 /// The sending half of a connection.
 #[derive(Debug)]
-pub struct PeerWriter {
+pub struct RequestWriter {
     socket: WriteHalf<Box<dyn Transport>>,
     address: Arc<str>,
 }
 
-impl PeerWriter {
+impl RequestWriter {
     pub(super) const fn new(socket: WriteHalf<Box<dyn Transport>>, address: Arc<str>) -> Self {
         Self { socket, address }
     }
 
     /// Sends a whole frame, length included.
-    pub async fn send(&mut self, frame: &[u8]) -> Result<(), PeerError> {
+    pub async fn send(&mut self, frame: &[u8]) -> Result<(), ClientError> {
         let sent = async {
             self.socket.write_all(frame).await?;
             self.socket.flush().await
         };
-        sent.await.map_err(|e| PeerError::io(&self.address, e, "while a request was sent"))
+        sent.await.map_err(|e| ClientError::io(&self.address, e, "while a request was sent"))
     }
 }
 
@@ -130,7 +130,7 @@ mod tests {
     async fn response_above_128_mib_is_received_once_the_server_has_answered() {
         let (client, mut server) = tokio::io::duplex(1 << 20);
         let (socket, _) = tokio::io::split(Box::new(client) as Box<dyn Transport>);
-        let mut reader = PeerReader::new(socket, "leader".into());
+        let mut reader = ResponseReader::new(socket, "leader".into());
         let sizes = [4, FIRST_RESPONSE_BYTES_MAX + 1];
         tokio::spawn(async move {
             for size in sizes {

@@ -11,7 +11,7 @@ use super::messages::{
     ApiVersionsRequest, BrokerId, DescribeConfigsRequest, ListGroupsRequest, ListOffsetsRequest,
     OffsetFetchRequest, TopicName,
 };
-use super::{Peer, PeerError, StrBytes};
+use super::{BrokerConn, ClientError, StrBytes};
 
 /// `ConfigResource.Type.BROKER` on the wire.
 const BROKER_RESOURCE: i8 = 4;
@@ -32,14 +32,14 @@ pub struct Range {
 /// Partition numbers by topic.
 pub type Partitions = BTreeMap<String, BTreeSet<i32>>;
 
-impl Peer {
+impl BrokerConn {
     /// Returns as soon as the broker sends any response. Waits at most `limit`.
-    pub async fn is_there(&mut self, limit: Duration) -> Result<(), PeerError> {
+    pub async fn is_reachable(&mut self, limit: Duration) -> Result<(), ClientError> {
         self.request(&ApiVersionsRequest::default(), 0, limit).await.map(drop)
     }
 
     /// The value of a key in the configuration of this broker; `None` if the key does not exist.
-    pub async fn broker_config_entry(&mut self, id: i32, name: &str) -> Result<Option<String>, PeerError> {
+    pub async fn broker_config_entry(&mut self, id: i32, name: &str) -> Result<Option<String>, ClientError> {
         let resource = DescribeConfigsResource::default()
             .with_resource_type(BROKER_RESOURCE)
             .with_resource_name(StrBytes::from_string(id.to_string()))
@@ -52,7 +52,11 @@ impl Peer {
 
     /// The largest offset that any group of this coordinator committed for a partition, 0 if there is none. `None`
     /// while the coordinator loads its groups.
-    pub async fn largest_committed(&mut self, topic: &str, partition: i32) -> Result<Option<i64>, PeerError> {
+    pub async fn largest_committed(
+        &mut self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<Option<i64>, ClientError> {
         let listed = self.call(&ListGroupsRequest::default()).await?;
         if listed.error_code != 0 {
             return Ok(None);
@@ -76,7 +80,7 @@ impl Peer {
     }
 
     /// The share groups of this coordinator; none while it loads its groups.
-    pub async fn share_groups(&mut self) -> Result<Vec<Arc<str>>, PeerError> {
+    pub async fn share_groups(&mut self) -> Result<Vec<Arc<str>>, ClientError> {
         let listed = self.call(&ListGroupsRequest::default()).await?.groups;
         Ok(listed
             .iter()
@@ -86,7 +90,7 @@ impl Peer {
     }
 
     /// The offset ranges of partitions that this broker leads. Other partitions are left out.
-    pub async fn ranges(&mut self, of: &Partitions) -> Result<BTreeMap<(String, i32), Range>, PeerError> {
+    pub async fn ranges(&mut self, of: &Partitions) -> Result<BTreeMap<(String, i32), Range>, ClientError> {
         let starts = self.offsets(of, START).await?;
         let mut ends = self.offsets(of, END).await?;
         let range = |(partition, start)| {
@@ -101,7 +105,7 @@ impl Peer {
         &mut self,
         of: &Partitions,
         at: i64,
-    ) -> Result<BTreeMap<(String, i32), i64>, PeerError> {
+    ) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
         let one = |index: &i32| {
             ListOffsetsPartition::default()
                 .with_partition_index(*index)

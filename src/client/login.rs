@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
-use super::{Peer, PeerError, StrBytes};
+use super::{BrokerConn, ClientError, StrBytes};
 use crate::protocol::error::ErrorCode;
 use crate::security::client::ClientSecurity;
 use crate::security::sasl::scram::ClientExchange;
@@ -19,12 +19,12 @@ const HANDSHAKE_VERSION: i16 = 1;
 
 /// When and how a connection whose session expires re-authenticates.
 #[derive(Debug)]
-pub(super) struct NextLogin {
+pub(super) struct Reauthentication {
     credentials: Credentials,
     due: Instant,
 }
 
-impl NextLogin {
+impl Reauthentication {
     /// `None` if the session does not expire. Half of the session is left for a request that is delayed on its way.
     fn of_session(credentials: &Credentials, begun: Instant, lifetime_ms: i64) -> Option<Self> {
         let lifetime = Duration::from_millis(u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0)?);
@@ -32,11 +32,11 @@ impl NextLogin {
     }
 }
 
-impl Peer {
+impl BrokerConn {
     /// Authenticates, if `security` has a user.
     ///
-    /// Errors: [`PeerError::Login`] if the broker refuses the user, else see [`PeerError`].
-    pub async fn log_in(&mut self, security: &ClientSecurity) -> Result<(), PeerError> {
+    /// Errors: [`ClientError::Login`] if the broker refuses the user, else see [`ClientError`].
+    pub async fn log_in(&mut self, security: &ClientSecurity) -> Result<(), ClientError> {
         let Some(credentials) = security.credentials() else { return Ok(()) };
         self.log_in_with(credentials).await
     }
@@ -47,7 +47,7 @@ impl Peer {
     }
 
     /// No request may be in flight. A broker allows re-authentication after the session has expired, so an idle connection can wait.
-    pub(super) async fn log_in_again_if_due(&mut self) -> Result<(), PeerError> {
+    pub(super) async fn reauthenticate_if_due(&mut self) -> Result<(), ClientError> {
         match self.next_login.take_if(|next| next.due <= tokio::time::Instant::now()) {
             // The future is boxed, so that authentication does not enlarge the future of every call.
             Some(next) => Box::pin(self.log_in_with(&next.credentials)).await,
@@ -55,27 +55,27 @@ impl Peer {
         }
     }
 
-    async fn log_in_with(&mut self, credentials: &Credentials) -> Result<(), PeerError> {
+    async fn log_in_with(&mut self, credentials: &Credentials) -> Result<(), ClientError> {
         let begun = tokio::time::Instant::now();
         self.choose(credentials.mechanism).await?;
         let lifetime_ms = self.authenticate(credentials).await?.session_lifetime_ms;
-        self.next_login = NextLogin::of_session(credentials, begun, lifetime_ms).map(Box::new);
+        self.next_login = Reauthentication::of_session(credentials, begun, lifetime_ms).map(Box::new);
         Ok(())
     }
 
     /// Whether the broker accepts the credentials, on a connection that is not authenticated. `None` if the mechanism is not enabled.
-    pub async fn accepts(&mut self, credentials: &Credentials) -> Result<Option<bool>, PeerError> {
+    pub async fn accepts(&mut self, credentials: &Credentials) -> Result<Option<bool>, ClientError> {
         match self.choose(credentials.mechanism).await {
-            Err(PeerError::Login { .. }) => return Ok(None),
+            Err(ClientError::Login { .. }) => return Ok(None),
             chosen => chosen?,
         }
         match self.authenticate(credentials).await {
-            Err(PeerError::Login { .. }) => Ok(Some(false)),
+            Err(ClientError::Login { .. }) => Ok(Some(false)),
             accepted => accepted.map(|_| Some(true)),
         }
     }
 
-    async fn choose(&mut self, mechanism: Mechanism) -> Result<(), PeerError> {
+    async fn choose(&mut self, mechanism: Mechanism) -> Result<(), ClientError> {
         let request =
             SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism.name()));
         let answer = self.request(&request, HANDSHAKE_VERSION, self.timeout).await?;
@@ -90,7 +90,7 @@ impl Peer {
     async fn authenticate(
         &mut self,
         credentials: &Credentials,
-    ) -> Result<SaslAuthenticateResponse, PeerError> {
+    ) -> Result<SaslAuthenticateResponse, ClientError> {
         let Credentials { mechanism, user, password } = credentials;
         match mechanism {
             Mechanism::Plain => {
@@ -122,7 +122,7 @@ impl Peer {
         &mut self,
         mechanism: Mechanism,
         token: String,
-    ) -> Result<SaslAuthenticateResponse, PeerError> {
+    ) -> Result<SaslAuthenticateResponse, ClientError> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(token));
         let answer =
             self.request(&request, self.version_of::<SaslAuthenticateRequest>()?, self.timeout).await?;
@@ -134,7 +134,7 @@ impl Peer {
         Err(self.login_failed(mechanism, reason.unwrap_or_else(|| code().to_owned())))
     }
 
-    fn login_failed(&self, mechanism: Mechanism, reason: String) -> PeerError {
-        PeerError::Login { address: Arc::clone(&self.address), mechanism: mechanism.name(), reason }
+    fn login_failed(&self, mechanism: Mechanism, reason: String) -> ClientError {
+        ClientError::Login { address: Arc::clone(&self.address), mechanism: mechanism.name(), reason }
     }
 }

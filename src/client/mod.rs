@@ -1,7 +1,7 @@
 //! A Kafka client: a small asynchronous connection to any Kafka broker.
 //!
-//! One [`Peer`] is one TCP connection with one request in flight ([`Peer::call`]). For callers that manage correlation
-//! ids themselves it can be split into two halves that pipeline raw frames ([`Peer::into_halves`]). The size of a
+//! One [`BrokerConn`] is one TCP connection with one request in flight ([`BrokerConn::call`]). For callers that manage correlation
+//! ids themselves it can be split into two halves that pipeline raw frames ([`BrokerConn::into_halves`]). The size of a
 //! frame is checked before it is read. Responses are decoded by the codec crate without the guard, because the user
 //! chose the broker.
 //!
@@ -25,14 +25,14 @@ pub use kafka_protocol::messages;
 pub use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
 use messages::{ApiVersionsRequest, ApiVersionsResponse};
 
-pub use self::error::PeerError;
+pub use self::error::ClientError;
 use crate::net::{self, ConnectError, Connection, Unconfirmed};
 use crate::protocol::codec::message::FRAME_BYTES;
 use crate::protocol::codec::writer::Writer;
 use crate::protocol::codec::{apis, header};
 use crate::security::client::ClientSecurity;
-pub use halves::{PeerReader, PeerWriter, Transport};
-use login::NextLogin;
+pub use halves::{RequestWriter, ResponseReader, Transport};
+use login::Reauthentication;
 
 /// The default port.
 pub const KAFKA_PORT: u16 = 9092;
@@ -42,17 +42,17 @@ const UNSUPPORTED_VERSION: i16 = 35;
 
 /// A whole request frame: length, header, body.
 ///
-/// Errors: [`PeerError::Unencodable`] if a field is set that `version` does not support.
+/// Errors: [`ClientError::Unencodable`] if a field is set that `version` does not support.
 pub fn encode_frame<R: Request>(
     request: &R,
     version: i16,
     correlation_id: i32,
     client_id: &str,
-) -> Result<Bytes, PeerError> {
+) -> Result<Bytes, ClientError> {
     let mut writer = Writer::new(FRAME_BYTES, version, R::header_version(version) >= 2);
     writer.begin_request(R::KEY, correlation_id, client_id);
     let encoded = request.encode(&mut writer.buffer, version);
-    encoded.map_err(|e| PeerError::Unencodable {
+    encoded.map_err(|e| ClientError::Unencodable {
         api: apis::name(R::KEY),
         version,
         reason: e.to_string(),
@@ -66,35 +66,35 @@ pub fn decode_frame<R: Request>(
     frame: &Bytes,
     version: i16,
     expected: i32,
-) -> Result<R::Response, PeerError> {
-    let from = Answerer { address, api_key: R::KEY, version };
+) -> Result<R::Response, ClientError> {
+    let from = Responder { address, api_key: R::KEY, version };
     let has_tagged_fields = <R::Response as HeaderVersion>::header_version(version) >= 1;
     let mut body = from.body(frame, expected, has_tagged_fields)?;
     R::Response::decode(&mut body, version).map_err(|error| from.undecodable(&error))
 }
 
 /// A broker that has answered a request.
-pub(crate) struct Answerer<'a> {
+pub(crate) struct Responder<'a> {
     pub address: &'a Arc<str>,
     pub api_key: i16,
     pub version: i16,
 }
 
-impl Answerer<'_> {
+impl Responder<'_> {
     /// The body of the response, which must belong to the request `expected`.
-    pub fn body(&self, frame: &Bytes, expected: i32, has_tagged_fields: bool) -> Result<Bytes, PeerError> {
+    pub fn body(&self, frame: &Bytes, expected: i32, has_tagged_fields: bool) -> Result<Bytes, ClientError> {
         let response = header::parse_response(frame, has_tagged_fields);
         let (got, body) = response.ok_or_else(|| self.undecodable(&"the header is malformed"))?;
         if got == expected {
             Ok(body)
         } else {
-            Err(PeerError::WrongCorrelation { address: Arc::clone(self.address), expected, got })
+            Err(ClientError::WrongCorrelation { address: Arc::clone(self.address), expected, got })
         }
     }
 
-    pub fn undecodable(&self, reason: &dyn Display) -> PeerError {
+    pub fn undecodable(&self, reason: &dyn Display) -> ClientError {
         let (address, api) = (Arc::clone(self.address), apis::name(self.api_key));
-        PeerError::Undecodable { address, api, version: self.version, reason: reason.to_string() }
+        ClientError::Undecodable { address, api, version: self.version, reason: reason.to_string() }
     }
 }
 
@@ -113,9 +113,9 @@ pub fn with_port(address: &str) -> String {
 
 /// A connection to one broker.
 #[derive(Debug)]
-pub struct Peer {
-    reader: PeerReader,
-    writer: PeerWriter,
+pub struct BrokerConn {
+    reader: ResponseReader,
+    writer: RequestWriter,
     address: Arc<str>,
     remote: Option<SocketAddr>,
     /// Set while `remote` is a cached address that DNS has not confirmed yet.
@@ -125,51 +125,51 @@ pub struct Peer {
     versions: BTreeMap<i16, (i16, i16)>,
     last_correlation_id: i32,
     /// `None` if the connection has no SASL session, or one that does not expire.
-    next_login: Option<Box<NextLogin>>,
+    next_login: Option<Box<Reauthentication>>,
 }
 
-impl Peer {
+impl BrokerConn {
     /// Connects to `address` (`host:port`; without a port 9092) and requests the supported versions. `timeout` applies
     /// to the connection attempt, to the TLS handshake and to each later call. The lookup of the name has its own time.
-    pub async fn connect(address: &str, client_id: &str, timeout: Duration) -> Result<Self, PeerError> {
+    pub async fn connect(address: &str, client_id: &str, timeout: Duration) -> Result<Self, ClientError> {
         Self::connect_as(&ClientSecurity::default(), address, client_id, timeout).await
     }
 
-    /// As [`Peer::connect`], with TLS and SASL if `security` has them.
+    /// As [`BrokerConn::connect`], with TLS and SASL if `security` has them.
     pub async fn connect_as(
         security: &ClientSecurity,
         address: &str,
         client_id: &str,
         timeout: Duration,
-    ) -> Result<Self, PeerError> {
+    ) -> Result<Self, ClientError> {
         Self::connect_bare(security, address, client_id, timeout).await?.introduce(security).await
     }
 
-    /// As [`Peer::connect_as`], for a caller that needs to know whether the port refuses: see [`net::probe`].
+    /// As [`BrokerConn::connect_as`], for a caller that needs to know whether the port refuses: see [`net::probe`].
     pub async fn probe(
         security: &ClientSecurity,
         address: &str,
         client_id: &str,
         timeout: Duration,
-    ) -> Result<Self, PeerError> {
+    ) -> Result<Self, ClientError> {
         let address: Arc<str> = with_port(address).into();
         let connected = net::probe(&address, timeout).await;
         Self::secure(connected, security, address, client_id, timeout).await?.introduce(security).await
     }
 
-    async fn introduce(mut self, security: &ClientSecurity) -> Result<Self, PeerError> {
+    async fn introduce(mut self, security: &ClientSecurity) -> Result<Self, ClientError> {
         self.negotiate().await?;
         self.log_in(security).await?;
         Ok(self)
     }
 
-    /// As [`Peer::connect_as`], but without ApiVersions and without SASL: [`Peer::call`] then fails, [`Peer::call_at`] works.
+    /// As [`BrokerConn::connect_as`], but without ApiVersions and without SASL: [`BrokerConn::call`] then fails, [`BrokerConn::call_at`] works.
     pub async fn connect_bare(
         security: &ClientSecurity,
         address: &str,
         client_id: &str,
         timeout: Duration,
-    ) -> Result<Self, PeerError> {
+    ) -> Result<Self, ClientError> {
         let address: Arc<str> = with_port(address).into();
         Self::secure(net::connect(&address, timeout).await, security, address, client_id, timeout).await
     }
@@ -180,15 +180,15 @@ impl Peer {
         address: Arc<str>,
         client_id: &str,
         timeout: Duration,
-    ) -> Result<Self, PeerError> {
+    ) -> Result<Self, ClientError> {
         let Connection { socket, unconfirmed } =
-            connected.map_err(|error| PeerError::not_connected(&address, error))?;
+            connected.map_err(|error| ClientError::not_connected(&address, error))?;
         let remote = socket.peer_addr().ok();
         let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
         let stream = tokio::time::timeout(timeout, security.secure(socket, host))
             .await
-            .map_err(|_| PeerError::ConnectTimeout { address: Arc::clone(&address), after: timeout })?
-            .map_err(|error| PeerError::io(&address, error, "during the TLS handshake"))?;
+            .map_err(|_| ClientError::ConnectTimeout { address: Arc::clone(&address), after: timeout })?
+            .map_err(|error| ClientError::io(&address, error, "during the TLS handshake"))?;
         Ok(Self {
             remote,
             unconfirmed: unconfirmed.map(Box::new),
@@ -196,7 +196,7 @@ impl Peer {
         })
     }
 
-    /// As [`Peer::connect_bare`], over a connection that is already open. `address` names the broker in error messages.
+    /// As [`BrokerConn::connect_bare`], over a connection that is already open. `address` names the broker in error messages.
     pub fn over(
         transport: Box<dyn Transport>,
         address: Arc<str>,
@@ -205,8 +205,8 @@ impl Peer {
     ) -> Self {
         let (read, write) = tokio::io::split(transport);
         Self {
-            reader: PeerReader::new(read, Arc::clone(&address)),
-            writer: PeerWriter::new(write, Arc::clone(&address)),
+            reader: ResponseReader::new(read, Arc::clone(&address)),
+            writer: RequestWriter::new(write, Arc::clone(&address)),
             address,
             remote: None,
             unconfirmed: None,
@@ -244,14 +244,14 @@ impl Peer {
     }
 
     /// The highest version of an API that both sides support.
-    pub fn version_of<R: Request>(&self) -> Result<i16, PeerError> {
+    pub fn version_of<R: Request>(&self) -> Result<i16, ClientError> {
         self.versions
             .get(&R::KEY)
             .and_then(|&(low, high)| {
                 let version = high.min(R::VERSIONS.max);
                 (version >= low.max(R::VERSIONS.min)).then_some(version)
             })
-            .ok_or_else(|| PeerError::NotServed {
+            .ok_or_else(|| ClientError::NotServed {
                 address: Arc::clone(&self.address),
                 api: apis::name(R::KEY),
             })
@@ -263,34 +263,38 @@ impl Peer {
     }
 
     /// Sends a request in the highest common version and waits for its response.
-    pub async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, PeerError> {
+    pub async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         let version = self.version_of::<R>()?;
         self.call_at(request, version).await
     }
 
     /// Sends a request in `version` and waits for its response.
-    pub async fn call_at<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, PeerError> {
+    pub async fn call_at<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, ClientError> {
         self.call_within(request, version, self.timeout).await
     }
 
-    /// As [`Peer::call_at`], waiting at most `timeout`.
+    /// As [`BrokerConn::call_at`], waiting at most `timeout`.
     pub async fn call_within<R: Request>(
         &mut self,
         request: &R,
         version: i16,
         timeout: Duration,
-    ) -> Result<R::Response, PeerError> {
-        self.log_in_again_if_due().await?;
+    ) -> Result<R::Response, ClientError> {
+        self.reauthenticate_if_due().await?;
         self.request(request, version, timeout).await
     }
 
-    /// As [`Peer::call_within`], for requests that need no authentication.
+    /// As [`BrokerConn::call_within`], for requests that need no authentication.
     async fn request<R: Request>(
         &mut self,
         request: &R,
         version: i16,
         timeout: Duration,
-    ) -> Result<R::Response, PeerError> {
+    ) -> Result<R::Response, ClientError> {
         let correlation_id = self.next_correlation_id();
         let frame = encode_frame(request, version, correlation_id, &self.client_id)?;
         let answer = self.exchange(apis::name(R::KEY), &frame, timeout).await?;
@@ -299,32 +303,32 @@ impl Peer {
 
     /// Sends a whole frame (length included) and returns the response frame without its length. For tests with raw
     /// bytes.
-    pub async fn call_bytes(&mut self, frame: &[u8]) -> Result<Bytes, PeerError> {
+    pub async fn call_bytes(&mut self, frame: &[u8]) -> Result<Bytes, ClientError> {
         self.exchange("a raw frame", frame, self.timeout).await
     }
 
     /// Sends a request that has no response (Produce with acks=0).
-    pub async fn send_silent<R: Request>(&mut self, request: &R) -> Result<(), PeerError> {
-        self.log_in_again_if_due().await?;
+    pub async fn send_one_way<R: Request>(&mut self, request: &R) -> Result<(), ClientError> {
+        self.reauthenticate_if_due().await?;
         let version = self.version_of::<R>()?;
         let correlation_id = self.next_correlation_id();
         let frame = encode_frame(request, version, correlation_id, &self.client_id)?;
         self.writer.send(&frame).await
     }
 
-    /// Waits until the connection ends and returns the reason: [`PeerError::Closed`] if the other side closed or reset
+    /// Waits until the connection ends and returns the reason: [`ClientError::Closed`] if the other side closed or reset
     /// it. Discards received data. Cancel-safe.
-    pub async fn closed(&mut self) -> PeerError {
+    pub async fn closed(&mut self) -> ClientError {
         self.reader.closed().await
     }
 
     /// Splits the connection into two halves, to pipeline raw frames.
-    pub fn into_halves(self) -> (PeerReader, PeerWriter) {
+    pub fn into_halves(self) -> (ResponseReader, RequestWriter) {
         (self.reader, self.writer)
     }
 
-    /// As [`Peer::into_halves`], for a caller that also sends requests through `self` while it has none in flight.
-    pub(crate) const fn halves(&mut self) -> (&mut PeerReader, &mut PeerWriter) {
+    /// As [`BrokerConn::into_halves`], for a caller that also sends requests through `self` while it has none in flight.
+    pub(crate) const fn halves(&mut self) -> (&mut ResponseReader, &mut RequestWriter) {
         (&mut self.reader, &mut self.writer)
     }
 
@@ -333,20 +337,20 @@ impl Peer {
         api: &'static str,
         frame: &[u8],
         timeout: Duration,
-    ) -> Result<Bytes, PeerError> {
+    ) -> Result<Bytes, ClientError> {
         self.check_remote()?;
         let answered = async {
             self.writer.send(frame).await?;
             self.reader.recv().await
         };
-        let late = || PeerError::Timeout { address: Arc::clone(&self.address), api, after: timeout };
+        let late = || ClientError::Timeout { address: Arc::clone(&self.address), api, after: timeout };
         tokio::time::timeout(timeout, answered).await.map_err(|_| late())?
     }
 
     /// Fails if the connection was made to a cached address, and DNS has since returned other addresses for the name.
-    pub(crate) fn check_remote(&mut self) -> Result<(), PeerError> {
+    pub(crate) fn check_remote(&mut self) -> Result<(), ClientError> {
         let Some(unconfirmed) = &mut self.unconfirmed else { return Ok(()) };
-        let moved = |source| PeerError::Io { address: Arc::clone(&self.address), source };
+        let moved = |source| ClientError::Io { address: Arc::clone(&self.address), source };
         if unconfirmed.is_confirmed().map_err(moved)? {
             self.unconfirmed = None;
         }
@@ -360,7 +364,7 @@ impl Peer {
 
     /// Requests the supported versions. KIP-511: the request uses the highest version; a broker that does not support
     /// it answers in version 0 with its version table.
-    pub async fn negotiate(&mut self) -> Result<(), PeerError> {
+    pub async fn negotiate(&mut self) -> Result<(), ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("ketcd"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
@@ -416,49 +420,49 @@ mod tests {
     async fn version_0_answer_of_an_old_broker_is_accepted() {
         // correlation 1, error 35, one entry: Metadata 0-2.
         let address = one_answer(&[0, 0, 0, 16, 0, 0, 0, 1, 0, 35, 0, 0, 0, 1, 0, 3, 0, 0, 0, 2]).await;
-        let peer = Peer::connect(&address, "test", TIMEOUT).await.unwrap();
+        let peer = BrokerConn::connect(&address, "test", TIMEOUT).await.unwrap();
         assert_eq!(peer.version_of::<MetadataRequest>().unwrap(), 2);
         assert!(matches!(
             peer.version_of::<messages::FetchRequest>(),
-            Err(PeerError::NotServed { api, .. }) if api == "Fetch"
+            Err(ClientError::NotServed { api, .. }) if api == "Fetch"
         ));
     }
 
     #[tokio::test]
     async fn tls_and_http_servers_are_named_in_the_error() {
         let tls = one_answer(&[0x15, 3, 3, 0, 2, 2, 50]).await;
-        let error = Peer::connect(&tls, "test", TIMEOUT).await.unwrap_err();
-        assert!(matches!(error, PeerError::LooksLikeTls { .. }), "{error}");
+        let error = BrokerConn::connect(&tls, "test", TIMEOUT).await.unwrap_err();
+        assert!(matches!(error, ClientError::LooksLikeTls { .. }), "{error}");
         let http = one_answer(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
-        let error = Peer::connect(&http, "test", TIMEOUT).await.unwrap_err();
-        assert!(matches!(error, PeerError::LooksLikeHttp { .. }), "{error}");
+        let error = BrokerConn::connect(&http, "test", TIMEOUT).await.unwrap_err();
+        assert!(matches!(error, ClientError::LooksLikeHttp { .. }), "{error}");
         let garbage = one_answer(&[0x7f, 0, 0, 0, 1]).await;
-        let error = Peer::connect(&garbage, "test", TIMEOUT).await.unwrap_err();
-        assert!(matches!(error, PeerError::FrameTooLarge { size: 0x7f00_0000, .. }), "{error}");
+        let error = BrokerConn::connect(&garbage, "test", TIMEOUT).await.unwrap_err();
+        assert!(matches!(error, ClientError::FrameTooLarge { size: 0x7f00_0000, .. }), "{error}");
     }
 
     #[tokio::test]
     async fn closed_or_missing_broker_is_unreachable() {
         let closing = one_answer(&[]).await;
-        let error = Peer::connect(&closing, "test", TIMEOUT).await.unwrap_err();
-        assert!(matches!(error, PeerError::Closed { .. }) && error.is_unreachable(), "{error}");
+        let error = BrokerConn::connect(&closing, "test", TIMEOUT).await.unwrap_err();
+        assert!(matches!(error, ClientError::Closed { .. }) && error.is_unreachable(), "{error}");
         let port = Ports::reserve();
-        let error = Peer::connect(&port.address(), "test", TIMEOUT).await.unwrap_err();
-        assert!(matches!(error, PeerError::Refused { .. }), "{error}");
+        let error = BrokerConn::connect(&port.address(), "test", TIMEOUT).await.unwrap_err();
+        assert!(matches!(error, ClientError::Refused { .. }), "{error}");
     }
 
     #[tokio::test]
     async fn call_fails_after_the_timeout_without_an_answer() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let error = Peer::connect(&address, "test", Duration::from_millis(30)).await.unwrap_err();
-        assert!(matches!(&error, PeerError::Timeout { api, .. } if *api == "ApiVersions"), "{error}");
+        let error = BrokerConn::connect(&address, "test", Duration::from_millis(30)).await.unwrap_err();
+        assert!(matches!(&error, ClientError::Timeout { api, .. } if *api == "ApiVersions"), "{error}");
     }
 
     #[tokio::test]
     async fn response_with_another_correlation_id_is_refused() {
         let address = one_answer(&[0, 0, 0, 16, 0, 0, 0, 9, 0, 35, 0, 0, 0, 1, 0, 3, 0, 0, 0, 2]).await;
-        let error = Peer::connect(&address, "test", TIMEOUT).await.unwrap_err();
-        assert!(matches!(error, PeerError::WrongCorrelation { expected: 1, got: 9, .. }), "{error}");
+        let error = BrokerConn::connect(&address, "test", TIMEOUT).await.unwrap_err();
+        assert!(matches!(error, ClientError::WrongCorrelation { expected: 1, got: 9, .. }), "{error}");
     }
 }

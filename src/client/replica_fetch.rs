@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::error::PeerError;
-use super::{Answerer, Peer, messages};
+use super::error::ClientError;
+use super::{BrokerConn, Responder, messages};
 use crate::protocol::codec::apis;
 use crate::protocol::messages::fetch_request::FetchRequest;
 use crate::protocol::messages::fetch_response::{FETCH_KEY, FetchResponse};
@@ -23,7 +23,7 @@ const VERSION_MIN: i16 = 15;
 /// A connection on which only Fetch is sent.
 #[derive(Debug)]
 pub struct ReplicaConnection {
-    peer: Peer,
+    peer: BrokerConn,
     address: Arc<str>,
     client_id: Arc<str>,
     version: i16,
@@ -38,18 +38,18 @@ impl ReplicaConnection {
     /// Connects to `address` (`host:port`) and selects the newest version of Fetch that both sides support. `timeout`
     /// applies to both steps.
     ///
-    /// Errors: [`PeerError`]; [`PeerError::NotServed`] if the leader supports no version from 15 on.
+    /// Errors: [`ClientError`]; [`ClientError::NotServed`] if the leader supports no version from 15 on.
     pub async fn connect(
         security: &ClientSecurity,
         address: &str,
         client_id: &str,
         timeout: Duration,
-    ) -> Result<Self, PeerError> {
-        let peer = Peer::connect_as(security, address, client_id, timeout).await?;
+    ) -> Result<Self, ClientError> {
+        let peer = BrokerConn::connect_as(security, address, client_id, timeout).await?;
         let version = peer.version_of::<messages::FetchRequest>()?;
         let address: Arc<str> = peer.address().into();
         if version < VERSION_MIN {
-            return Err(PeerError::NotServed { address, api: apis::name(FETCH_KEY) });
+            return Err(ClientError::NotServed { address, api: apis::name(FETCH_KEY) });
         }
         Ok(Self {
             peer,
@@ -67,10 +67,10 @@ impl ReplicaConnection {
         self.under_way.len()
     }
 
-    pub async fn send(&mut self, request: &FetchRequest) -> Result<(), PeerError> {
+    pub async fn send(&mut self, request: &FetchRequest) -> Result<(), ClientError> {
         self.peer.check_remote()?;
         if self.peer.until_next_login() == Some(Duration::ZERO) {
-            self.log_in_again().await?;
+            self.reauthenticate().await?;
         }
         let shortened = self.waiting_until_next_login(request);
         let request = shortened.as_ref().unwrap_or(request);
@@ -81,11 +81,11 @@ impl ReplicaConnection {
         Ok(())
     }
 
-    async fn log_in_again(&mut self) -> Result<(), PeerError> {
+    async fn reauthenticate(&mut self) -> Result<(), ClientError> {
         while self.arrived.len() < self.under_way.len() {
             self.arrived.push_back(self.peer.halves().0.recv().await?);
         }
-        self.peer.log_in_again_if_due().await
+        self.peer.reauthenticate_if_due().await
     }
 
     /// `request` with its wait shortened to the next re-authentication; `None` if its own wait ends before that.
@@ -95,13 +95,13 @@ impl ReplicaConnection {
     }
 
     /// The response to the oldest request in flight. Cancel-safe.
-    pub async fn receive(&mut self) -> Result<FetchResponse, PeerError> {
+    pub async fn receive(&mut self) -> Result<FetchResponse, ClientError> {
         let frame = match self.arrived.pop_front() {
             Some(frame) => frame,
             None => self.peer.halves().0.recv().await?,
         };
         let expected = self.under_way.pop_front().unwrap_or(-1);
-        let from = Answerer { address: &self.address, api_key: FETCH_KEY, version: self.version };
+        let from = Responder { address: &self.address, api_key: FETCH_KEY, version: self.version };
         let body = from.body(&frame, expected, apis::is_flexible(FETCH_KEY, self.version))?;
         FetchResponse::decode(&body, self.version).map_err(|error| from.undecodable(&error))
     }

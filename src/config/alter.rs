@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::checks::{WITH_RULES, broken_rule};
 use super::dynamic::Dynamic;
-use super::key::{Key, Kind, Tier, Update};
+use super::key::{Key, Kind, Support, Update};
 use super::load::Config;
-use super::merge::{family_of, key_of_listener};
+use super::merge::{key_of_listener, why_ignored};
 use super::registry::{
     BROKER_KEYS, DEAD_LETTER_TOPIC, DeadLetterTopic, GROUP_KEYS, Scope, TOPIC_KEYS, connection_overrides,
 };
@@ -247,7 +247,7 @@ fn apply(
             AlterOp::Set | AlterOp::Delete => checked(key, text)?,
         };
         let text = value.to_text();
-        if let Tier::Refused(hint) = key.tier
+        if let Support::Refused(hint) = key.tier
             && Some(text.as_str()) != key.default
         {
             return Err(AlterError::refused(key.name, hint));
@@ -264,7 +264,7 @@ fn unknown(owner: Owner, name: &str) -> AlterError {
     if is_broker && key_of_listener(name).is_some() {
         return AlterError::read_only(name);
     }
-    if let Some(hint) = family_of(name).filter(|_| is_broker) {
+    if let Some(hint) = why_ignored(name).filter(|_| is_broker) {
         return AlterError::refused(name, hint);
     }
     let meant = keys.nearest(name).map(|name| format!("; did you mean {name}?")).unwrap_or_default();

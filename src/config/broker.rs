@@ -13,7 +13,7 @@ use super::sources::origin::{Origin, ReadText};
 use super::sources::template::Pod;
 use super::{checks, listeners, security};
 use crate::types::BrokerId;
-use crate::types::memory::Share;
+use crate::types::memory::MemoryPool;
 
 /// Memory limit if the machine does not report one.
 const MEMORY_BYTES_UNKNOWN: u64 = 1 << 30;
@@ -56,7 +56,7 @@ pub fn build(
         initial_topics: initial_topics::read(settings, problems),
         queued_max_request_bytes: queued
             .filter(|bytes| *bytes > 0)
-            .unwrap_or(Share::Requests.of(memory_limit_bytes)),
+            .unwrap_or(MemoryPool::Requests.of(memory_limit_bytes)),
         memory_limit_bytes,
         log_dirs: log_dirs(settings),
         admin_listen: socket_address(settings, "admin.listen", problems),
@@ -69,7 +69,7 @@ pub fn build(
 
 /// `replica.fetch.response.max.bytes` within the memory limit. A larger batch is still fetched, as the only one of its response.
 fn fetch_response_max_bytes(keys: &ReplicationConfig, memory_limit_bytes: usize) -> i32 {
-    let most = Share::ReplicaFetches.of(memory_limit_bytes) / keys.fetchers.max(1);
+    let most = MemoryPool::ReplicaFetches.of(memory_limit_bytes) / keys.fetchers.max(1);
     keys.fetch_response_max_bytes.min(i32::try_from(most).unwrap_or(i32::MAX))
 }
 

@@ -135,7 +135,7 @@ impl Config {
             let set = dynamic.get(key).or_else(|| Some(self.settings().get(key.name)?.value));
             let value = match key.name {
                 "node.id" | "broker.id" => Some(broker_id.to_string()),
-                name => set.map(|value| value.to_text()).or_else(|| self.worked_out(name)),
+                name => set.map(|value| value.to_text()).or_else(|| self.derived_value(name)),
             };
             row(key, value, source, synonyms)
         };
@@ -185,7 +185,7 @@ impl Config {
     }
 
     /// Values of keys without a default that are derived from other keys.
-    fn worked_out(&self, name: &str) -> Option<String> {
+    fn derived_value(&self, name: &str) -> Option<String> {
         let broker = self.broker();
         match name {
             "log.dirs" => Some(

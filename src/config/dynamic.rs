@@ -9,7 +9,7 @@ use super::registry::{
     TopicConfig, TransactionConfig,
 };
 use super::value::{self, Value};
-use crate::types::memory::Share;
+use crate::types::memory::MemoryPool;
 
 /// Log directories that get no new replicas (KIP-1066).
 pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
@@ -97,7 +97,7 @@ impl Config {
 
     /// The log cleaner's configuration.
     pub fn cleaner(&self, dynamic: &Dynamic<'_>) -> CleanerConfig {
-        let memory_bytes = Share::Cleaner.of(self.broker().memory_limit_bytes);
+        let memory_bytes = MemoryPool::Cleaner.of(self.broker().memory_limit_bytes);
         CleanerConfig::new(&|name| self.effective(name, dynamic)).within(memory_bytes)
     }
 

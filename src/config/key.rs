@@ -157,7 +157,7 @@ pub enum Update {
 
 /// How far ketcd supports a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Tier {
+pub enum Support {
     /// The key takes effect.
     Effective,
     /// The key is accepted without effect. The reason is logged once at start.
@@ -188,7 +188,7 @@ pub struct Key {
     /// Whether only ketcd has this key, not Kafka.
     pub ketcd: bool,
     /// What ketcd does with it.
-    pub tier: Tier,
+    pub tier: Support,
     /// Heading above the key in `config/ketcd.toml`.
     pub heading: &'static str,
     /// Description for users.
@@ -216,6 +216,6 @@ impl Key {
 
     /// Whether setting the key changes anything.
     pub const fn takes_effect(&self) -> bool {
-        matches!(self.tier, Tier::Effective)
+        matches!(self.tier, Support::Effective)
     }
 }

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use super::key::Tier;
+use super::key::Support;
 use super::merge::{Merger, Setting, Settings};
 use super::problem::{ConfigErrors, Problem, Severity};
 use super::registry::{AdvertisedListener, BROKER_KEYS, BrokerConfig};
@@ -180,12 +180,12 @@ impl Config {
     pub fn without_effect(&self) -> BTreeMap<&'static str, Vec<String>> {
         let mut by_reason: BTreeMap<&'static str, Vec<String>> = BTreeMap::new();
         for name in self.settings.set_keys().filter(|name| self.settings.is_set_by_user(name)) {
-            if let Some(Tier::NoEffect(reason)) = BROKER_KEYS.get(name).map(|key| key.tier) {
+            if let Some(Support::NoEffect(reason)) = BROKER_KEYS.get(name).map(|key| key.tier) {
                 by_reason.entry(reason).or_default().push(name.to_owned());
             }
         }
         for (of_listener, _) in self.settings.of_listeners() {
-            if let Some(Tier::NoEffect(reason)) = BROKER_KEYS.get(of_listener.name).map(|key| key.tier) {
+            if let Some(Support::NoEffect(reason)) = BROKER_KEYS.get(of_listener.name).map(|key| key.tier) {
                 by_reason.entry(reason).or_default().push(of_listener.to_string());
             }
         }

@@ -39,7 +39,7 @@ pub(super) struct ListenerKey {
 
 impl fmt::Display for ListenerKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{OF_LISTENER}{}.", self.listener)?;
+        write!(f, "{LISTENER_PREFIX}{}.", self.listener)?;
         if let Some(mechanism) = self.mechanism {
             write!(f, "{}.", mechanism.name().to_ascii_lowercase())?;
         }
@@ -59,7 +59,7 @@ impl ListenerKey {
 
     /// Parses `listener.name.`, the listener, an optional SASL mechanism, and a security key.
     pub fn parse(name: &str) -> Option<Self> {
-        let text = name.strip_prefix(OF_LISTENER)?;
+        let text = name.strip_prefix(LISTENER_PREFIX)?;
         text.match_indices('.').find_map(|(dot, _)| {
             let (listener, rest) = (text.get(..dot)?, text.get(dot + 1..)?);
             let of_mechanism = Mechanism::ALL.into_iter().find_map(|mechanism| {
@@ -69,24 +69,24 @@ impl ListenerKey {
                 Some((Some(mechanism), rest.strip_prefix('.')?))
             });
             let (mechanism, name) = of_mechanism.unwrap_or((None, rest));
-            let key = BROKER_KEYS.get(name).filter(|key| is_of_security(key.name))?;
+            let key = BROKER_KEYS.get(name).filter(|key| is_security_key(key.name))?;
             Some(Self::new(listener, mechanism, key.name))
         })
     }
 
     /// The security key that a misspelt name probably means.
     fn nearest(name: &str) -> Option<&'static str> {
-        let text = name.strip_prefix(OF_LISTENER)?;
+        let text = name.strip_prefix(LISTENER_PREFIX)?;
         let mut keys = text.match_indices('.').filter_map(|(dot, _)| text.get(dot + 1..));
         if keys.clone().any(|key| BROKER_KEYS.get(key).is_some()) {
             return None;
         }
-        keys.find_map(|key| BROKER_KEYS.nearest(key).filter(|key| is_of_security(key)))
+        keys.find_map(|key| BROKER_KEYS.nearest(key).filter(|key| is_security_key(key)))
     }
 }
 
 /// Whether a key of TLS, SASL or access control can differ between listeners.
-pub(super) fn is_of_security(name: &str) -> bool {
+pub(super) fn is_security_key(name: &str) -> bool {
     ["ssl.", "sasl.", "connections.max.reauth.ms", "principal.builder.class"]
         .iter()
         .any(|prefix| name.starts_with(prefix))
@@ -261,7 +261,7 @@ impl<'a> Merger<'a> {
             self.problems.push(problem.at(&entry.origin).did_you_mean(meant));
             return;
         }
-        if let Some(reason) = family_of(&entry.name) {
+        if let Some(reason) = why_ignored(&entry.name) {
             self.without_effect.insert(entry.name.clone(), reason);
             return;
         }
@@ -284,11 +284,11 @@ impl<'a> Merger<'a> {
 }
 
 /// The prefix of the keys of a single listener.
-const OF_LISTENER: &str = "listener.name.";
+const LISTENER_PREFIX: &str = "listener.name.";
 
 /// Prefixes of keys whose names contain a part that users choose, and why these keys have no effect.
-const FAMILIES: &[(&str, &str)] = &[
-    (OF_LISTENER, "only keys of TLS and SASL can differ between listeners"),
+const IGNORED_PREFIXES: &[(&str, &str)] = &[
+    (LISTENER_PREFIX, "only keys of TLS and SASL can differ between listeners"),
     ("rsm.config.", "tiered storage is not implemented"),
     ("rlmm.config.", "tiered storage is not implemented"),
     ("config.providers.", "placeholders of env, file and directory are built in"),
@@ -303,8 +303,8 @@ pub(super) fn key_of_listener(name: &str) -> Option<&'static Key> {
 }
 
 /// Why a key that is not in the registry has no effect, if its prefix is known.
-pub(super) fn family_of(name: &str) -> Option<&'static str> {
-    FAMILIES.iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, reason)| *reason)
+pub(super) fn why_ignored(name: &str) -> Option<&'static str> {
+    IGNORED_PREFIXES.iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, reason)| *reason)
 }
 
 /// `name = "value"`, without the value of a secret. `name` is that of `key`, or that for a single listener.

@@ -8,7 +8,7 @@ use crate::types::{BrokerId, TopicId};
 
 /// A change of a deleted topic's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub enum DeletionStep {
     /// This broker has deleted its logs of the topic: remove it from `remaining`.
     Removed(TopicId),
     /// The deletion can be undone, and this broker has kept its logs as strays: add it to `kept_by`.
@@ -18,16 +18,16 @@ pub enum Ending {
 }
 
 /// The change that `me` has to write for a topic of which it has no log; `None` also if the topic is not being deleted.
-pub fn ending(image: &ClusterImage, topic: TopicId, me: BrokerId) -> Option<Ending> {
+pub fn ending(image: &ClusterImage, topic: TopicId, me: BrokerId) -> Option<DeletionStep> {
     let remaining = &image.topic_values.get(&topic).filter(|value| value.deleting)?.remaining;
     if let Some(undo) = image.undo(topic) {
-        return (remaining.contains(&me) && !undo.kept_by.contains(&me)).then_some(Ending::Kept(topic));
+        return (remaining.contains(&me) && !undo.kept_by.contains(&me)).then_some(DeletionStep::Kept(topic));
     }
     let controls = image.controller.is_some_and(|(controller, _)| controller == me);
     if controls && !remaining.iter().any(|id| *id != me && image.knows(*id)) {
-        return Some(Ending::Finish(topic));
+        return Some(DeletionStep::Finish(topic));
     }
-    remaining.contains(&me).then_some(Ending::Removed(topic))
+    remaining.contains(&me).then_some(DeletionStep::Removed(topic))
 }
 
 #[cfg(test)]
@@ -66,17 +66,17 @@ mod tests {
         image
     }
 
-    fn endings_of(remaining: &[i32], me: i32) -> Vec<Ending> {
+    fn endings_of(remaining: &[i32], me: i32) -> Vec<DeletionStep> {
         ending(&image(remaining), id(), BrokerId(me)).into_iter().collect()
     }
 
     #[test]
     fn brokers_report_deleted_logs_and_controller_deletes_key() {
-        assert_eq!(endings_of(&[1, 2, 3], 2), [Ending::Removed(id())]);
+        assert_eq!(endings_of(&[1, 2, 3], 2), [DeletionStep::Removed(id())]);
         assert_eq!(endings_of(&[1, 3], 2), []);
-        assert_eq!(endings_of(&[1, 2], 1), [Ending::Removed(id())]);
-        assert_eq!(endings_of(&[1], 1), [Ending::Finish(id())]);
-        assert_eq!(endings_of(&[], 1), [Ending::Finish(id())]);
+        assert_eq!(endings_of(&[1, 2], 1), [DeletionStep::Removed(id())]);
+        assert_eq!(endings_of(&[1], 1), [DeletionStep::Finish(id())]);
+        assert_eq!(endings_of(&[], 1), [DeletionStep::Finish(id())]);
     }
 
     #[test]
@@ -92,7 +92,7 @@ mod tests {
         };
         Arc::make_mut(&mut image.topic_values[&id()]).undo = Some(Box::new(undo));
         let endings = [1, 2, 3].map(|me| ending(&image, id(), BrokerId(me)));
-        assert_eq!(endings, [None, Some(Ending::Kept(id())), None]);
+        assert_eq!(endings, [None, Some(DeletionStep::Kept(id())), None]);
     }
 
     #[test]
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn unregistered_broker_does_not_delay_deletion() {
-        assert_eq!(endings_of(&[9], 1), [Ending::Finish(id())]);
+        assert_eq!(endings_of(&[9], 1), [DeletionStep::Finish(id())]);
         assert_eq!(endings_of(&[3], 1), [], "a broker that is not running is waited for");
     }
 }

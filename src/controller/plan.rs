@@ -83,7 +83,7 @@ pub fn plan<'i>(
 pub fn is_imbalanced(image: &ClusterImage, state: &PartitionImage) -> bool {
     let Some(preferred) = state.replicas.first() else { return false };
     let leads = state.leader.is_some_and(|leader| leader.id == *preferred);
-    let takes = image.brokers.get(preferred).is_some_and(|live| live.is_willing());
+    let takes = image.brokers.get(preferred).is_some_and(|live| live.accepts_leadership());
     !leads && takes && state.isr.iter().any(|entry| entry.id == *preferred)
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::balance::{Member, Part};
+use super::balance::{BrokerPolicy, Member};
 use crate::metadata::keys::Substitute;
 use crate::types::BrokerId;
 
@@ -19,7 +19,7 @@ impl Racks {
         let mut all = Self::default();
         for member in members {
             all.racks.extend(member.rack.clone().map(|rack| (member.id, rack)));
-            all.takers.extend((member.part == Part::Takes).then_some(member.id));
+            all.takers.extend((member.part == BrokerPolicy::Takes).then_some(member.id));
         }
         all
     }
@@ -32,7 +32,11 @@ impl Racks {
 
     /// The brokers to which the replica of a substitute may move: the one that it replaces, unless fewer racks would be used then. If
     /// the substitute is in the rack of another replica, also those in unused racks, because a rack may come back with other brokers.
-    pub fn ways_back(&self, replicas: &[BrokerId], substitute: Substitute) -> impl Iterator<Item = BrokerId> {
+    pub fn return_targets(
+        &self,
+        replicas: &[BrokerId],
+        substitute: Substitute,
+    ) -> impl Iterator<Item = BrokerId> {
         let Substitute { id, replaces } = substitute;
         let shares = self.has_other_in_rack(replicas, id, id);
         let may_return =
@@ -68,7 +72,7 @@ mod tests {
         let member = |id| Member {
             id: BrokerId(id),
             rack: (id < 7).then(|| ((id + 1) / 2).to_string()),
-            part: if away.contains(&id) { Part::Keeps } else { Part::Takes },
+            part: if away.contains(&id) { BrokerPolicy::Keeps } else { BrokerPolicy::Takes },
             room_bytes: u64::MAX,
         };
         Racks::new(&(1..=7).map(member).collect::<Vec<_>>())
@@ -87,7 +91,7 @@ mod tests {
     fn replica_moves_back_to_its_broker_or_to_an_unused_rack() {
         let ways = |away: &[i32], replicas: &[i32], id, replaces| {
             let substitute = Substitute { id: BrokerId(id), replaces: BrokerId(replaces) };
-            without(away).ways_back(&ids(replicas), substitute).next().map(BrokerId::get)
+            without(away).return_targets(&ids(replicas), substitute).next().map(BrokerId::get)
         };
         assert_eq!(ways(&[], &[1, 3, 2], 2, 6), Some(6));
         assert_eq!(ways(&[6], &[1, 3, 2], 2, 6), Some(5));

@@ -48,7 +48,7 @@ pub use store::Retention;
 
 use crate::security::Secret;
 use crate::types::Clock;
-use service::{AuthServer, CheckLogin, Login, Service};
+use service::{AuthServer, CheckToken, Login, Service};
 use writer::Writer;
 
 /// The etcd version of the API, returned by the status call.
@@ -207,7 +207,7 @@ impl EmbeddedEtcd {
 
 async fn serve(listener: TcpListener, service: Service, closing: CancellationToken) {
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-    let login = CheckLogin(service.login.clone());
+    let login = CheckToken(service.login.clone());
     let served = Server::builder()
         .max_concurrent_streams(STREAMS_PER_CONNECTION)
         .add_service(AuthServer(service.clone()))

@@ -21,9 +21,9 @@ pub const QUEUE: usize = 1_024;
 const BATCH: usize = 512;
 
 /// Sends the response of a write. Dropped if the write is not durable: the caller then gets [`RequestError::Stopped`].
-type SendAnswer = Box<dyn FnOnce() + Send>;
+type Responder = Box<dyn FnOnce() + Send>;
 /// A request that changes the store.
-pub type Write = Box<dyn FnOnce(&mut Store, Duration) -> (Vec<Record>, SendAnswer) + Send>;
+pub type Write = Box<dyn FnOnce(&mut Store, Duration) -> (Vec<Record>, Responder) + Send>;
 
 /// A command for the writer.
 pub enum Command {
@@ -47,7 +47,7 @@ pub fn write<T: Send + 'static>(
         let mut execution = Execution::new(store, now);
         let result = run(&mut execution);
         // The receiver is gone if the caller was dropped.
-        let send: SendAnswer = Box::new(move || drop(reply.send(result)));
+        let send: Responder = Box::new(move || drop(reply.send(result)));
         (execution.records, send)
     };
     (Box::new(write), answer)

@@ -19,7 +19,7 @@ use super::dispatch::access::Access;
 use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::with_outcome;
 use super::dispatch::wire::text;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::protocol::error::ErrorCode;
 use crate::security::authorizer::{
     Acl, AclEntry, AclFilter, CLUSTER, NameFilter, Operation, PatternType, Permission, ResourcePattern,
@@ -33,7 +33,7 @@ impl AsyncApi for CreateAclsRequest {
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let allowed = check(&context, &access, Operation::Alter);
         let acls = self.creations.iter().map(|creation| allowed.clone().and_then(|()| created(creation)));
-        let acls: Vec<Result<Acl, Refusal>> = acls.collect();
+        let acls: Vec<Result<Acl, ApiError>> = acls.collect();
         let mut by_resource: BTreeMap<ResourcePattern, BTreeSet<AclEntry>> = BTreeMap::new();
         for (resource, entry) in acls.iter().flatten() {
             by_resource.entry(resource.clone()).or_default().insert(entry.clone());
@@ -53,38 +53,38 @@ impl AsyncApi for CreateAclsRequest {
 }
 
 /// Whether the client may do `operation` on the ACLs.
-fn check(context: &RequestContext, access: &Access, operation: Operation) -> Result<(), Refusal> {
+fn check(context: &RequestContext, access: &Access, operation: Operation) -> Result<(), ApiError> {
     if context.broker.broker_config().access.is_none() {
         let message = "no authorizer is configured on this broker";
-        return Err(Refusal::new(ErrorCode::SecurityDisabled, message));
+        return Err(ApiError::new(ErrorCode::SecurityDisabled, message));
     }
     Ok(access.cluster(operation)?)
 }
 
-fn created(creation: &AclCreation) -> Result<Acl, Refusal> {
+fn created(creation: &AclCreation) -> Result<Acl, ApiError> {
     let name = creation.resource_name.to_string();
     let kind = ResourceType::from_code(creation.resource_type)
-        .ok_or_else(|| Refusal::invalid("unknown resource type"))?;
+        .ok_or_else(|| ApiError::invalid("unknown resource type"))?;
     if name.is_empty() {
-        return Err(Refusal::invalid("the resource has no name"));
+        return Err(ApiError::invalid("the resource has no name"));
     }
     if kind == ResourceType::Cluster && name != CLUSTER {
-        return Err(Refusal::invalid("the only name of the cluster is kafka-cluster"));
+        return Err(ApiError::invalid("the only name of the cluster is kafka-cluster"));
     }
     let pattern = PatternType::from_code(creation.resource_pattern_type);
     let principal = creation.principal.to_string();
     if !principal.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty()) {
-        return Err(Refusal::invalid("the principal must have the form User:NAME"));
+        return Err(ApiError::invalid("the principal must have the form User:NAME"));
     }
     let entry = AclEntry {
         principal,
         host: creation.host.to_string(),
         operation: Operation::from_code(creation.operation)
-            .ok_or_else(|| Refusal::invalid("unknown operation"))?,
+            .ok_or_else(|| ApiError::invalid("unknown operation"))?,
         permission: Permission::from_code(creation.permission_type)
-            .ok_or_else(|| Refusal::invalid("an ACL must allow or deny"))?,
+            .ok_or_else(|| ApiError::invalid("an ACL must allow or deny"))?,
     };
-    let pattern = pattern.ok_or_else(|| Refusal::invalid("an ACL needs a literal or a prefixed name"))?;
+    let pattern = pattern.ok_or_else(|| ApiError::invalid("an ACL needs a literal or a prefixed name"))?;
     Ok((ResourcePattern { kind, pattern, name }, entry))
 }
 
@@ -110,7 +110,7 @@ async fn delete(
     context: &RequestContext,
     access: &Access,
     filter: &DeleteAclsFilter,
-) -> Result<Vec<Acl>, Refusal> {
+) -> Result<Vec<Acl>, ApiError> {
     check(context, access, Operation::Alter)?;
     let names = [&filter.resource_name_filter, &filter.principal_filter, &filter.host_filter];
     let codes =
@@ -173,10 +173,10 @@ fn described(context: &RequestContext, filter: &AclFilter) -> Vec<DescribeAclsRe
 /// Converts a filter: names of resource, principal and host; codes of resource type, pattern type, operation and permission.
 ///
 /// Errors: INVALID_REQUEST for an unknown code.
-fn filter_of(names: [&Option<StrBytes>; 3], codes: [i8; 4]) -> Result<AclFilter, Refusal> {
-    fn known<T>(code: i8, from_code: impl Fn(i8) -> Option<T>, what: &str) -> Result<Option<T>, Refusal> {
+fn filter_of(names: [&Option<StrBytes>; 3], codes: [i8; 4]) -> Result<AclFilter, ApiError> {
+    fn known<T>(code: i8, from_code: impl Fn(i8) -> Option<T>, what: &str) -> Result<Option<T>, ApiError> {
         match from_code(code) {
-            None if code != ANY => Err(Refusal::invalid(format!("unknown {what}: {code}"))),
+            None if code != ANY => Err(ApiError::invalid(format!("unknown {what}: {code}"))),
             value => Ok(value),
         }
     }

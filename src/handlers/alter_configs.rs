@@ -17,7 +17,7 @@ use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{check_once, with_outcome};
 use super::dispatch::wire::{config_entity, repeated};
 use crate::broker::admin::configs::ConfigChange;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::config::{AlterOp, Change};
 
 /// Changes the configuration of each resource, or only validates the changes. `$change` returns the change of a resource. The types of both
@@ -52,7 +52,7 @@ impl AsyncApi for AlterConfigsRequest {
     }
 }
 
-fn whole(resource: &alter_configs_request::AlterConfigsResource) -> Result<ConfigChange, Refusal> {
+fn whole(resource: &alter_configs_request::AlterConfigsResource) -> Result<ConfigChange, ApiError> {
     let keys = resource.configs.iter().map(|config| Change {
         name: config.name.to_string(),
         op: AlterOp::Set,
@@ -78,13 +78,13 @@ impl AsyncApi for IncrementalAlterConfigsRequest {
 
 fn operations(
     resource: &incremental_alter_configs_request::AlterConfigsResource,
-) -> Result<ConfigChange, Refusal> {
+) -> Result<ConfigChange, ApiError> {
     let keys = resource.configs.iter().map(|config| {
         let name = config.name.to_string();
         let op = AlterOp::from_code(config.config_operation).ok_or_else(|| {
-            Refusal::invalid(format!("operation {} of key {name:?} is unknown", config.config_operation))
+            ApiError::invalid(format!("operation {} of key {name:?} is unknown", config.config_operation))
         })?;
         Ok(Change { name, op, value: config.value.as_ref().map(ToString::to_string) })
     });
-    Ok(ConfigChange { replace: false, keys: keys.collect::<Result<_, Refusal>>()? })
+    Ok(ConfigChange { replace: false, keys: keys.collect::<Result<_, ApiError>>()? })
 }

@@ -61,7 +61,7 @@ fn move_log(
     let partition = TopicPartition::new(name, index);
     let broker = &context.broker;
     broker.log_dirs().move_log(&partition, directory).map_err(|error| {
-        if let Some(kept_back) = context.admits_line() {
+        if let Some(kept_back) = context.may_log() {
             let (directory, error) = (directory.to_string_lossy(), error.to_string());
             let [directory, error] = [&*directory, &error].map(|text| shortened(text, LOGGED_CHARS_MAX));
             tracing::info!(%partition, %directory, %error, kept_back, "move of a log refused");

@@ -13,8 +13,8 @@ use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire_groups::{ask_coordinator, client_host, client_id, fresh_member};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::classic_group::{
-    Heartbeat, HeartbeatResponse, JoinGroup, JoinGroupResponse, LeaveGroup, LeaveGroupResponse, Leaver,
-    SyncGroup, SyncGroupResponse,
+    Heartbeat, HeartbeatResponse, JoinGroup, JoinGroupResponse, LeaveGroup, LeaveGroupResponse,
+    MemberIdentity, SyncGroup, SyncGroupResponse,
 };
 use crate::types::MaybeFuture;
 
@@ -93,7 +93,7 @@ impl Api for LeaveGroup {
         }
         let has_one_member = context.version < 3;
         if has_one_member {
-            self.members = vec![Leaver { member: self.member.clone(), ..Leaver::default() }];
+            self.members = vec![MemberIdentity { member: self.member.clone(), ..MemberIdentity::default() }];
         }
         let allowed = access.group(Operation::Read, &self.group);
         ask_coordinator(&context, allowed, &self.group.clone(), self, refused).map(move |response| {

@@ -22,7 +22,7 @@ use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::with_outcome;
 use super::dispatch::wire::text;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::types::MaybeFuture;
 use crate::types::quota::{Quota, QuotaEntity, QuotaName};
 
@@ -71,23 +71,23 @@ fn changed(
     entity: &QuotaEntity,
     current: &BTreeMap<String, String>,
     changes: &[OpData],
-) -> Result<BTreeMap<String, String>, Refusal> {
+) -> Result<BTreeMap<String, String>, ApiError> {
     let mut quotas = current.clone();
     for OpData { key, value, remove, .. } in changes {
         let quota = Quota::named(key);
         let Some(quota) = quota.filter(|quota| entity.ip.is_some() == (*quota == Quota::Connections)) else {
-            return Err(Refusal::invalid(format!("the entity cannot have a quota {key}")));
+            return Err(ApiError::invalid(format!("the entity cannot have a quota {key}")));
         };
         if *remove {
             quotas.remove(quota.name());
             continue;
         }
         if !value.is_finite() || *value <= 0.0 {
-            return Err(Refusal::invalid(format!("{key}={value}: a quota must be greater than 0")));
+            return Err(ApiError::invalid(format!("{key}={value}: a quota must be greater than 0")));
         }
         let has_fraction = matches!(quota, Quota::RequestPercentage | Quota::ControllerMutations);
         if !has_fraction && value.fract() != 0.0 {
-            return Err(Refusal::invalid(format!("{key}={value}: this quota must be a whole number")));
+            return Err(ApiError::invalid(format!("{key}={value}: this quota must be a whole number")));
         }
         quotas.insert(quota.name().to_owned(), value.to_string());
     }
@@ -105,7 +105,7 @@ impl Api for DescribeClientQuotasRequest {
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         let response = DescribeClientQuotasResponse::default().with_error_message(None);
         let (components, strict) = (&self.components, self.strict);
-        let denied = access.cluster(Operation::DescribeConfigs).err().map(Refusal::from);
+        let denied = access.cluster(Operation::DescribeConfigs).err().map(ApiError::from);
         if let Some(refusal) = denied.or_else(|| components.iter().find_map(invalid)) {
             let response = response.with_entries(None).with_error_message(refusal.text());
             return MaybeFuture::Ready(response.with_error_code(refusal.code.code()));
@@ -117,7 +117,7 @@ impl Api for DescribeClientQuotasRequest {
     }
 }
 
-fn invalid(component: &ComponentData) -> Option<Refusal> {
+fn invalid(component: &ComponentData) -> Option<ApiError> {
     let kind = component.entity_type.as_str();
     let is_known = [QuotaEntity::USER, QuotaEntity::CLIENT_ID, QuotaEntity::IP].contains(&kind);
     let is_valid = match component.match_type {
@@ -125,7 +125,7 @@ fn invalid(component: &ComponentData) -> Option<Refusal> {
         DEFAULT | ANY => component._match.is_none(),
         _ => false,
     };
-    (!is_known || !is_valid).then(|| Refusal::invalid(format!("the filter for {kind} is invalid")))
+    (!is_known || !is_valid).then(|| ApiError::invalid(format!("the filter for {kind} is invalid")))
 }
 
 /// Whether an entity has a part for each component, and with `strict` no others.
@@ -151,8 +151,8 @@ fn described(entity: &QuotaEntity, quotas: &BTreeMap<String, String>) -> Describ
 /// The entity with these parts: Kafka's names with a name, or `None` for the default.
 fn entity_of<'a>(
     parts: impl Iterator<Item = (&'a StrBytes, &'a Option<StrBytes>)>,
-) -> Result<QuotaEntity, Refusal> {
-    let invalid = |message: String| Refusal::invalid(message);
+) -> Result<QuotaEntity, ApiError> {
+    let invalid = |message: String| ApiError::invalid(message);
     let mut entity = QuotaEntity::default();
     for (kind, name) in parts {
         let part = match kind.as_str() {

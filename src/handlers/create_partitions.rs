@@ -14,7 +14,7 @@ use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{check_once, timeout, with_outcome};
 use super::dispatch::quotas::Mutations;
 use super::dispatch::wire::repeated;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::types::BrokerId;
 
 /// In earlier versions, a client above its mutation quota is throttled but not refused (KIP-599).
@@ -31,7 +31,7 @@ impl AsyncApi for CreatePartitionsRequest {
         let created = self.topics.into_iter().map(|topic| {
             let existing = image.topic(&topic.name).map_or(0, |topic| topic.partitions.len());
             let partitions = usize::try_from(topic.count).unwrap_or(0).saturating_sub(existing);
-            let allowed = access.topic(Operation::Alter, &topic.name).map_err(Refusal::from);
+            let allowed = access.topic(Operation::Alter, &topic.name).map_err(ApiError::from);
             let counted = allowed.and_then(|()| mutations.count(if validate_only { 0 } else { partitions }));
             let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
             create(&context, topic, admitted, validate_only, timeout)
@@ -45,7 +45,7 @@ impl AsyncApi for CreatePartitionsRequest {
 async fn create(
     context: &RequestContext,
     topic: CreatePartitionsTopic,
-    admitted: Result<(), Refusal>,
+    admitted: Result<(), ApiError>,
     validate_only: bool,
     timeout: Duration,
 ) -> CreatePartitionsTopicResult {

@@ -18,8 +18,8 @@ use super::dispatch::outcome::{check_once, timeout};
 use super::dispatch::quotas::Mutations;
 use super::dispatch::wire::{repeated, text, topic_name};
 use crate::broker::admin::topics::{TopicSpec, invalid_assignment};
-use crate::broker::auth::permissions::Rights;
-use crate::broker::errors::Refusal;
+use crate::broker::auth::permissions::Permissions;
+use crate::broker::errors::ApiError;
 use crate::broker::replicas::strays::TOPIC_ID_CONFIG;
 use crate::metadata::{Metadata, NewTopic};
 use crate::protocol::error::ErrorCode;
@@ -40,7 +40,7 @@ impl AsyncApi for CreateTopicsRequest {
         let are_many = self.topics.len() > LOGGED_ONE_BY_ONE && !validate_only;
         let created = self.topics.into_iter().map(|topic| {
             let partitions = if validate_only { 0 } else { partitions(&context, &topic) };
-            let allowed = check(&access, &topic).map_err(Refusal::from);
+            let allowed = check(&access, &topic).map_err(ApiError::from);
             let counted = allowed.and_then(|()| mutations.count(partitions));
             let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
             let name = topic.name.clone();
@@ -91,7 +91,7 @@ async fn create(
     context: &RequestContext,
     access: &Access,
     name: TopicName,
-    spec: Result<TopicSpec, Refusal>,
+    spec: Result<TopicSpec, ApiError>,
     validate_only: bool,
     timeout: Duration,
 ) -> CreatableTopicResult {
@@ -108,7 +108,7 @@ async fn create(
     }
 }
 
-fn spec_of(topic: CreatableTopic, who: String, is_one_of_many: bool) -> Result<TopicSpec, Refusal> {
+fn spec_of(topic: CreatableTopic, who: String, is_one_of_many: bool) -> Result<TopicSpec, ApiError> {
     let assignment = (!topic.assignments.is_empty()).then(|| {
         let by_index: BTreeMap<i32, Vec<BrokerId>> = topic
             .assignments
@@ -127,7 +127,7 @@ fn spec_of(topic: CreatableTopic, who: String, is_one_of_many: bool) -> Result<T
         let name = config.name.as_str().to_owned();
         let Some(value) = config.value else {
             let message = format!("configuration {name} has no value");
-            return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+            return Err(ApiError::new(ErrorCode::InvalidConfig, message));
         };
         configs.insert(name, value.as_str().to_owned());
     }
@@ -147,7 +147,7 @@ fn described(context: &RequestContext, access: &Access, created: &NewTopic) -> C
         .with_name(topic_name(&created.name))
         .with_topic_id(created.id.uuid())
         .with_error_message(None);
-    let sees_configs = |rights: &Rights| rights.topic(Operation::DescribeConfigs, created.name.as_str());
+    let sees_configs = |rights: &Permissions| rights.topic(Operation::DescribeConfigs, created.name.as_str());
     if context.version >= 5 && !access.quietly(sees_configs) {
         let code = ErrorCode::TopicAuthorizationFailed.code();
         let result = result.with_topic_config_error_code(code).with_configs(None);

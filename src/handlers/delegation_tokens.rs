@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
 use super::dispatch::access::{Access, Operation, ResourceType};
 use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
 use super::dispatch::wire::text;
-use crate::broker::auth::permissions::Rights;
+use crate::broker::auth::permissions::Permissions;
 use crate::broker::errors::of_metadata;
 use crate::protocol::error::ErrorCode;
 use crate::security::sasl::tokens::DelegationToken;
@@ -53,7 +53,7 @@ impl RequestContext {
             return Err(ErrorCode::DelegationTokenExpired);
         }
         let expires_ms = now_ms.saturating_add(period_ms).min(token.ends_ms);
-        let changed = self.broker.end_token(&token.id, expires_ms, &self.who()).await;
+        let changed = self.broker.set_token_expiry(&token.id, expires_ms, &self.who()).await;
         if changed.map_err(|error| of_metadata(&error))? {
             Ok(expires_ms)
         } else {
@@ -102,7 +102,7 @@ async fn create(
     let broker = &context.broker;
     let (now_ms, who) = (broker.clock().now_ms(), context.who());
     // Expired tokens are deleted only when new ones are created, because only then their space matters.
-    broker.delete_ended_tokens().await.map_err(|error| of_metadata(&error))?;
+    broker.delete_expired_tokens().await.map_err(|error| of_metadata(&error))?;
     let own = broker.tokens().iter().filter(|token| token.requester == requester).count();
     if own >= TOKENS_MAX || request.renewers.len() > RENEWERS_MAX {
         return Err(ErrorCode::PolicyViolation);
@@ -181,7 +181,7 @@ impl Api for DescribeDelegationTokenRequest {
 }
 
 /// Whether the client may describe the token. Each may describe its own.
-fn sees(rights: &Rights, token: &DelegationToken) -> bool {
+fn sees(rights: &Permissions, token: &DelegationToken) -> bool {
     let user = rights.principal().name();
     let uses =
         token.owner == *user || token.requester == *user || token.renewers.iter().any(|one| one == user);

@@ -5,7 +5,7 @@
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::keep_first;
-use super::dispatch::wire_groups::{each, in_turn};
+use super::dispatch::wire_groups::{each, poll_in_order};
 use crate::coordinator::group::command::DeleteGroup;
 use crate::protocol::messages::classic_group::{DeleteGroups, DeleteGroupsResponse, DeletedGroup};
 use crate::types::MaybeFuture;
@@ -27,6 +27,6 @@ impl Api for DeleteGroups {
                 DeletedGroup { group, error, message: (!error.is_none()).then(|| error.message().to_owned()) }
             }
         });
-        in_turn(async move { DeleteGroupsResponse { results: results.await, throttle_time_ms: 0 } })
+        poll_in_order(async move { DeleteGroupsResponse { results: results.await, throttle_time_ms: 0 } })
     }
 }

@@ -14,9 +14,9 @@ use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::timeout;
 use super::dispatch::wire::is_internal;
-use super::list_offsets::BEGINS_WITHIN;
+use super::list_offsets::ROLE_TIMEOUT;
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::protocol::error::ErrorCode;
 use crate::types::Offset;
 
@@ -59,31 +59,31 @@ async fn delete(
     topic: &str,
     asked: &DeleteRecordsPartition,
     timeout: Duration,
-) -> Result<Offset, Refusal> {
+) -> Result<Offset, ApiError> {
     access.topic(Operation::Delete, topic)?;
     let partition = broker.replica(topic, asked.partition_index)?;
     if is_internal(topic) {
         let message = "records of an internal topic cannot be deleted";
-        return Err(Refusal::new(ErrorCode::InvalidTopicException, message));
+        return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
     }
     partition.check_leader(None)?;
     let log = partition.log();
     if !log.config().cleanup_delete {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::PolicyViolation,
             "records of a topic can be deleted only if its cleanup.policy has \"delete\"",
         ));
     }
-    partition.ready_before(tokio::time::Instant::now() + BEGINS_WITHIN).await?;
+    partition.ready_before(tokio::time::Instant::now() + ROLE_TIMEOUT).await?;
     let high_watermark = log.high_watermark();
     let before =
         if asked.offset == TO_HIGH_WATERMARK { Some(high_watermark) } else { Offset::new(asked.offset) };
     let before = before.filter(|offset| *offset <= high_watermark).ok_or_else(|| {
-        Refusal::new(ErrorCode::OffsetOutOfRange, format!("offset {} is outside of the log", asked.offset))
+        ApiError::new(ErrorCode::OffsetOutOfRange, format!("offset {} is outside of the log", asked.offset))
     })?;
     log.delete_records_before(before).await?;
     let low_watermark = partition.deleted_everywhere(before, timeout).await.ok_or_else(|| {
-        Refusal::new(ErrorCode::RequestTimedOut, "not all replicas have deleted the records yet")
+        ApiError::new(ErrorCode::RequestTimedOut, "not all replicas have deleted the records yet")
     })?;
     partition.check_leader(None)?;
     Ok(low_watermark)

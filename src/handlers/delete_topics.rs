@@ -14,7 +14,7 @@ use super::dispatch::outcome::{check_once, timeout};
 use super::dispatch::quotas::Mutations;
 use super::dispatch::wire::{repeated, topic_name};
 use crate::broker::admin::topics::{Deletions, not_found};
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::types::TopicId;
@@ -54,7 +54,7 @@ impl AsyncApi for DeleteTopicsRequest {
 async fn delete(
     context: &RequestContext,
     asked: DeleteTopicState,
-    found: Result<TopicId, Refusal>,
+    found: Result<TopicId, ApiError>,
     request: &Deletions,
 ) -> DeletableTopicResult {
     let image = context.broker.image();
@@ -62,7 +62,7 @@ async fn delete(
         let id = found?;
         match context.broker.delete_topic(id, request).await {
             Err(refusal) if refusal.code == ErrorCode::UnknownTopicOrPartition && asked.name.is_none() => {
-                Err(Refusal::new(ErrorCode::UnknownTopicId, format!("no topic has the id {id}")))
+                Err(ApiError::new(ErrorCode::UnknownTopicId, format!("no topic has the id {id}")))
             }
             deleted => deleted.map(|()| id),
         }
@@ -79,13 +79,13 @@ async fn delete(
 }
 
 /// The topic to delete, if the client may delete it (`ControllerApis.deleteTopics`).
-fn find(image: &ClusterImage, access: &Access, asked: &DeleteTopicState) -> Result<TopicId, Refusal> {
+fn find(image: &ClusterImage, access: &Access, asked: &DeleteTopicState) -> Result<TopicId, ApiError> {
     let check = |name: &str| {
         let deletes_all = access.may(|rights| rights.whole_cluster(Operation::Delete));
         if deletes_all { Ok(()) } else { access.topic(Operation::Delete, name) }
     };
     match (&asked.name, TopicId::new(asked.topic_id)) {
-        (Some(_), Some(_)) => Err(Refusal::invalid("give the topic's name or its id, not both")),
+        (Some(_), Some(_)) => Err(ApiError::invalid("give the topic's name or its id, not both")),
         (Some(name), None) => {
             check(name)?;
             image.topic_names.get(name.as_str()).copied().ok_or_else(|| not_found(name.as_str()))
@@ -98,6 +98,6 @@ fn find(image: &ClusterImage, access: &Access, asked: &DeleteTopicState) -> Resu
             }?;
             Ok(id)
         }
-        (None, None) => Err(Refusal::invalid("the topic has neither name nor id")),
+        (None, None) => Err(ApiError::invalid("the topic has neither name nor id")),
     }
 }

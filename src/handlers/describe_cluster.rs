@@ -8,7 +8,7 @@ use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 use super::dispatch::access::{Access, CLUSTER, ResourceType};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
-use super::dispatch::wire::{CLUSTER_OPERATIONS, NONE, OPERATIONS_NOT_ASKED, broker_id, endpoint_of, text};
+use super::dispatch::wire::{CLUSTER_OPERATIONS, NONE, OPERATIONS_OMITTED, broker_id, endpoint_of, text};
 use crate::broker::controller::balance::has_left;
 use crate::metadata::image::Endpoint;
 use crate::protocol::error::ErrorCode;
@@ -44,7 +44,7 @@ impl Api for DescribeClusterRequest {
         let operations = if self.include_cluster_authorized_operations {
             access.operations(CLUSTER_OPERATIONS, ResourceType::Cluster, CLUSTER)
         } else {
-            OPERATIONS_NOT_ASKED
+            OPERATIONS_OMITTED
         };
         MaybeFuture::Ready(
             DescribeClusterResponse::default()

@@ -21,7 +21,7 @@ use crate::broker::admin::topics::not_found;
 use crate::broker::admin::undelete;
 use crate::broker::controller::rebalance_preview;
 use crate::broker::election::after_restore;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::broker::replicas::strays;
 use crate::broker::reports::{problems, status, warnings, why};
 use crate::config::key::Kind;
@@ -44,7 +44,7 @@ impl AsyncApi for DescribeConfigsRequest {
                 let wanted = rows.into_iter().filter(|row| is_asked(resource, row.name));
                 let mut entries: Vec<_> = wanted.map(|row| entry(row, synonyms, documentation)).collect();
                 entries.extend(without_keys(&context, &access, resource).await?.into_iter().map(read_only));
-                Ok::<_, Refusal>(entries)
+                Ok::<_, ApiError>(entries)
             };
             let result = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
@@ -137,9 +137,9 @@ const REPORTS: &[Report] = &[
         documentation: "Logs on this broker that elect leaders after a restore of etcd, as JSON; not a setting",
     },
     Report {
-        name: rebalance_preview::OUTLOOK_ENTRY,
+        name: rebalance_preview::PREVIEW_ENTRY,
         only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.outlook()),
+        value: |broker| serde_json::to_string(&broker.preview()),
         documentation: "What a rebalance of the cluster would move now, as JSON; not a setting",
     },
 ];
@@ -160,7 +160,7 @@ impl Report {
     }
 }
 
-fn entity(access: &Access, resource: &DescribeConfigsResource) -> Result<ConfigEntity, Refusal> {
+fn entity(access: &Access, resource: &DescribeConfigsResource) -> Result<ConfigEntity, ApiError> {
     config_entity(access, Operation::DescribeConfigs, resource.resource_type, &resource.resource_name)
 }
 
@@ -169,7 +169,7 @@ fn rows(
     access: &Access,
     resource: &DescribeConfigsResource,
     reports: &[ConfigRow],
-) -> Result<Vec<ConfigRow>, Refusal> {
+) -> Result<Vec<ConfigRow>, ApiError> {
     let broker = &context.broker;
     let image = broker.image();
     let dynamic = broker.dynamic(&image);
@@ -187,7 +187,7 @@ fn rows(
             rows.extend(reports.iter().cloned());
             Ok(rows)
         }
-        ConfigEntity::Broker(id) => Err(Refusal::invalid(format!(
+        ConfigEntity::Broker(id) => Err(ApiError::invalid(format!(
             "broker {} returns only its own configuration: send the request to broker {id}",
             broker.id()
         ))),
@@ -195,7 +195,7 @@ fn rows(
         ConfigEntity::ClientMetrics(_)
         | ConfigEntity::User(_)
         | ConfigEntity::Token(_)
-        | ConfigEntity::Quota(_) => Err(Refusal::invalid("client metrics have no configuration here")),
+        | ConfigEntity::Quota(_) => Err(ApiError::invalid("client metrics have no configuration here")),
     }
 }
 
@@ -204,7 +204,7 @@ async fn without_keys(
     context: &RequestContext,
     access: &Access,
     resource: &DescribeConfigsResource,
-) -> Result<Vec<(String, String)>, Refusal> {
+) -> Result<Vec<(String, String)>, ApiError> {
     let mut keys = resource.configuration_keys.iter().flatten();
     let asked = keys.find_map(|key| Some((key, key.strip_prefix(why::CONFIG_ENTRY)?.parse::<usize>().ok()?)));
     let image = context.broker.image();

@@ -8,7 +8,7 @@
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::keep_first;
-use super::dispatch::wire_groups::{check_share_groups, each, in_turn, operations};
+use super::dispatch::wire_groups::{check_share_groups, each, operations, poll_in_order};
 use crate::coordinator::group::command::{DescribeClassic, DescribeConsumer, DescribeShare, Name};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::classic_group::{DescribeGroups, DescribeGroupsResponse, DescribedGroup};
@@ -44,7 +44,7 @@ impl Api for DescribeGroups {
                 described
             }
         });
-        in_turn(async move {
+        poll_in_order(async move {
             DescribeGroupsResponse { groups: groups.await, ..DescribeGroupsResponse::default() }
         })
     }
@@ -67,7 +67,7 @@ impl Api for ConsumerGroupDescribe {
                 described
             }
         });
-        in_turn(async move {
+        poll_in_order(async move {
             ConsumerGroupDescribeResponse { groups: groups.await, ..ConsumerGroupDescribeResponse::default() }
         })
     }
@@ -93,7 +93,7 @@ impl Api for ShareGroupDescribe {
                 described
             }
         });
-        in_turn(async move { ShareGroupDescribeResponse { groups: groups.await, throttle_time_ms: 0 } })
+        poll_in_order(async move { ShareGroupDescribeResponse { groups: groups.await, throttle_time_ms: 0 } })
     }
 }
 

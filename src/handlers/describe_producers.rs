@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::log::{ProducerEntry, ReadError};
 use crate::types::{LeaderEpoch, Offset};
 
@@ -41,7 +41,7 @@ async fn producers(
     access: &Access,
     topic: &str,
     index: i32,
-) -> Result<Vec<ProducerState>, Refusal> {
+) -> Result<Vec<ProducerState>, ApiError> {
     access.topic(Operation::Read, topic)?;
     let partition = broker.replica(topic, index)?;
     let producers = partition.log().producers().await.map_err(ReadError::from)?;

@@ -31,7 +31,7 @@ use crate::protocol::messages::fetch_response::{
 };
 use crate::replication::Role;
 use crate::replication::fetch_waiter::{PartitionKey, TopicKey};
-use crate::replication::replica_selector::Place;
+use crate::replication::replica_selector::ClientMetadata;
 use crate::security::authorizer::Operation;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::quota::Quota;
@@ -93,7 +93,7 @@ impl RawApi for FetchRequest {
             && !request.rack_id.is_empty();
         Ok(Reply::Pending(Box::pin(async move {
             let image = may_redirect.then(|| context.broker.image());
-            let place = Place { rack: &request.rack_id, listener: &context.connection.listener };
+            let place = ClientMetadata { rack: &request.rack_id, listener: &context.connection.listener };
             let near = image.as_ref().map(|image| (place, image.as_ref()));
             let params = FetchParams { near, rights: rights.as_ref(), ..params };
             let fetched = fetch::fetch(&context.broker, &session, params);
@@ -146,7 +146,7 @@ fn params(context: &RequestContext, request: &FetchRequest, size_bytes: usize) -
     let mut limit = context.broker.broker_config().fetch_max_bytes;
     let replica = request.replica();
     if replica.replica_id < 0 {
-        limit = limit.min(context.bytes_at_once(Quota::ConsumerBytes));
+        limit = limit.min(context.quota_bytes_max(Quota::ConsumerBytes));
     }
     FetchParams {
         max_wait: max_wait(request.max_wait_ms, size_bytes),

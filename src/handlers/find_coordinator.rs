@@ -15,7 +15,7 @@ use tracing::debug;
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::{NONE, broker_id, endpoint_of, text};
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::coordinator::runtime::AnyCoordinator;
 use crate::metadata::image::BrokerImage;
 use crate::protocol::error::ErrorCode;
@@ -39,7 +39,7 @@ impl Api for FindCoordinatorRequest {
         };
         let keys = if batched { self.coordinator_keys } else { vec![self.key] };
         let keys = keys.into_iter().map(|key| (allowed(&key), key));
-        let keys: Vec<Asked> = keys.collect();
+        let keys: Vec<RequestedKey> = keys.collect();
         let coordinator = match coordinator_for(&context, self.key_type) {
             Ok(coordinator) => coordinator,
             Err(refusal) => {
@@ -59,16 +59,16 @@ impl Api for FindCoordinatorRequest {
 }
 
 /// A key, and whether the client may ask for it.
-type Asked = (Result<(), ErrorCode>, StrBytes);
+type RequestedKey = (Result<(), ErrorCode>, StrBytes);
 
 fn find(
     context: &RequestContext,
     coordinator: &Arc<dyn AnyCoordinator>,
-    keys: Vec<Asked>,
-    created: &Result<(), Refusal>,
+    keys: Vec<RequestedKey>,
+    created: &Result<(), ApiError>,
 ) -> FindCoordinatorResponse {
     let found = keys.into_iter().map(|(allowed, key)| {
-        let allowed = allowed.map_err(Refusal::from).and_then(|()| created.clone());
+        let allowed = allowed.map_err(ApiError::from).and_then(|()| created.clone());
         let found = allowed.and_then(|()| context.broker.coordinator_now(coordinator, &key));
         answer(context, key, found)
     });
@@ -76,18 +76,18 @@ fn find(
 }
 
 /// The coordinator for keys of this type, or the error for all of them.
-fn coordinator_for(context: &RequestContext, key_type: i8) -> Result<Arc<dyn AnyCoordinator>, Refusal> {
+fn coordinator_for(context: &RequestContext, key_type: i8) -> Result<Arc<dyn AnyCoordinator>, ApiError> {
     match key_type {
         KEY_TYPE_GROUP => Ok(context.broker.groups().clone()),
         KEY_TYPE_TRANSACTION => Ok(context.broker.transactions().clone()),
         KEY_TYPE_SHARE if context.version >= FIRST_VERSION_WITH_SHARE_KEYS => {
             Ok(context.broker.shares().clone())
         }
-        other => Err(Refusal::invalid(format!("coordinators of type {other} are unknown"))),
+        other => Err(ApiError::invalid(format!("coordinators of type {other} are unknown"))),
     }
 }
 
-fn answer(context: &RequestContext, key: StrBytes, found: Result<Arc<BrokerImage>, Refusal>) -> Coordinator {
+fn answer(context: &RequestContext, key: StrBytes, found: Result<Arc<BrokerImage>, ApiError>) -> Coordinator {
     let found = match found {
         Ok(broker) => broker,
         Err(error) => {
@@ -98,7 +98,7 @@ fn answer(context: &RequestContext, key: StrBytes, found: Result<Arc<BrokerImage
     // A broker that clients of this listener cannot reach cannot be their coordinator.
     let Some(endpoint) = endpoint_of(&found.endpoints, &context.connection.listener) else {
         let message = format!("broker {} has no endpoint for this listener", found.id);
-        return unavailable(key, &Refusal::new(ErrorCode::CoordinatorNotAvailable, message));
+        return unavailable(key, &ApiError::new(ErrorCode::CoordinatorNotAvailable, message));
     };
     Coordinator::default()
         .with_key(key)
@@ -108,7 +108,7 @@ fn answer(context: &RequestContext, key: StrBytes, found: Result<Arc<BrokerImage
         .with_error_message(None)
 }
 
-fn unavailable(key: StrBytes, refusal: &Refusal) -> Coordinator {
+fn unavailable(key: StrBytes, refusal: &ApiError) -> Coordinator {
     Coordinator::default()
         .with_key(key)
         .with_node_id(kafka_protocol::messages::BrokerId(NONE))

@@ -10,7 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::dispatch::access::{Access, Operation, ResourceType};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::text;
-use super::dispatch::wire_groups::{group_id, in_turn};
+use super::dispatch::wire_groups::{group_id, poll_in_order};
 use crate::coordinator::group::command::{List, ListedGroup};
 use crate::types::MaybeFuture;
 
@@ -19,7 +19,7 @@ impl Api for ListGroupsRequest {
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         let groups = context.broker.groups().clone();
-        in_turn(async move {
+        poll_in_order(async move {
             let listed = match groups.ask_all(List).await {
                 Ok(listed) => listed,
                 Err(error) => return ListGroupsResponse::default().with_error_code(error.code()),

@@ -13,7 +13,7 @@ use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::wire::{NONE, leader_epoch};
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::log::{FoundOffset, ReadError};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::list_offsets::{
@@ -24,7 +24,7 @@ use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
 
 /// How long the response waits for partitions whose role has not begun, e.g. because the log is being recovered. Shared with
 /// OffsetForLeaderEpoch and DeleteRecords.
-pub const BEGINS_WITHIN: Duration = Duration::from_secs(1);
+pub const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
@@ -45,7 +45,7 @@ impl AsyncApi for ListOffsetsRequest {
                     allowed?;
                     look_up(&context.broker, context.version, &topic.name, partition, committed).await
                 };
-                let failed = |refusal: Refusal| ListedOffset::with_error(refusal.code);
+                let failed = |refusal: ApiError| ListedOffset::with_error(refusal.code);
                 ListedOffset { index: partition.index, ..found.await.unwrap_or_else(failed) }
             });
             ListedOffsets { name: topic.name.clone(), partitions: join_all(asked).await }
@@ -66,15 +66,15 @@ async fn look_up(
     topic: &str,
     asked: &ListOffsetsPartition,
     read_committed: bool,
-) -> Result<ListedOffset, Refusal> {
+) -> Result<ListedOffset, ApiError> {
     let partition = broker.replica(topic, asked.index)?;
     let epoch = partition.check_leader(leader_epoch(asked.current_leader_epoch))?;
-    let begun = partition.ready_before(tokio::time::Instant::now() + BEGINS_WITHIN).await;
+    let begun = partition.ready_before(tokio::time::Instant::now() + ROLE_TIMEOUT).await;
     begun.map_err(|error| {
         // librdkafka retries a ListOffsets request only after this error code.
-        let is_early = matches!(error, PartitionError::NotBegun { .. });
-        let refusal = Refusal::from(error);
-        if is_early { Refusal { code: ErrorCode::LeaderNotAvailable, ..refusal } } else { refusal }
+        let is_early = matches!(error, PartitionError::RoleNotReady { .. });
+        let refusal = ApiError::from(error);
+        if is_early { ApiError { code: ErrorCode::LeaderNotAvailable, ..refusal } } else { refusal }
     })?;
     let log = partition.log();
     let end = if read_committed { log.last_stable_offset() } else { log.high_watermark() };
@@ -90,14 +90,14 @@ async fn look_up(
         MAX_TIMESTAMP if version >= 7 => by_time(log.max_timestamp_offset(end)).await?,
         timestamp if timestamp >= 0 => by_time(log.offset_for_timestamp(timestamp, end)).await?,
         unknown => {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::UnsupportedVersion,
                 format!("timestamp {unknown} has no meaning in v{version}"),
             ));
         }
     };
     if found.is_none() && is_early {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             not_available(version),
             "the high watermark is behind the leader epoch's start",
         ));
@@ -117,6 +117,6 @@ fn start_of(partition: &Partition) -> ListedOffset {
 
 async fn by_time(
     found: MaybeFuture<Result<Option<FoundOffset>, ReadError>>,
-) -> Result<Option<ListedOffset>, Refusal> {
+) -> Result<Option<ListedOffset>, ApiError> {
     Ok(found.await?.map(|found| listed(found.timestamp, found.offset, found.leader_epoch)))
 }

@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::dispatch::access::{Access, Operation, ResourceType};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::{keep_first, text};
-use super::dispatch::wire_groups::in_turn;
+use super::dispatch::wire_groups::poll_in_order;
 use crate::coordinator::group::regex::TopicPattern;
 use crate::coordinator::transaction::command::{Describe, DescribedTransaction, List};
 use crate::coordinator::transaction::state::State;
@@ -34,7 +34,7 @@ impl Api for ListTransactionsRequest {
             return MaybeFuture::Ready(refused(ErrorCode::InvalidRegularExpression));
         };
         let broker = context.broker.clone();
-        in_turn(async move {
+        poll_in_order(async move {
             let listed = match broker.transactions().ask_all(List).await {
                 Ok(listed) => listed,
                 Err(code) => return refused(code),
@@ -86,7 +86,7 @@ impl Api for DescribeTransactions {
             }
         });
         let described = join_all(described);
-        in_turn(async move {
+        poll_in_order(async move {
             let transactions = described.await;
             DescribeTransactionsResponse { transactions, ..DescribeTransactionsResponse::default() }
         })

@@ -26,11 +26,11 @@ use super::dispatch::quotas;
 use super::dispatch::reply::{CloseReason, Reply, Response};
 use super::dispatch::response_fields::ResponseFields as _;
 use super::dispatch::wire::{
-    CLUSTER_OPERATIONS, NONE, OPERATIONS_NOT_ASKED, TOPIC_OPERATIONS, broker_id, broker_ids,
+    CLUSTER_OPERATIONS, NONE, OPERATIONS_OMITTED, TOPIC_OPERATIONS, broker_id, broker_ids,
     described_partition, endpoint_of, entry_ids, is_internal, keep_first, text, topic_name, unknown,
 };
 use crate::broker::admin::topics::TopicSpec;
-use crate::broker::metadata::response_cache::{Listing, ListingKey};
+use crate::broker::metadata::response_cache::{CachedMetadata, ResponseKey};
 use crate::metadata::image::{BrokerImage, ClusterImage, TopicImage};
 use crate::migration::kraft_records;
 use crate::protocol::codec::message::FRAME_BYTES;
@@ -43,7 +43,7 @@ use crate::types::{BrokerId, MaybeFuture, TopicId, TopicName};
 const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Topics that one request creates concurrently: each takes some kilobytes meanwhile.
-const CREATED_AT_ONCE: usize = 64;
+const CONCURRENT_CREATES: usize = 64;
 
 impl RawApi for MetadataRequest {
     const KEY: i16 = ApiKey::Metadata as i16;
@@ -55,7 +55,7 @@ impl RawApi for MetadataRequest {
     }
 }
 
-type Encoded = Result<Listing, CloseReason>;
+type Encoded = Result<CachedMetadata, CloseReason>;
 
 fn handle(mut request: MetadataRequest, context: RequestContext, access: Access) -> MaybeFuture<Encoded> {
     if let Some(topics) = &mut request.topics {
@@ -75,7 +75,7 @@ fn handle(mut request: MetadataRequest, context: RequestContext, access: Access)
             Some((name, error))
         });
         let failed: BTreeMap<_, _> =
-            created.buffer_unordered(CREATED_AT_ONCE).filter_map(std::future::ready).collect().await;
+            created.buffer_unordered(CONCURRENT_CREATES).filter_map(std::future::ready).collect().await;
         let image = context.broker.image();
         Query { context: &context, access: &access, request: &request, image: &image }.encode(&failed)
     }))
@@ -83,7 +83,7 @@ fn handle(mut request: MetadataRequest, context: RequestContext, access: Access)
 
 /// The frame around a body, which other responses may share. From v3 on a body begins with the throttle time, which is this client's own.
 fn frame(context: &RequestContext, encoded: Encoded, pause: Duration) -> Result<Response, CloseReason> {
-    let Listing { mut body, errors } = encoded?;
+    let CachedMetadata { mut body, errors } = encoded?;
     errors.iter().for_each(|code| metrics::request_error(MetadataRequest::KEY, *code));
     let mut writer = Writer::new(FRAME_BYTES, context.version, false);
     writer.begin_response(MetadataRequest::KEY, context.correlation_id);
@@ -178,12 +178,12 @@ impl Query<'_> {
             response.each_error_code(&mut |code| errors.extend((code != 0).then_some(code)));
             let encoded = response.encode(&mut body, context.version);
             encoded.map_err(|cause| unencodable(MetadataRequest::KEY, context, cause))?;
-            Ok(Listing { body: body.freeze(), errors: errors.into() })
+            Ok(CachedMetadata { body: body.freeze(), errors: errors.into() })
         };
         if !self.is_about_all() || !access.is_unrestricted() {
             return encode();
         }
-        let key = ListingKey {
+        let key = ResponseKey {
             version: context.version,
             listener: Arc::clone(&context.connection.listener),
             operations: (
@@ -216,7 +216,7 @@ impl Query<'_> {
             request.topics.iter().flatten().map(|asked| self.topic(asked, failed)).collect()
         };
         let operations = |is_asked: bool, all: i32, kind: ResourceType, name: &str| {
-            if is_asked { access.operations(all, kind, name) } else { OPERATIONS_NOT_ASKED }
+            if is_asked { access.operations(all, kind, name) } else { OPERATIONS_OMITTED }
         };
         for topic in &mut topics {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());

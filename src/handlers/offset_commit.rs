@@ -7,7 +7,7 @@
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
-use super::dispatch::wire_groups::{FIRST_VERSION_WITH_TOPIC_IDS, identify, in_turn};
+use super::dispatch::wire_groups::{FIRST_VERSION_WITH_TOPIC_IDS, identify, poll_in_order};
 use crate::coordinator::group::command::PartitionErrors;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
@@ -31,7 +31,7 @@ impl Api for OffsetCommit {
         }
         self.knows_stale_epoch = context.version >= 9;
         let committed = context.broker.groups().ask(&self.group.clone(), self);
-        in_turn(async move {
+        poll_in_order(async move {
             fill_topics(&mut response.topics, committed.await);
             response
         })

@@ -8,7 +8,7 @@
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::keep_first;
-use super::dispatch::wire_groups::{FIRST_VERSION_WITH_TOPIC_IDS, each, identify, in_turn};
+use super::dispatch::wire_groups::{FIRST_VERSION_WITH_TOPIC_IDS, each, identify, poll_in_order};
 use crate::broker::Broker;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::offsets::{
@@ -33,7 +33,7 @@ impl Api for OffsetFetchRequest {
             let (broker, access) = (broker.clone(), access.clone());
             async move { ask(&broker, &access, version, Fetch { require_stable, ..fetch }).await }
         });
-        in_turn(async move {
+        poll_in_order(async move {
             let mut groups = groups.await;
             if version >= OFFSETS_OF_GROUPS {
                 return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };

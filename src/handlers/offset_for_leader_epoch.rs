@@ -10,9 +10,9 @@ use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpoch
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::wire::{NONE, leader_epoch};
-use super::list_offsets::BEGINS_WITHIN;
+use super::list_offsets::ROLE_TIMEOUT;
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::types::{LeaderEpoch, Offset};
 
 impl AsyncApi for OffsetForLeaderEpochRequest {
@@ -49,12 +49,12 @@ async fn end_of(
     access: &Access,
     topic: &str,
     asked: &OffsetForLeaderPartition,
-) -> Result<Option<(LeaderEpoch, Offset)>, Refusal> {
+) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
     if !access.may(|rights| rights.whole_cluster(Operation::ClusterAction)) {
         access.topic(Operation::Describe, topic)?;
     }
     let partition = broker.replica(topic, asked.partition)?;
     partition.check_leader(leader_epoch(asked.current_leader_epoch))?;
-    partition.ready_before(tokio::time::Instant::now() + BEGINS_WITHIN).await?;
+    partition.ready_before(tokio::time::Instant::now() + ROLE_TIMEOUT).await?;
     Ok(leader_epoch(asked.leader_epoch).and_then(|epoch| partition.log().end_offset_for_epoch(epoch)))
 }

@@ -22,16 +22,16 @@ use super::dispatch::reply::{CloseReason, Concurrency, Reply, Response};
 use super::dispatch::wire::{NONE, endpoint_of, is_internal, text};
 use super::errors;
 use super::transactions::known_abortable;
-use crate::broker::auth::permissions::Rights;
-use crate::broker::errors::Refusal;
+use crate::broker::auth::permissions::Permissions;
+use crate::broker::errors::ApiError;
 use crate::broker::transactions::append::{TransactionalAppendError, TransactionalProducer};
 use crate::broker::{Broker, Topic};
 use crate::coordinator::transaction::state::TransactionalId;
 use crate::log::{AppendError, AppendInfo, AppendOptions, RefusedRecord};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::produce::{
-    CurrentLeader, NodeEndpoint, PRODUCE_KEY, PartitionAnswer, ProduceRequest, ProduceResponse,
-    ProducedTopic, RecordErrorAnswer, TopicAnswer,
+    BatchRecordError, CurrentLeader, NodeEndpoint, PRODUCE_KEY, PartitionResponse, ProduceRequest,
+    ProduceResponse, ProducedTopic, TopicResponse,
 };
 use crate::protocol::records::batch::{BatchHeader, ProducedBatch};
 use crate::replication::{Acks, Appended, Partition, PartitionError};
@@ -46,7 +46,7 @@ const FIRST_VERSION_WITH_TRANSACTION_ABORTABLE: i16 = 11;
 const ACKS_ALL: i16 = -1;
 const ACKS_NONE: i16 = 0;
 /// Clients without a timeout for acknowledgements send 0, but a replica still needs a moment to become leader.
-const BEGINS_WITHIN_MIN: Duration = Duration::from_secs(1);
+const ROLE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// `AdminUtils.ADMIN_CLIENT_ID`.
 const ADMIN_CLIENT: &str = "__admin_client";
 
@@ -69,7 +69,7 @@ impl RawApi for ProduceRequest {
             .topics
             .into_iter()
             .map(|topic| {
-                let refused = refused.clone().or_else(|| topic_refusal(&topic, rights.as_ref()?));
+                let refused = refused.clone().or_else(|| topic_error(&topic, rights.as_ref()?));
                 append_topic(&context, topic, how, transactional_id.as_ref(), refused.as_ref())
             })
             .collect();
@@ -89,58 +89,58 @@ impl RawApi for ProduceRequest {
 }
 
 /// Returns the error that makes the whole request invalid.
-fn refusal(request: &ProduceRequest, rights: Option<&Rights>) -> Option<Refusal> {
+fn refusal(request: &ProduceRequest, rights: Option<&Permissions>) -> Option<ApiError> {
     if !(ACKS_ALL..=1).contains(&request.acks) {
         let message = format!("acks={} is none of -1, 0 and 1", request.acks);
-        return Some(Refusal::new(ErrorCode::InvalidRequiredAcks, message));
+        return Some(ApiError::new(ErrorCode::InvalidRequiredAcks, message));
     }
     let id = request.transactional_id.as_ref()?;
     (!rights?.transactional_id(Operation::Write, id)).then(|| {
         let code = ErrorCode::TransactionalIdAuthorizationFailed;
-        Refusal::new(code, "the client may not write with this transactional id")
+        ApiError::new(code, "the client may not write with this transactional id")
     })
 }
 
 /// Returns the error for a topic to which the client may not write.
-fn topic_refusal(topic: &ProducedTopic, rights: &Rights) -> Option<Refusal> {
+fn topic_error(topic: &ProducedTopic, rights: &Permissions) -> Option<ApiError> {
     let is_allowed = match TopicId::new(topic.id) {
         Some(id) => rights.topic_by_id(Operation::Write, id),
         None => rights.topic(Operation::Write, &topic.name),
     };
     let refused =
-        || Refusal::new(ErrorCode::TopicAuthorizationFailed, "the client may not write to this topic");
+        || ApiError::new(ErrorCode::TopicAuthorizationFailed, "the client may not write to this topic");
     (!is_allowed).then(refused)
 }
 
 /// Returns what the request waits for. After this broker's lease has expired, other brokers may already lead (rule L12).
 fn acknowledgement(context: &RequestContext, acks: i16, timeout_ms: i32) -> Acks {
     let within = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    let serves_anyhow = context.broker.broker_config().etcd.outage_acks1_serve;
+    let serves_when_fenced = context.broker.broker_config().etcd.outage_acks1_serve;
     Acks {
         all_within: (acks == ACKS_ALL).then_some(within),
-        begins_within: within.clamp(BEGINS_WITHIN_MIN, Acks::BEGINS_WITHIN_MAX),
-        lease_over: !serves_anyhow && context.broker.metadata().is_fenced(),
+        role_timeout: within.clamp(ROLE_TIMEOUT_MIN, Acks::ROLE_TIMEOUT_MAX),
+        lease_over: !serves_when_fenced && context.broker.metadata().is_fenced(),
     }
 }
 
 /// What was appended to a partition, or the response if nothing was.
-type Outcome = Result<AppendInfo, Box<PartitionAnswer>>;
+type Outcome = Result<AppendInfo, Box<PartitionResponse>>;
 
-fn refused(refusal: &Refusal) -> Box<PartitionAnswer> {
+fn refused(refusal: &ApiError) -> Box<PartitionResponse> {
     let (error, error_message) = (refusal.code, refusal.text());
-    Box::new(PartitionAnswer { error, error_message, ..PartitionAnswer::default() })
+    Box::new(PartitionResponse { error, error_message, ..PartitionResponse::default() })
 }
 
 /// As [`refused`], with what the client should know: the leader that it should use (KIP-951), or the records that the log refused.
-fn refused_by_partition(error: PartitionError) -> Box<PartitionAnswer> {
-    let mut answer = refused(&Refusal::new(errors::of_partition(&error), &error));
+fn refused_by_partition(error: PartitionError) -> Box<PartitionResponse> {
+    let mut answer = refused(&ApiError::new(errors::of_partition(&error), &error));
     match error {
         PartitionError::NotLeader { leader, epoch, .. } => {
             let leader_id = leader.map_or(NONE, BrokerId::get);
             answer.current_leader = CurrentLeader { leader_id, leader_epoch: epoch.get() };
         }
         PartitionError::Append(AppendError::RefusedRecords(records)) => {
-            let error = |record: &RefusedRecord| RecordErrorAnswer {
+            let error = |record: &RefusedRecord| BatchRecordError {
                 batch_index: record.index,
                 message: Some(text(record.reason.to_string())),
             };
@@ -207,7 +207,7 @@ fn append_topic(
     data: ProducedTopic,
     acks: Acks,
     transactional_id: Option<&TransactionalId>,
-    refusal: Option<&Refusal>,
+    refusal: Option<&ApiError>,
 ) -> TopicAppend {
     let topic = find_topic(&context.broker, context.version, &data).and_then(|topic| {
         // As in `ReplicaManager.appendRecords`, only the admin client may write to the topics of coordinators.
@@ -248,28 +248,28 @@ fn append_topic(
     TopicAppend { name: data.name, id: data.id, partitions }
 }
 
-fn internal(topic: &Topic) -> Refusal {
+fn internal(topic: &Topic) -> ApiError {
     let message = format!("{} belongs to a coordinator: clients cannot write to it", topic.name);
-    Refusal::new(ErrorCode::InvalidTopicException, message)
+    ApiError::new(ErrorCode::InvalidTopicException, message)
 }
 
-fn find_topic(broker: &Broker, version: i16, data: &ProducedTopic) -> Result<Arc<Topic>, Refusal> {
+fn find_topic(broker: &Broker, version: i16, data: &ProducedTopic) -> Result<Arc<Topic>, ApiError> {
     if version >= FIRST_VERSION_WITH_TOPIC_IDS {
-        return TopicId::new(data.id)
-            .and_then(|id| broker.partitions().topic_by_id(id))
-            .ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicId, "this broker has no topic with that id"));
+        return TopicId::new(data.id).and_then(|id| broker.partitions().topic_by_id(id)).ok_or_else(|| {
+            ApiError::new(ErrorCode::UnknownTopicId, "this broker has no topic with that id")
+        });
     }
     broker.partitions().topic(&data.name).ok_or_else(|| {
-        Refusal::new(ErrorCode::UnknownTopicOrPartition, "this broker does not have the topic")
+        ApiError::new(ErrorCode::UnknownTopicOrPartition, "this broker does not have the topic")
     })
 }
 
 /// Returns the error for a partition that other brokers host, by the image. It names the leader for the client.
 fn elsewhere(broker: &Broker, version: i16, name: &str, id: Uuid, index: i32) -> Option<PartitionError> {
     if version >= FIRST_VERSION_WITH_TOPIC_IDS {
-        broker.held_elsewhere_by_id(TopicId::new(id)?, index)
+        broker.not_leader_error_by_id(TopicId::new(id)?, index)
     } else {
-        broker.held_elsewhere(name, index)
+        broker.not_leader_error(name, index)
     }
 }
 
@@ -282,9 +282,9 @@ fn append(
     (acks, options): (Acks, AppendOptions),
 ) -> MaybeFuture<Outcome> {
     let broker = &context.broker;
-    let refuse = |code, message| MaybeFuture::Ready(Err(refused(&Refusal::new(code, message))));
+    let refuse = |code, message| MaybeFuture::Ready(Err(refused(&ApiError::new(code, message))));
     let Some(partition) = topic.partition(index) else {
-        if let Some(error) = broker.held_elsewhere_by_id(topic.id, index) {
+        if let Some(error) = broker.not_leader_error_by_id(topic.id, index) {
             return MaybeFuture::Ready(Err(refused_by_partition(error)));
         }
         return refuse(ErrorCode::UnknownTopicOrPartition, "this broker does not have the partition");
@@ -310,7 +310,7 @@ fn append(
             Err(TransactionalAppendError::NotConfirmed(code)) => {
                 let code = known_abortable(code, version, FIRST_VERSION_WITH_TRANSACTION_ABORTABLE);
                 let error = TransactionalAppendError::NotConfirmed(code);
-                Err(refused(&Refusal::new(errors::of_transactional_append(&error), error)))
+                Err(refused(&ApiError::new(errors::of_transactional_append(&error), error)))
             }
             Ok(info) => counted(Ok(info), &partition),
         });
@@ -359,7 +359,7 @@ fn silent(topics: impl IntoIterator<Item = TopicAppend>, pause: Duration) -> Res
 }
 
 /// The error message of a response.
-fn cause(answer: &PartitionAnswer) -> &str {
+fn cause(answer: &PartitionResponse) -> &str {
     answer.error_message.as_ref().map_or("", |message| message.as_str())
 }
 
@@ -379,10 +379,10 @@ fn respond(
                     metrics::request_error(PRODUCE_KEY, answer.error.code());
                     let leader = answer.current_leader.leader_id;
                     leaders.extend((leader != NONE).then_some(BrokerId(leader)));
-                    PartitionAnswer { index, ..*answer }
+                    PartitionResponse { index, ..*answer }
                 }
             });
-            TopicAnswer { partitions: partitions.collect(), name: topic.name, id: topic.id }
+            TopicResponse { partitions: partitions.collect(), name: topic.name, id: topic.id }
         })
         .collect();
     let response = ProduceResponse {
@@ -394,13 +394,13 @@ fn respond(
     Response { chunks, pause, ..Response::default() }
 }
 
-fn success(index: i32, info: &AppendInfo) -> PartitionAnswer {
-    PartitionAnswer {
+fn success(index: i32, info: &AppendInfo) -> PartitionResponse {
+    PartitionResponse {
         index,
         base_offset: info.first_offset.get(),
         log_append_time_ms: info.log_append_time_ms.unwrap_or(-1),
         log_start_offset: info.log_start_offset.get(),
-        ..PartitionAnswer::default()
+        ..PartitionResponse::default()
     }
 }
 

@@ -26,7 +26,7 @@ use crate::security::sasl::{Mechanism, ServerExchange, Step};
 use crate::security::{Principal, Secret};
 use crate::types::{MaybeFuture, random};
 
-/// Hides which users exist ([`crate::security::sasl::scram::Verifier::of_nobody`]).
+/// Hides which users exist ([`crate::security::sasl::scram::Verifier::of_unknown_user`]).
 static PROCESS_KEY: LazyLock<Uuid> = LazyLock::new(random::uuid);
 
 /// Limits the passwords that are checked at the same time to half of the cores: a check takes a core for milliseconds, and
@@ -135,7 +135,8 @@ pub async fn has_password(broker: &Broker, sasl: Option<&SaslConfig>, user: &str
         return expected.equals(&password);
     }
     // The check takes as long for a user that does not exist.
-    let unknown_user = || (Hash::Sha256, Verifier::of_nobody(Hash::Sha256, user, PROCESS_KEY.as_bytes()));
+    let unknown_user =
+        || (Hash::Sha256, Verifier::of_unknown_user(Hash::Sha256, user, PROCESS_KEY.as_bytes()));
     let (hash, verifier) = users::plain_verifier(&broker.image(), user).unwrap_or_else(unknown_user);
     accepts(Arc::clone(&CHECKS), verifier, hash, password).await
 }

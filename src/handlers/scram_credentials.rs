@@ -19,7 +19,7 @@ use super::dispatch::outcome::with_outcome;
 use super::dispatch::wire::{repeated, text};
 use crate::broker::auth::users;
 use crate::broker::auth::users::CredentialChange;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::protocol::error::ErrorCode;
 use crate::security::sasl::scram::{Hash, ITERATIONS, Verifier};
 use crate::types::MaybeFuture;
@@ -47,16 +47,16 @@ impl AsyncApi for AlterUserScramCredentialsRequest {
 /// The changes of each user, or why they are refused. One invalid change refuses all of its user.
 fn changes(
     request: &AlterUserScramCredentialsRequest,
-) -> BTreeMap<String, Result<Vec<CredentialChange>, Refusal>> {
+) -> BTreeMap<String, Result<Vec<CredentialChange>, ApiError>> {
     let named = request.deletions.iter().map(|one| (one.name.as_str(), one.mechanism));
     let named = named.chain(request.upsertions.iter().map(|one| (one.name.as_str(), one.mechanism)));
     let twice = repeated(named);
-    let mut changes: BTreeMap<String, Result<Vec<CredentialChange>, Refusal>> = BTreeMap::new();
-    let mut add = |user: &str, mechanism, change: Result<CredentialChange, Refusal>| {
+    let mut changes: BTreeMap<String, Result<Vec<CredentialChange>, ApiError>> = BTreeMap::new();
+    let mut add = |user: &str, mechanism, change: Result<CredentialChange, ApiError>| {
         let change = if user.is_empty() {
-            Err(Refusal::new(ErrorCode::UnacceptableCredential, "the user has no name"))
+            Err(ApiError::new(ErrorCode::UnacceptableCredential, "the user has no name"))
         } else if twice.contains(&(user, mechanism)) {
-            Err(Refusal::new(ErrorCode::DuplicateResource, "the request changes a credential twice"))
+            Err(ApiError::new(ErrorCode::DuplicateResource, "the request changes a credential twice"))
         } else {
             change
         };
@@ -67,7 +67,7 @@ fn changes(
             (Err(_), _) => {}
         }
     };
-    let unknown = || Refusal::new(ErrorCode::UnsupportedSaslMechanism, "unknown SCRAM mechanism");
+    let unknown = || ApiError::new(ErrorCode::UnsupportedSaslMechanism, "unknown SCRAM mechanism");
     for one in &request.deletions {
         let change = Hash::from_code(one.mechanism).map(CredentialChange::Delete).ok_or_else(unknown);
         add(one.name.as_str(), one.mechanism, change);
@@ -79,10 +79,10 @@ fn changes(
             Some(_) if !(least..=ITERATIONS_MAX).contains(&one.iterations) => {
                 let message =
                     format!("{} iterations: from {least} to {ITERATIONS_MAX} are allowed", one.iterations);
-                Err(Refusal::new(ErrorCode::UnacceptableCredential, message))
+                Err(ApiError::new(ErrorCode::UnacceptableCredential, message))
             }
             Some(_) if one.salt.is_empty() || one.salted_password.is_empty() => {
-                Err(Refusal::new(ErrorCode::UnacceptableCredential, "the salt or the password is missing"))
+                Err(ApiError::new(ErrorCode::UnacceptableCredential, "the salt or the password is missing"))
             }
             Some(hash) => {
                 let iterations = one.iterations.unsigned_abs();

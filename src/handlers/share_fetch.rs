@@ -16,8 +16,8 @@ use super::dispatch::reply::{CloseReason, Reply, Response};
 use super::dispatch::wire_groups::check_share_groups;
 use super::fetch::max_wait;
 use super::produce::node_endpoints;
-use crate::broker::errors::Refusal;
-use crate::broker::share::request::{Answered, Limits, ShareRequest};
+use crate::broker::errors::ApiError;
+use crate::broker::share::request::{Limits, PartitionResponses, ShareRequest};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_response::NodeEndpoint;
 use crate::protocol::messages::share_fetch::{
@@ -38,7 +38,7 @@ impl RawApi for ShareFetch {
         let size_bytes = body.len();
         let request: Self = decode(&context, body)?;
         let bytes_max =
-            context.broker.broker_config().fetch_max_bytes.min(context.bytes_at_once(Quota::ConsumerBytes));
+            context.broker.broker_config().fetch_max_bytes.min(context.quota_bytes_max(Quota::ConsumerBytes));
         let limits = Limits {
             max_wait: max_wait(request.max_wait_ms, size_bytes),
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
@@ -62,7 +62,7 @@ impl AsyncApi for ShareAcknowledge {
         let request = ShareFetch { group, member, session_epoch, renews, topics, ..ShareFetch::default() };
         let answered = match share(&context, &access, &request, None).await {
             Ok(answered) => answered,
-            Err(Refusal { code, message }) => {
+            Err(ApiError { code, message }) => {
                 return ShareAcknowledgeResponse {
                     message: Some(message),
                     ..ShareAcknowledgeResponse::with_error(code)
@@ -90,14 +90,14 @@ async fn share(
     access: &Access,
     request: &ShareFetch,
     limits: Option<Limits>,
-) -> Result<Answered, Refusal> {
+) -> Result<PartitionResponses, ApiError> {
     check_share_groups(context)?;
     let group = request.group.clone().filter(|group| !group.is_empty());
-    let group = group.ok_or_else(|| Refusal::invalid("the request has no group id"))?;
+    let group = group.ok_or_else(|| ApiError::invalid("the request has no group id"))?;
     access.group(Operation::Read, &group)?;
     let member = request.member.clone().filter(|member| (1..=MEMBER_BYTES_MAX).contains(&member.len()));
     let member =
-        member.ok_or_else(|| Refusal::invalid(format!("a member id has 1 to {MEMBER_BYTES_MAX} bytes")))?;
+        member.ok_or_else(|| ApiError::invalid(format!("a member id has 1 to {MEMBER_BYTES_MAX} bytes")))?;
     check(request, limits.is_some())?;
     let rights = context.rights();
     let connection = &context.connection.share_sessions;
@@ -110,28 +110,32 @@ async fn share(
     Ok(answered?)
 }
 
-fn check(request: &ShareFetch, fetches: bool) -> Result<(), Refusal> {
+fn check(request: &ShareFetch, fetches: bool) -> Result<(), ApiError> {
     let mut partitions = request.topics.iter().flat_map(|(_, partitions)| partitions);
     let asked = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
     if request.session_epoch == OPENS && !fetches {
-        Err(Refusal::new(ErrorCode::InvalidShareSessionEpoch, "only a fetch opens a session"))
+        Err(ApiError::new(ErrorCode::InvalidShareSessionEpoch, "only a fetch opens a session"))
     } else if request.session_epoch == OPENS && partitions.any(|partition| !partition.batches.is_empty()) {
-        Err(Refusal::invalid("a new session has nothing to acknowledge"))
+        Err(ApiError::invalid("a new session has nothing to acknowledge"))
     } else if request.renews && fetches && asked != [0; 4] {
-        Err(Refusal::invalid("a fetch that renews locks must ask for no records, and not wait"))
+        Err(ApiError::invalid("a fetch that renews locks must ask for no records, and not wait"))
     } else {
         Ok(())
     }
 }
 
 /// The addresses of the other leaders that the partitions name.
-fn leaders(context: &RequestContext, answered: &Answered) -> Vec<NodeEndpoint> {
+fn leaders(context: &RequestContext, answered: &PartitionResponses) -> Vec<NodeEndpoint> {
     let leaders = answered.partitions.values().map(|partition| partition.current_leader.leader_id);
     node_endpoints(context, &leaders.filter(|id| *id >= 0).map(BrokerId).collect::<Vec<_>>())
 }
 
 /// The client pauses for at least `pause`.
-fn respond(context: &RequestContext, answered: Result<Answered, Refusal>, mut pause: Duration) -> Response {
+fn respond(
+    context: &RequestContext,
+    answered: Result<PartitionResponses, ApiError>,
+    mut pause: Duration,
+) -> Response {
     let mut body = match answered {
         Ok(answered) => {
             pause = pause.max(context.count_bytes(Quota::ConsumerBytes, answered.size_bytes));
@@ -144,7 +148,7 @@ fn respond(context: &RequestContext, answered: Result<Answered, Refusal>, mut pa
                 ..ShareFetchResponse::default()
             }
         }
-        Err(Refusal { code, message }) => {
+        Err(ApiError { code, message }) => {
             ShareFetchResponse { message: Some(message), ..ShareFetchResponse::with_error(code) }
         }
     };

@@ -11,7 +11,7 @@ use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::wire::keep_first;
 use super::dispatch::wire_groups::{check_share_groups, each};
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::coordinator::group::command::{
     AlterStartOffsets, DeleteStartOffsets, InitializedPartitions, Name, Partitions, StartOffsets,
 };
@@ -37,7 +37,7 @@ impl AsyncApi for DescribeShareGroupOffsets {
                 let of_group = OffsetsOfGroup { group: asked.group.clone(), ..OffsetsOfGroup::default() };
                 match describe(&context, &access, asked).await {
                     Ok(topics) => OffsetsOfGroup { topics, ..of_group },
-                    Err(Refusal { code, message }) => {
+                    Err(ApiError { code, message }) => {
                         OffsetsOfGroup { error: code, message: Some(message), ..of_group }
                     }
                 }
@@ -54,7 +54,7 @@ impl AsyncApi for AlterShareGroupOffsets {
         let response = AlterShareGroupOffsetsResponse::default();
         match alter(&context, &access, self).await {
             Ok(topics) => AlterShareGroupOffsetsResponse { topics, ..response },
-            Err(Refusal { code, message }) => {
+            Err(ApiError { code, message }) => {
                 AlterShareGroupOffsetsResponse { error: code, message: Some(message), ..response }
             }
         }
@@ -68,7 +68,7 @@ impl AsyncApi for DeleteShareGroupOffsets {
         let response = DeleteShareGroupOffsetsResponse::default();
         match delete(&context, &access, self).await {
             Ok(topics) => DeleteShareGroupOffsetsResponse { topics, ..response },
-            Err(Refusal { code, message }) => {
+            Err(ApiError { code, message }) => {
                 DeleteShareGroupOffsetsResponse { error: code, message: Some(message), ..response }
             }
         }
@@ -80,7 +80,7 @@ fn check(
     access: &Access,
     operation: Operation,
     group: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     check_share_groups(context)?;
     access.group(operation, group)?;
     if group.is_empty() { Err(ErrorCode::InvalidGroupId.into()) } else { Ok(()) }
@@ -96,7 +96,7 @@ async fn describe(
     context: &RequestContext,
     access: &Access,
     asked: DescribeOffsetsOfGroup,
-) -> Result<Vec<OffsetsOfTopic>, Refusal> {
+) -> Result<Vec<OffsetsOfTopic>, ApiError> {
     let (broker, group) = (&context.broker, &asked.group);
     check(context, access, Operation::Describe, group)?;
     let initialized = broker.groups().ask(group, InitializedPartitions(group.clone())).await?;
@@ -154,7 +154,7 @@ async fn alter(
     context: &RequestContext,
     access: &Access,
     request: AlterShareGroupOffsets,
-) -> Result<Vec<AlteredTopic>, Refusal> {
+) -> Result<Vec<AlteredTopic>, ApiError> {
     check(context, access, Operation::Read, &request.group)?;
     let image = context.broker.image();
     let (mut topics, mut offsets) = (Vec::new(), StartOffsets::new());
@@ -183,7 +183,7 @@ async fn delete(
     context: &RequestContext,
     access: &Access,
     request: DeleteShareGroupOffsets,
-) -> Result<Vec<DeletedTopic>, Refusal> {
+) -> Result<Vec<DeletedTopic>, ApiError> {
     check(context, access, Operation::Delete, &request.group)?;
     let image = context.broker.image();
     let ids: Vec<_> = request.topics.iter().map(|topic| readable(&image, access, &topic.name)).collect();

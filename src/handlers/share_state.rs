@@ -13,7 +13,7 @@ use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, encode};
 use super::dispatch::reply::{CloseReason, Reply};
 use super::dispatch::wire::keep_first;
-use crate::broker::share::state::StateQuestion;
+use crate::broker::share::state::StateRequest;
 use crate::protocol::codec::apis;
 use crate::protocol::messages::share_state::{
     ByTopic, DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState,
@@ -65,7 +65,7 @@ impl RawApi for ReadShareGroupStateSummary {
     }
 }
 
-fn answer<Q: StateQuestion>(context: RequestContext, group: Arc<str>, mut topics: ByTopic<Q>) -> Reply {
+fn answer<Q: StateRequest>(context: RequestContext, group: Arc<str>, mut topics: ByTopic<Q>) -> Reply {
     let allowed = Access::new(&context, apis::name(Q::Request::KEY)).cluster(Operation::ClusterAction);
     keep_first(&mut topics, |(topic, _)| *topic);
     Reply::Pending(Box::pin(async move {

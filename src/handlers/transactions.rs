@@ -16,10 +16,10 @@ use tracing::warn;
 use super::dispatch::access::{Access, Operation, ResourceType};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::is_internal;
-use super::dispatch::wire_groups::in_turn;
+use super::dispatch::wire_groups::poll_in_order;
 use super::errors;
 use crate::broker::Broker;
-use crate::coordinator::transaction::command::{AddToTransaction, Ended, Init, Refusal};
+use crate::coordinator::transaction::command::{AddToTransaction, Ended, Init, TxnError};
 use crate::coordinator::transaction::state::first;
 use crate::metadata::Remedy;
 use crate::protocol::error::ErrorCode;
@@ -74,7 +74,7 @@ fn transactional(context: &RequestContext, request: InitProducerId) -> MaybeFutu
     let id = request.id.unwrap_or_default();
     let init = Init { id, timeout_ms: request.timeout_ms, expected, fresh: None };
     let (broker, version) = (context.broker.clone(), context.version);
-    in_turn(async move {
+    poll_in_order(async move {
         let ask = |fresh| broker.transactions().ask(&init.id, Init { fresh, ..init.clone() });
         let given = ended(&broker, ask).await;
         response(given.map_err(|code| known_error(code, version, INIT_KNOWS_FENCED)))
@@ -93,7 +93,7 @@ impl Api for AddPartitionsToTxn {
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         let (broker, version) = (context.broker.clone(), context.version);
-        in_turn(async move {
+        poll_in_order(async move {
             let AddPartitionsToTxn { transactions, id, producer, partitions } = self;
             let mut response = AddPartitionsToTxnResponse::default();
             if version >= BETWEEN_BROKERS {
@@ -165,7 +165,7 @@ impl Api for AddOffsetsToTxn {
         let partitions = context.broker.partition_of_group(&group);
         let add = AddToTransaction { id: id.clone(), producer, verify_only: false, partitions };
         let added = context.broker.transactions().ask(&id, add);
-        in_turn(async move {
+        poll_in_order(async move {
             let code = added.await.unwrap_or_else(|code| code);
             let error = known_error(code, version, KNOWS_FENCED);
             AddOffsetsToTxnResponse::with_error(error)
@@ -182,7 +182,7 @@ impl Api for EndTxn {
         }
         let (broker, version) = (context.broker.clone(), context.version);
         self.bumps_epoch = version >= NEW_EPOCHS;
-        in_turn(async move {
+        poll_in_order(async move {
             let ask = |fresh| broker.transactions().ask(&self.id, EndTxn { fresh, ..self.clone() });
             match ended(&broker, ask).await {
                 Ok(producer) => EndTxnResponse { producer, ..EndTxnResponse::default() },
@@ -233,8 +233,8 @@ where
     let mut fresh = None;
     loop {
         match ask(fresh).await? {
-            Err(Refusal::NeedsProducerId) => fresh = Some(fresh_producer_id(broker).await?),
-            ended => return ended.map_err(Refusal::code),
+            Err(TxnError::NeedsProducerId) => fresh = Some(fresh_producer_id(broker).await?),
+            ended => return ended.map_err(TxnError::code),
         }
     }
 }

@@ -6,13 +6,13 @@
 
 use super::dispatch::access::Access;
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
-use super::dispatch::wire_groups::in_turn;
+use super::dispatch::wire_groups::poll_in_order;
 use super::offset_commit::{fill_topics, take_refused};
 use super::transactions::{check, known_abortable};
 use crate::broker::Broker;
 use crate::coordinator::group::command::{
     CommitPartition, CommitTopic, OffsetCommit, PartitionErrors, TransactionOffsetCommit,
-    TransactionOffsetCommitAnswer,
+    TransactionOffsetCommitResult,
 };
 use crate::coordinator::transaction::command::AddToTransaction;
 use crate::protocol::error::ErrorCode;
@@ -44,7 +44,7 @@ impl Api for TxnOffsetCommit {
             return MaybeFuture::Ready(transactional(response));
         }
         let (broker, version) = (context.broker.clone(), context.version);
-        in_turn(async move {
+        poll_in_order(async move {
             let committed = commit_in_transaction(&broker, commit, add).await;
             let committed = committed.map_err(|error| match error {
                 // Older clients do not know the code (`KafkaApis.handleTxnOffsetCommitRequest`).
@@ -68,14 +68,14 @@ async fn commit_in_transaction(
         broker.groups().ask(&commit.commit.group.clone(), commit)
     };
     let verification = match ask(None).await? {
-        TransactionOffsetCommitAnswer::Answered(topics) => return Ok(topics),
-        TransactionOffsetCommitAnswer::Unverified(number) => number,
+        TransactionOffsetCommitResult::Answered(topics) => return Ok(topics),
+        TransactionOffsetCommitResult::Unverified(number) => number,
     };
     broker.add_to_transaction(add.clone()).await.map_err(known_to_clients)?;
     match ask(Some(verification)).await? {
-        TransactionOffsetCommitAnswer::Answered(topics) => Ok(topics),
+        TransactionOffsetCommitResult::Answered(topics) => Ok(topics),
         // The transaction ended meanwhile.
-        TransactionOffsetCommitAnswer::Unverified(_) => Err(ErrorCode::CoordinatorLoadInProgress),
+        TransactionOffsetCommitResult::Unverified(_) => Err(ErrorCode::CoordinatorLoadInProgress),
     }
 }
 

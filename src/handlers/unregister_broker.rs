@@ -7,7 +7,7 @@ use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::with_outcome;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::metadata::MetadataError;
 use crate::protocol::error::ErrorCode;
 use crate::types::BrokerId;
@@ -20,7 +20,7 @@ impl AsyncApi for UnregisterBrokerRequest {
             access.cluster(Operation::Alter)?;
             let unregistered = context.broker.unregister(BrokerId(self.broker_id.0), &context.who()).await;
             unregistered.map_err(|error| match error {
-                MetadataError::NotFound { .. } => Refusal::new(ErrorCode::BrokerIdNotRegistered, error),
+                MetadataError::NotFound { .. } => ApiError::new(ErrorCode::BrokerIdNotRegistered, error),
                 error => error.into(),
             })
         };

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::metadata::features::{Direction, Update};
 use crate::protocol::error::ErrorCode;
 
@@ -38,20 +38,20 @@ async fn update(
     context: &RequestContext,
     access: &Access,
     request: &UpdateFeaturesRequest,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     access.cluster(Operation::Alter)?;
     let names: BTreeSet<&str> =
         request.feature_updates.iter().map(|update| update.feature.as_str()).collect();
     if names.is_empty() || names.len() < request.feature_updates.len() {
-        return Err(Refusal::invalid("name at least one feature, and each only once"));
+        return Err(ApiError::invalid("name at least one feature, and each only once"));
     }
     let updates = request.feature_updates.iter().map(|update| read(context.version, update));
-    let updates = updates.collect::<Result<Vec<Update>, Refusal>>()?;
+    let updates = updates.collect::<Result<Vec<Update>, ApiError>>()?;
     Ok(context.broker.update_features(updates, request.validate_only, &context.who()).await?)
 }
 
 /// Reads one update. The numbers of upgrade types are those of `FeatureUpdate.UpgradeType`.
-fn read(version: i16, update: &FeatureUpdateKey) -> Result<Update, Refusal> {
+fn read(version: i16, update: &FeatureUpdateKey) -> Result<Update, ApiError> {
     let direction = match (version, update.upgrade_type) {
         (0, _) if update.allow_downgrade => Direction::Downgrade,
         (0, _) | (_, 1) => Direction::Upgrade,
@@ -59,7 +59,7 @@ fn read(version: i16, update: &FeatureUpdateKey) -> Result<Update, Refusal> {
         (_, 3) => Direction::UnsafeDowngrade,
         (_, unknown) => {
             let why = format!("{}: there is no upgrade type {unknown}", update.feature);
-            return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, why));
+            return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, why));
         }
     };
     Ok(Update { feature: update.feature.to_string(), level: update.max_version_level, direction })

@@ -10,7 +10,7 @@ use tracing::debug;
 use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, encode};
 use super::dispatch::reply::{CloseReason, Reply};
 use crate::broker::Broker;
-use crate::broker::auth::permissions::Rights;
+use crate::broker::auth::permissions::Permissions;
 use crate::coordinator::group::command::EndTransaction;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::partition_errors::{PartitionError, PartitionErrors};
@@ -24,7 +24,7 @@ impl RawApi for WriteTxnMarkers {
 
     fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
         let request: Self = decode(&context, body)?;
-        let may_write = |rights: &Rights| {
+        let may_write = |rights: &Permissions| {
             rights.whole_cluster(Operation::Alter) || rights.cluster(Operation::ClusterAction)
         };
         let rights = context.rights();

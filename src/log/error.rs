@@ -56,7 +56,7 @@ impl Unusable {
     }
 }
 
-/// An I/O error of a log's files before [`Home::classify`](super::dirs::log_dir::Home::classify) has decided what it means, or the decision.
+/// An I/O error of a log's files before [`LogDir::classify`](super::dirs::log_dir::Home::classify) has decided what it means, or the decision.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FileError {
     #[error(transparent)]

@@ -13,22 +13,22 @@ use crate::types::{LeaderEpoch, MaybeFuture, Offset, TopicId, TopicPartition};
 
 use super::callbacks::Listener;
 use super::dirs::failing::Failure;
-use super::dirs::log_dir::Home;
+use super::dirs::log_dir::LogDir;
 use super::dirs::offset_checkpoints::offset;
 use super::error::Unusable;
 use super::format::clean_shutdown::{LogEnd, UNKNOWN};
 use super::format::leader_epochs::Epochs;
 use super::producers::ProducerEntry;
-use super::producers::transactions::Undecided;
+use super::producers::transactions::OngoingTransactions;
 use super::segment::Segment;
 use super::write::sync::SyncQueue;
-use super::write::writer_queue::{Closed, Slot, WriterState};
+use super::write::writer_queue::{Closed, WriterQueue, WriterState};
 
 /// One partition's log. Cheap while idle; shared by all readers and writers of the partition.
 #[derive(Debug)]
 pub struct Log {
-    /// See [`Log::home`].
-    pub(super) home: ArcSwap<Home>,
+    /// See [`Log::log_dir`].
+    pub(super) log_dir: ArcSwap<LogDir>,
     partition: TopicPartition,
     topic_id: TopicId,
     config: ArcSwap<TopicConfig>,
@@ -44,7 +44,7 @@ pub struct Log {
     /// Whether the offsets above and the open transactions are known. Otherwise the log must be opened first, for example after an unclean
     /// stop.
     pub(super) recovered: AtomicBool,
-    pub(super) undecided: Mutex<Undecided>,
+    pub(super) undecided: Mutex<OngoingTransactions>,
     /// A lower bound of the first offset in `undecided`; `i64::MAX` if it is empty.
     pub(super) undecided_from: AtomicI64,
     epochs: Mutex<Epochs>,
@@ -67,8 +67,8 @@ pub struct Log {
     /// Whether the log was removed: its directory's name may belong to another log. Changes under the lock `syncing`.
     pub(super) removed: AtomicBool,
     segments: ArcSwapOption<Vec<Arc<Segment>>>,
-    pub(super) slot: Mutex<Slot>,
-    /// Held by a [`QuickWriter`](super::write::writer_queue::QuickWriter). Lock order: this one, then `slot`.
+    pub(super) slot: Mutex<WriterQueue>,
+    /// Held by a [`WriterGuard`](super::write::writer_queue::QuickWriter). Lock order: this one, then `slot`.
     pub(super) quick_writes: Mutex<()>,
     pub(super) sync: Mutex<SyncQueue>,
     /// Held while files are synced and while the log is truncated, so that the recovery point never covers truncated records.
@@ -87,19 +87,19 @@ pub struct Log {
 
 impl Log {
     pub(super) fn new(
-        home: Arc<Home>,
+        log_dir: Arc<LogDir>,
         partition: TopicPartition,
         topic_id: TopicId,
         config: Arc<TopicConfig>,
-        Known { closed, recovery_point, end }: Known,
+        ClosedLogState { closed, recovery_point, end }: ClosedLogState,
     ) -> Arc<Self> {
         let recovered = !matches!(closed, Closed::Unclean) && end.first_undecided != Some(UNKNOWN);
         let epochs = Epochs::new(end.epochs);
         let log = Arc::new_cyclic(|me| Self {
             me: Weak::clone(me),
             is_active: AtomicBool::new(false),
-            last_used_s: AtomicU64::new(home.clock.elapsed().as_secs()),
-            home: ArcSwap::new(home),
+            last_used_s: AtomicU64::new(log_dir.clock.elapsed().as_secs()),
+            log_dir: ArcSwap::new(log_dir),
             partition,
             topic_id,
             config: ArcSwap::new(config),
@@ -112,7 +112,7 @@ impl Log {
             recovered: AtomicBool::new(recovered),
             latest_epoch: AtomicI32::new(epochs.latest().unwrap_or(-1)),
             undecided_from: AtomicI64::new(end.first_undecided.unwrap_or(i64::MAX)),
-            undecided: Mutex::new(Undecided::new(end.first_undecided)),
+            undecided: Mutex::new(OngoingTransactions::new(end.first_undecided)),
             epochs: Mutex::new(epochs),
             failure: Mutex::new(None),
             lacks_active_file: AtomicBool::new(false),
@@ -121,7 +121,7 @@ impl Log {
             directory_dirty: AtomicBool::new(false),
             removed: AtomicBool::new(false),
             segments: ArcSwapOption::empty(),
-            slot: Mutex::new(Slot::new(closed)),
+            slot: Mutex::new(WriterQueue::new(closed)),
             quick_writes: Mutex::new(()),
             sync: Mutex::new(SyncQueue::default()),
             syncing: Mutex::new(()),
@@ -145,7 +145,7 @@ impl Log {
     }
 
     pub fn directory_id(&self) -> uuid::Uuid {
-        self.home().directory_id
+        self.log_dir().directory_id
     }
 
     /// Offset of the first record that may be read. Grows by retention and DeleteRecords.
@@ -205,7 +205,7 @@ impl Log {
     /// Waits until the log's offsets are known, recovering it after an unclean shutdown. After a clean start
     /// it is ready immediately, without file access.
     pub fn ready(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
-        if let Err(error) = self.home().check() {
+        if let Err(error) = self.log_dir().check() {
             return MaybeFuture::Ready(Err(error));
         }
         if self.is_recovered() {
@@ -216,7 +216,7 @@ impl Log {
 
     /// Whether the log can be used now. Otherwise this starts its recovery, unless that is queued already: callers may ask again and again.
     pub fn is_ready(self: &Arc<Self>) -> bool {
-        if self.home().check().is_err() {
+        if self.log_dir().check().is_err() {
             return false;
         }
         if !self.is_recovered() && !self.is_busy() {
@@ -380,38 +380,38 @@ impl Log {
     }
 
     pub(super) fn touch(&self) {
-        self.touch_in(&self.home());
+        self.touch_in(&self.log_dir());
     }
 
-    fn touch_in(&self, home: &Home) {
-        let now = home.clock.elapsed().as_secs();
+    fn touch_in(&self, log_dir: &LogDir) {
+        let now = log_dir.clock.elapsed().as_secs();
         if self.last_used_s.load(Ordering::Relaxed) != now {
             self.last_used_s.store(now, Ordering::Relaxed);
         }
     }
 
     /// The log directory for a read. Fails while the directory is offline.
-    pub(super) fn home_in_use(&self) -> Result<arc_swap::Guard<Arc<Home>>, Unusable> {
-        let home = self.home();
-        home.check()?;
-        self.touch_in(&home);
-        Ok(home)
+    pub(super) fn dir_for_read(&self) -> Result<arc_swap::Guard<Arc<LogDir>>, Unusable> {
+        let log_dir = self.log_dir();
+        log_dir.check()?;
+        self.touch_in(&log_dir);
+        Ok(log_dir)
     }
 
     /// The log directory for an append.
-    pub(super) fn home_to_write(&self) -> Result<arc_swap::Guard<Arc<Home>>, Unusable> {
-        let home = self.home_in_use()?;
-        home.check_answers()?;
+    pub(super) fn dir_for_append(&self) -> Result<arc_swap::Guard<Arc<LogDir>>, Unusable> {
+        let log_dir = self.dir_for_read()?;
+        log_dir.check_responsive()?;
         // The open file would take the records, but no restart would find them.
         if self.lacks_active_file.load(Ordering::Relaxed) {
             return Err(self.active_file_removed());
         }
-        Ok(home)
+        Ok(log_dir)
     }
 
     /// Fails while the disk hangs. Appends must not wait then: they would hold up their connections, and use up the memory for requests.
-    pub fn check_answers(&self) -> Result<(), Unusable> {
-        self.home().check_answers()
+    pub fn check_responsive(&self) -> Result<(), Unusable> {
+        self.log_dir().check_responsive()
     }
 
     pub(super) fn last_used_s(&self) -> u64 {
@@ -422,7 +422,7 @@ impl Log {
     /// Call it after every change of these: housekeeping skips all other logs.
     pub(super) fn activate(&self) {
         if !self.is_active.load(Ordering::Acquire) && !self.is_active.swap(true, Ordering::AcqRel) {
-            self.home().activated.lock().push(Weak::clone(&self.me));
+            self.log_dir().activated.lock().push(Weak::clone(&self.me));
         }
     }
 
@@ -434,13 +434,13 @@ impl Log {
 
 /// The state of a log before its files are opened.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct ClosedLogState {
     pub closed: Closed,
     pub recovery_point: i64,
     pub end: LogEnd,
 }
 
-impl Known {
+impl ClosedLogState {
     pub fn new_log() -> Self {
         Self { closed: Closed::New, recovery_point: 0, end: LogEnd::of_new_log() }
     }

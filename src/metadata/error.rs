@@ -7,7 +7,7 @@ use super::keys::{Levels, ValueError};
 use crate::types::BrokerId;
 
 /// What an operator can do if etcd has older metadata than a broker.
-const WAYS_OUT: &str = "`ketcd meta restore` brings the newer metadata back, from this broker's first log directory, or accepts the older \
+const RESTORE_HINT: &str = "`ketcd meta restore` brings the newer metadata back, from this broker's first log directory, or accepts the older \
 (also etcd.accept.rollback=true)";
 
 /// Why a metadata operation failed. Retriable ones: see [`MetadataError::retriable`].
@@ -128,7 +128,7 @@ pub enum MetadataError {
     /// etcd's revision is lower than one that this node has seen.
     #[error(
         "etcd is at revision {now}, this node has seen {seen}: it was restored from a backup, or is another etcd; check etcd.endpoints; {}",
-        WAYS_OUT
+        RESTORE_HINT
     )]
     RolledBack {
         /// The highest revision seen.
@@ -137,7 +137,7 @@ pub enum MetadataError {
         now: i64,
     },
     /// etcd lacks a change that this node has seen, though its revision is not lower.
-    #[error("etcd {lost}: it was restored from a backup; {}", WAYS_OUT)]
+    #[error("etcd {lost}: it was restored from a backup; {}", RESTORE_HINT)]
     ChangeRolledBack {
         /// What it has instead, and what this node has seen.
         lost: String,

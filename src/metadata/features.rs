@@ -46,12 +46,12 @@ pub struct Feature {
     /// The level of a cluster whose value does not name the feature: an earlier version created it.
     pub level_before: i16,
     /// Why the cluster should not change to a supported level.
-    pub objection: fn(&ClusterImage, i16) -> Option<Objection>,
+    pub objection: fn(&ClusterImage, i16) -> Option<LevelConflict>,
 }
 
 /// What speaks against a level, as a sentence.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Objection {
+pub enum LevelConflict {
     /// Existing data needs another level.
     Final(String),
     /// Versions that need this level read existing data wrongly: [`Direction::UnsafeDowngrade`] accepts that.
@@ -67,7 +67,7 @@ pub static FEATURES: &[Feature] = &[
         supported_before: Levels(0, 1),
         level_before: 1,
         objection: |_, level| {
-            (level < 1).then(|| Objection::Final("Groups of KIP-848 are always served.".to_owned()))
+            (level < 1).then(|| LevelConflict::Final("Groups of KIP-848 are always served.".to_owned()))
         },
     },
     Feature {
@@ -166,7 +166,7 @@ pub fn check_finalized(levels: &BTreeMap<String, i16>) -> Result<(), MetadataErr
 }
 
 /// Finds a topic whose partitions begin with a leader epoch that versions without [`STRAY_LOGS`] do not read.
-fn adopted_logs(image: &ClusterImage) -> Option<Objection> {
+fn adopted_logs(image: &ClusterImage) -> Option<LevelConflict> {
     let topic = image.topics.values().find(|topic| {
         let value = image.topic_values.get(&topic.id);
         let is_adopted = value.is_some_and(|value| value.leader_epoch.get() > 0);
@@ -175,26 +175,26 @@ fn adopted_logs(image: &ClusterImage) -> Option<Objection> {
     })?;
     let name = &topic.name;
     let why = format!("Topic {name} was created from existing logs: earlier versions would truncate them.");
-    Some(Objection::Final(why))
+    Some(LevelConflict::Final(why))
 }
 
 /// Finds the topic that the first transaction creates. The first version has level 1 only, and no transactions.
-fn transactions(image: &ClusterImage) -> Option<Objection> {
+fn transactions(image: &ClusterImage) -> Option<LevelConflict> {
     image.topic("__transaction_state")?;
     let why = "Transactions were used: a version without them returns the records of aborted ones to all consumers, and counts their \
                offsets as committed.";
-    Some(Objection::Loss(why.to_owned()))
+    Some(LevelConflict::Loss(why.to_owned()))
 }
 
 /// Finds a group with a dead-letter topic.
-fn dead_letters(image: &ClusterImage) -> Option<Objection> {
+fn dead_letters(image: &ClusterImage) -> Option<LevelConflict> {
     let group = image.configs.iter().find_map(|(entity, own)| match entity {
         ConfigEntity::Group(group) => DeadLetterTopic::of(Some(own)).map(|_| group),
         _ => None,
     })?;
     let why =
         format!("Group {group:?} has a dead-letter topic: its failed records would be given up instead.");
-    Some(Objection::Loss(why))
+    Some(LevelConflict::Loss(why))
 }
 
 /// The allowed direction of a level change (`FeatureUpdate.UpgradeType`).
@@ -204,7 +204,7 @@ pub enum Direction {
     Upgrade,
     /// Not up.
     Downgrade,
-    /// Not up, also with an [`Objection::Loss`].
+    /// Not up, also with an [`LevelConflict::Loss`].
     UnsafeDowngrade,
 }
 
@@ -263,12 +263,12 @@ pub fn check_update(image: &ClusterImage, update: &Update) -> Result<(), Invalid
             refused(format!("It is at {now}: a higher level needs an upgrade."))
         }
         _ => match (feature.objection)(image, *level) {
-            Some(Objection::Final(why)) => refused(why),
+            Some(LevelConflict::Final(why)) => refused(why),
             // Also at this level already: a downgrade is what an operator asks for before starting an earlier version.
-            Some(Objection::Loss(why)) if *direction == Direction::Downgrade => {
+            Some(LevelConflict::Loss(why)) if *direction == Direction::Downgrade => {
                 refused(format!("{why} An unsafe downgrade accepts that (--unsafe)."))
             }
-            Some(Objection::Loss(_)) | None => Ok(()),
+            Some(LevelConflict::Loss(_)) | None => Ok(()),
         },
     }
 }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::changes::producer_ids::ProducerIds;
-use super::changes::{Decision, Present, audit};
+use super::changes::{CurrentState, Decision, audit};
 use super::context::{EtcdContext, MetadataCounters};
 use super::error::MetadataError;
 use super::etcd::upkeep::EtcdDatabase;
@@ -183,7 +183,7 @@ impl Metadata {
     pub(super) async fn change<T, E>(
         &self,
         key: Key,
-        decide: impl FnMut(&Present<T>) -> Result<Decision, E> + Send + 'static,
+        decide: impl FnMut(&CurrentState<T>) -> Result<Decision, E> + Send + 'static,
     ) -> Result<i64, E>
     where
         T: Serialize + DeserializeOwned + Send + Sync + 'static,

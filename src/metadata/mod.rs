@@ -39,6 +39,7 @@ pub use etcd::start_wait::WaitReason;
 pub use etcd::upkeep::EtcdDatabase;
 pub use handle::Metadata;
 pub use options::{
-    ConnectionOptions, MetadataOptions, Password, REQUEST_TIMEOUT, SESSION_TTL, TlsOptions, UpkeepOptions,
+    ConnectionOptions, MaintenanceOptions, MetadataOptions, Password, REQUEST_TIMEOUT, SESSION_TTL,
+    TlsOptions,
 };
 pub use session::{Directories, SessionState};

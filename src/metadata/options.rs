@@ -101,7 +101,7 @@ pub struct MetadataOptions {
     /// `etcd.login.create`.
     pub creates_login: bool,
     /// Monitoring and compaction of etcd's database.
-    pub upkeep: UpkeepOptions,
+    pub upkeep: MaintenanceOptions,
     /// Continue although this etcd stores a Kubernetes control plane.
     pub allow_kubernetes: bool,
     /// How long [`super::Metadata::connect`] waits for an unavailable etcd. [`Duration::MAX`]: without a limit.
@@ -116,7 +116,7 @@ pub struct MetadataOptions {
 
 /// Options for the maintenance of the database.
 #[derive(Debug, Clone, Copy)]
-pub struct UpkeepOptions {
+pub struct MaintenanceOptions {
     /// Time between two checks of its size and alarms.
     pub interval: Duration,
     /// Whether the etcd servers are dedicated to ketcd. The controller then compacts their history.
@@ -125,7 +125,7 @@ pub struct UpkeepOptions {
     pub history: Duration,
 }
 
-impl Default for UpkeepOptions {
+impl Default for MaintenanceOptions {
     fn default() -> Self {
         Self { interval: Duration::from_secs(30), is_dedicated: false, history: Duration::from_secs(300) }
     }
@@ -184,7 +184,7 @@ impl MetadataOptions {
             accept_rollback: false,
             topic_defaults: TopicDefaults::new(),
             creates_login: false,
-            upkeep: UpkeepOptions::default(),
+            upkeep: MaintenanceOptions::default(),
             allow_kubernetes: false,
             start_timeout: Duration::from_secs(30),
             waits_for_operator: false,

@@ -20,13 +20,13 @@ use std::time::Duration;
 use hyper::Uri;
 use tokio::net::TcpStream;
 
-use names::{Found, Names};
+use names::{DnsCache, Found};
 pub use unconfirmed::Unconfirmed;
 
 /// How long a look-up may be pending before remembered addresses are tried. A name server that works responds within it.
 const LOOK_UP_GRACE: Duration = Duration::from_millis(100);
 
-static NAMES: LazyLock<Names> = LazyLock::new(Names::of_system);
+static DNS_CACHE: LazyLock<DnsCache> = LazyLock::new(DnsCache::of_system);
 
 /// An open connection.
 #[derive(Debug)]
@@ -66,27 +66,27 @@ enum AfterRemembered {
 
 /// Connects to `host:port`. `timeout` applies to the addresses together, and not to the look-up.
 pub async fn connect(address: &str, timeout: Duration) -> Result<Connection, ConnectError> {
-    connect_with(&NAMES, address, timeout, AfterRemembered::Fail).await
+    connect_with(&DNS_CACHE, address, timeout, AfterRemembered::Fail).await
 }
 
 /// As [`connect`], for a caller that needs to know whether the port refuses: it waits for a slow look-up if remembered addresses fail.
 pub async fn probe(address: &str, timeout: Duration) -> Result<Connection, ConnectError> {
-    connect_with(&NAMES, address, timeout, AfterRemembered::AwaitLookUp).await
+    connect_with(&DNS_CACHE, address, timeout, AfterRemembered::AwaitLookUp).await
 }
 
 /// Begins the first look-up of the name in `host:port`, for a later connection.
 pub fn look_up_ahead(address: &str) {
     if let Ok(Target::Name(name, _)) = Target::parse(address)
-        && NAMES.last(name).is_none()
+        && DNS_CACHE.last(name).is_none()
     {
-        drop(NAMES.look_up(name));
+        drop(DNS_CACHE.look_up(name));
     }
 }
 
 /// Waits until the name in `host:port` has an address, for a caller whose own deadline must not include the first look-up. After that has
 /// ended, this never waits for a slow name server again.
 pub async fn until_resolved(address: &str) -> Result<(), ConnectError> {
-    until_resolved_with(&NAMES, address).await
+    until_resolved_with(&DNS_CACHE, address).await
 }
 
 /// The `host:port` of an `http:` or `https:` URL.
@@ -109,7 +109,7 @@ impl<'a> Target<'a> {
     }
 }
 
-async fn until_resolved_with(names: &Names, address: &str) -> Result<(), ConnectError> {
+async fn until_resolved_with(names: &DnsCache, address: &str) -> Result<(), ConnectError> {
     let Target::Name(name, _) = Target::parse(address)? else { return Ok(()) };
     let found = match names.last(name) {
         None => names.look_up(name).await,
@@ -120,7 +120,7 @@ async fn until_resolved_with(names: &Names, address: &str) -> Result<(), Connect
 }
 
 async fn connect_with(
-    names: &Names,
+    names: &DnsCache,
     address: &str,
     timeout: Duration,
     after_remembered: AfterRemembered,
@@ -135,7 +135,7 @@ async fn connect_with(
 }
 
 async fn connect_to_name(
-    names: &Names,
+    names: &DnsCache,
     name: &str,
     port: u16,
     timeout: Duration,

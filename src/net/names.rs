@@ -24,14 +24,14 @@ type Resolver = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
 /// The names that were looked up.
 #[derive(Clone)]
-pub struct Names {
+pub struct DnsCache {
     resolver: Arc<Resolver>,
     names: Arc<Mutex<HashMap<String, Name>>>,
 }
 
 #[derive(Default)]
 struct Name {
-    /// See [`Names::last`].
+    /// See [`DnsCache::last`].
     last: Option<Found>,
     pending: Option<watch::Sender<Option<Found>>>,
 }
@@ -47,7 +47,7 @@ impl Name {
     }
 }
 
-impl Names {
+impl DnsCache {
     pub fn of_system() -> Self {
         Self::new(|name| Ok((name, 0).to_socket_addrs()?.collect()))
     }

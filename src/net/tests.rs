@@ -10,7 +10,7 @@ use super::*;
 
 /// A resolver that answers when the test says so, with addresses `127.0.0.N`.
 struct Fixture {
-    names: Names,
+    names: DnsCache,
     answers: mpsc::Sender<io::Result<Vec<SocketAddr>>>,
     ports: Ports,
 }
@@ -19,7 +19,7 @@ impl Fixture {
     fn new() -> Self {
         let (answers, receiver) = mpsc::channel();
         let receiver = Mutex::new(receiver);
-        let names = Names::new(move |_| receiver.lock().recv().map_err(io::Error::other)?);
+        let names = DnsCache::new(move |_| receiver.lock().recv().map_err(io::Error::other)?);
         Self { names, answers, ports: Ports::reserve() }
     }
 

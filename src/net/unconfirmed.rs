@@ -10,14 +10,14 @@ use std::{fmt, io};
 
 use tokio::time::Instant;
 
-use super::names::Names;
+use super::names::DnsCache;
 
 /// The least time between two look-ups for one connection.
 const LOOK_UP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The remembered address of a connection.
 pub struct Unconfirmed {
-    names: Names,
+    names: DnsCache,
     name: String,
     /// The result of the look-up that had the address.
     answer: Arc<[SocketAddr]>,
@@ -26,7 +26,7 @@ pub struct Unconfirmed {
 }
 
 impl Unconfirmed {
-    pub(super) fn new(names: &Names, name: &str, answer: &Arc<[SocketAddr]>, ip: IpAddr) -> Self {
+    pub(super) fn new(names: &DnsCache, name: &str, answer: &Arc<[SocketAddr]>, ip: IpAddr) -> Self {
         let (names, name, answer) = (names.clone(), name.to_owned(), Arc::clone(answer));
         Self { names, name, answer, ip, next_look_up: tokio::time::Instant::now() }
     }

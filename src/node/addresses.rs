@@ -16,7 +16,7 @@ use crate::net::{self, ConnectError};
 use crate::server::BoundListener;
 
 /// Interval between two reads of the files in `advertised.listeners`. Kubernetes itself takes up to a minute to update a mounted file.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Refused connections in a row after which an address is reported: a Service takes a moment to find a new pod.
 const REFUSALS_REPORTED: u64 = 4;
 
@@ -48,7 +48,7 @@ pub async fn follow_files(broker: Arc<Broker>, listeners: Vec<BoundListener>, st
     let mut registered =
         endpoints(broker.broker_config(), &broker.broker_config().advertised_listeners, &listeners);
     let mut last_error = LastError::default();
-    while stop.run_until_cancelled(tokio::time::sleep(LOOK_AGAIN)).await.is_some() {
+    while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
         let updated = update(&broker, &listeners, &mut registered).await;
         last_error.note(updated, "advertised.listeners are unchanged");
     }
@@ -95,7 +95,7 @@ pub async fn check(broker: Arc<Broker>, stop: CancellationToken) {
             broker.set_problem(Kind::AddressRefused, reported.map(|(endpoint, _)| (1, refusal(endpoint))));
             accepted = if failed.is_none() { endpoints.clone() } else { Vec::new() };
         }
-        if stop.run_until_cancelled(tokio::time::sleep(LOOK_AGAIN)).await.is_none() {
+        if stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
             return;
         }
     }
@@ -113,7 +113,7 @@ fn checked_endpoints(broker: &Broker) -> Vec<Endpoint> {
 
 async fn first_failure(endpoints: &[Endpoint]) -> Option<(&Endpoint, ConnectError)> {
     for endpoint in endpoints {
-        if let Err(error) = net::probe(&format!("{}:{}", endpoint.host, endpoint.port), LOOK_AGAIN).await {
+        if let Err(error) = net::probe(&format!("{}:{}", endpoint.host, endpoint.port), POLL_INTERVAL).await {
             return Some((endpoint, error));
         }
     }

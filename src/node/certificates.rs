@@ -20,7 +20,7 @@ use crate::telemetry::metrics::{Scrape, on_scrape, report};
 use crate::types::{Clock, Millis};
 
 /// Interval between two reads of the certificate files.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A certificate with fewer days left is a warning. The alert `KetcdCertificateExpires` has the same number.
 const DAYS_WARNED: f64 = 14.0;
 
@@ -126,7 +126,7 @@ pub fn follow(
     report_state(&security, &broker);
     async move {
         let _metrics = metrics;
-        while stop.run_until_cancelled(tokio::time::sleep(LOOK_AGAIN)).await.is_some() {
+        while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
             let (security, broker) = (Arc::clone(&security), Arc::clone(&broker));
             let looked = tokio::task::spawn_blocking(move || {
                 let errors = security.reload(own_endpoint(&broker).as_ref(), broker.clock().now_ms());

@@ -85,7 +85,7 @@ impl Serving {
         if self.caught_up.load(Ordering::Relaxed) {
             return None;
         }
-        let is_lost = |name: &TopicPartition| self.broker.log_dirs().out_of_reach(name).is_some();
+        let is_lost = |name: &TopicPartition| self.broker.log_dirs().in_offline_dir(name).is_some();
         let behind = replicas_behind(&self.broker.image(), self.broker.id(), is_lost);
         if behind == 0 {
             self.caught_up.store(true, Ordering::Relaxed);

@@ -38,7 +38,7 @@ use crate::metadata::{Metadata, WaitReason};
 use crate::protocol::records::compression;
 use crate::server::http::AdminServer;
 use crate::server::{Bound, BoundListener, Server};
-use crate::types::memory::Share;
+use crate::types::memory::MemoryPool;
 use crate::types::{BrokerId, Clock};
 use health::Health;
 use options::state_dir;
@@ -81,7 +81,7 @@ impl Node {
         };
         let node_id = node_id(&config, &clock, &waits_for).await?;
         let log_dirs = open_log_dirs(&config, node_id, &clock).await?;
-        let unused = Unused(Some(Arc::clone(&log_dirs)));
+        let unused = LogDirsGuard(Some(Arc::clone(&log_dirs)));
         let (embedded, etcd) = options::start_etcd(&config, &clock).await?;
         let registration = BrokerImage {
             directories: log_dirs.directories().iter().filter_map(|directory| directory.id).collect(),
@@ -99,7 +99,7 @@ impl Node {
         let metadata = Metadata::connect(options).await?;
         // The registration has published the address.
         bound.listen()?;
-        unused.are_used();
+        unused.disarm();
         log_dirs.set_cluster_id(&metadata.image().cluster_id)?;
         log_dirs.registered()?;
         log_dirs.when_failed({
@@ -123,7 +123,7 @@ impl Node {
         let bound = bound.with_connection_limits(broker.connection_limits());
         let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);
         health.serves(&broker, &server);
-        tasks.spawn(outlast_hangs(Arc::clone(&broker), Arc::clone(&server), stop.clone()));
+        tasks.spawn(watch_for_hangs(Arc::clone(&broker), Arc::clone(&server), stop.clone()));
         let listeners = server.listeners().to_vec();
         tasks.spawn(addresses::follow_files(Arc::clone(&broker), listeners, stop.clone()));
         tasks.spawn(addresses::check(Arc::clone(&broker), stop.clone()));
@@ -207,7 +207,7 @@ async fn open_log_dirs(
     let (config, clock) = (Arc::clone(config), clock.clone());
     tokio::task::spawn_blocking(move || {
         let keys = config.broker();
-        compression::set_memory(Share::Decompression.of(keys.memory_limit_bytes));
+        compression::set_memory(MemoryPool::Decompression.of(keys.memory_limit_bytes));
         if let Some(pod) = keys.pod.as_ref().filter(|_| !keys.accept_moved) {
             LogDirs::check_pod(&keys.log_dirs, pod)?;
         }
@@ -221,16 +221,16 @@ async fn open_log_dirs(
 }
 
 /// A guard for the log directories of a broker that has not registered yet.
-struct Unused(Option<Arc<LogDirs>>);
+struct LogDirsGuard(Option<Arc<LogDirs>>);
 
-impl Unused {
+impl LogDirsGuard {
     /// Disarms the guard, because the broker has registered.
-    fn are_used(mut self) {
+    fn disarm(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Unused {
+impl Drop for LogDirsGuard {
     fn drop(&mut self) {
         if let Some(log_dirs) = &self.0 {
             log_dirs.close_unused();
@@ -249,7 +249,7 @@ fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationTok
     tasks.spawn(isr::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(repair::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(failed_disks::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(prove_registrations(Arc::clone(broker), stop.clone()));
+    tasks.spawn(write_run_markers(Arc::clone(broker), stop.clone()));
     tasks.spawn(status::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(last_address::run(Arc::clone(broker), stop.clone()));
     tasks.spawn(session::cache::run(Arc::clone(broker), stop.clone()));
@@ -268,7 +268,7 @@ fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationTok
 }
 
 /// Keeps the other log directories working when threads that they also depend on are blocked on a disk that hangs.
-async fn outlast_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: CancellationToken) {
+async fn watch_for_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: CancellationToken) {
     while stop.run_until_cancelled(broker.log_dirs().hang_began()).await.is_some() {
         broker.restart_fetchers();
         server.leave_blocked_threads().await;
@@ -277,7 +277,7 @@ async fn outlast_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: Cancellat
 }
 
 /// Writes the marker that shows the data to be intact after each new registration, because each has a new broker epoch.
-async fn prove_registrations(broker: Arc<Broker>, stop: CancellationToken) {
+async fn write_run_markers(broker: Arc<Broker>, stop: CancellationToken) {
     let mut registrations = broker.metadata().registrations();
     registrations.mark_unchanged();
     while let Some(Ok(())) = stop.run_until_cancelled(registrations.changed()).await {

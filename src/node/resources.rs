@@ -22,11 +22,11 @@ use crate::handlers::dispatch::in_process;
 use crate::metadata::MetadataError;
 use crate::metadata::image::ConfigEntity;
 use crate::resources::Configs;
-use crate::resources::changes::carry_out;
+use crate::resources::changes::apply_plan;
 use crate::resources::files::Files;
 use crate::resources::owners::stored;
 use crate::resources::plan::{Change, Plan};
-use crate::resources::present::{Defaults, Present};
+use crate::resources::present::{Current, Defaults};
 use crate::security::sasl::scram::{Hash, ITERATIONS};
 
 /// For `ketcd apply --prune --owner`, and in the audit trail.
@@ -104,7 +104,7 @@ impl Work {
 
 /// What a controller knows from its earlier rounds.
 #[derive(Default)]
-struct Known {
+struct ApplyState {
     /// The files of the last round, and their digest.
     files: Option<(Files, String)>,
     /// The progress that etcd has not taken. Without it, all files would be applied again.
@@ -121,7 +121,7 @@ pub async fn follow(broker: Arc<Broker>, folder: PathBuf, stop: CancellationToke
 }
 
 async fn rounds(broker: &Arc<Broker>, folder: &Path) {
-    let (mut known, mut pause) = (Known::default(), PAUSE);
+    let (mut known, mut pause) = (ApplyState::default(), PAUSE);
     loop {
         known.unsaved.take_if(|_| !broker.is_acting_controller());
         let applied =
@@ -136,7 +136,7 @@ async fn rounds(broker: &Arc<Broker>, folder: &Path) {
     }
 }
 
-async fn round(broker: &Arc<Broker>, folder: &Path, known: &mut Known) -> Result<(), Failure> {
+async fn round(broker: &Arc<Broker>, folder: &Path, known: &mut ApplyState) -> Result<(), Failure> {
     let mut files = Files::default();
     files.add_path(folder);
     if let Some(first) = files.errors.first() {
@@ -200,7 +200,7 @@ async fn apply(broker: &Arc<Broker>, files: &Files, work: &Work) -> Result<Plan,
     let (mut peer, wanted) = (in_process::connect(broker, OWNER, TIMEOUT).await?, &files.wanted);
     // What the files no longer list is found once, and needs the whole cluster.
     let is_first = !matches!(work, Work::Again(_));
-    let mut present = Present::read(&mut peer, (!is_first).then_some(wanted)).await?;
+    let mut present = Current::read(&mut peer, (!is_first).then_some(wanted)).await?;
     let settings = configs::describe_one(&mut peer, &Resource::Broker(broker.id().get()), None).await?;
     present.defaults = Defaults::of(&settings);
     compare_passwords(broker, files, &mut present);
@@ -213,11 +213,11 @@ async fn apply(broker: &Arc<Broker>, files: &Files, work: &Work) -> Result<Plan,
         stored::write(&mut peer, &owners.before(OWNER, (wanted, &present), &plan, true)).await?;
     }
     // The handlers log each change.
-    carry_out(&mut peer, &mut plan, (OWNER, Some(&owners)), |_: &Change| {}).await;
+    apply_plan(&mut peer, &mut plan, (OWNER, Some(&owners)), |_: &Change| {}).await;
     Ok(plan)
 }
 
-fn compare_passwords(broker: &Broker, files: &Files, present: &mut Present) {
+fn compare_passwords(broker: &Broker, files: &Files, present: &mut Current) {
     let image = broker.image();
     for (user, password) in files.wanted.passwords() {
         let accepts = |hash| {
@@ -243,7 +243,7 @@ fn digest(files: &Files, cluster_id: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resources::present::PresentTopic;
+    use crate::resources::present::CurrentTopic;
 
     fn saved(left: &[&str]) -> Configs {
         Progress { digest: "one".to_owned(), left: left.iter().map(|it| (*it).to_owned()).collect() }
@@ -269,12 +269,12 @@ mod tests {
             Path::new("."),
             "{kind: KafkaTopic, metadata: {name: t}, spec: {partitions: 2}}".to_owned(),
         );
-        let mut present = Present::default();
-        let changes = |present: &Present| Plan::new(&files.wanted, present, None).changes;
+        let mut present = Current::default();
+        let changes = |present: &Current| Plan::new(&files.wanted, present, None).changes;
         let again = Work::Again([fingerprint(&changes(&present)[0].key())].into());
         present.topics.insert(
             "t".to_owned(),
-            PresentTopic { replicas: [(0, vec![1])].into(), ..PresentTopic::default() },
+            CurrentTopic { replicas: [(0, vec![1])].into(), ..CurrentTopic::default() },
         );
         assert!(again.includes(&changes(&present)[0]));
     }

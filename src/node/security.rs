@@ -10,7 +10,7 @@ use super::token_keys::TokenKeys;
 use crate::config::{BrokerConfig, ListenerConfig};
 use crate::security::client::ClientSecurity;
 use crate::security::tls::Tls;
-use crate::server::Identification;
+use crate::server::ListenerSecurity;
 use crate::server::http::access::AdminAccess;
 use crate::sys;
 
@@ -68,8 +68,8 @@ impl Security {
     }
 
     /// How the clients of a listener are identified.
-    pub fn identification(&self, listener: &ListenerConfig) -> Identification {
-        Identification {
+    pub fn identification(&self, listener: &ListenerConfig) -> ListenerSecurity {
+        ListenerSecurity {
             tls: self.listeners.get(&listener.name).cloned(),
             principals: listener.security.principals.clone(),
             needs_sasl: listener.security.sasl.is_some(),

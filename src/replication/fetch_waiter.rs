@@ -1,6 +1,6 @@
 //! Fetches that wait for changes of partitions (Kafka's purgatory).
 //!
-//! Each fetch session has one [`FetchWatch`], which is registered once with each of its partitions; a fetch without a session has its own
+//! Each fetch session has one [`FetchWaiter`], which is registered once with each of its partitions; a fetch without a session has its own
 //! while it waits. Every change adds the partition to the watch's list, as epoll does for files, so that the cost of a fetch depends on the
 //! number of changed partitions only. The waiting task is woken once, when enough bytes are readable.
 
@@ -47,7 +47,7 @@ pub enum Readable {
 
 /// The changed partitions of a fetch, each once, in the order of their first change.
 #[derive(Debug, Default)]
-pub struct FetchWatch {
+pub struct FetchWaiter {
     readable: Readable,
     changes: Mutex<Changes>,
     /// The task is woken when this many bytes more are readable.
@@ -61,8 +61,8 @@ struct Changes {
     queued: HashSet<PartitionKey>,
 }
 
-impl FetchWatch {
-    /// A watch without partitions: see [`Watches::add`].
+impl FetchWaiter {
+    /// A watch without partitions: see [`FetchWaiters::add`].
     pub fn new(readable: Readable) -> Arc<Self> {
         Arc::new(Self { readable, ..Self::default() })
     }
@@ -76,7 +76,7 @@ impl FetchWatch {
         }
     }
 
-    /// As [`FetchWatch::mark`], but before all others.
+    /// As [`FetchWaiter::mark`], but before all others.
     pub fn mark_first(&self, partition: &PartitionKey) {
         let mut changes = self.changes.lock();
         if !changes.queued.insert(partition.clone()) {
@@ -95,7 +95,7 @@ impl FetchWatch {
         self.changes.lock().order.len()
     }
 
-    /// As [`FetchWatch::take`], but only the first partition.
+    /// As [`FetchWaiter::take`], but only the first partition.
     pub fn take_first(&self) -> Option<PartitionKey> {
         let mut changes = self.changes.lock();
         let first = changes.order.pop_front()?;
@@ -127,18 +127,18 @@ impl FetchWatch {
     }
 
     /// Wakes another waiting task. For a task that was woken but does not read the changes.
-    pub fn pass_on(&self) {
+    pub fn wake_next(&self) {
         self.wake.notify_one();
     }
 }
 
 #[derive(Debug, Default)]
-pub struct Watches(Mutex<Vec<(Weak<FetchWatch>, PartitionKey)>>);
+pub struct FetchWaiters(Mutex<Vec<(Weak<FetchWaiter>, PartitionKey)>>);
 
-impl Watches {
+impl FetchWaiters {
     /// Adds changes of this partition to `watch`, under the name `partition`, until the watch is dropped. Cost: linear in the number of
     /// fetches that watch the partition.
-    pub fn add(&self, watch: &Arc<FetchWatch>, partition: &PartitionKey) {
+    pub fn add(&self, watch: &Arc<FetchWaiter>, partition: &PartitionKey) {
         let mut watches = self.0.lock();
         if watches.iter().any(|(other, _)| Weak::as_ptr(other) == Arc::as_ptr(watch)) {
             return;
@@ -151,7 +151,7 @@ impl Watches {
     }
 
     /// Marks this partition as changed for the fetches that `concerns` returns true for, and tells them with `tell`.
-    fn changed(&self, concerns: impl Fn(Readable) -> bool, tell: impl Fn(&FetchWatch)) {
+    fn changed(&self, concerns: impl Fn(Readable) -> bool, tell: impl Fn(&FetchWaiter)) {
         for (watch, partition) in self.0.lock().iter() {
             if let Some(watch) = watch.upgrade().filter(|watch| concerns(watch.readable)) {
                 watch.mark(partition);
@@ -171,7 +171,7 @@ impl Watches {
             |of| of == Readable::Appended,
             |watch| {
                 if wake {
-                    watch.pass_on();
+                    watch.wake_next();
                 }
             },
         );
@@ -179,7 +179,7 @@ impl Watches {
 
     /// The role changed: wakes every fetch.
     pub fn role_changed(&self) {
-        self.changed(|_| true, FetchWatch::pass_on);
+        self.changed(|_| true, FetchWaiter::wake_next);
     }
 }
 
@@ -193,13 +193,13 @@ mod tests {
         (TopicKey::Name("t".into()), index)
     }
 
-    async fn is_woken(watch: &FetchWatch) -> bool {
+    async fn is_woken(watch: &FetchWaiter) -> bool {
         poll!(std::pin::pin!(watch.woken())).is_ready()
     }
 
     #[tokio::test]
     async fn wait_ends_when_enough_bytes_arrived_and_not_before() {
-        let (watches, watch) = (Watches::default(), FetchWatch::new(Readable::Committed));
+        let (watches, watch) = (FetchWaiters::default(), FetchWaiter::new(Readable::Committed));
         watches.add(&watch, &key(0));
         watch.wake_after(100);
         watches.grew(Readable::Committed, 99);
@@ -211,9 +211,9 @@ mod tests {
 
     #[tokio::test]
     async fn change_of_role_wakes_every_fetch() {
-        let watches = Watches::default();
+        let watches = FetchWaiters::default();
         for readable in [Readable::Committed, Readable::Appended] {
-            let watch = FetchWatch::new(readable);
+            let watch = FetchWaiter::new(readable);
             watch.wake_after(i64::MAX);
             watches.add(&watch, &key(0));
             watches.role_changed();
@@ -224,7 +224,8 @@ mod tests {
 
     #[tokio::test]
     async fn fetch_gets_each_changed_partition_once_and_wakes_only_if_requested() {
-        let (partitions, watch) = ([3, 1].map(|_| Watches::default()), FetchWatch::new(Readable::Appended));
+        let (partitions, watch) =
+            ([3, 1].map(|_| FetchWaiters::default()), FetchWaiter::new(Readable::Appended));
         let [third, first] = &partitions;
         third.add(&watch, &key(3));
         third.add(&watch, &key(3));
@@ -236,16 +237,16 @@ mod tests {
         assert_eq!(watch.take(), [key(3), key(1)]);
         third.offsets_changed(true);
         assert!(is_woken(&watch).await);
-        watch.pass_on();
+        watch.wake_next();
         assert!(is_woken(&watch).await);
         assert_eq!((watch.take(), watch.take()), (vec![key(3)], vec![]));
     }
 
     #[test]
     fn ended_fetch_is_removed_from_watches() {
-        let watches = Watches::default();
+        let watches = FetchWaiters::default();
         for _ in 0..5 {
-            watches.add(&FetchWatch::new(Readable::Committed), &key(0));
+            watches.add(&FetchWaiter::new(Readable::Committed), &key(0));
         }
         assert_eq!(watches.0.lock().len(), 1);
     }

@@ -1,6 +1,6 @@
 //! The follower's decisions: fetch position, truncation offset and high watermark (rules F1 to F8). Pure.
 
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, Offset};
 
 /// The leader epochs of a log.
@@ -15,7 +15,7 @@ pub trait EpochLog {
 
 /// The position of a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FetchFrom {
+pub struct FetchPosition {
     /// The log end.
     pub offset: Offset,
     /// The epoch of the record before it; `None` for an empty log.
@@ -23,8 +23,8 @@ pub struct FetchFrom {
 }
 
 /// The position of the next fetch. The leader returns records only if both logs agree up to this position (rule F1).
-pub fn position(log: &impl EpochLog) -> FetchFrom {
-    FetchFrom { offset: log.log_end(), last_fetched_epoch: log.latest_epoch() }
+pub fn position(log: &impl EpochLog) -> FetchPosition {
+    FetchPosition { offset: log.log_end(), last_fetched_epoch: log.latest_epoch() }
 }
 
 /// Where the log of a follower that fetches `from` diverges from the leader's (rule L10): the epoch, and its end offset in the
@@ -33,12 +33,12 @@ pub fn position(log: &impl EpochLog) -> FetchFrom {
 ///
 /// An epoch above all epochs of the leader diverges at the leader's log end. Kafka returns OFFSET_OUT_OF_RANGE there. Between brokers
 /// this cannot happen: the leader has begun its epoch, and no follower fetches in it with records of a later epoch (rule F7).
-pub fn divergence(leader: &impl EpochLog, from: FetchFrom) -> Option<(LeaderEpoch, Offset)> {
-    let last = from.last_fetched_epoch.filter(|_| !seeded(Bug::L10NoDivergence))?;
+pub fn divergence(leader: &impl EpochLog, from: FetchPosition) -> Option<(LeaderEpoch, Offset)> {
+    let last = from.last_fetched_epoch.filter(|_| !mutated(Mutation::L10NoDivergence))?;
     let (epoch, end) = leader
         .end_offset_for(last)
         .unwrap_or_else(|| (leader.latest_epoch().unwrap_or(LeaderEpoch(-1)), leader.log_end()));
-    (epoch < last || (end < from.offset && !seeded(Bug::F2OneRound))).then_some((epoch, end))
+    (epoch < last || (end < from.offset && !mutated(Mutation::F2OneRound))).then_some((epoch, end))
 }
 
 /// The truncation of a follower's log. It is applied even if [`Truncation::to`] is the log end: this removes an epoch that began
@@ -61,7 +61,7 @@ pub fn truncation(
 ) -> Truncation {
     let (epoch, leader_end) = diverging;
     let to = match log.end_offset_for(epoch) {
-        _ if seeded(Bug::F2ToHighWatermark) => high_watermark,
+        _ if mutated(Mutation::F2ToHighWatermark) => high_watermark,
         // All records here have earlier epochs, or the log has no epochs.
         None => leader_end,
         Some((known, end)) if known == epoch => end.min(leader_end),
@@ -92,12 +92,12 @@ pub enum OutOfRange {
 
 /// Whether a follower's log never had a record, but begins after the leader's: it lacks the leader's first records, and must not join the
 /// ISR without them (rule F8). A log that retention emptied has the epoch of its last record.
-pub fn begins_too_late(from: FetchFrom, leader_start: Offset) -> bool {
+pub fn begins_too_late(from: FetchPosition, leader_start: Offset) -> bool {
     from.last_fetched_epoch.is_none() && from.offset > leader_start
 }
 
 /// Decides rule F8 from the leader's log start and end.
-pub fn out_of_range(from: FetchFrom, leader_start: Offset, leader_end: Offset) -> OutOfRange {
+pub fn out_of_range(from: FetchPosition, leader_start: Offset, leader_end: Offset) -> OutOfRange {
     let log_end = from.offset;
     if leader_start > log_end || begins_too_late(from, leader_start) {
         OutOfRange::StartAt(leader_start)
@@ -156,7 +156,7 @@ mod tests {
     }
 
     fn answer(leader: &Epochs, offset: i64, epoch: i32) -> Option<(i32, i64)> {
-        let from = FetchFrom { offset: at(offset), last_fetched_epoch: Some(LeaderEpoch(epoch)) };
+        let from = FetchPosition { offset: at(offset), last_fetched_epoch: Some(LeaderEpoch(epoch)) };
         divergence(leader, from).map(|(epoch, end)| (epoch.get(), end.get()))
     }
 
@@ -164,14 +164,14 @@ mod tests {
     fn fetch_position_is_log_end_and_its_last_epoch() {
         assert_eq!(
             position(&Epochs(vec![(2, 0), (5, 7)], 9)),
-            FetchFrom { offset: at(9), last_fetched_epoch: Some(LeaderEpoch(5)) }
+            FetchPosition { offset: at(9), last_fetched_epoch: Some(LeaderEpoch(5)) }
         );
-        assert_eq!(position(&Epochs(vec![], 0)), FetchFrom { offset: at(0), last_fetched_epoch: None });
+        assert_eq!(position(&Epochs(vec![], 0)), FetchPosition { offset: at(0), last_fetched_epoch: None });
     }
 
     #[test]
     fn leader_finds_where_follower_log_diverges() {
-        guarded(&[Bug::L10NoDivergence], || {
+        guarded(&[Mutation::L10NoDivergence], || {
             let leader = Epochs(vec![(1, 0), (3, 10), (5, 20)], 30);
             assert_eq!(answer(&leader, 12, 1), Some((1, 10)), "longer than the leader's in that epoch");
             assert_eq!(answer(&leader, 12, 2), Some((1, 10)), "an epoch that the leader never had");
@@ -187,7 +187,7 @@ mod tests {
                 "offset {offset} in epoch {epoch} is in the leader's log"
             );
         }
-        assert_eq!(divergence(&leader, FetchFrom { offset: at(9), last_fetched_epoch: None }), None);
+        assert_eq!(divergence(&leader, FetchPosition { offset: at(9), last_fetched_epoch: None }), None);
     }
 
     #[test]
@@ -200,7 +200,7 @@ mod tests {
     // N2.
     #[test]
     fn follower_keeps_common_records_above_its_high_watermark() {
-        guarded(&[Bug::F2ToHighWatermark], || {
+        guarded(&[Mutation::F2ToHighWatermark], || {
             // The follower led in epoch 3 without a record. All ten records are committed; its high watermark is five.
             let leader = Epochs(vec![(2, 0), (4, 10)], 12);
             let mut follower = Epochs(vec![(2, 0), (3, 10)], 10);
@@ -221,7 +221,7 @@ mod tests {
     // N4: KIP-279.
     #[test]
     fn two_quick_failovers_need_two_truncations() {
-        guarded(&[Bug::F2OneRound], || {
+        guarded(&[Mutation::F2OneRound], || {
             let leader = Epochs(vec![(1, 0), (2, 10), (4, 20)], 30);
             let mut follower = Epochs(vec![(1, 0), (3, 15)], 25);
             assert_eq!(reconcile(&leader, &mut follower, 10), (2, at(10)));
@@ -261,7 +261,7 @@ mod tests {
 
     #[test]
     fn follower_restarts_its_log_only_if_it_ends_below_leader_log_start() {
-        let from = |offset| FetchFrom { offset: at(offset), last_fetched_epoch: Some(LeaderEpoch(1)) };
+        let from = |offset| FetchPosition { offset: at(offset), last_fetched_epoch: Some(LeaderEpoch(1)) };
         assert_eq!(out_of_range(from(5), at(6), at(9)), OutOfRange::StartAt(at(6)));
         assert_eq!(out_of_range(from(9), at(2), at(7)), OutOfRange::TruncateTo(at(7)));
         assert_eq!(out_of_range(from(6), at(6), at(9)), OutOfRange::Retry);
@@ -270,7 +270,7 @@ mod tests {
 
     #[test]
     fn follower_without_records_restarts_its_log_where_the_leader_begins() {
-        let from = FetchFrom { offset: at(9), last_fetched_epoch: None };
+        let from = FetchPosition { offset: at(9), last_fetched_epoch: None };
         assert_eq!(out_of_range(from, at(2), at(30)), OutOfRange::StartAt(at(2)));
         assert_eq!(out_of_range(from, at(2), at(7)), OutOfRange::StartAt(at(2)));
         assert_eq!(out_of_range(from, at(9), at(30)), OutOfRange::Retry);

@@ -7,15 +7,15 @@ use crate::metadata::image::{
 };
 use crate::metadata::txn::partitions::Precondition;
 use crate::types::BrokerId;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 
 /// Whether the partition has no leader in `image`: none is recorded, or the recorded registration has ended. A broker that is the
 /// only replica leads with any registration.
-pub fn is_vacant(image: &ClusterImage, state: &PartitionImage) -> bool {
+pub fn is_leaderless(image: &ClusterImage, state: &PartitionImage) -> bool {
     match state.leader {
         None => true,
         Some(leader) if state.replicas.as_slice() == [leader.id] => false,
-        Some(leader) if seeded(Bug::E3LeadsOn) => !image.brokers.contains_key(&leader.id),
+        Some(leader) if mutated(Mutation::E3LeadsOn) => !image.brokers.contains_key(&leader.id),
         Some(leader) => !image.is_registered(leader),
     }
 }
@@ -25,7 +25,7 @@ pub fn is_vacant(image: &ClusterImage, state: &PartitionImage) -> bool {
 ///
 /// Until then, its replicas follow no leader: the logs must not grow after they were compared.
 pub fn waits_for_logs(image: &ClusterImage, topic: &TopicImage, state: &PartitionImage) -> bool {
-    image.is_from_backup(topic, state) && is_vacant(image, state) && !seeded(Bug::E13OldIsr)
+    image.is_from_backup(topic, state) && is_leaderless(image, state) && !mutated(Mutation::E13OldIsr)
 }
 
 /// `min.insync.replicas`, limited to the number of replicas (`Partition.effectiveMinIsr`).
@@ -41,7 +41,7 @@ pub fn min_isr_of(configured: usize, state: &PartitionImage) -> usize {
 
 /// The number of ISR entries that have not lost data, also of offline brokers: the ISR size in rules L3, L7 and U2.
 pub fn isr_size(image: &ClusterImage, isr: &[ReplicaEntry]) -> usize {
-    if seeded(Bug::U2RefutedCounts) {
+    if mutated(Mutation::U2RefutedCounts) {
         return isr.len();
     }
     isr.iter().filter(|entry| image.replica_data(**entry) != ReplicaData::MaybeLost).count()
@@ -79,11 +79,11 @@ pub fn next_elr(
     isr: &[ReplicaEntry],
     min_isr: usize,
 ) -> Vec<ReplicaEntry> {
-    if isr.len() >= min_isr && !seeded(Bug::U2NoClear) {
+    if isr.len() >= min_isr && !mutated(Mutation::U2NoClear) {
         return Vec::new();
     }
     let in_isr: BTreeSet<BrokerId> = isr.iter().map(|entry| entry.id).collect();
-    let left = before.isr.iter().filter(|_| !seeded(Bug::U2NoElr));
+    let left = before.isr.iter().filter(|_| !mutated(Mutation::U2NoElr));
     let mut elr: Vec<ReplicaEntry> = Vec::new();
     for entry in left.chain(&before.elr) {
         let known = elr.iter().any(|other| other.id == entry.id);
@@ -101,7 +101,7 @@ pub fn next_elr(
 
 /// The compares for the entries that a record keeps: none of them may have lost data meanwhile.
 pub fn intact<'e>(entries: impl IntoIterator<Item = &'e ReplicaEntry>) -> impl Iterator<Item = Precondition> {
-    let compared = entries.into_iter().filter(|_| !seeded(Bug::E10NoIntact));
+    let compared = entries.into_iter().filter(|_| !mutated(Mutation::E10NoIntact));
     compared.map(|entry| Precondition::DataIntact(*entry))
 }
 
@@ -123,7 +123,7 @@ pub const fn registered(live: &BrokerImage) -> (ReplicaEntry, Precondition) {
 
 /// The compare that proves that the sender may write the change; a controller proves that it is still the controller (rule E2).
 pub fn sender(sender: Precondition) -> Option<Precondition> {
-    let unfenced = matches!(sender, Precondition::ControllerCurrent { .. }) && seeded(Bug::E2NoFence);
+    let unfenced = matches!(sender, Precondition::ControllerCurrent { .. }) && mutated(Mutation::E2NoFence);
     (!unfenced).then_some(sender)
 }
 
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn isr_size_excludes_members_that_may_have_lost_data() {
-        guarded(&[Bug::U2RefutedCounts], || {
+        guarded(&[Mutation::U2RefutedCounts], || {
             let mut world = World::new(&[1, 2, 3, 4]);
             world.leaves(2);
             world.restarts(3, false);
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn member_that_leaves_small_isr_joins_existing_elr() {
-        guarded(&[Bug::U2NoElr], || {
+        guarded(&[Mutation::U2NoElr], || {
             let mut world = World::with(&[1, 2, 3, 4, 5], |state| {
                 state.elr = state.isr.split_off(3);
             });
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn elr_is_empty_if_isr_is_large_enough() {
-        guarded(&[Bug::U2NoClear], || {
+        guarded(&[Mutation::U2NoClear], || {
             let world = World::with(&[1, 2, 3], |state| state.elr = state.isr.split_off(2));
             assert_eq!(next_elr(&world.image, world.state(), &world.state().isr, 2), []);
         });

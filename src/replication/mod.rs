@@ -26,5 +26,5 @@ pub(crate) mod tests;
 pub mod traffic;
 
 pub use isr_checks::{IsrCheckQueue, PartitionSet};
-pub use offline::{Stage, Withdrawal};
+pub use offline::{OfflineReason, Stage};
 pub use partition::{Acks, Appended, Applied, Partition, PartitionError, Role, Source};

@@ -5,16 +5,16 @@
 
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, LeaderEpoch};
 
 use super::election::{self, ElectionRules};
 use super::members;
-use super::record::At;
+use super::record::PartitionRef;
 
 /// Why a broker takes its replica of a partition offline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Withdrawal {
+pub enum OfflineReason {
     /// Records below the high watermark are missing or damaged: the replica must be repaired before it may join the ISR again.
     Damaged,
     /// The whole log is gone: its disk was replaced, or its directory was removed.
@@ -29,7 +29,7 @@ pub enum Withdrawal {
     Hangs,
 }
 
-impl Withdrawal {
+impl OfflineReason {
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Damaged => "committed records are missing or damaged there",
@@ -69,7 +69,7 @@ pub enum Decision {
 
 /// Whether the ISR has another member whose broker is registered, so that this replica can be repaired. Without one, taking this
 /// replica offline would leave the partition without a leader.
-pub fn has_other_in_sync(At { image, topic, partition }: At<'_>, me: BrokerId) -> bool {
+pub fn has_other_in_sync(PartitionRef { image, topic, partition }: PartitionRef<'_>, me: BrokerId) -> bool {
     let state = image.partition(topic, partition);
     state.is_some_and(|state| {
         state.isr.iter().any(|entry| entry.id != me && image.brokers.contains_key(&entry.id))
@@ -81,9 +81,9 @@ pub fn is_served_by_another(
     image: &ClusterImage,
     state: &PartitionImage,
     me: BrokerId,
-    reason: Withdrawal,
+    reason: OfflineReason,
 ) -> bool {
-    let hangs = reason == Withdrawal::Hangs;
+    let hangs = reason == OfflineReason::Hangs;
     let broker = |id| image.brokers.get(&id).filter(|_| id != me);
     // If all disks hang at the same time, the ISR stays complete: then any replica whose disk responds again can lead.
     let other_leads = election::leader_now(image, state)
@@ -92,7 +92,7 @@ pub fn is_served_by_another(
     // Other followers rejoin the ISR by fetching, which a disk that hangs may not allow.
     let is_eligible = |entry: &ReplicaEntry| {
         image.replica_data(*entry) == ReplicaData::Intact
-            && broker(entry.id).is_some_and(|live| live.is_willing())
+            && broker(entry.id).is_some_and(|live| live.accepts_leadership())
     };
     other_leads
         || election::successor(image, state, me).is_some()
@@ -103,14 +103,14 @@ pub fn is_served_by_another(
 /// which the replica led or followed. A damaged log will be truncated, but the leader of that epoch may still count the old position,
 /// for example from a delayed fetch, and add the replica to the ISR: so the record needs a newer leader epoch.
 pub fn decide(
-    at: At<'_>,
+    at: PartitionRef<'_>,
     me: ReplicaEntry,
-    reason: Withdrawal,
+    reason: OfflineReason,
     last_role: LeaderEpoch,
     rules: ElectionRules,
 ) -> Decision {
     let image = at.image;
-    let Some((_, state)) = at.found().filter(|_| !seeded(Bug::B5Stays)) else {
+    let Some((_, state)) = at.found().filter(|_| !mutated(Mutation::B5Stays)) else {
         return Decision::Reached(Stage::Pending);
     };
     let is_other = |entry: &&ReplicaEntry| {
@@ -120,11 +120,11 @@ pub fn decide(
     };
     // With unclean elections, the partition does not wait for offline brokers. A log that may open soon does not give way to them either,
     // because they may never come back.
-    let waits = !rules.unclean && reason != Withdrawal::NotOpened;
+    let waits = !rules.unclean && reason != OfflineReason::NotOpened;
     let is_waited_for = |entry: &&ReplicaEntry| waits || image.replica_data(**entry) == ReplicaData::Intact;
     let is_last = !state.isr.iter().chain(&state.elr).filter(is_other).any(|entry| is_waited_for(&entry));
-    if is_last && !seeded(Bug::S9LastCopyLeaves) {
-        return if reason == Withdrawal::Gone && state.replicas.len() > 1 {
+    if is_last && !mutated(Mutation::S9LastCopyLeaves) {
+        return if reason == OfflineReason::Gone && state.replicas.len() > 1 {
             without_log(at, state, me, rules)
         } else {
             Decision::Reached(Stage::LastCopy)
@@ -133,7 +133,7 @@ pub fn decide(
     let needs_new_epoch = !reason.is_temporary()
         && state.leader.is_some()
         && state.leader_epoch <= last_role
-        && !seeded(Bug::S9SameEpoch);
+        && !mutated(Mutation::S9SameEpoch);
     if state.leader != Some(me) && !needs_new_epoch && !is_counted(image, state, me, reason) {
         let leader = election::leader_now(image, state);
         let replaceable = leader.is_some_and(|leader| leader != me.id);
@@ -168,14 +168,20 @@ pub fn decide(
 
 /// Decides for a replica without its log if all members may have lost data, for example because the power failed everywhere. By rule U1 the
 /// last known leader would lead: if that is this broker, another member takes its place.
-fn without_log(at: At<'_>, state: &PartitionImage, me: ReplicaEntry, rules: ElectionRules) -> Decision {
+fn without_log(
+    at: PartitionRef<'_>,
+    state: &PartitionImage,
+    me: ReplicaEntry,
+    rules: ElectionRules,
+) -> Decision {
     let image = at.image;
     let is_last_known = state.leader.map(|leader| leader.id).or(state.last_known_leader) == Some(me.id);
     let members = || state.isr.iter().chain(&state.elr);
     // This is empty if another broker has already given up being the last known leader: the role never returns to that broker.
     let others = || members().map(|entry| entry.id).filter(|id| *id != me.id && state.replicas.contains(id));
-    let is_willing = |id: &BrokerId| image.brokers.get(id).is_some_and(|live| live.is_willing());
-    let change = others().find(is_willing).filter(|_| is_last_known).and_then(|next| {
+    let accepts_leadership =
+        |id: &BrokerId| image.brokers.get(id).is_some_and(|live| live.accepts_leadership());
+    let change = others().find(accepts_leadership).filter(|_| is_last_known).and_then(|next| {
         let preconditions = [Precondition::BrokerEpochCurrent(me)].into_iter();
         let preconditions = preconditions.chain(members::lost(image, members()));
         at.change(preconditions.collect(), |value| {
@@ -184,7 +190,7 @@ fn without_log(at: At<'_>, state: &PartitionImage, me: ReplicaEntry, rules: Elec
             value.isr = Vec::new();
             value.elr = Vec::new();
             value.last_known_leader = Some(next);
-            value.why = format!("broker {} withdraws its replica: {}", me.id, Withdrawal::Gone.reason());
+            value.why = format!("broker {} withdraws its replica: {}", me.id, OfflineReason::Gone.reason());
         })
     });
     match change {
@@ -198,7 +204,7 @@ fn without_log(at: At<'_>, state: &PartitionImage, me: ReplicaEntry, rules: Elec
 
 /// Whether the record still relies on the replica of `me`: it is in the ISR, or in the ELR although its records are damaged. An entry
 /// that may have lost data does not count.
-fn is_counted(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry, reason: Withdrawal) -> bool {
+fn is_counted(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry, reason: OfflineReason) -> bool {
     let eligible = state.elr.iter().filter(|_| !reason.is_temporary());
     state
         .isr
@@ -211,12 +217,12 @@ fn is_counted(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry, re
 mod tests {
     use std::sync::Arc;
 
-    use super::super::election::Grounds;
+    use super::super::election::ElectionReason;
     use super::super::tests::world::{World, guarded, id, ids, topic};
     use super::*;
     use crate::metadata::PartitionOutcome;
 
-    fn decide_of(world: &World, raw: i32, reason: Withdrawal, min_isr: usize) -> Decision {
+    fn decide_of(world: &World, raw: i32, reason: OfflineReason, min_isr: usize) -> Decision {
         decide(world.image.at(topic(), 0), world.me(raw), reason, LeaderEpoch(0), clean(min_isr))
     }
 
@@ -225,7 +231,7 @@ mod tests {
     }
 
     /// Broker `raw` withdraws its replica, and etcd commits the change.
-    fn withdraws(world: &mut World, raw: i32, reason: Withdrawal, min_isr: usize) {
+    fn withdraws(world: &mut World, raw: i32, reason: OfflineReason, min_isr: usize) {
         let Decision::Write(change) = decide_of(world, raw, reason, min_isr) else {
             panic!("nothing to write")
         };
@@ -235,11 +241,11 @@ mod tests {
     #[test]
     fn damaged_leader_is_replaced_by_in_sync_replica_in_one_change() {
         let mut world = World::new(&[1, 2, 3]);
-        withdraws(&mut world, 1, Withdrawal::Damaged, 2);
+        withdraws(&mut world, 1, OfflineReason::Damaged, 2);
         let state = world.state();
         assert_eq!((state.leader, state.leader_epoch.get()), (Some(world.me(2)), 1));
         assert_eq!((ids(&state.isr), ids(&state.elr)), (vec![2, 3], vec![]));
-        assert_eq!(decide_of(&world, 1, Withdrawal::Damaged, 2), Decision::Reached(Stage::Replaceable));
+        assert_eq!(decide_of(&world, 1, OfflineReason::Damaged, 2), Decision::Reached(Stage::Replaceable));
     }
 
     #[test]
@@ -248,22 +254,22 @@ mod tests {
         world.leaves(2);
         world.leaves(3);
         world.restarts(1, true);
-        withdraws(&mut world, 1, Withdrawal::Damaged, 2);
+        withdraws(&mut world, 1, OfflineReason::Damaged, 2);
         assert_eq!((world.state().leader, ids(&world.state().isr)), (None, vec![2, 3]));
-        assert_eq!(decide_of(&world, 1, Withdrawal::Damaged, 2), Decision::Reached(Stage::Pending));
+        assert_eq!(decide_of(&world, 1, OfflineReason::Damaged, 2), Decision::Reached(Stage::Pending));
         assert_eq!(world.ballot(1, 2), None, "the damaged replica sends no ballot");
         world.register(2, true);
-        assert_eq!(world.ballot(2, 2).unwrap().grounds, Grounds::InSync);
+        assert_eq!(world.ballot(2, 2).unwrap().grounds, ElectionReason::InSync);
     }
 
     #[test]
     fn last_known_leader_may_lead_again_if_all_others_lost_data() {
         let mut world = World::new(&[1, 2]);
         world.leaves(2);
-        withdraws(&mut world, 1, Withdrawal::Damaged, 1);
+        withdraws(&mut world, 1, OfflineReason::Damaged, 1);
         world.register(2, false);
-        assert_eq!(decide_of(&world, 1, Withdrawal::Damaged, 1), Decision::Reached(Stage::LastCopy));
-        assert_eq!(world.ballot(1, 1).unwrap().grounds, Grounds::LastKnownLeader);
+        assert_eq!(decide_of(&world, 1, OfflineReason::Damaged, 1), Decision::Reached(Stage::LastCopy));
+        assert_eq!(world.ballot(1, 1).unwrap().grounds, ElectionReason::LastKnownLeader);
         assert_eq!(world.ballot(2, 1), None);
     }
 
@@ -275,21 +281,21 @@ mod tests {
             world.leaves(broker);
             world.register(broker, false);
         }
-        assert_eq!(decide_of(&world, 1, Withdrawal::Damaged, 1), Decision::Reached(Stage::LastCopy));
+        assert_eq!(decide_of(&world, 1, OfflineReason::Damaged, 1), Decision::Reached(Stage::LastCopy));
         assert_eq!(
-            decide_of(&world, 2, Withdrawal::Gone, 1),
+            decide_of(&world, 2, OfflineReason::Gone, 1),
             Decision::Reached(Stage::Pending),
             "1 may have records"
         );
-        withdraws(&mut world, 1, Withdrawal::Gone, 1);
+        withdraws(&mut world, 1, OfflineReason::Gone, 1);
         assert_eq!(world.ballot(1, 1), None);
         assert_eq!(world.ballot(3, 1), None);
         // If its log is gone too, no other replica has more records.
-        assert_eq!(decide_of(&world, 2, Withdrawal::Gone, 1), Decision::Reached(Stage::LastCopy));
+        assert_eq!(decide_of(&world, 2, OfflineReason::Gone, 1), Decision::Reached(Stage::LastCopy));
         let ballot = world.ballot(2, 1).unwrap();
-        assert_eq!(ballot.grounds, Grounds::LastKnownLeader);
+        assert_eq!(ballot.grounds, ElectionReason::LastKnownLeader);
         assert!(matches!(world.submit(&ballot.change), PartitionOutcome::Written(_)));
-        assert_eq!(decide_of(&world, 1, Withdrawal::Gone, 1), Decision::Reached(Stage::Replaceable));
+        assert_eq!(decide_of(&world, 1, OfflineReason::Gone, 1), Decision::Reached(Stage::Replaceable));
     }
 
     #[test]
@@ -298,7 +304,7 @@ mod tests {
         world.leaves(2);
         let decide = |world: &World, unclean| {
             let rules = ElectionRules { min_insync_replicas: 1, unclean };
-            decide(world.image.at(topic(), 0), world.me(1), Withdrawal::Damaged, LeaderEpoch(0), rules)
+            decide(world.image.at(topic(), 0), world.me(1), OfflineReason::Damaged, LeaderEpoch(0), rules)
         };
         assert_eq!(decide(&world, true), Decision::Reached(Stage::LastCopy));
         assert!(matches!(decide(&world, false), Decision::Write(_)));
@@ -307,7 +313,7 @@ mod tests {
     #[test]
     fn damaged_follower_leaves_isr_and_leader_continues_in_new_epoch() {
         let mut world = World::new(&[1, 2, 3]);
-        withdraws(&mut world, 3, Withdrawal::Damaged, 3);
+        withdraws(&mut world, 3, OfflineReason::Damaged, 3);
         let state = world.state();
         assert_eq!((state.leader, state.leader_epoch.get()), (Some(world.me(1)), 1));
         assert_eq!(
@@ -320,25 +326,33 @@ mod tests {
     /// The leader may be about to add it to the ISR: its earlier fetches count in that epoch.
     #[test]
     fn damaged_replica_outside_of_isr_needs_new_epoch() {
-        guarded(&[Bug::S9SameEpoch], || {
+        guarded(&[Mutation::S9SameEpoch], || {
             let mut world = World::with(&[1, 2, 3], |state| state.isr.truncate(2));
             let without_role = LeaderEpoch(-1);
-            let decision =
-                decide(world.image.at(topic(), 0), world.me(3), Withdrawal::Damaged, without_role, clean(1));
+            let decision = decide(
+                world.image.at(topic(), 0),
+                world.me(3),
+                OfflineReason::Damaged,
+                without_role,
+                clean(1),
+            );
             assert_eq!(decision, Decision::Reached(Stage::Replaceable), "it has had no role since its start");
-            withdraws(&mut world, 3, Withdrawal::Damaged, 1);
+            withdraws(&mut world, 3, OfflineReason::Damaged, 1);
             let state = world.state();
             assert_eq!((state.leader, state.leader_epoch.get()), (Some(world.me(1)), 1));
-            assert_eq!(decide_of(&world, 3, Withdrawal::Damaged, 1), Decision::Reached(Stage::Replaceable));
+            assert_eq!(
+                decide_of(&world, 3, OfflineReason::Damaged, 1),
+                Decision::Reached(Stage::Replaceable)
+            );
         });
     }
 
     #[test]
     fn offline_replica_stays_in_elr_while_isr_is_too_small() {
         let mut world = World::new(&[1, 2]);
-        withdraws(&mut world, 2, Withdrawal::Offline, 2);
+        withdraws(&mut world, 2, OfflineReason::Offline, 2);
         assert_eq!((ids(&world.state().isr), ids(&world.state().elr)), (vec![1], vec![2]));
-        assert_eq!(decide_of(&world, 2, Withdrawal::Offline, 2), Decision::Reached(Stage::Replaceable));
+        assert_eq!(decide_of(&world, 2, OfflineReason::Offline, 2), Decision::Reached(Stage::Replaceable));
     }
 
     #[test]
@@ -346,21 +360,21 @@ mod tests {
         let mut world = World::new(&[1, 2]);
         world.leaves(2);
         world.restarts(1, true);
-        assert_eq!(decide_of(&world, 1, Withdrawal::NotOpened, 1), Decision::Reached(Stage::LastCopy));
-        assert!(matches!(decide_of(&world, 1, Withdrawal::Offline, 1), Decision::Write(_)));
+        assert_eq!(decide_of(&world, 1, OfflineReason::NotOpened, 1), Decision::Reached(Stage::LastCopy));
+        assert!(matches!(decide_of(&world, 1, OfflineReason::Offline, 1), Decision::Write(_)));
         world.register(2, true);
-        assert!(matches!(decide_of(&world, 1, Withdrawal::NotOpened, 1), Decision::Write(_)));
+        assert!(matches!(decide_of(&world, 1, OfflineReason::NotOpened, 1), Decision::Write(_)));
     }
 
     #[test]
     fn last_copy_stays_in_record() {
-        guarded(&[Bug::S9LastCopyLeaves], || {
+        guarded(&[Mutation::S9LastCopyLeaves], || {
             let sole = World::new(&[1]);
             let alone = World::with(&[1, 2], |state| state.isr.truncate(1));
             let mut others_lost = World::new(&[1, 2]);
             others_lost.restarts(2, false);
             for world in [sole, alone, others_lost] {
-                for reason in [Withdrawal::Damaged, Withdrawal::Offline] {
+                for reason in [OfflineReason::Damaged, OfflineReason::Offline] {
                     assert_eq!(decide_of(&world, 1, reason, 1), Decision::Reached(Stage::LastCopy));
                 }
             }
@@ -370,15 +384,15 @@ mod tests {
     #[test]
     fn elr_member_takes_over_if_damaged_leader_was_only_isr_member() {
         let mut world = World::with(&[1, 2], |state| state.elr = state.isr.split_off(1));
-        withdraws(&mut world, 1, Withdrawal::Damaged, 2);
+        withdraws(&mut world, 1, OfflineReason::Damaged, 2);
         assert_eq!((world.state().leader, ids(&world.state().elr)), (None, vec![2]));
-        assert_eq!(world.ballot(2, 2).unwrap().grounds, Grounds::Eligible);
+        assert_eq!(world.ballot(2, 2).unwrap().grounds, ElectionReason::Eligible);
     }
 
     #[test]
     fn withdrawal_is_rejected_if_a_remaining_replica_lost_data() {
         let world = World::new(&[1, 2]);
-        let Decision::Write(change) = decide_of(&world, 1, Withdrawal::Damaged, 1) else { panic!() };
+        let Decision::Write(change) = decide_of(&world, 1, OfflineReason::Damaged, 1) else { panic!() };
         assert!(!world.takes_after(&change, |world| world.restarts(2, false)));
         assert!(
             !world.takes_after(&change, |world| world.restarts(1, true)),
@@ -394,7 +408,7 @@ mod tests {
         broker.offline_directories = if works { Vec::new() } else { vec![directory] };
     }
 
-    fn may_withdraw(world: &World, raw: i32, reason: Withdrawal) -> bool {
+    fn may_withdraw(world: &World, raw: i32, reason: OfflineReason) -> bool {
         is_served_by_another(&world.image, world.state(), id(raw), reason)
     }
 
@@ -402,21 +416,24 @@ mod tests {
     fn nothing_moves_while_all_disks_hang() {
         let mut world = World::new(&[1, 2, 3]);
         (1..=3).for_each(|raw| set_disk(&mut world, raw, false));
-        assert!((1..=3).all(|raw| !may_withdraw(&world, raw, Withdrawal::Hangs)));
+        assert!((1..=3).all(|raw| !may_withdraw(&world, raw, OfflineReason::Hangs)));
         set_disk(&mut world, 3, true);
-        assert!(may_withdraw(&world, 1, Withdrawal::Hangs));
+        assert!(may_withdraw(&world, 1, OfflineReason::Hangs));
     }
 
     #[test]
     fn last_in_sync_replica_whose_disk_hangs_hands_over_to_an_eligible_one_whose_disk_works() {
         let mut world = World::new(&[1, 2]);
-        withdraws(&mut world, 2, Withdrawal::Hangs, 2);
+        withdraws(&mut world, 2, OfflineReason::Hangs, 2);
         (1..=2).for_each(|raw| set_disk(&mut world, raw, false));
-        assert!(!may_withdraw(&world, 1, Withdrawal::Hangs));
+        assert!(!may_withdraw(&world, 1, OfflineReason::Hangs));
         set_disk(&mut world, 2, true);
-        assert!(!may_withdraw(&world, 1, Withdrawal::NotWritten), "its follower can fetch and join the ISR");
-        assert!(may_withdraw(&world, 1, Withdrawal::Hangs));
-        withdraws(&mut world, 1, Withdrawal::Hangs, 2);
-        assert_eq!(world.ballot(2, 2).unwrap().grounds, Grounds::Eligible);
+        assert!(
+            !may_withdraw(&world, 1, OfflineReason::NotWritten),
+            "its follower can fetch and join the ISR"
+        );
+        assert!(may_withdraw(&world, 1, OfflineReason::Hangs));
+        withdraws(&mut world, 1, OfflineReason::Hangs, 2);
+        assert_eq!(world.ballot(2, 2).unwrap().grounds, ElectionReason::Eligible);
     }
 }

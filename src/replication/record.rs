@@ -3,11 +3,11 @@
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::types::TopicId;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 
 /// A partition in the image that a decision is based on. It may not exist there.
 #[derive(Debug, Clone, Copy)]
-pub struct At<'i> {
+pub struct PartitionRef<'i> {
     pub image: &'i ClusterImage,
     pub topic: TopicId,
     pub partition: i32,
@@ -15,12 +15,12 @@ pub struct At<'i> {
 
 impl ClusterImage {
     /// The partition that a decision from this image is about.
-    pub const fn at(&self, topic: TopicId, partition: i32) -> At<'_> {
-        At { image: self, topic, partition }
+    pub const fn at(&self, topic: TopicId, partition: i32) -> PartitionRef<'_> {
+        PartitionRef { image: self, topic, partition }
     }
 }
 
-impl<'i> At<'i> {
+impl<'i> PartitionRef<'i> {
     /// The topic and the record; `None` if there is none, or the topic is being deleted.
     pub(super) fn found(self) -> Option<(&'i TopicImage, &'i PartitionImage)> {
         let topic = self.image.topic_by_id(self.topic)?;
@@ -36,10 +36,12 @@ impl<'i> At<'i> {
     ) -> Option<PartitionChange> {
         let topic = self.image.topics.get(&self.topic)?;
         let is_outdated = self.image.is_from_backup(topic, topic.partition(self.partition)?);
-        (!is_outdated || seeded(Bug::E13OldIsr)).then(|| self.change_restored(preconditions, edit)).flatten()
+        (!is_outdated || mutated(Mutation::E13OldIsr))
+            .then(|| self.change_restored(preconditions, edit))
+            .flatten()
     }
 
-    /// As [`At::change`], also for a record that comes from a backup of etcd.
+    /// As [`PartitionRef::change`], also for a record that comes from a backup of etcd.
     pub(super) fn change_restored(
         self,
         preconditions: Vec<Precondition>,

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use crate::metadata::image::ClusterImage;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, Offset};
 
 /// A follower that has the records at a consumer's fetch offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Holder {
+pub struct ReplicaView {
     pub id: BrokerId,
     /// Its log end at its last fetch.
     pub log_end: Offset,
@@ -18,7 +18,7 @@ pub struct Holder {
 
 /// The location of a consumer, from its request and its connection.
 #[derive(Debug, Clone, Copy)]
-pub struct Place<'a> {
+pub struct ClientMetadata<'a> {
     /// `client.rack`; empty if it has none.
     pub rack: &'a str,
     /// The listener of its connection: it can connect only to this listener of other brokers.
@@ -30,8 +30,8 @@ pub struct Place<'a> {
 pub fn nearest(
     image: &ClusterImage,
     leader: BrokerId,
-    place: Place<'_>,
-    holders: impl Iterator<Item = Holder>,
+    place: ClientMetadata<'_>,
+    holders: impl Iterator<Item = ReplicaView>,
 ) -> Option<BrokerId> {
     let is_near = |id: BrokerId| {
         image.brokers.get(&id).is_some_and(|broker| {
@@ -63,7 +63,7 @@ pub struct ReplicaOffsets {
 
 /// A follower's response to a consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FollowerAnswer {
+pub enum FollowerResponse {
     /// The records below the high watermark; at or above it the consumer waits for more.
     Records,
     /// OFFSET_NOT_AVAILABLE: the leader may have that offset; the consumer reads from the leader again.
@@ -75,19 +75,23 @@ pub enum FollowerAnswer {
 /// The response of a follower with the offsets `held` to a consumer that reads from `offset` (rule C3). Apache Kafka's follower
 /// returns OFFSET_OUT_OF_RANGE for every offset outside of its log, and some clients then reset their position without asking the
 /// leader.
-pub fn as_follower(held: ReplicaOffsets, offset: Offset) -> FollowerAnswer {
-    if seeded(Bug::C3OutOfRange) && offset > held.high_watermark {
-        return FollowerAnswer::OutOfRange;
+pub fn as_follower(held: ReplicaOffsets, offset: Offset) -> FollowerResponse {
+    if mutated(Mutation::C3OutOfRange) && offset > held.high_watermark {
+        return FollowerResponse::OutOfRange;
     }
     // Before both logs agree, this replica may still truncate committed records after an unclean election.
-    let leader_start = held.leader_start.or_else(|| seeded(Bug::C3OldLeader).then_some(Offset::ZERO));
-    let Some(leader_start) = leader_start else { return FollowerAnswer::NotAvailable };
+    let leader_start = held.leader_start.or_else(|| mutated(Mutation::C3OldLeader).then_some(Offset::ZERO));
+    let Some(leader_start) = leader_start else { return FollowerResponse::NotAvailable };
     if offset < held.start {
-        return if offset < leader_start { FollowerAnswer::OutOfRange } else { FollowerAnswer::NotAvailable };
+        return if offset < leader_start {
+            FollowerResponse::OutOfRange
+        } else {
+            FollowerResponse::NotAvailable
+        };
     }
     // A replica outside of the ISR may not get new records for a long time: the consumer must not wait for it.
     let is_behind = !held.in_sync && offset >= held.high_watermark;
-    if offset > held.end || is_behind { FollowerAnswer::NotAvailable } else { FollowerAnswer::Records }
+    if offset > held.end || is_behind { FollowerResponse::NotAvailable } else { FollowerResponse::Records }
 }
 
 #[cfg(test)]
@@ -129,12 +133,12 @@ mod tests {
     }
 
     fn chosen(leader: i32, rack: &str, holders: &[(i32, i64, u64)]) -> Option<i32> {
-        let holders = holders.iter().map(|(id, log_end, caught_up_at)| Holder {
+        let holders = holders.iter().map(|(id, log_end, caught_up_at)| ReplicaView {
             id: BrokerId(*id),
             log_end: at(*log_end),
             caught_up_at: Some(Duration::from_millis(*caught_up_at)),
         });
-        let place = Place { rack, listener: "plaintext" };
+        let place = ClientMetadata { rack, listener: "plaintext" };
         nearest(&image(), BrokerId(leader), place, holders).map(BrokerId::get)
     }
 
@@ -166,30 +170,30 @@ mod tests {
             in_sync: true,
         };
         let responses = |offsets: std::ops::RangeInclusive<i64>, held: ReplicaOffsets| {
-            let mut responses: Vec<FollowerAnswer> =
+            let mut responses: Vec<FollowerResponse> =
                 offsets.map(|offset| as_follower(held, at(offset))).collect();
             responses.dedup();
             responses
         };
-        assert_eq!(responses(0..=2, held), [FollowerAnswer::OutOfRange]);
-        assert_eq!(responses(3..=4, held), [FollowerAnswer::NotAvailable], "the leader still has it");
-        assert_eq!(responses(5..=12, held), [FollowerAnswer::Records]);
+        assert_eq!(responses(0..=2, held), [FollowerResponse::OutOfRange]);
+        assert_eq!(responses(3..=4, held), [FollowerResponse::NotAvailable], "the leader still has it");
+        assert_eq!(responses(5..=12, held), [FollowerResponse::Records]);
         assert_eq!(
             responses(13..=20, held),
-            [FollowerAnswer::NotAvailable],
+            [FollowerResponse::NotAvailable],
             "these records have not arrived here yet"
         );
         let without_leader_start = ReplicaOffsets { leader_start: None, ..held };
         assert_eq!(
             responses(0..=20, without_leader_start),
-            [FollowerAnswer::NotAvailable],
+            [FollowerResponse::NotAvailable],
             "the new leader may not have it"
         );
         let behind = ReplicaOffsets { in_sync: false, ..held };
-        assert_eq!(responses(5..=9, behind), [FollowerAnswer::Records]);
+        assert_eq!(responses(5..=9, behind), [FollowerResponse::Records]);
         assert_eq!(
             responses(10..=12, behind),
-            [FollowerAnswer::NotAvailable],
+            [FollowerResponse::NotAvailable],
             "the leader has more, and this replica may not"
         );
     }

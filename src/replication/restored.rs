@@ -12,12 +12,12 @@ use crate::log::Extent;
 use crate::metadata::backup::EPOCHS_SKIPPED;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry, TopicImage};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 use super::election::ElectionRules;
 use super::members;
-use super::record::At;
+use super::record::PartitionRef;
 
 /// What a broker has of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl ComparedLog {
 pub type ComparedLogs = BTreeMap<BrokerId, ComparedLog>;
 
 /// The known brokers that have not responded. Any of them may have been assigned the partition after the backup.
-pub fn unanswered(image: &ClusterImage, logs: &ComparedLogs) -> BTreeSet<BrokerId> {
+pub fn missing_responses(image: &ClusterImage, logs: &ComparedLogs) -> BTreeSet<BrokerId> {
     let known = image.broker_meta.keys().chain(image.brokers.keys());
     known.filter(|id| !logs.contains_key(*id)).copied().collect()
 }
@@ -54,7 +54,7 @@ fn are_enough(
     min_insync_replicas: usize,
     logs: &ComparedLogs,
 ) -> bool {
-    let mut doubtful = unanswered(image, logs);
+    let mut doubtful = missing_responses(image, logs);
     doubtful.extend(state.replicas.iter().filter(|id| !logs.contains_key(*id)));
     if doubtful.is_empty() {
         return true;
@@ -72,7 +72,7 @@ fn are_enough(
 
 /// Elects the broker with the most complete log for a partition that waits for that ([`members::waits_for_logs`]). All other replicas
 /// follow it before they are in sync. Any broker can send the change. An unclean election takes what there is.
-pub fn elect(at: At<'_>, rules: ElectionRules, logs: &ComparedLogs) -> Option<PartitionChange> {
+pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) -> Option<PartitionChange> {
     let (image, (topic, state)) = (at.image, at.found()?);
     if !members::waits_for_logs(image, topic, state)
         || !(rules.unclean || are_enough(image, state, rules.min_insync_replicas, logs))
@@ -80,7 +80,7 @@ pub fn elect(at: At<'_>, rules: ElectionRules, logs: &ComparedLogs) -> Option<Pa
         return None;
     }
     let is_compared = |id: &BrokerId, log: &ComparedLog| {
-        (state.replicas.contains(id) || (log.exists() && !seeded(Bug::E17OnlyAssigned)))
+        (state.replicas.contains(id) || (log.exists() && !mutated(Mutation::E17OnlyAssigned)))
             && (log.may_lead || !log.exists() || !rules.unclean)
     };
     let logs: ComparedLogs =
@@ -90,7 +90,7 @@ pub fn elect(at: At<'_>, rules: ElectionRules, logs: &ComparedLogs) -> Option<Pa
         state.replicas.iter().chain(logs.keys()).filter_map(|id| image.brokers.get(id).zip(logs.get(id)));
     let complete = equals.filter(|(live, log)| log.extent == best && !live.stopping);
     // An offline log is the last choice. It is then treated like any last copy that is damaged or gone.
-    let (live, _) = complete.min_by_key(|(live, log)| (!log.may_lead, !live.is_willing()))?;
+    let (live, _) = complete.min_by_key(|(live, log)| (!log.may_lead, !live.accepts_leadership()))?;
     let leader = ReplicaEntry { id: live.id, epoch: live.epoch };
     at.change_restored(vec![Precondition::BrokerEpochCurrent(leader)], |value| {
         let replicas = replicas_by_logs(state, &logs, leader.id);
@@ -141,7 +141,7 @@ pub fn added(image: &ClusterImage, topic: &TopicImage, logs: &[ComparedLogs]) ->
     let logs = logs.get(..=logs.iter().rposition(has_records)?)?;
     // A change of the topic would make the restored records look current.
     let waits = topic.partitions.iter().any(|state| image.is_from_backup(topic, state));
-    if waits || logs.iter().any(|logs| !unanswered(image, logs).is_empty()) {
+    if waits || logs.iter().any(|logs| !missing_responses(image, logs).is_empty()) {
         return None;
     }
     let first = topic.partitions.first()?;
@@ -158,7 +158,7 @@ pub fn added(image: &ClusterImage, topic: &TopicImage, logs: &[ComparedLogs]) ->
 
 /// A leader epoch that was never used. The backup lacks an unknown number of epochs, and the logs may lack the last of them.
 fn unused(restored: LeaderEpoch, in_logs: LeaderEpoch) -> LeaderEpoch {
-    if seeded(Bug::E13NotRaised) {
+    if mutated(Mutation::E13NotRaised) {
         return restored.next();
     }
     LeaderEpoch(restored.max(in_logs).get().saturating_add(EPOCHS_SKIPPED))
@@ -166,7 +166,7 @@ fn unused(restored: LeaderEpoch, in_logs: LeaderEpoch) -> LeaderEpoch {
 
 #[cfg(test)]
 mod tests {
-    use super::super::election::{self, HandOver};
+    use super::super::election::{self, LeaderTransfer};
     use super::super::tests::world::{World, at, guarded, id, ids, topic};
     use super::*;
     use crate::metadata::PartitionOutcome;
@@ -241,18 +241,19 @@ mod tests {
 
     #[test]
     fn in_sync_replicas_of_a_backup_elect_no_leader() {
-        guarded(&[Bug::E13OldIsr], || {
+        guarded(&[Mutation::E13OldIsr], || {
             let world = after_restore();
             assert_eq!(election::ballot(world.image.at(topic(), 0), world.me(1), rules(1, true)), None);
             let sender = Precondition::BrokerEpochCurrent(world.me(1));
-            let hand_over = HandOver { to: id(2), sender, leaving: None, min_insync_replicas: 1, why: "" };
+            let hand_over =
+                LeaderTransfer { to: id(2), sender, leaving: None, min_insync_replicas: 1, why: "" };
             assert_eq!(election::hand_over(world.image.at(topic(), 0), hand_over), None);
         });
     }
 
     #[test]
     fn leader_of_the_backup_does_not_lead_on_although_it_is_registered() {
-        guarded(&[Bug::E13NotRaised], || {
+        guarded(&[Mutation::E13NotRaised], || {
             for replicas in [&[1][..], &[1, 2]] {
                 let mut world = World::new(replicas);
                 restore(&mut world);
@@ -266,7 +267,7 @@ mod tests {
 
     #[test]
     fn brokers_with_logs_take_the_places_of_replicas_without() {
-        guarded(&[Bug::E17OnlyAssigned], || {
+        guarded(&[Mutation::E17OnlyAssigned], || {
             let mut world = after_restore();
             for broker in [4, 5] {
                 world.image.put_broker(ReplicaEntry { id: id(broker), epoch: BrokerEpoch(1) });

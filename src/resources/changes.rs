@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use super::owners::{Edits, Owners, stored};
 use super::plan::{Change, Plan, Step};
-use super::present::Present;
-use crate::client::Peer;
+use super::present::Current;
+use crate::client::BrokerConn;
 use crate::client::admin::{AdminError, acls, configs, quotas, replicas, topics, users};
 use crate::protocol::error::ErrorCode;
 use crate::types::ids::encode_uuid;
 
 /// The most changes in one request.
-const AT_ONCE: usize = 100;
+const BATCH_MAX: usize = 100;
 /// How often, and at which interval, a broker is asked until it shows new partitions. Apache Kafka responds before it shows them.
-const LOOKS: (usize, Duration) = (100, Duration::from_millis(100));
+const POLLS: (usize, Duration) = (100, Duration::from_millis(100));
 
 /// Makes the changes, and calls `done` after each. With `owners`, the claims of `owner` are stored after each request.
-pub async fn carry_out(
-    peer: &mut Peer,
+pub async fn apply_plan(
+    peer: &mut BrokerConn,
     plan: &mut Plan,
     (owner, owners): (&str, Option<&Owners>),
     mut done: impl FnMut(&Change),
@@ -29,7 +29,8 @@ pub async fn carry_out(
             // Each request would wait for its time limit.
             Some(why) => Err(why.clone()),
             None => send(peer, changes, owner).await.map_err(|error| {
-                lost = matches!(error, AdminError::Peer(_)).then(|| format!("not tried, after: {error}"));
+                lost =
+                    matches!(error, AdminError::BrokerConn(_)).then(|| format!("not tried, after: {error}"));
                 error.to_string()
             }),
         };
@@ -44,7 +45,8 @@ pub async fn carry_out(
             match stored::write(peer, &edits).await {
                 Ok(()) => edits.clear(),
                 Err(error) => {
-                    lost = matches!(error, AdminError::Peer(_)).then(|| format!("not tried, after: {error}"));
+                    lost = matches!(error, AdminError::BrokerConn(_))
+                        .then(|| format!("not tried, after: {error}"));
                     not_stored = Some(error);
                 }
             }
@@ -58,12 +60,12 @@ pub async fn carry_out(
 
 /// Gives the changes that the cluster would refuse their errors, and changes nothing. No request can try a change of users or ACLs, or
 /// a deletion.
-pub async fn validate(peer: &mut Peer, plan: &mut Plan, present: &Present) -> Result<(), AdminError> {
+pub async fn validate(peer: &mut BrokerConn, plan: &mut Plan, present: &Current) -> Result<(), AdminError> {
     let mut untried = 0;
     for changes in requests(&mut plan.changes) {
         match validate_request(peer, changes, present).await {
             // A user who may only read still learns whether the cluster differs.
-            Err(error) if lacks_right(&error) => untried += changes.len(),
+            Err(error) if is_unauthorized(&error) => untried += changes.len(),
             Err(error @ AdminError::Refused { .. }) => {
                 changes.iter_mut().for_each(|change| change.error = Some(error.to_string()));
             }
@@ -76,14 +78,14 @@ pub async fn validate(peer: &mut Peer, plan: &mut Plan, present: &Present) -> Re
     Ok(())
 }
 
-fn lacks_right(error: &AdminError) -> bool {
+fn is_unauthorized(error: &AdminError) -> bool {
     error.is(ErrorCode::TopicAuthorizationFailed) || error.is(ErrorCode::ClusterAuthorizationFailed)
 }
 
 async fn validate_request(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     changes: &mut [Change],
-    present: &Present,
+    present: &Current,
 ) -> Result<(), AdminError> {
     let Some(first) = changes.first_mut() else { return Ok(()) };
     match first.step.clone() {
@@ -108,11 +110,11 @@ async fn validate_request(
 
 /// The changes of each request.
 fn requests(changes: &mut [Change]) -> impl Iterator<Item = &mut [Change]> {
-    changes.chunk_by_mut(go_together).flat_map(|changes| changes.chunks_mut(AT_ONCE))
+    changes.chunk_by_mut(can_batch).flat_map(|changes| changes.chunks_mut(BATCH_MAX))
 }
 
 /// Keys of one configuration may depend on each other, and new topics are batched because there may be many.
-fn go_together(one: &Change, next: &Change) -> bool {
+fn can_batch(one: &Change, next: &Change) -> bool {
     match (&one.step, &next.step) {
         (Step::CreateTopic(..), Step::CreateTopic(..)) => true,
         (Step::Config(of, _), Step::Config(of_next, _)) => of == of_next && one.is_pruned == next.is_pruned,
@@ -128,7 +130,11 @@ fn config_values(changes: &[Change]) -> impl Iterator<Item = (&str, Option<&str>
 }
 
 /// Gives an error to the removals of what another owner has listed since the plan was made. A person may take long to confirm.
-async fn keep_newly_listed(peer: &mut Peer, changes: &mut [Change], owner: &str) -> Result<(), AdminError> {
+async fn keep_newly_listed(
+    peer: &mut BrokerConn,
+    changes: &mut [Change],
+    owner: &str,
+) -> Result<(), AdminError> {
     for change in changes.iter_mut().filter(|change| change.is_pruned) {
         let owners = stored::read_one(peer, &change.subject).await?;
         let other = owners.other_listing(&change.subject, owner);
@@ -138,7 +144,7 @@ async fn keep_newly_listed(peer: &mut Peer, changes: &mut [Change], owner: &str)
 }
 
 /// Sends the changes of one request. Returns the ids of new topics.
-async fn send(peer: &mut Peer, changes: &mut [Change], owner: &str) -> Result<Vec<String>, AdminError> {
+async fn send(peer: &mut BrokerConn, changes: &mut [Change], owner: &str) -> Result<Vec<String>, AdminError> {
     keep_newly_listed(peer, changes, owner).await?;
     let Some(first) = changes.iter_mut().find(|change| change.error.is_none()) else { return Ok(Vec::new()) };
     match first.step.clone() {
@@ -164,7 +170,7 @@ async fn send(peer: &mut Peer, changes: &mut [Change], owner: &str) -> Result<Ve
 }
 
 async fn create_topics(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     changes: &mut [Change],
     validate_only: bool,
 ) -> Result<Vec<String>, AdminError> {
@@ -176,7 +182,7 @@ async fn create_topics(
     let results = topics::create(peer, new.collect(), validate_only).await?.topics;
     let mut refusals =
         results.iter().filter_map(|it| peer.check("the topic was not created", it.error_code, &None).err());
-    if validate_only && let Some(denied) = refusals.find(lacks_right) {
+    if validate_only && let Some(denied) = refusals.find(is_unauthorized) {
         return Err(denied);
     }
     let ids = changes.iter_mut().map(|change| {
@@ -193,20 +199,20 @@ async fn create_topics(
 
 /// Begins the moves that give each partition this many replicas. The inner error says why no brokers were found for them.
 async fn set_replicas(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     name: &str,
     partitions: usize,
     factor: usize,
 ) -> Result<Result<(), String>, AdminError> {
-    let (looks, pause) = LOOKS;
-    let mut present = Present::layout(peer).await?;
+    let (looks, pause) = POLLS;
+    let mut present = Current::layout(peer).await?;
     for _ in 0..looks {
         // If the new partitions were refused, the others get their replicas in the end.
         if present.topics.get(name).is_none_or(|topic| topic.replicas.len() >= partitions) {
             break;
         }
         tokio::time::sleep(pause).await;
-        present = Present::layout(peer).await?;
+        present = Current::layout(peer).await?;
     }
     let Some(topic) = present.topics.get(name) else {
         return Ok(Err("the topic was deleted meanwhile".to_owned()));

@@ -55,7 +55,7 @@ pub struct SettingsSpec {
     /// For all brokers.
     pub config: Option<BTreeMap<String, Value>>,
     pub quotas: Option<Vec<ClientRates>>,
-    pub acls: Option<Vec<Rule>>,
+    pub acls: Option<Vec<AclRule>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -98,7 +98,7 @@ pub struct SecretKey {
 pub struct Authorization {
     #[serde(rename = "type", default)]
     pub kind: AuthorizationKind,
-    pub acls: Vec<Rule>,
+    pub acls: Vec<AclRule>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -109,25 +109,25 @@ pub enum AuthorizationKind {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Rule {
+pub struct AclRule {
     /// Only in `ClusterSettings`.
     pub principal: Option<String>,
     #[serde(rename = "type")]
-    pub permission: Option<Word<Permission>>,
-    pub resource: RuleResource,
+    pub permission: Option<StrimziEnum<Permission>>,
+    pub resource: AclResource,
     /// The form of early versions of Strimzi.
-    pub operation: Option<Word<Operation>>,
-    pub operations: Option<Vec<Word<Operation>>>,
+    pub operation: Option<StrimziEnum<Operation>>,
+    pub operations: Option<Vec<StrimziEnum<Operation>>>,
     pub host: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct RuleResource {
+pub struct AclResource {
     #[serde(rename = "type")]
-    pub kind: Word<ResourceType>,
+    pub kind: StrimziEnum<ResourceType>,
     pub name: Option<String>,
-    pub pattern_type: Option<Word<PatternType>>,
+    pub pattern_type: Option<StrimziEnum<PatternType>>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -164,15 +164,15 @@ pub struct ClientRates {
 
 /// One of Kafka's values, as Strimzi spells it.
 #[derive(Debug, Clone, Copy)]
-pub struct Word<T>(pub T);
+pub struct StrimziEnum<T>(pub T);
 
-pub trait Spelt: Copy + 'static {
+pub trait StrimziName: Copy + 'static {
     const VALUES: &[Self];
 
     fn word(self) -> String;
 }
 
-impl Spelt for Operation {
+impl StrimziName for Operation {
     const VALUES: &[Self] = &Self::ALL;
 
     fn word(self) -> String {
@@ -180,7 +180,7 @@ impl Spelt for Operation {
     }
 }
 
-impl Spelt for Permission {
+impl StrimziName for Permission {
     const VALUES: &[Self] = &Self::ALL;
 
     fn word(self) -> String {
@@ -188,7 +188,7 @@ impl Spelt for Permission {
     }
 }
 
-impl Spelt for PatternType {
+impl StrimziName for PatternType {
     const VALUES: &[Self] = &Self::ALL;
 
     fn word(self) -> String {
@@ -196,7 +196,7 @@ impl Spelt for PatternType {
     }
 }
 
-impl Spelt for ResourceType {
+impl StrimziName for ResourceType {
     const VALUES: &[Self] = &Self::ALL;
 
     fn word(self) -> String {
@@ -205,13 +205,13 @@ impl Spelt for ResourceType {
     }
 }
 
-impl<T: Spelt> Serialize for Word<T> {
+impl<T: StrimziName> Serialize for StrimziEnum<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&self.0.word())
     }
 }
 
-impl<'de, T: Spelt> Deserialize<'de> for Word<T> {
+impl<'de, T: StrimziName> Deserialize<'de> for StrimziEnum<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         let found = T::VALUES.iter().find(|value| value.word().eq_ignore_ascii_case(&text));

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use serde_json::{Number, Value};
 
 use super::documents::{
-    self, Authentication, AuthenticationKind, Authorization, AuthorizationKind, ClientRates, Rates, Rule,
-    RuleResource, SETTINGS, SettingsSpec, TOPIC, TopicSpec, USER, UserSpec, Word,
+    self, AclResource, AclRule, Authentication, AuthenticationKind, Authorization, AuthorizationKind,
+    ClientRates, Rates, SETTINGS, SettingsSpec, StrimziEnum, TOPIC, TopicSpec, USER, UserSpec,
 };
-use super::present::{Present, PresentTopic, is_of_reassignment};
+use super::present::{Current, CurrentTopic, is_reassignment_key};
 use super::{Configs, some_of};
 use crate::security::Principal;
 use crate::security::authorizer::{ANY, Acl, PatternType, Permission, ResourceType};
 use crate::types::quota::{Quota, QuotaEntity, QuotaName};
 
 /// The text of one file. Applied to the same cluster, it changes nothing.
-pub fn export(mut present: Present) -> Result<String, String> {
+pub fn export(mut present: Current) -> Result<String, String> {
     let mut texts = Vec::new();
     for (name, topic) in present.topics.iter().filter(|(_, topic)| !topic.is_internal) {
         let object = object_name(name);
@@ -50,8 +50,8 @@ pub fn export(mut present: Present) -> Result<String, String> {
 }
 
 /// What a cluster has or may have, and the file of [`export`] does not say.
-pub fn left_out(present: &Present) -> Vec<String> {
-    let topics = |is_meant: fn(&PresentTopic) -> bool| {
+pub fn left_out(present: &Current) -> Vec<String> {
+    let topics = |is_meant: fn(&CurrentTopic) -> bool| {
         present.topics.iter().filter(|(_, topic)| is_meant(topic)).map(|(name, _)| name).collect::<Vec<_>>()
     };
     let quotas = present.quotas.values().flat_map(BTreeMap::keys).filter(|name| Quota::named(name).is_none());
@@ -64,7 +64,7 @@ pub fn left_out(present: &Present) -> Vec<String> {
         ),
         (
             "the throttled replicas of",
-            topics(|topic| topic.configs.keys().any(|key| is_of_reassignment(key))),
+            topics(|topic| topic.configs.keys().any(|key| is_reassignment_key(key))),
         ),
         ("the secret settings", present.hidden_configs.iter().collect()),
         ("the unknown quotas", quotas.collect()),
@@ -78,7 +78,7 @@ pub fn left_out(present: &Present) -> Vec<String> {
         .collect()
 }
 
-fn topic_spec(topic: &PresentTopic) -> TopicSpec {
+fn topic_spec(topic: &CurrentTopic) -> TopicSpec {
     let mut factors = topic.replicas.values().map(Vec::len);
     // A single replication factor would change the partitions that have a different one.
     let factor = factors.next().filter(|first| factors.all(|factor| factor == *first));
@@ -105,7 +105,7 @@ fn object_name(topic: &str) -> String {
 }
 
 fn config(configs: &Configs) -> Option<BTreeMap<String, Value>> {
-    let values = configs.iter().filter(|(key, _)| !is_of_reassignment(key)).map(|(key, text)| {
+    let values = configs.iter().filter(|(key, _)| !is_reassignment_key(key)).map(|(key, text)| {
         let typed = text.parse::<i64>().map(Value::from).or_else(|_| text.parse::<bool>().map(Value::from));
         (key.clone(), typed.unwrap_or_else(|_| text.as_str().into()))
     });
@@ -122,21 +122,21 @@ fn rates(quotas: BTreeMap<String, f64>) -> Rates {
 }
 
 /// One ACL entry for all operations that differ in nothing else.
-fn rules(acls: impl Iterator<Item = Acl>, with_principal: bool) -> Option<Vec<Rule>> {
+fn rules(acls: impl Iterator<Item = Acl>, with_principal: bool) -> Option<Vec<AclRule>> {
     let mut operations: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (resource, entry) in acls {
         operations
             .entry((entry.principal, resource, entry.permission, entry.host))
             .or_default()
-            .push(Word(entry.operation));
+            .push(StrimziEnum(entry.operation));
     }
-    let rules = operations.into_iter().map(|((principal, resource, permission, host), operations)| Rule {
+    let rules = operations.into_iter().map(|((principal, resource, permission, host), operations)| AclRule {
         principal: with_principal.then_some(principal),
-        permission: (permission != Permission::Allow).then_some(Word(permission)),
-        resource: RuleResource {
-            kind: Word(resource.kind),
+        permission: (permission != Permission::Allow).then_some(StrimziEnum(permission)),
+        resource: AclResource {
+            kind: StrimziEnum(resource.kind),
             name: (resource.kind != ResourceType::Cluster).then_some(resource.name),
-            pattern_type: (resource.pattern != PatternType::Literal).then_some(Word(resource.pattern)),
+            pattern_type: (resource.pattern != PatternType::Literal).then_some(StrimziEnum(resource.pattern)),
         },
         operation: None,
         operations: Some(operations),

@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::config::registry::{BROKER_KEYS, TOPIC_KEYS, misspelt};
 
 /// The fields of Kubernetes and Strimzi that mean nothing here.
-const WITHOUT_USE: &[&[&str]] = &[
+const IGNORED_FIELDS: &[&[&str]] = &[
     &["status"],
     &["metadata", "annotations"],
     &["metadata", "clusterName"],
@@ -62,13 +62,14 @@ pub fn check_unread(document: &Value, path: &[String]) -> Result<(), String> {
     let value = path.iter().try_fold(document, |value, key| value.get(key)).unwrap_or(&Value::Null);
     let below = |key: &String| [path, std::slice::from_ref(key)].concat();
     let mut fields = value.as_object().into_iter().flatten();
-    if WITHOUT_USE.iter().any(|known| *known == path) {
+    if IGNORED_FIELDS.iter().any(|known| *known == path) {
         // Labels and annotations are texts. A block among them was indented too far.
         let has_texts = path.last().is_some_and(|name| name == "labels" || name == "annotations");
         let block = fields.find(|(_, value)| has_texts && value.is_object());
         return block.map_or(Ok(()), |(key, _)| Err(misplaced(&below(key))));
     }
-    let leads_to_known = WITHOUT_USE.iter().any(|known| known.get(..path.len()).is_some_and(|it| it == path));
+    let leads_to_known =
+        IGNORED_FIELDS.iter().any(|known| known.get(..path.len()).is_some_and(|it| it == path));
     if leads_to_known && (value.is_object() || value.is_null()) {
         return fields.try_for_each(|(key, _)| check_unread(document, &below(key)));
     }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::documents::{self, AuthenticationKind, TopicSpec, UserSpec};
 use super::header::{self, Kind};
 use super::yaml::{self, Parsed};
-use super::{Wanted, some_of};
+use super::{Desired, some_of};
 use crate::security::{Secret, password_in_first_line};
 use crate::sys::files::read;
 use crate::types::TopicName;
@@ -45,7 +45,7 @@ pub struct FileError {
 /// The files that were read so far.
 #[derive(Debug, Default, PartialEq)]
 pub struct Files {
-    pub wanted: Wanted,
+    pub wanted: Desired,
     /// With one of them, nothing may be applied.
     pub errors: Vec<FileError>,
     /// The manifests as they were read.
@@ -105,7 +105,7 @@ impl Files {
 
     /// What the files have and an apply leaves out, in few lines.
     pub fn notes(&self) -> impl Iterator<Item = String> {
-        let Wanted { unmanaged, paused_topics, paused_users, .. } = &self.wanted;
+        let Desired { unmanaged, paused_topics, paused_users, .. } = &self.wanted;
         let users =
             paused_users.iter().filter(|name| !name.starts_with("CN=")).map(|name| format!("user {name}"));
         let paused: Vec<_> = paused_topics.iter().map(|name| format!("topic {name}")).chain(users).collect();
@@ -143,7 +143,7 @@ impl Files {
         let name = spec.topic_name.take().unwrap_or(name);
         TopicName::new(&name).map_err(|error| error.to_string())?;
         let annotations = header::annotations(document)?;
-        let Wanted { topics, unmanaged, paused_topics, .. } = &self.wanted;
+        let Desired { topics, unmanaged, paused_topics, .. } = &self.wanted;
         if topics.contains_key(&name) || unmanaged.contains(&name) || paused_topics.contains(&name) {
             return Err(format!("topic {name} is described twice"));
         }

@@ -1,6 +1,6 @@
 //! Topics, users, ACLs and quotas as files: `ketcd apply`, `ketcd export`, and the folder that the controller applies.
 //!
-//! [`files`] reads what is [`Wanted`], [`present`] what a cluster has, [`plan`] compares the two, and [`changes`] carries the plan out.
+//! [`files`] reads what is [`Desired`], [`present`] what a cluster has, [`plan`] compares the two, and [`changes`] carries the plan out.
 //! [`owners`] knows what `--prune` may delete.
 //!
 //! Read first: [`plan`], then [`documents`].
@@ -24,7 +24,7 @@ mod yaml;
 
 use std::collections::BTreeMap;
 
-pub use wanted::{Wanted, WantedTopic};
+pub use wanted::{Desired, DesiredTopic};
 
 /// Keys of a configuration and their values.
 pub type Configs = BTreeMap<String, String>;

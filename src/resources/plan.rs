@@ -9,8 +9,8 @@ use std::fmt;
 use serde::Serialize;
 
 use super::owners::Owners;
-use super::present::{Present, PresentTopic, is_of_reassignment};
-use super::{Wanted, WantedTopic, remarks, subject};
+use super::present::{Current, CurrentTopic, is_reassignment_key};
+use super::{Desired, DesiredTopic, remarks, subject};
 use crate::client::admin::configs::Resource;
 use crate::security::Secret;
 use crate::security::authorizer::{Acl, Permission};
@@ -46,7 +46,7 @@ pub struct Change {
 /// The request that makes a change.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Step {
-    CreateTopic(String, WantedTopic),
+    CreateTopic(String, DesiredTopic),
     Partitions(String, i32),
     Replicas {
         topic: String,
@@ -144,7 +144,7 @@ pub struct Plan {
 
 impl Plan {
     /// The changes that make the cluster look as the files say. `pruned_for`: an owner, and the claims of all.
-    pub fn new(wanted: &Wanted, present: &Present, pruned_for: Option<(&str, &Owners)>) -> Self {
+    pub fn new(wanted: &Desired, present: &Current, pruned_for: Option<(&str, &Owners)>) -> Self {
         let mut plan = Self::default();
         for (key, new) in &wanted.broker_configs {
             plan.config(Resource::AllBrokers, key, present.broker_configs.get(key), Some(new));
@@ -192,7 +192,7 @@ impl Plan {
         self.changes.push(Change::of(action, subject, step));
     }
 
-    fn create_topic(&mut self, name: &str, topic: &WantedTopic) {
+    fn create_topic(&mut self, name: &str, topic: &DesiredTopic) {
         let numbers = [("partitions", topic.partitions), ("replicas", topic.replicas.map(i32::from))];
         let numbers = numbers.into_iter().filter_map(|(what, number)| Some(format!("{what}={}", number?)));
         let configs = topic.configs.iter().flatten().map(|(key, value)| format!("{key}={value}"));
@@ -201,7 +201,7 @@ impl Plan {
         self.changes.push(Change { new, ..Change::of(Action::Add, subject::topic(name), step) });
     }
 
-    fn alter_topic(&mut self, name: &str, wanted: &WantedTopic, present: &PresentTopic) {
+    fn alter_topic(&mut self, name: &str, wanted: &DesiredTopic, present: &CurrentTopic) {
         let had = i32::try_from(present.replicas.len()).unwrap_or(i32::MAX);
         let total = wanted.partitions.unwrap_or(had);
         if total != had {
@@ -223,7 +223,7 @@ impl Plan {
                 step,
             ));
         }
-        let own = present.configs.keys().filter(|key| !is_of_reassignment(key));
+        let own = present.configs.keys().filter(|key| !is_reassignment_key(key));
         let Some(configs) = &wanted.configs else {
             let own: Vec<&str> = own.map(String::as_str).collect();
             if !own.is_empty() {
@@ -265,7 +265,7 @@ impl Plan {
     }
 
     /// In this order, a client never has a permission between two changes that it has neither before nor after them.
-    fn acls(&mut self, wanted: &Wanted, present: &Present) {
+    fn acls(&mut self, wanted: &Desired, present: &Current) {
         let denies = |(_, entry): &&Acl| entry.permission == Permission::Deny;
         let (new_denials, new_rights): (Vec<_>, Vec<_>) =
             wanted.acls.difference(&present.acls).partition(denies);
@@ -286,7 +286,7 @@ impl Plan {
         }
     }
 
-    fn users(&mut self, wanted: &Wanted, present: &Present) {
+    fn users(&mut self, wanted: &Desired, present: &Current) {
         let mut not_compared = Vec::new();
         for (name, password) in &wanted.users {
             let subject = subject::user(name);

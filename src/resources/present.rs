@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Configs, Wanted};
-use crate::client::Peer;
+use super::{Configs, Desired};
+use crate::client::BrokerConn;
 use crate::client::admin::configs::{self, ConfigValue, Resource};
 use crate::client::admin::quotas::Quotas;
 use crate::client::admin::replicas::{Candidate, MIN_IN_SYNC};
@@ -17,15 +17,15 @@ use crate::types::TopicId;
 use crate::types::quota::QuotaEntity;
 
 /// A move of replicas sets and removes these keys of a topic.
-const OF_REASSIGNMENTS: [&str; 2] =
+const REASSIGNMENT_KEYS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 /// A request to the controller, which removes it.
 const REBALANCE: &str = "ketcd.rebalance";
 
 #[derive(Debug, Default)]
-pub struct Present {
+pub struct Current {
     pub brokers: Vec<Candidate>,
-    pub topics: BTreeMap<String, PresentTopic>,
+    pub topics: BTreeMap<String, CurrentTopic>,
     pub users: Users,
     /// Whether a user has the password in the files, where the caller has found that out: no request returns it.
     pub has_password: BTreeMap<String, bool>,
@@ -58,7 +58,7 @@ impl Defaults {
 }
 
 #[derive(Debug, Default)]
-pub struct PresentTopic {
+pub struct CurrentTopic {
     pub id: TopicId,
     pub is_internal: bool,
     /// By partition, without those that a move removes.
@@ -69,10 +69,10 @@ pub struct PresentTopic {
     pub min_in_sync: Option<usize>,
 }
 
-impl Present {
+impl Current {
     /// What can differ from `wanted`; `None`: everything.
-    pub async fn read(peer: &mut Peer, wanted: Option<&Wanted>) -> Result<Self, AdminError> {
-        let needs = |has: fn(&Wanted) -> bool| wanted.is_none_or(has);
+    pub async fn read(peer: &mut BrokerConn, wanted: Option<&Desired>) -> Result<Self, AdminError> {
+        let needs = |has: fn(&Desired) -> bool| wanted.is_none_or(has);
         let mut present = Self::layout(peer).await?;
         let names = present
             .topics
@@ -111,17 +111,17 @@ impl Present {
     }
 
     /// Only the brokers, and the topics without their configuration.
-    pub(super) async fn layout(peer: &mut Peer) -> Result<Self, AdminError> {
+    pub(super) async fn layout(peer: &mut BrokerConn) -> Result<Self, AdminError> {
         let metadata = peer.call(&MetadataRequest::default().with_topics(None)).await?;
         let topics = metadata.topics.iter().filter_map(|topic| {
             let partitions = topic.partitions.iter();
             let replicas = partitions
                 .map(|one| (one.partition_index, one.replica_nodes.iter().map(|id| id.0).collect()));
-            let present = PresentTopic {
+            let present = CurrentTopic {
                 id: TopicId::new(topic.topic_id).unwrap_or_default(),
                 is_internal: topic.is_internal,
                 replicas: replicas.collect(),
-                ..PresentTopic::default()
+                ..CurrentTopic::default()
             };
             Some((topic.name.as_ref()?.to_string(), present))
         });
@@ -149,7 +149,7 @@ fn unless_refused<T: Default>(listed: Result<T, AdminError>, is_needed: bool) ->
     }
 }
 
-/// The values that come from `source`, spelt as in [`Wanted`].
+/// The values that come from `source`, spelt as in [`Desired`].
 fn own_values(of: &Resource, source: ConfigSource, values: Vec<ConfigValue>) -> Configs {
     let own = values.into_iter().filter(|one| one.source == source && one.key != REBALANCE);
     let spelt = own.filter_map(|ConfigValue { key, value, .. }| {
@@ -161,6 +161,6 @@ fn own_values(of: &Resource, source: ConfigSource, values: Vec<ConfigValue>) -> 
 }
 
 /// Whether a reassignment manages this key of a topic, so that it stays even if the files do not name it.
-pub(super) fn is_of_reassignment(key: &str) -> bool {
-    OF_REASSIGNMENTS.contains(&key)
+pub(super) fn is_reassignment_key(key: &str) -> bool {
+    REASSIGNMENT_KEYS.contains(&key)
 }

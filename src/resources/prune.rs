@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use super::owners::{Owners, Verdict, identities, listings};
+use super::owners::{Owners, PruneDecision, identities, listings};
 use super::plan::{Action, Change, Plan, Step};
-use super::present::Present;
-use super::{Wanted, some_of, subject};
+use super::present::Current;
+use super::{Desired, some_of, subject};
 use crate::client::admin::configs::Resource;
 
 impl Plan {
     /// Adds the removal of what `owner` has made or taken over and no owner lists. What stays although it has made it gets a note.
-    pub(super) fn prune(&mut self, wanted: &Wanted, present: &Present, owner: &str, owners: &Owners) {
+    pub(super) fn prune(&mut self, wanted: &Desired, present: &Current, owner: &str, owners: &Owners) {
         let (listed, identities) = (listings(wanted, present), identities(present));
         let (mut replaced, mut of_others) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for change in removals(wanted, present).into_iter().filter(|it| !listed.contains_key(&it.subject)) {
             let Some(identity) = identities.get(&change.subject) else { continue };
             match owners.verdict(owner, &change.subject, identity) {
-                Verdict::Delete => self.changes.push(Change { is_pruned: true, ..change }),
-                Verdict::NotMade => {}
-                Verdict::Replaced => replaced.push(change.subject),
-                Verdict::ListedBy(other) => of_others.entry(other).or_default().push(change.subject),
+                PruneDecision::Delete => self.changes.push(Change { is_pruned: true, ..change }),
+                PruneDecision::NotMade => {}
+                PruneDecision::Replaced => replaced.push(change.subject),
+                PruneDecision::ListedBy(other) => of_others.entry(other).or_default().push(change.subject),
             }
         }
         if !replaced.is_empty() {
@@ -36,7 +36,7 @@ impl Plan {
 }
 
 /// The removal of every object that is not part of a complete list in the files.
-fn removals(wanted: &Wanted, present: &Present) -> Vec<Change> {
+fn removals(wanted: &Desired, present: &Current) -> Vec<Change> {
     let mut all = Plan::default();
     for (name, hashes) in &present.users {
         all.add(Action::Remove, subject::user(name), Step::DeleteUser(name.clone(), hashes.clone()));

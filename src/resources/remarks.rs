@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::{Action, Plan};
-use super::present::{Present, PresentTopic};
-use super::{Wanted, WantedTopic, some_of, subject};
-use crate::client::admin::replicas::{MIN_IN_SYNC, without_spare};
+use super::present::{Current, CurrentTopic};
+use super::{Desired, DesiredTopic, some_of, subject};
+use crate::client::admin::replicas::{MIN_IN_SYNC, min_isr_warning};
 use crate::security::Principal;
 use crate::types::quota::{QuotaEntity, QuotaName};
 
 /// What users keep because their documents say nothing about it. Strimzi would remove it.
-pub(super) fn kept_by_users(plan: &Plan, wanted: &Wanted, present: &Present) -> Vec<String> {
+pub(super) fn kept_by_users(plan: &Plan, wanted: &Desired, present: &Current) -> Vec<String> {
     let removals = plan.changes.iter().filter(|change| change.action == Action::Remove);
     let removed: BTreeSet<&String> = removals.map(|change| &change.subject).collect();
     let mut rules: BTreeMap<&String, Vec<String>> = BTreeMap::new();
@@ -60,7 +60,7 @@ pub(super) fn kept_by_users(plan: &Plan, wanted: &Wanted, present: &Present) -> 
 }
 
 /// Warns of the topics that the files leave with no more replicas than `min.insync.replicas`, unless they are so already.
-pub(super) fn without_spare_replicas(wanted: &Wanted, present: &Present) -> Vec<String> {
+pub(super) fn without_spare_replicas(wanted: &Desired, present: &Current) -> Vec<String> {
     let mut topics: BTreeMap<String, Vec<&String>> = BTreeMap::new();
     for (name, topic) in &wanted.topics {
         let existing = present.topics.get(name);
@@ -68,7 +68,7 @@ pub(super) fn without_spare_replicas(wanted: &Wanted, present: &Present) -> Vec<
         let after =
             replicas_after(topic, existing, present).zip(min_in_sync_after(topic, existing, wanted, present));
         if let Some(warning) =
-            after.filter(|_| after != before).and_then(|(replicas, min)| without_spare(replicas, min))
+            after.filter(|_| after != before).and_then(|(replicas, min)| min_isr_warning(replicas, min))
         {
             topics.entry(warning).or_default().push(name);
         }
@@ -76,11 +76,11 @@ pub(super) fn without_spare_replicas(wanted: &Wanted, present: &Present) -> Vec<
     topics.into_iter().map(|(warning, names)| format!("topic {}: {warning}", some_of(&names, ", "))).collect()
 }
 
-fn fewest_replicas(topic: &PresentTopic) -> Option<usize> {
+fn fewest_replicas(topic: &CurrentTopic) -> Option<usize> {
     topic.replicas.values().map(Vec::len).min()
 }
 
-fn replicas_after(topic: &WantedTopic, existing: Option<&PresentTopic>, present: &Present) -> Option<usize> {
+fn replicas_after(topic: &DesiredTopic, existing: Option<&CurrentTopic>, present: &Current) -> Option<usize> {
     match (topic.replicas, existing) {
         (Some(replicas), _) => usize::try_from(replicas).ok(),
         (None, Some(existing)) => fewest_replicas(existing),
@@ -89,10 +89,10 @@ fn replicas_after(topic: &WantedTopic, existing: Option<&PresentTopic>, present:
 }
 
 fn min_in_sync_after(
-    topic: &WantedTopic,
-    existing: Option<&PresentTopic>,
-    wanted: &Wanted,
-    present: &Present,
+    topic: &DesiredTopic,
+    existing: Option<&CurrentTopic>,
+    wanted: &Desired,
+    present: &Current,
 ) -> Option<usize> {
     let configs = topic.configs.as_ref().or(existing.map(|existing| &existing.configs));
     match configs.and_then(|own| own.get(MIN_IN_SYNC)).or(wanted.broker_configs.get(MIN_IN_SYNC)) {

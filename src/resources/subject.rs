@@ -1,6 +1,6 @@
 //! The names of the objects that files can list. Clusters store them with the owners of each object, so they must stay as they are.
 
-use super::documents::Spelt as _;
+use super::documents::StrimziName as _;
 use crate::security::authorizer::{ANY, Acl, PatternType};
 use crate::types::quota::QuotaEntity;
 

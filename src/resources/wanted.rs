@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::Configs;
-use super::documents::{AuthenticationKind, Rates, Rule, SettingsSpec, TopicSpec, UserSpec};
+use super::documents::{AclRule, AuthenticationKind, Rates, SettingsSpec, TopicSpec, UserSpec};
 use crate::client::admin::configs::Resource;
 use crate::client::admin::quotas::Quotas;
 use crate::config::key::Update;
@@ -18,8 +18,8 @@ use crate::security::{Principal, Secret};
 use crate::types::quota::{Quota, QuotaEntity, QuotaName};
 
 #[derive(Debug, Default, PartialEq)]
-pub struct Wanted {
-    pub topics: BTreeMap<String, WantedTopic>,
+pub struct Desired {
+    pub topics: BTreeMap<String, DesiredTopic>,
     /// Topics that are left alone, and never pruned from now on.
     pub unmanaged: BTreeSet<String>,
     /// Topics that are left alone for now.
@@ -41,14 +41,14 @@ pub struct Wanted {
 
 /// What is `None` stays as it is; a new topic gets the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct WantedTopic {
+pub struct DesiredTopic {
     pub partitions: Option<i32>,
     pub replicas: Option<i16>,
     /// All of its own values.
     pub configs: Option<Configs>,
 }
 
-impl Wanted {
+impl Desired {
     pub(super) fn add_topic(&mut self, name: String, spec: TopicSpec) -> Result<(), String> {
         for (field, number) in [("partitions", spec.partitions), ("replicas", spec.replicas.map(i32::from))] {
             if let Some(number @ ..=0) = number {
@@ -57,7 +57,7 @@ impl Wanted {
         }
         let configs =
             spec.config.map(|config| configs(&Resource::Topic(name.clone()), config)).transpose()?;
-        let topic = WantedTopic { partitions: spec.partitions, replicas: spec.replicas, configs };
+        let topic = DesiredTopic { partitions: spec.partitions, replicas: spec.replicas, configs };
         once(format_args!("topic {name}"), self.topics.insert(name.clone(), topic))
     }
 
@@ -84,7 +84,7 @@ impl Wanted {
                         "the ACLs of a KafkaUser have no principal: put it into a ClusterSettings".to_owned()
                     );
                 }
-                self.add_rule(&principal, rule)?;
+                self.add_acl(&principal, rule)?;
             }
             once(format_args!("user {name}"), self.principals.replace(principal))?;
         }
@@ -111,7 +111,7 @@ impl Wanted {
                 text.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty())
             };
             let principal = rule.principal.take().filter(is_whole);
-            self.add_rule(
+            self.add_acl(
                 &principal.ok_or("an entry of spec.acls needs a principal, such as User:alice")?,
                 rule,
             )?;
@@ -119,7 +119,7 @@ impl Wanted {
         Ok(())
     }
 
-    fn add_rule(&mut self, principal: &str, rule: Rule) -> Result<(), String> {
+    fn add_acl(&mut self, principal: &str, rule: AclRule) -> Result<(), String> {
         let kind = rule.resource.kind.0;
         let name = if kind == ResourceType::Cluster { Some(CLUSTER.to_owned()) } else { rule.resource.name };
         let name = name.filter(|name| !name.is_empty()).ok_or("the resource of an ACL has no name")?;

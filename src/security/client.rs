@@ -10,13 +10,13 @@ use tokio_rustls::TlsConnector;
 use super::sasl::Credentials;
 use super::stream::{self, Stream};
 use super::tls::handshake::server_name;
-use super::tls::{Tls, TlsError, TlsKeys};
+use super::tls::{Tls, TlsError, TlsSettings};
 
 /// The settings of connections to brokers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ClientKeys {
+pub struct ClientSettings {
     /// `None`: without TLS.
-    pub tls: Option<TlsKeys>,
+    pub tls: Option<TlsSettings>,
     /// `None`: without SASL.
     pub credentials: Option<Credentials>,
 }
@@ -30,7 +30,7 @@ pub struct ClientSecurity {
 
 impl ClientSecurity {
     /// Reads the files.
-    pub fn load(keys: ClientKeys) -> Result<Self, TlsError> {
+    pub fn load(keys: ClientSettings) -> Result<Self, TlsError> {
         Ok(Self { tls: keys.tls.map(Tls::load).transpose()?, credentials: keys.credentials })
     }
 

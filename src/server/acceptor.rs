@@ -9,23 +9,23 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::admission::TooMany;
-use super::close_reason::Ending;
+use super::close_reason::CloseEvent;
 use super::connection::ConnectionTask;
 use super::identify;
 use super::lifecycle::ServerState;
 use super::listener::ServerError;
-use super::options::{Identification, ServerOptions};
+use super::options::{ListenerSecurity, ServerOptions};
 use super::runtimes::DataRuntimes;
 use crate::broker::share::sessions::ShareConnection;
 use crate::handlers::Connection;
 use crate::handlers::dispatch::refused_batches::RefusedBatches;
 use crate::sys;
 use crate::telemetry::events;
-use crate::telemetry::labels::ClosedBecause;
+use crate::telemetry::labels::CloseLabel;
 
 /// Pause after an accept error such as EMFILE: the connection stays in the queue, so another accept would fail at
 /// once.
-const REST_AFTER_ERROR: Duration = Duration::from_millis(100);
+const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Maximum size of unsent data in the kernel per connection. The kernel may buffer as much again for data in flight.
 const UNSENT_BYTES_MAX: u32 = 512 << 10;
@@ -77,7 +77,7 @@ pub(super) fn start(
 
 struct Acceptor {
     listener: Arc<str>,
-    identification: Identification,
+    identification: ListenerSecurity,
     /// See [`super::ListenerOptions::is_protected`].
     is_protected: bool,
     socket: tokio::net::TcpListener,
@@ -103,7 +103,7 @@ impl Acceptor {
                 Err(error) => {
                     events::ACCEPT_ERRORS.count();
                     self.log_error(&error, &mut last_error_line);
-                    tokio::time::sleep(REST_AFTER_ERROR).await;
+                    tokio::time::sleep(ERROR_BACKOFF).await;
                 }
             }
         }
@@ -156,9 +156,9 @@ impl Acceptor {
         let open = match admitted {
             Ok(open) => open,
             Err(too_many) => {
-                events::closed(ClosedBecause::TooMany);
-                Ending::logged(
-                    ClosedBecause::TooMany,
+                events::closed(CloseLabel::TooMany);
+                CloseEvent::logged(
+                    CloseLabel::TooMany,
                     too_many.to_string(),
                     "close connections, or raise the limit",
                 )
@@ -170,9 +170,9 @@ impl Acceptor {
         let identification = self.identification.clone();
         runtime.handle.spawn(async move {
             let mut open = open; // captures the whole value: its drop ends the count
-            open.because = ClosedBecause::Network;
+            open.because = CloseLabel::Network;
             let Ok(stream) = prepare(stream) else { return };
-            open.because = ClosedBecause::Shutdown;
+            open.because = CloseLabel::Shutdown;
             let secured =
                 stop.run_until_cancelled(identify::secure(stream, &identification, &about.login)).await;
             let ending = match secured {

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 use super::budget::FromAddress;
 use crate::config::ConnectionLimits;
 use crate::telemetry::events;
-use crate::telemetry::labels::ClosedBecause;
+use crate::telemetry::labels::CloseLabel;
 
 /// The limit that a new connection would exceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -89,7 +89,7 @@ impl Admission {
             address,
             receiving,
             load,
-            because: ClosedBecause::Shutdown,
+            because: CloseLabel::Shutdown,
         })
     }
 
@@ -118,7 +118,7 @@ pub(super) struct OpenConnection {
     pub(super) receiving: FromAddress,
     load: Arc<AtomicUsize>,
     /// Why it ended; set before the drop. Shutdown, if the runtime is dropped.
-    pub(super) because: ClosedBecause,
+    pub(super) because: CloseLabel,
 }
 
 impl Drop for OpenConnection {

@@ -5,60 +5,58 @@ use super::pipeline::Panicked;
 use crate::handlers::{CloseReason, Connection};
 use crate::protocol::codec::apis;
 use crate::telemetry::events;
-use crate::telemetry::labels::ClosedBecause;
+use crate::telemetry::labels::CloseLabel;
 
 /// The reason why a connection ends, and its log line.
 #[derive(Debug, Clone)]
-pub(super) struct Ending {
-    pub(super) because: ClosedBecause,
+pub(super) struct CloseEvent {
+    pub(super) because: CloseLabel,
     /// The event; `None` if it is not logged.
     what: Option<String>,
     /// Advice for the operator.
-    cure: &'static str,
+    hint: &'static str,
 }
 
-impl Ending {
-    pub(super) const fn quiet(because: ClosedBecause) -> Self {
-        Self { because, what: None, cure: "" }
+impl CloseEvent {
+    pub(super) const fn quiet(because: CloseLabel) -> Self {
+        Self { because, what: None, hint: "" }
     }
 
-    pub(super) const fn logged(because: ClosedBecause, what: String, cure: &'static str) -> Self {
-        Self { because, what: Some(what), cure }
+    pub(super) const fn logged(because: CloseLabel, what: String, hint: &'static str) -> Self {
+        Self { because, what: Some(what), hint }
     }
 
     pub(super) fn asked_by_handler(reason: &CloseReason) -> Self {
-        let (because, cure) = match reason {
-            CloseReason::Malformed(_) => {
-                (ClosedBecause::BadRequest, "check the client's version and settings")
-            }
+        let (because, hint) = match reason {
+            CloseReason::Malformed(_) => (CloseLabel::BadRequest, "check the client's version and settings"),
             CloseReason::Unsupported { .. } => {
-                (ClosedBecause::BadRequest, "use a client that asks for ApiVersions first")
+                (CloseLabel::BadRequest, "use a client that asks for ApiVersions first")
             }
             CloseReason::Unencodable { .. } => {
-                (ClosedBecause::Panic, "this is a defect of ketcd: please report it")
+                (CloseLabel::Panic, "this is a defect of ketcd: please report it")
             }
             CloseReason::NotAuthenticated { .. } => (
-                ClosedBecause::NotAuthenticated,
+                CloseLabel::NotAuthenticated,
                 "this listener requires SASL: set security.protocol and the credentials in the client",
             ),
             CloseReason::MechanismNotEnabled { .. } => (
-                ClosedBecause::NotAuthenticated,
+                CloseLabel::NotAuthenticated,
                 "choose another mechanism in the client, or add it to sasl.enabled.mechanisms",
             ),
             CloseReason::AuthenticationFailed { .. } => {
-                (ClosedBecause::NotAuthenticated, "check the user and the password of that client")
+                (CloseLabel::NotAuthenticated, "check the user and the password of that client")
             }
             CloseReason::SilentProduceFailed(_) => {
-                (ClosedBecause::SilentProduceFailed, "use acks=1 or acks=all to receive errors")
+                (CloseLabel::SilentProduceFailed, "use acks=1 or acks=all to receive errors")
             }
         };
-        Self::logged(because, reason.to_string(), cure)
+        Self::logged(because, reason.to_string(), hint)
     }
 
     pub(super) fn panicked(panicked: &Panicked) -> Self {
         events::HANDLER_PANICS.count();
         let what = format!("the handler of {} panicked: {}", apis::name(panicked.api_key), panicked.message);
-        Self::logged(ClosedBecause::Panic, what, "this is a defect of ketcd: please report it")
+        Self::logged(CloseLabel::Panic, what, "this is a defect of ketcd: please report it")
     }
 
     /// Logs the event, unless it is silent or the peer has just caused one with the same hint.
@@ -69,11 +67,11 @@ impl Ending {
             return;
         };
         let now = shared.options.clock.elapsed();
-        let Some(kept_back) = shared.close_log.admit((peer.ip(), self.cure), now) else { return };
-        if self.because == ClosedBecause::Panic {
-            tracing::error!(%listener, %peer, reason = what, kept_back, help = self.cure, "closed a connection");
+        let Some(kept_back) = shared.close_log.admit((peer.ip(), self.hint), now) else { return };
+        if self.because == CloseLabel::Panic {
+            tracing::error!(%listener, %peer, reason = what, kept_back, help = self.hint, "closed a connection");
         } else {
-            tracing::warn!(%listener, %peer, reason = what, kept_back, help = self.cure, "closed a connection");
+            tracing::warn!(%listener, %peer, reason = what, kept_back, help = self.hint, "closed a connection");
         }
     }
 }

@@ -7,20 +7,20 @@ use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use super::close_reason::Ending;
-use super::options::Identification;
+use super::close_reason::CloseEvent;
+use super::options::ListenerSecurity;
 use crate::security::Principal;
 use crate::security::principal::MappingRules;
 use crate::security::sasl::login::Login;
 use crate::security::stream::{self, Stream};
 use crate::security::subject::subject;
-use crate::telemetry::labels::ClosedBecause;
+use crate::telemetry::labels::CloseLabel;
 
 /// Time limit for a TLS handshake, and for SASL authentication after it (rule X5).
 pub(super) const IDENTIFIED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The client of a new connection: anonymous, unless a certificate or SASL may identify it.
-pub(super) fn before_handshake(identification: &Identification) -> Login {
+pub(super) fn before_handshake(identification: &ListenerSecurity) -> Login {
     let is_anonymous = identification.tls.is_none() && !identification.needs_sasl;
     if is_anonymous {
         Login::of(Principal::anonymous())
@@ -32,9 +32,9 @@ pub(super) fn before_handshake(identification: &Identification) -> Login {
 /// Makes the TLS handshake if the listener has TLS. Without SASL, the certificate names the client.
 pub(super) async fn secure(
     socket: TcpStream,
-    identification: &Identification,
+    identification: &ListenerSecurity,
     login: &Login,
-) -> Result<Stream, Ending> {
+) -> Result<Stream, CloseEvent> {
     let Some(tls) = &identification.tls else { return Ok(stream::Plain(socket)) };
     let handshake = TlsAcceptor::from(tls.config()).accept(socket);
     let stream = match tokio::time::timeout(IDENTIFIED_WITHIN, handshake).await {
@@ -42,22 +42,25 @@ pub(super) async fn secure(
         Ok(Err(error)) => return Err(handshake_failed(&error)),
         Err(_) => {
             let what = format!("no TLS handshake within {IDENTIFIED_WITHIN:?}");
-            return Err(Ending::logged(ClosedBecause::NotAuthenticated, what, "check that client"));
+            return Err(CloseEvent::logged(CloseLabel::NotAuthenticated, what, "check that client"));
         }
     };
     if !identification.needs_sasl {
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let principal = principal(certificate, &identification.principals)?;
         if login.succeed(principal.into()).is_err() {
-            return Err(Ending::quiet(ClosedBecause::NotAuthenticated));
+            return Err(CloseEvent::quiet(CloseLabel::NotAuthenticated));
         }
     }
     Ok(stream::Tls(Box::new(stream.into())))
 }
 
 /// The client with this certificate. Only a client without one is anonymous.
-fn principal(certificate: Option<&CertificateDer<'_>>, rules: &MappingRules) -> Result<Principal, Ending> {
-    let refused = |what: &str, cure| Ending::logged(ClosedBecause::NotAuthenticated, what.to_owned(), cure);
+fn principal(
+    certificate: Option<&CertificateDer<'_>>,
+    rules: &MappingRules,
+) -> Result<Principal, CloseEvent> {
+    let refused = |what: &str, hint| CloseEvent::logged(CloseLabel::NotAuthenticated, what.to_owned(), hint);
     let Some(certificate) = certificate else { return Ok(Principal::anonymous()) };
     let name = subject(certificate).ok_or_else(|| {
         refused(
@@ -71,10 +74,10 @@ fn principal(certificate: Option<&CertificateDer<'_>>, rules: &MappingRules) -> 
     })
 }
 
-fn handshake_failed(error: &io::Error) -> Ending {
+fn handshake_failed(error: &io::Error) -> CloseEvent {
     let is_tls = error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>());
     if !is_tls {
-        return Ending::quiet(ClosedBecause::Network);
+        return CloseEvent::quiet(CloseLabel::Network);
     }
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
     let help = match cause {
@@ -93,7 +96,7 @@ fn handshake_failed(error: &io::Error) -> Ending {
         }
         _ => "check the TLS settings of that client",
     };
-    Ending::logged(ClosedBecause::NotAuthenticated, format!("the TLS handshake failed: {error}"), help)
+    CloseEvent::logged(CloseLabel::NotAuthenticated, format!("the TLS handshake failed: {error}"), help)
 }
 
 #[cfg(test)]

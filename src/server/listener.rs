@@ -7,7 +7,7 @@ use std::sync::Arc;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use super::options::ListenerOptions;
-use crate::telemetry::process::{self, Holder};
+use crate::telemetry::process::{self, PortOwner};
 
 /// Why the server does not start.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +30,7 @@ pub enum ServerError {
         listener: Arc<str>,
         address: SocketAddr,
         /// The other process, if it is visible.
-        holder: Option<Holder>,
+        holder: Option<PortOwner>,
     },
     /// The port requires root privileges.
     #[error(
@@ -58,7 +58,7 @@ pub enum ServerError {
     },
 }
 
-fn by(holder: Option<&Holder>) -> String {
+fn by(holder: Option<&PortOwner>) -> String {
     holder.map_or_else(String::new, |holder| format!(" by {} (pid {})", holder.program, holder.pid))
 }
 

@@ -29,4 +29,4 @@ mod wrong_protocol;
 
 pub use lifecycle::{Bound, Server, Stopped};
 pub use listener::{BoundListener, ServerError};
-pub use options::{Identification, ListenerOptions, ServerOptions};
+pub use options::{ListenerOptions, ListenerSecurity, ServerOptions};

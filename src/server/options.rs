@@ -14,7 +14,7 @@ use crate::types::Clock;
 
 /// How the clients of a listener are identified. Default: they are anonymous.
 #[derive(Debug, Clone, Default)]
-pub struct Identification {
+pub struct ListenerSecurity {
     /// `None`: connections are not encrypted.
     pub tls: Option<Arc<Tls<ServerConfig>>>,
     /// How certificates of clients become principals.
@@ -34,7 +34,7 @@ pub struct ListenerOptions {
     /// Port to bind; 0 lets the system choose.
     pub port: u16,
     /// How its clients are identified.
-    pub identification: Identification,
+    pub identification: ListenerSecurity,
     /// Its connections are accepted beyond `max.connections` and `max.connection.creation.rate`: clients of other listeners cannot use up
     /// the connections that brokers need (Kafka's `ConnectionQuotas.protectedListener`).
     pub is_protected: bool,
@@ -43,7 +43,7 @@ pub struct ListenerOptions {
 impl ListenerOptions {
     /// A listener for anonymous clients without TLS.
     pub fn plaintext(name: &str, host: &str, port: u16) -> Self {
-        let identification = Identification::default();
+        let identification = ListenerSecurity::default();
         Self { name: name.into(), host: host.into(), port, identification, is_protected: false }
     }
 }

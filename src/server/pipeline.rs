@@ -31,7 +31,7 @@ const WRITE_PIECES_MAX: usize = 64;
 
 /// A request from its start until its response is queued for the socket.
 #[derive(Debug)]
-struct Slot {
+struct InFlightRequest {
     api_key: i16,
     concurrency: Concurrency,
     received_at: Duration,
@@ -63,21 +63,21 @@ impl Panicked {
 
 /// The frame of a request whose response is not ready.
 #[derive(Debug)]
-pub(super) struct InFlight {
+pub(super) struct RequestFrame {
     pub(super) bytes: usize,
     /// Released when the response is ready, not when it is sent: a client that does not read must not use up the budget.
     pub(super) _memory: Option<HeldMemory>,
 }
 
 /// A response that is not ready.
-struct Later {
+struct PendingResponse {
     number: u64,
     api_key: i16,
-    frame: InFlight,
+    frame: RequestFrame,
     answer: BoxFuture<'static, Result<Response, CloseReason>>,
 }
 
-impl Future for Later {
+impl Future for PendingResponse {
     type Output = Result<(u64, usize, Result<Response, CloseReason>), Panicked>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -98,16 +98,16 @@ pub(super) enum Written {
     /// The socket is full. It wakes the task when it accepts more.
     Blocked,
     /// The budget of this poll is used up.
-    TurnOver,
+    Yielded,
 }
 
 /// The requests in flight of one connection and its unsent responses.
 #[derive(Default)]
 pub(super) struct Pipeline {
     /// Oldest first, with consecutive numbers from `first_number`.
-    slots: VecDeque<Slot>,
+    slots: VecDeque<InFlightRequest>,
     first_number: u64,
-    laters: FuturesUnordered<Later>,
+    pending: FuturesUnordered<PendingResponse>,
     /// Number of appends in `laters`, and whether there is an exclusive request ([`Concurrency`]).
     appends: usize,
     exclusive: bool,
@@ -133,7 +133,7 @@ impl Pipeline {
     }
 
     /// Size of the unsent responses.
-    pub(super) const fn answer_bytes(&self) -> usize {
+    pub(super) const fn response_bytes(&self) -> usize {
         self.outgoing_bytes + self.waiting_bytes
     }
 
@@ -145,7 +145,7 @@ impl Pipeline {
     /// Whether a request may start while earlier ones are not answered.
     pub(super) fn admits(&self, concurrency: Concurrency) -> bool {
         match concurrency {
-            Concurrency::Exclusive => self.laters.is_empty(),
+            Concurrency::Exclusive => self.pending.is_empty(),
             Concurrency::Append => !self.exclusive,
             Concurrency::Read => !self.exclusive && self.appends == 0,
         }
@@ -162,8 +162,8 @@ impl Pipeline {
     }
 
     /// Whether a response is not ready yet.
-    pub(super) fn awaits_answers(&self) -> bool {
-        !self.laters.is_empty()
+    pub(super) fn awaits_responses(&self) -> bool {
+        !self.pending.is_empty()
     }
 
     /// Whether data waits for the socket.
@@ -184,30 +184,30 @@ impl Pipeline {
         self.waiting_bytes += bytes;
         self.waiting_memory_bytes += memory_bytes(api_key, bytes);
         let concurrency = Concurrency::Exclusive;
-        self.slots.push_back(Slot { api_key, concurrency, received_at, answer: Some(answer) });
+        self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, answer: Some(answer) });
     }
 
     /// Adds the next request, whose response is not ready.
-    pub(super) fn push_later(
+    pub(super) fn push_pending(
         &mut self,
         api_key: i16,
         concurrency: Concurrency,
         received_at: Duration,
-        frame: InFlight,
+        frame: RequestFrame,
         answer: BoxFuture<'static, Result<Response, CloseReason>>,
     ) {
         let number = self.first_number + self.slots.len() as u64;
         self.appends += usize::from(concurrency == Concurrency::Append);
         self.exclusive |= concurrency == Concurrency::Exclusive;
-        self.slots.push_back(Slot { api_key, concurrency, received_at, answer: None });
-        self.laters.push(Later { number, api_key, frame, answer });
+        self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, answer: None });
+        self.pending.push(PendingResponse { number, api_key, frame, answer });
     }
 
     /// Polls the responses. Returns the size of the frames that are no longer needed.
-    pub(super) fn poll_answers(&mut self, cx: &mut Context<'_>) -> Result<usize, Panicked> {
+    pub(super) fn poll_responses(&mut self, cx: &mut Context<'_>) -> Result<usize, Panicked> {
         let mut frame_bytes_done = 0;
-        while !self.laters.is_empty() {
-            match Pin::new(&mut self.laters).poll_next(cx) {
+        while !self.pending.is_empty() {
+            match Pin::new(&mut self.pending).poll_next(cx) {
                 Poll::Pending | Poll::Ready(None) => break,
                 Poll::Ready(Some(Err(panicked))) => return Err(panicked),
                 Poll::Ready(Some(Ok((number, frame_bytes, answer)))) => {
@@ -252,7 +252,7 @@ impl Pipeline {
     }
 
     /// Queues the responses that are next in order, at most the bytes of one poll.
-    fn line_up(&mut self, now: Duration) {
+    fn queue_ready(&mut self, now: Duration) {
         while self.outgoing_bytes < WRITE_BYTES_MAX {
             let Some(slot) = self.slots.front_mut() else { return };
             let Some(answer) = slot.answer.take() else { return };
@@ -278,14 +278,14 @@ impl Pipeline {
         allowance: &mut usize,
     ) -> io::Result<Written> {
         loop {
-            self.line_up(now);
+            self.queue_ready(now);
             if self.outgoing.is_empty() {
                 self.outgoing_memory_bytes = 0;
                 self.rest();
                 return Ok(Written::All);
             }
             if *allowance == 0 {
-                return Ok(Written::TurnOver);
+                return Ok(Written::Yielded);
             }
             let pieces = pieces(&self.outgoing, *allowance);
             let result = Pin::new(&mut *stream).poll_write_vectored(cx, &pieces);
@@ -347,8 +347,8 @@ mod tests {
 
     use super::*;
 
-    fn frame() -> InFlight {
-        InFlight { bytes: 10, _memory: None }
+    fn frame() -> RequestFrame {
+        RequestFrame { bytes: 10, _memory: None }
     }
 
     fn answer(text: &'static str) -> Response {
@@ -359,7 +359,7 @@ mod tests {
         let mut cx = Context::from_waker(Waker::noop());
         let mut out = Vec::new();
         let mut allowance = WRITE_BYTES_MAX;
-        pipeline.poll_answers(&mut cx).unwrap();
+        pipeline.poll_responses(&mut cx).unwrap();
         pipeline.poll_write(&mut cx, &mut out, Duration::ZERO, &mut allowance).unwrap();
         String::from_utf8(out).unwrap()
     }
@@ -369,7 +369,7 @@ mod tests {
         let mut pipeline = Pipeline::default();
         let (send, receive) = tokio::sync::oneshot::channel::<Response>();
         pipeline.push_ready(0, Duration::ZERO, answer("a"));
-        pipeline.push_later(
+        pipeline.push_pending(
             0,
             Concurrency::Append,
             Duration::ZERO,
@@ -378,11 +378,11 @@ mod tests {
         );
         pipeline.push_ready(0, Duration::ZERO, answer("c"));
         assert_eq!(written(&mut pipeline), "a");
-        assert_eq!((pipeline.requests(), pipeline.answer_bytes()), (2, 1));
+        assert_eq!((pipeline.requests(), pipeline.response_bytes()), (2, 1));
         send.send(answer("b")).unwrap();
         assert_eq!(written(&mut pipeline), "bc");
         assert!(pipeline.is_empty());
-        assert_eq!(pipeline.answer_bytes(), 0);
+        assert_eq!(pipeline.response_bytes(), 0);
     }
 
     #[test]
@@ -394,7 +394,7 @@ mod tests {
         }
         let (mut out, mut allowance) = (Vec::new(), WRITE_BYTES_MAX);
         let end = pipeline.poll_write(&mut cx, &mut out, Duration::ZERO, &mut allowance).unwrap();
-        assert_eq!((end, out.len()), (Written::TurnOver, WRITE_BYTES_MAX));
+        assert_eq!((end, out.len()), (Written::Yielded, WRITE_BYTES_MAX));
         allowance = WRITE_BYTES_MAX;
         let end = pipeline.poll_write(&mut cx, &mut out, Duration::ZERO, &mut allowance).unwrap();
         assert_eq!((end, out.len()), (Written::All, 2_000_000));
@@ -406,7 +406,7 @@ mod tests {
     #[test]
     fn panic_of_a_delayed_response_is_reported_with_its_api() {
         let mut pipeline = Pipeline::default();
-        pipeline.push_later(
+        pipeline.push_pending(
             7,
             Concurrency::Append,
             Duration::ZERO,
@@ -414,7 +414,7 @@ mod tests {
             Box::pin(async { panic!("boom {}", 1) }),
         );
         let mut cx = Context::from_waker(Waker::noop());
-        let panicked = pipeline.poll_answers(&mut cx).unwrap_err();
+        let panicked = pipeline.poll_responses(&mut cx).unwrap_err();
         assert_eq!(panicked, Panicked { api_key: 7, message: "boom 1".into() });
     }
 
@@ -425,15 +425,15 @@ mod tests {
         let reason = CloseReason::Unencodable { api: "Fetch" };
         let (first, failing) =
             (async { Ok(receive.await.unwrap()) }, std::future::ready(Err(reason.clone())));
-        pipeline.push_later(0, Concurrency::Append, Duration::ZERO, frame(), Box::pin(first));
-        pipeline.push_later(1, Concurrency::Append, Duration::ZERO, frame(), Box::pin(failing));
+        pipeline.push_pending(0, Concurrency::Append, Duration::ZERO, frame(), Box::pin(first));
+        pipeline.push_pending(1, Concurrency::Append, Duration::ZERO, frame(), Box::pin(failing));
         pipeline.push_ready(2, Duration::ZERO, answer("never sent"));
         assert_eq!(written(&mut pipeline), "");
         assert_eq!(pipeline.take_closing(), Some(reason));
         send.send(answer("first")).unwrap();
         assert_eq!(written(&mut pipeline), "first");
         assert!(pipeline.is_empty());
-        assert_eq!(pipeline.answer_bytes(), 0);
+        assert_eq!(pipeline.response_bytes(), 0);
     }
 
     #[test]
@@ -443,7 +443,7 @@ mod tests {
             let mut pipeline = Pipeline::default();
             let (send, receive) = tokio::sync::oneshot::channel::<Response>();
             let later = async { Ok(receive.await.unwrap()) };
-            pipeline.push_later(0, first, Duration::ZERO, frame(), Box::pin(later));
+            pipeline.push_pending(0, first, Duration::ZERO, frame(), Box::pin(later));
             let admitted = [Exclusive, Append, Read].map(|next| pipeline.admits(next));
             send.send(answer("a")).unwrap();
             assert_eq!(written(&mut pipeline), "a");

@@ -29,9 +29,9 @@ fn other_protocol(prefix: [u8; 4]) -> Option<(&'static str, &'static str)> {
 
 /// Why a frame is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
+pub(super) enum FrameError {
     #[error("the peer spoke {protocol}, not Kafka")]
-    Foreign { protocol: &'static str, cure: &'static str },
+    Foreign { protocol: &'static str, hint: &'static str },
     #[error("the frame's length is negative ({length})")]
     Negative { length: i32 },
     #[error("a frame of {length} bytes is too short for a request")]
@@ -42,11 +42,11 @@ pub(super) enum Refusal {
     OverBudget { length: usize, budget: usize },
 }
 
-impl Refusal {
+impl FrameError {
     /// Advice for the operator or the client.
-    pub(super) const fn cure(self) -> &'static str {
+    pub(super) const fn hint(self) -> &'static str {
         match self {
-            Self::Foreign { cure, .. } => cure,
+            Self::Foreign { hint, .. } => hint,
             Self::Negative { .. } | Self::TooShort { .. } => {
                 "check that the client speaks the Kafka protocol"
             }
@@ -65,19 +65,19 @@ pub(super) fn frame_length(
     first: bool,
     lengths: RangeInclusive<usize>,
     budget: usize,
-) -> Result<usize, Refusal> {
+) -> Result<usize, FrameError> {
     let raw = i32::from_be_bytes(prefix);
     let legal = usize::try_from(raw).is_ok_and(|length| lengths.contains(&length));
     if (first || !legal)
-        && let Some((protocol, cure)) = other_protocol(prefix)
+        && let Some((protocol, hint)) = other_protocol(prefix)
     {
-        return Err(Refusal::Foreign { protocol, cure });
+        return Err(FrameError::Foreign { protocol, hint });
     }
     match usize::try_from(raw) {
-        Err(_) => Err(Refusal::Negative { length: raw }),
-        Ok(length) if length < *lengths.start() => Err(Refusal::TooShort { length }),
-        Ok(length) if length > *lengths.end() => Err(Refusal::TooLong { length, max: *lengths.end() }),
-        Ok(length) if length > budget => Err(Refusal::OverBudget { length, budget }),
+        Err(_) => Err(FrameError::Negative { length: raw }),
+        Ok(length) if length < *lengths.start() => Err(FrameError::TooShort { length }),
+        Ok(length) if length > *lengths.end() => Err(FrameError::TooLong { length, max: *lengths.end() }),
+        Ok(length) if length > budget => Err(FrameError::OverBudget { length, budget }),
         Ok(length) => Ok(length),
     }
 }
@@ -88,7 +88,7 @@ mod tests {
 
     const MAX: usize = 100 << 20;
 
-    fn length(prefix: [u8; 4]) -> Result<usize, Refusal> {
+    fn length(prefix: [u8; 4]) -> Result<usize, FrameError> {
         frame_length(prefix, true, REQUEST_BYTES_MIN..=MAX, MAX)
     }
 
@@ -110,14 +110,17 @@ mod tests {
     #[test]
     fn length_limits_are_enforced() {
         assert_eq!(length([0, 0, 0, 8]), Ok(8));
-        assert_eq!(length([0, 0, 0, 7]), Err(Refusal::TooShort { length: 7 }));
-        assert_eq!(length([0, 0, 0, 0]), Err(Refusal::TooShort { length: 0 }));
-        assert_eq!(length([0xff, 0xff, 0xff, 0xff]), Err(Refusal::Negative { length: -1 }));
+        assert_eq!(length([0, 0, 0, 7]), Err(FrameError::TooShort { length: 7 }));
+        assert_eq!(length([0, 0, 0, 0]), Err(FrameError::TooShort { length: 0 }));
+        assert_eq!(length([0xff, 0xff, 0xff, 0xff]), Err(FrameError::Negative { length: -1 }));
         let max = u32::try_from(MAX).unwrap();
         assert_eq!(length(max.to_be_bytes()), Ok(MAX));
-        assert_eq!(length((max + 1).to_be_bytes()), Err(Refusal::TooLong { length: MAX + 1, max: MAX }));
-        assert_eq!(length(i32::MAX.to_be_bytes()), Err(Refusal::TooLong { length: 0x7fff_ffff, max: MAX }));
-        let over = Refusal::OverBudget { length: 9, budget: 8 };
+        assert_eq!(length((max + 1).to_be_bytes()), Err(FrameError::TooLong { length: MAX + 1, max: MAX }));
+        assert_eq!(
+            length(i32::MAX.to_be_bytes()),
+            Err(FrameError::TooLong { length: 0x7fff_ffff, max: MAX })
+        );
+        let over = FrameError::OverBudget { length: 9, budget: 8 };
         assert_eq!(frame_length([0, 0, 0, 9], false, REQUEST_BYTES_MIN..=MAX, 8), Err(over));
     }
 

@@ -97,14 +97,15 @@ impl DurationTotals {
 /// One copy of the counters of the request path.
 #[derive(Debug)]
 #[repr(align(128))] // two cache lines, because CPUs prefetch adjacent lines in pairs
-pub(super) struct Hot {
+pub(super) struct CounterShard {
     /// Requests by API key. The last entry is for unknown keys.
     pub(super) requests: [Durations; API_KEY_END + 1],
     pub(super) flows: [AtomicU64; Flow::ALL.len()],
 }
 
-static HOT: [Hot; SHARDS] =
-    [const { Hot { requests: [const { Durations::new() }; _], flows: [const { AtomicU64::new(0) }; _] } }; _];
+static COUNTER_SHARDS: [CounterShard; SHARDS] = [const {
+    CounterShard { requests: [const { Durations::new() }; _], flows: [const { AtomicU64::new(0) }; _] }
+}; _];
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
@@ -112,19 +113,19 @@ thread_local! {
 }
 
 /// The copy for the calling thread.
-pub(super) fn hot() -> &'static Hot {
-    let [first, ..] = &HOT;
-    HOT.get(SHARD.get() % SHARDS).unwrap_or(first)
+pub(super) fn shard() -> &'static CounterShard {
+    let [first, ..] = &COUNTER_SHARDS;
+    COUNTER_SHARDS.get(SHARD.get() % SHARDS).unwrap_or(first)
 }
 
 /// Every copy.
-pub(super) fn all_hot() -> &'static [Hot] {
-    &HOT
+pub(super) fn all_shards() -> &'static [CounterShard] {
+    &COUNTER_SHARDS
 }
 
 /// The sum of one counter over every copy.
 pub fn total(flow: Flow) -> u64 {
-    let copies = HOT.iter().filter_map(|hot| hot.flows.get(flow as usize));
+    let copies = COUNTER_SHARDS.iter().filter_map(|shard| shard.flows.get(flow as usize));
     copies.map(|copy| copy.load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
 }
 

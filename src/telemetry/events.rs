@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::exposition::{Scrape, report};
-use super::labels::{ClosedBecause, Won};
+use super::labels::{CloseLabel, ElectionLabel};
 
 /// The value of a counter or a gauge: the bits of an `f64`.
 #[derive(Debug)]
@@ -102,24 +102,25 @@ metrics! {
     SHARE_PARTITIONS_DROPPED = counter ketcd_share_partitions_dropped;
 }
 
-static CLOSED: [Metric; ClosedBecause::ALL.len()] = [const { Metric::new() }; _];
-static ELECTIONS: [Metric; Won::ALL.len()] = [const { Metric::new() }; _];
+static CLOSED: [Metric; CloseLabel::ALL.len()] = [const { Metric::new() }; _];
+static ELECTIONS: [Metric; ElectionLabel::ALL.len()] = [const { Metric::new() }; _];
 
 /// Counts a connection that was closed or refused.
-pub fn closed(because: ClosedBecause) {
+pub fn closed(because: CloseLabel) {
     CLOSED.get(because as usize).inspect(|metric| metric.count());
 }
 
 /// Counts a record with a new leader that this broker wrote.
-pub fn elected(won: Won) {
+pub fn elected(won: ElectionLabel) {
     ELECTIONS.get(won as usize).inspect(|metric| metric.count());
 }
 
 pub(super) fn write(scrape: &mut Scrape<'_>) {
     write_without_labels(scrape);
     let closed =
-        ClosedBecause::ALL.iter().zip(&CLOSED).map(|(why, count)| ([("reason", why.name())], count.get()));
-    let elections = Won::ALL.iter().zip(&ELECTIONS).map(|(won, count)| ([("won", won.name())], count.get()));
+        CloseLabel::ALL.iter().zip(&CLOSED).map(|(why, count)| ([("reason", why.name())], count.get()));
+    let elections =
+        ElectionLabel::ALL.iter().zip(&ELECTIONS).map(|(won, count)| ([("won", won.name())], count.get()));
     report! { scrape =>
         /// Client connections closed or refused, by reason (connection-close-total)
         counter ketcd_server_connections_closed each closed;

@@ -9,7 +9,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
-use super::counters::{API_KEY_END, BUCKET_BOUNDS_NS, DurationTotals, Flow, all_hot, total};
+use super::counters::{API_KEY_END, BUCKET_BOUNDS_NS, DurationTotals, Flow, all_shards, total};
 use super::kafka_names::{kafka_label, kafka_name};
 use super::metrics::{errors_seen, scrape_functions};
 use super::process::{self, Usage};
@@ -19,7 +19,7 @@ use super::process::{self, Usage};
 /// Fails only if a function of [`super::metrics::on_scrape`] used an invalid label.
 pub fn render(format: Format, api_name: fn(i16) -> &'static str) -> Result<String, fmt::Error> {
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(Everything { api_name }));
+    registry.register_collector(Box::new(MetricsCollector { api_name }));
     let mut text = String::with_capacity(16 << 10);
     prometheus_client::encoding::text::encode(&mut text, &registry)?;
     Ok(match format {
@@ -178,11 +178,11 @@ macro_rules! report {
 pub(crate) use report;
 
 #[derive(Debug)]
-struct Everything {
+struct MetricsCollector {
     api_name: fn(i16) -> &'static str,
 }
 
-impl Collector for Everything {
+impl Collector for MetricsCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let mut scrape = Scrape { encoder, written: BTreeSet::new(), failed: Ok(()) };
         requests(&mut scrape, self.api_name);
@@ -203,7 +203,7 @@ fn seconds(nanoseconds: u64) -> f64 {
 fn requests(scrape: &mut Scrape<'_>, api_name: fn(i16) -> &'static str) {
     let durations = (0..=API_KEY_END).filter_map(|index| {
         let mut totals = DurationTotals::default();
-        all_hot().iter().filter_map(|hot| hot.requests.get(index)).for_each(|one| totals.add(one));
+        all_shards().iter().filter_map(|shard| shard.requests.get(index)).for_each(|one| totals.add(one));
         let api = api_name(i16::try_from(index).unwrap_or(-1));
         (totals.count() > 0).then_some(([("api", api)], totals))
     });

@@ -4,7 +4,7 @@ use crate::types::enumeration;
 
 enumeration! {
     /// Why a connection ended or was refused.
-    pub enum ClosedBecause {
+    pub enum CloseLabel {
         Client => "client",
         /// A network error: a reset or a TCP timeout.
         Network => "network",
@@ -31,7 +31,7 @@ enumeration! {
 
 enumeration! {
     /// How a leader was elected.
-    pub enum Won {
+    pub enum ElectionLabel {
         /// From the ISR.
         InSync => "in_sync",
         /// From the eligible leader replicas.
@@ -41,6 +41,6 @@ enumeration! {
         /// By an unclean election.
         Unclean => "unclean",
         /// Handed over: because of a drain, a shutdown or a preferred leader election.
-        HandOver => "hand_over",
+        LeaderTransfer => "hand_over",
     }
 }

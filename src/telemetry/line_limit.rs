@@ -14,7 +14,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(1);
 const PEERS_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy)]
-struct Peer {
+struct LineState {
     last_line: Duration,
     kept_back: u32,
 }
@@ -22,7 +22,7 @@ struct Peer {
 /// Decides which lines are logged.
 #[derive(Debug)]
 pub struct LineLimit<K> {
-    peers: Mutex<HashMap<K, Peer>>,
+    peers: Mutex<HashMap<K, LineState>>,
 }
 
 impl<K> Default for LineLimit<K> {
@@ -41,7 +41,7 @@ impl<K: Hash + Eq> LineLimit<K> {
                 return None;
             }
             let kept_back = known.kept_back;
-            *known = Peer { last_line: now, kept_back: 0 };
+            *known = LineState { last_line: now, kept_back: 0 };
             return Some(kept_back);
         }
         if peers.len() >= PEERS_MAX {
@@ -50,7 +50,7 @@ impl<K: Hash + Eq> LineLimit<K> {
                 return None;
             }
         }
-        peers.insert(peer, Peer { last_line: now, kept_back: 0 });
+        peers.insert(peer, LineState { last_line: now, kept_back: 0 });
         Some(0)
     }
 }

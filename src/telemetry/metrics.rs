@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::counters::{API_KEY_END, hot};
+use super::counters::{API_KEY_END, shard};
 pub use super::counters::{Flow, total};
 pub(crate) use super::exposition::report;
 pub use super::exposition::{Sample, Scrape, render};
@@ -25,7 +25,7 @@ fn api_index(key: i16) -> usize {
 
 /// The response to a request of the API `key` is ready to be sent, `elapsed` after the request was read.
 pub fn request_done(key: i16, elapsed: Duration) {
-    if let Some(durations) = hot().requests.get(api_index(key)) {
+    if let Some(durations) = shard().requests.get(api_index(key)) {
         durations.observe(elapsed);
     }
 }
@@ -50,7 +50,7 @@ pub(super) fn errors_seen() -> impl Iterator<Item = (i16, i16, u64)> {
 
 #[inline]
 pub fn count(flow: Flow, amount: u64) {
-    if let Some(counter) = hot().flows.get(flow as usize) {
+    if let Some(counter) = shard().flows.get(flow as usize) {
         counter.fetch_add(amount, Ordering::Relaxed);
     }
 }

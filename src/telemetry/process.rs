@@ -72,7 +72,7 @@ pub fn handles() -> Handles {
 
 /// A process that listens on a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holder {
+pub struct PortOwner {
     /// Its process id.
     pub pid: u32,
     /// Its program name, as in `ps`.
@@ -81,7 +81,7 @@ pub struct Holder {
 
 /// The process that listens on the TCP `port` of this machine, if visible: the kernel hides processes of other users
 /// and other containers.
-pub fn listener_of(port: u16) -> Option<Holder> {
+pub fn listener_of(port: u16) -> Option<PortOwner> {
     let inodes: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
         .filter_map(|table| fs::read_to_string(table).ok())
@@ -97,7 +97,7 @@ pub fn listener_of(port: u16) -> Option<Holder> {
         };
         if holds_socket(&entry.path(), &inodes) {
             let program = fs::read_to_string(entry.path().join("comm")).unwrap_or_default();
-            return Some(Holder { pid, program: program.trim().to_owned() });
+            return Some(PortOwner { pid, program: program.trim().to_owned() });
         }
     }
     None

@@ -1,4 +1,4 @@
-//! How the memory limit of the process is divided ([`Share`]), and a limit for memory that grows while data arrives, shared by all
+//! How the memory limit of the process is divided ([`MemoryPool`]), and a limit for memory that grows while data arrives, shared by all
 //! connections and decompressors ([`MemoryBudget`]).
 //!
 //! The announced size of a frame may be wrong, and the size of decompressed records is unknown, so memory is taken in steps, when it
@@ -25,7 +25,7 @@ use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 /// The users of large buffers. Each has a fixed part of the memory limit, so that none can make another wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Share {
+pub enum MemoryPool {
     /// The frames of all connections, unless `queued.max.request.bytes` is set.
     Requests,
     /// Decompressed records.
@@ -40,7 +40,7 @@ pub enum Share {
     ShareSessions,
 }
 
-impl Share {
+impl MemoryPool {
     /// Its bytes in a process that may use `limit_bytes`.
     pub const fn of(self, limit_bytes: usize) -> usize {
         limit_bytes

@@ -1,7 +1,7 @@
 //! Mutations: each one disables a guard of a rule, and tests must detect it. Shipped binaries contain none of them.
 //!
-//! A guard calls [`seeded`] to find out whether it is disabled. Without tests and without the feature `seeded-bugs` the result is
-//! `false` at compile time. Tests enable a mutation per thread (`sow()`); a real process with the feature reads its name from
+//! A guard calls [`mutated`] to find out whether it is disabled. Without tests and without the feature `seeded-bugs` the result is
+//! `false` at compile time. Tests enable a mutation per thread (`set_mutation()`); a real process with the feature reads its name from
 //! `KETCD_SEEDED_BUG`.
 //!
 //! Every mutation has its switch in the broker's code, and the simulation in `src/tests/sim` must find each, except those of restores that
@@ -11,7 +11,7 @@
 
 /// The mutations, by rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Bug {
+pub enum Mutation {
     /// A change of a record does not compare the record that was read.
     E1NoCompare,
     /// A controller writes without comparing its own candidate key.
@@ -167,18 +167,18 @@ pub enum Bug {
 #[cfg(test)]
 thread_local! {
     /// The mutation of this thread.
-    static SOWN: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+    static ENABLED: std::cell::Cell<Option<Mutation>> = const { std::cell::Cell::new(None) };
 }
 
 /// Whether the guard of `bug` is disabled on this thread.
 #[cfg(test)]
-pub fn seeded(bug: Bug) -> bool {
-    SOWN.get() == Some(bug)
+pub fn mutated(bug: Mutation) -> bool {
+    ENABLED.get() == Some(bug)
 }
 
 /// Whether the guard of `bug` is disabled in this process.
 #[cfg(all(not(test), feature = "seeded-bugs"))]
-pub fn seeded(bug: Bug) -> bool {
+pub fn mutated(bug: Mutation) -> bool {
     static NAME: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
     let name = NAME.get_or_init(|| std::env::var("KETCD_SEEDED_BUG").ok());
     name.as_ref().is_some_and(|name| *name == format!("{bug:?}"))
@@ -186,35 +186,35 @@ pub fn seeded(bug: Bug) -> bool {
 
 /// Whether the guard of `bug` is disabled: always `false`.
 #[cfg(not(any(test, feature = "seeded-bugs")))]
-pub const fn seeded(_: Bug) -> bool {
+pub const fn mutated(_: Mutation) -> bool {
     false
 }
 
 /// Enables the mutation `bug` on this thread, or with `None` no mutation.
 #[cfg(test)]
-pub fn sow(bug: Option<Bug>) {
-    SOWN.set(bug);
+pub fn set_mutation(bug: Option<Mutation>) {
+    ENABLED.set(bug);
 }
 
 /// Passes the mutation of this thread on to a job that another thread runs.
 #[cfg(test)]
-pub fn with_sown_bug(job: impl FnOnce() + Send) -> impl FnOnce() + Send {
-    let bug = SOWN.get();
+pub fn with_mutation(job: impl FnOnce() + Send) -> impl FnOnce() + Send {
+    let bug = ENABLED.get();
     move || {
-        sow(bug);
+        set_mutation(bug);
         job();
     }
 }
 
 /// Runs `test`, which must pass, then once for each of `bugs` without its guard, where it must fail.
 #[cfg(test)]
-pub fn guarded(bugs: &[Bug], test: impl Fn()) {
-    sow(None);
+pub fn guarded(bugs: &[Mutation], test: impl Fn()) {
+    set_mutation(None);
     test();
     for bug in bugs {
-        sow(Some(*bug));
+        set_mutation(Some(*bug));
         let passed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(&test)).is_ok();
-        sow(None);
+        set_mutation(None);
         assert!(!passed, "the test passes without the guard of {bug:?}");
     }
 }

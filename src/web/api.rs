@@ -11,26 +11,26 @@ use axum::routing::get;
 use serde::Deserialize;
 
 use super::login::Visitor;
-use super::{Failure, Page, records};
+use super::{Failure, WebState, records};
 use crate::cli::prelude::*;
-use crate::cli::topic::list::Wanted;
+use crate::cli::topic::list::ListOptions;
 use crate::cli::topic::usage::UsageArgs;
 use crate::cli::{cluster, group, topic, why};
 use crate::client::admin::configs::Resource;
 use crate::coordinator::group::OFFSETS_TOPIC;
 
-type Answer = Result<Response, Failure>;
-type Of = State<Arc<Page>>;
+type ApiResult = Result<Response, Failure>;
+type StateRef = State<Arc<WebState>>;
 
-pub fn routes() -> Router<Arc<Page>> {
+pub fn routes() -> Router<Arc<WebState>> {
     Router::new()
-        .route("/cluster", get(|page: Of| answer(page, cluster::state)))
-        .route("/traffic", get(|page: Of| answer(page, cluster::traffic::traffic)))
+        .route("/cluster", get(|page: StateRef| answer(page, cluster::state)))
+        .route("/traffic", get(|page: StateRef| answer(page, cluster::traffic::traffic)))
         .route("/topics", get(topics))
         .route("/topic", get(one_topic))
         .route("/settings", get(settings))
         .route("/why", get(last_change))
-        .route("/groups", get(|page: Of| answer(page, group::list::list)))
+        .route("/groups", get(|page: StateRef| answer(page, group::list::list)))
         .route("/group", get(one_group))
         .route("/lag", get(lag))
         .route("/records", get(read))
@@ -65,51 +65,55 @@ struct Group<Name> {
     group: Name,
 }
 
-async fn topics(page: Of, Query(rate): Query<Rate>) -> Answer {
-    let wanted = Wanted { internal: true, usage: rate.usage(), retention: true };
+async fn topics(page: StateRef, Query(rate): Query<Rate>) -> ApiResult {
+    let wanted = ListOptions { internal: true, usage: rate.usage(), retention: true };
     answer(page, async move |cluster| topic::list::list(cluster, wanted).await).await
 }
 
-async fn one_topic(page: Of, Query(Topic { topic }): Query<Topic>, Query(rate): Query<Rate>) -> Answer {
+async fn one_topic(
+    page: StateRef,
+    Query(Topic { topic }): Query<Topic>,
+    Query(rate): Query<Rate>,
+) -> ApiResult {
     answer(page, async move |cluster| topic::describe::describe(cluster, &[topic], false, rate.usage()).await)
         .await
 }
 
-async fn settings(page: Of, Query(Topic { topic }): Query<Topic>) -> Answer {
+async fn settings(page: StateRef, Query(Topic { topic }): Query<Topic>) -> ApiResult {
     answer(page, async move |cluster| cluster.describe_configs(&Resource::Topic(topic)).await).await
 }
 
-async fn last_change(page: Of, Query(of): Query<Partition>) -> Answer {
+async fn last_change(page: StateRef, Query(of): Query<Partition>) -> ApiResult {
     answer(page, async move |cluster| why::from_broker(cluster, &of.topic, of.partition).await).await
 }
 
-async fn one_group(page: Of, Query(Group { group }): Query<Group<String>>) -> Answer {
+async fn one_group(page: StateRef, Query(Group { group }): Query<Group<String>>) -> ApiResult {
     check_groups_exist(&page, &group)?;
     answer(page, async move |cluster| Ok([group::members::describe_existing(cluster, &group).await?])).await
 }
 
-async fn lag(page: Of, Query(Group { group }): Query<Group<Option<String>>>) -> Answer {
+async fn lag(page: StateRef, Query(Group { group }): Query<Group<Option<String>>>) -> ApiResult {
     group.iter().try_for_each(|group| check_groups_exist(&page, group))?;
     answer(page, async move |cluster| group::lag::lags(cluster, group.as_slice(), &[]).await).await
 }
 
 /// FindCoordinator for the first group would create the offsets topic, and the web UI changes nothing.
-fn check_groups_exist(page: &Page, group: &str) -> Result<(), Failure> {
+fn check_groups_exist(page: &WebState, group: &str) -> Result<(), Failure> {
     match page.broker()?.image().topic(OFFSETS_TOPIC) {
         Some(_) => Ok(()),
         None => Err(CliError::failure(format!("group {group:?} does not exist")).into()),
     }
 }
 
-async fn read(page: Of, visitor: Visitor, Query(search): Query<records::Search>) -> Answer {
+async fn read(page: StateRef, visitor: Visitor, Query(search): Query<records::Search>) -> ApiResult {
     visitor.may_read(&page, &search.topic)?;
     answer(page, async move |cluster| search.run(cluster).await).await
 }
 
 async fn answer<T: Serialize>(
-    State(page): Of,
+    State(page): StateRef,
     question: impl AsyncFnOnce(&mut Cluster) -> Outcome<T> + Send + 'static,
-) -> Answer {
+) -> ApiResult {
     let as_json = async move |cluster: &mut Cluster| Ok(serde_json::to_vec(&question(cluster).await?)?);
     let json = page.clusters.ask(page.broker()?, as_json).await?;
     Ok(([(header::CONTENT_TYPE, "application/json")], json).into_response())

@@ -14,7 +14,7 @@ use crate::broker::Broker;
 use crate::cli::prelude::*;
 
 /// The most requests that are served concurrently. Others wait.
-const AT_ONCE: usize = 4;
+const CONCURRENT_MAX: usize = 4;
 /// Time limit for each response of a broker.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long connections are used.
@@ -28,7 +28,7 @@ pub struct Clusters {
 
 impl Default for Clusters {
     fn default() -> Self {
-        Self { idle: Mutex::default(), turns: Arc::new(Semaphore::new(AT_ONCE)) }
+        Self { idle: Mutex::default(), turns: Arc::new(Semaphore::new(CONCURRENT_MAX)) }
     }
 }
 

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tracing::{info, warn};
 
 use super::sessions::{Attempt, Session};
-use super::{Failure, Page};
+use super::{Failure, WebState};
 use crate::broker::auth::users;
 use crate::cli::prelude::*;
 use crate::config::BrokerConfig;
@@ -28,7 +28,7 @@ use crate::types::random;
 const SESSION_HEADER: &str = "ketcd-session";
 const LOGIN_BYTES_MAX: usize = 4 << 10;
 
-pub fn routes() -> Router<Arc<Page>> {
+pub fn routes() -> Router<Arc<WebState>> {
     let session = get(describe).post(log_in).delete(log_out);
     Router::new().route("/session", session).layer(DefaultBodyLimit::max(LOGIN_BYTES_MAX))
 }
@@ -68,7 +68,7 @@ impl<S: Sync> FromRequestParts<S> for Visitor {
 
 impl Visitor {
     /// Fails unless the visitor may read the records of `topic`. The current ACLs apply.
-    pub fn may_read(&self, page: &Page, topic: &str) -> Result<(), Failure> {
+    pub fn may_read(&self, page: &WebState, topic: &str) -> Result<(), Failure> {
         let refusal = match self.access(page)? {
             Access::Open => return Ok(()),
             Access::Unavailable { reason } => reason.to_owned(),
@@ -84,7 +84,7 @@ impl Visitor {
         Err(Failure::new(StatusCode::FORBIDDEN, refusal))
     }
 
-    fn access(&self, page: &Page) -> Result<Access, Failure> {
+    fn access(&self, page: &WebState) -> Result<Access, Failure> {
         let broker = page.broker()?;
         let keys = broker.broker_config();
         if keys.admin_records_open && !keys.is_secured() {
@@ -118,7 +118,7 @@ fn why_no_login(keys: &BrokerConfig, from: IpAddr) -> Option<&'static str> {
     }
 }
 
-async fn describe(State(page): State<Arc<Page>>, visitor: Visitor) -> Result<Json<Access>, Failure> {
+async fn describe(State(page): State<Arc<WebState>>, visitor: Visitor) -> Result<Json<Access>, Failure> {
     visitor.access(&page).map(Json)
 }
 
@@ -129,7 +129,7 @@ struct Form {
 }
 
 async fn log_in(
-    State(page): State<Arc<Page>>,
+    State(page): State<Arc<WebState>>,
     visitor: Visitor,
     Json(Form { user, password }): Json<Form>,
 ) -> Result<Json<serde_json::Value>, Failure> {
@@ -161,7 +161,7 @@ async fn log_in(
     Ok(Json(json!({ "session": id })))
 }
 
-async fn log_out(State(page): State<Arc<Page>>, visitor: Visitor) -> Result<Json<Access>, Failure> {
+async fn log_out(State(page): State<Arc<WebState>>, visitor: Visitor) -> Result<Json<Access>, Failure> {
     page.sessions.lock().end(&visitor.session);
     visitor.access(&page).map(Json)
 }

@@ -37,7 +37,7 @@ const HEADERS: [(&str, &str); 5] = [
 ];
 
 /// The state of the web UI in one broker.
-struct Page {
+struct WebState {
     /// Empty while the broker starts.
     broker: Arc<OnceLock<Arc<Broker>>>,
     clusters: Arc<Clusters>,
@@ -46,13 +46,13 @@ struct Page {
 
 /// The routes of the web UI. They respond with 503 until `broker` is set.
 pub fn router(broker: Arc<OnceLock<Arc<Broker>>>) -> Router {
-    let state = Arc::new(Page { broker, clusters: Arc::default(), sessions: Mutex::default() });
-    let api = api::routes().merge(login::routes()).layer(middleware::from_fn(only_for_this_site));
+    let state = Arc::new(WebState { broker, clusters: Arc::default(), sessions: Mutex::default() });
+    let api = api::routes().merge(login::routes()).layer(middleware::from_fn(same_origin_only));
     let all = Router::new().nest("/api", api).merge(static_files::routes());
     all.with_state(state).layer(middleware::map_response(with_headers))
 }
 
-impl Page {
+impl WebState {
     fn broker(&self) -> Result<&Arc<Broker>, Failure> {
         self.broker
             .get()
@@ -61,7 +61,7 @@ impl Page {
 }
 
 /// Another site cannot read the responses, but could make a browser send requests.
-async fn only_for_this_site(request: Request, next: Next) -> Response {
+async fn same_origin_only(request: Request, next: Next) -> Response {
     match request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes) {
         None | Some(b"same-origin" | b"none") => next.run(request).await,
         Some(_) => Failure::new(StatusCode::FORBIDDEN, "the request comes from another site").into_response(),

@@ -9,8 +9,8 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::cli::client::start::Start;
 use crate::cli::prelude::*;
-use crate::cli::topic::consume::format::Shown;
-use crate::cli::topic::consume::reading::{Reading, Sink};
+use crate::cli::topic::consume::format::RecordView;
+use crate::cli::topic::consume::reading::{Sink, TopicReader};
 use crate::types::{Clock, Millis};
 
 /// The most records of a response, and their size as JSON. A single record may have this size before it becomes JSON.
@@ -70,7 +70,7 @@ impl Search {
             (*index, first.clamp(place.start, place.end))
         });
         let ends = places.iter().map(|(index, place)| (*index, place.end)).collect();
-        let mut reading = Reading::new(topic, firsts.collect(), Some(ends), self.finder()?);
+        let mut reading = TopicReader::new(topic, firsts.collect(), Some(ends), self.finder()?);
         while !reading.is_done() {
             reading.round(cluster).await?;
             if clock.elapsed() > deadline {
@@ -149,7 +149,7 @@ impl Sink for Finder {
         bytes > BYTES_MAX
     }
 
-    fn take(&mut self, record: &Shown<'_>) -> Outcome {
+    fn take(&mut self, record: &RecordView<'_>) -> Outcome {
         self.searched += 1;
         let headers = record.headers.iter().flat_map(|header| [Some(header.key), header.value]);
         let mut texts = [record.key, record.value].into_iter().chain(headers).flatten();
@@ -179,8 +179,8 @@ mod tests {
         Search { topic: "t".to_owned(), partition: None, from, word, next: None }.finder().unwrap()
     }
 
-    fn record(offset: i64, value: &[u8]) -> Shown<'_> {
-        Shown {
+    fn record(offset: i64, value: &[u8]) -> RecordView<'_> {
+        RecordView {
             topic: "t",
             partition: 0,
             offset,
@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn word_is_plain_text_in_any_case_and_in_any_part() {
         let mut finder = finder(Some("start"), Some("ä.c"));
-        let in_header = Shown {
+        let in_header = RecordView {
             headers: vec![Header { key: Text(b"k"), value: Some(Text("Ä.C".as_bytes())) }],
             ..record(2, b"")
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use harness::client::{connect, text};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::alter_configs_request::{
     AlterConfigsResource as WholeResource, AlterableConfig as WholeConfig,
 };
@@ -37,7 +37,12 @@ const FROM_BROKER: i8 = 2;
 const FROM_CLUSTER: i8 = 3;
 const FROM_DEFAULT: i8 = 5;
 
-async fn describe(peer: &mut Peer, kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResult {
+async fn describe(
+    peer: &mut BrokerConn,
+    kind: i8,
+    name: &str,
+    keys: Option<&[&str]>,
+) -> DescribeConfigsResult {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(kind)
         .with_resource_name(text(name))
@@ -49,14 +54,21 @@ async fn describe(peer: &mut Peer, kind: i8, name: &str, keys: Option<&[&str]>) 
     peer.call_at(&request, 4).await.unwrap().results.remove(0)
 }
 
-pub async fn one(peer: &mut Peer, kind: i8, name: &str, key: &str) -> DescribeConfigsResourceResult {
+pub async fn one(peer: &mut BrokerConn, kind: i8, name: &str, key: &str) -> DescribeConfigsResourceResult {
     let mut result = describe(peer, kind, name, Some(&[key])).await;
     assert_eq!((result.error_code, result.configs.len()), (0, 1), "{result:?}");
     result.configs.remove(0)
 }
 
 /// Changes one key and returns the error code. Checks that only errors have a message.
-pub async fn alter(peer: &mut Peer, kind: i8, name: &str, key: &str, op: i8, value: Option<&str>) -> i16 {
+pub async fn alter(
+    peer: &mut BrokerConn,
+    kind: i8,
+    name: &str,
+    key: &str,
+    op: i8,
+    value: Option<&str>,
+) -> i16 {
     alter_all(peer, kind, name, &[(key, op, value)], false).await
 }
 
@@ -64,7 +76,7 @@ pub async fn alter(peer: &mut Peer, kind: i8, name: &str, key: &str, op: i8, val
 type Change<'a> = (&'a str, i8, Option<&'a str>);
 
 async fn alter_all(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     kind: i8,
     name: &str,
     changes: &[Change<'_>],

@@ -6,7 +6,7 @@ use harness::client::{
     batch, batch_at, connect, fetch, list_offset, now_ms, produce, produce_values, records_of,
 };
 use harness::eventually;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -16,7 +16,7 @@ use crate::broker::fixture::{OwnBroker, peer, topic};
 const SET: i8 = 0;
 const MESSAGE_TOO_LARGE: i16 = 10;
 
-async fn set(peer: &mut Peer, topic: &str, key: &str, value: &str) {
+async fn set(peer: &mut BrokerConn, topic: &str, key: &str, value: &str) {
     assert_eq!(alter(peer, TOPIC, topic, key, SET, Some(value)).await, 0, "{key}={value}");
 }
 

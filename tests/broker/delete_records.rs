@@ -1,7 +1,7 @@
 //! DeleteRecords: moves the log start offset to a valid offset.
 
 use harness::client::{fetch, list_offset, named, produce_values, values_of};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::DeleteRecordsRequest;
 use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 
@@ -11,7 +11,7 @@ const OFFSET_OUT_OF_RANGE: i16 = 1;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const POLICY_VIOLATION: i16 = 44;
 
-pub async fn delete(peer: &mut Peer, topic: &str, partition: i32, offset: i64) -> (i16, i64) {
+pub async fn delete(peer: &mut BrokerConn, topic: &str, partition: i32, offset: i64) -> (i16, i64) {
     let partition = DeleteRecordsPartition::default().with_partition_index(partition).with_offset(offset);
     let topic = DeleteRecordsTopic::default().with_name(named(topic)).with_partitions(vec![partition]);
     let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(LONG_MS);

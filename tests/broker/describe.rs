@@ -1,7 +1,7 @@
 //! DescribeCluster, DescribeTopicPartitions, DescribeLogDirs, DescribeAcls.
 
 use harness::client::{batch, named, produce};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use ketcd::client::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use ketcd::client::messages::{
@@ -42,7 +42,7 @@ async fn controller_endpoints_are_refused() {
 }
 
 async fn page(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     names: &[&str],
     limit: i32,
     cursor: Option<(&str, i32)>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use harness::client::{batch, connect, fetch, produce, produce_values, values_of};
 use harness::eventually;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::config::TopicConfig;
 use ketcd::log::LogDirs;
 
@@ -21,7 +21,7 @@ fn log_dirs(trio: &Trio, id: usize) -> Arc<LogDirs> {
 }
 
 /// Waits until broker 1 is neither leader nor in sync; returns the new leader.
-async fn without_broker_1(peer: &mut Peer, topic: &str) -> i32 {
+async fn without_broker_1(peer: &mut BrokerConn, topic: &str) -> i32 {
     eventually("the partition continues without broker 1", async || {
         let state = partition(peer, topic).await;
         let relies = state.leader_id.0 == 1 || ids(&state.isr_nodes).contains(&1);
@@ -50,7 +50,7 @@ async fn broker_with_failed_disk_loses_leadership_and_leaves_isr() {
     assert_eq!(produce(&mut failed, &last_copy, 0, batch(&["v"])).await.error_code, KAFKA_STORAGE_ERROR);
     eventually("the registration lists no working directory", async || {
         let image = trio.brokers[0].as_ref().unwrap().node().broker().image();
-        image.brokers.values().any(|live| live.id.get() == 1 && !live.is_willing()).then_some(())
+        image.brokers.values().any(|live| live.id.get() == 1 && !live.accepts_leadership()).then_some(())
     })
     .await;
     trio.stop().await;
@@ -93,7 +93,7 @@ async fn only_replica_on_full_disk_serves_reads_and_accepts_records_once_space_i
 }
 
 /// Writes large records until one is refused: the log needs its next segment.
-async fn until_refused(peer: &mut Peer, topic: &str) {
+async fn until_refused(peer: &mut BrokerConn, topic: &str) {
     let large = "x".repeat(600_000);
     eventually("a record is refused", async || {
         produce(peer, topic, 0, batch(&[&large])).await.error_code == KAFKA_STORAGE_ERROR

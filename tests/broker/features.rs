@@ -4,7 +4,7 @@ use etcd_client::Client;
 use harness::client::{connect, fetch, produce_values, text, values_of};
 use harness::eventually;
 use ketcd::broker::replicas::strays::TOPIC_ID_CONFIG;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::update_features_request::FeatureUpdateKey;
 use ketcd::client::messages::{ApiVersionsRequest, FindCoordinatorRequest, UpdateFeaturesRequest};
 use ketcd::metadata::features::KETCD_VERSION;
@@ -21,7 +21,7 @@ const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
 /// The finalized level.
-async fn level(peer: &mut Peer) -> i16 {
+async fn level(peer: &mut BrokerConn) -> i16 {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text("tests"))
         .with_client_software_version(text("1"));
@@ -31,7 +31,12 @@ async fn level(peer: &mut Peer) -> i16 {
 }
 
 /// Requests a level. Returns the error code and message.
-async fn set(peer: &mut Peer, level: i16, upgrade_type: i8, validate_only: bool) -> (ErrorCode, String) {
+async fn set(
+    peer: &mut BrokerConn,
+    level: i16,
+    upgrade_type: i8,
+    validate_only: bool,
+) -> (ErrorCode, String) {
     let update = FeatureUpdateKey::default()
         .with_feature(text(KETCD_VERSION))
         .with_max_version_level(level)

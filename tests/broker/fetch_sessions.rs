@@ -2,7 +2,7 @@
 
 use harness::client::{connect, fetch_partition, fetch_request, named, produce_values, values_of};
 use harness::{TIMEOUT, eventually, in_time};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::create_topics_request::CreatableTopic;
 use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use ketcd::client::messages::fetch_request::{FetchPartition, ForgottenTopic};
@@ -36,7 +36,7 @@ fn fetched(answer: &FetchResponse) -> Vec<(i32, Vec<String>)> {
 }
 
 /// A session over partitions 0 to 2 from offset 0.
-async fn begin(peer: &mut Peer, topic: &Topic) -> i32 {
+async fn begin(peer: &mut BrokerConn, topic: &Topic) -> i32 {
     let all = (0..3).map(|index| fetch_partition(index, 0)).collect();
     let answer = peer.call_at(&in_session(&topic.name, all, 0, 0), 12).await.unwrap();
     assert_ne!(answer.session_id, 0);

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use harness::TIMEOUT;
 use harness::client::{batch, connect, named, produce, produce_request, text};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::metadata_request::MetadataRequestTopic;
 use ketcd::client::messages::{FindCoordinatorRequest, MetadataRequest};
 
@@ -81,7 +81,7 @@ async fn clients_cannot_produce_to_the_offsets_topic() {
     let topic = topic(&mut peer, "kept").await.name;
     groups_are_served_to(&mut peer).await;
     assert_eq!(commit(&mut peer, "group", &topic, 0, 41).await, 0);
-    let mut admin = Peer::connect(&broker.address, "__admin_client", TIMEOUT).await.unwrap();
+    let mut admin = BrokerConn::connect(&broker.address, "__admin_client", TIMEOUT).await.unwrap();
     let request = produce_request(TOPIC, 0, -1, Some(batch(&["x"])));
     let answer = admin.call_at(&request, 9).await.unwrap();
     assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use harness::client::{code, connect, list_offset, new_topic, request_topic, text};
 use harness::{TIMEOUT, Wait, eventually, in_time};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::create_topics_response::CreatableTopicResult;
 use ketcd::client::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use ketcd::client::messages::{FindCoordinatorRequest, GroupId, OffsetFetchRequest};
@@ -106,7 +106,7 @@ impl OwnBroker {
 }
 
 /// A typed connection to the shared broker.
-pub async fn peer() -> Peer {
+pub async fn peer() -> BrokerConn {
     connect(shared()).await
 }
 
@@ -123,7 +123,12 @@ pub struct Topic {
 }
 
 /// Creates a topic for one test.
-pub async fn topic_with(peer: &mut Peer, word: &str, partitions: i32, configs: &[(&str, &str)]) -> Topic {
+pub async fn topic_with(
+    peer: &mut BrokerConn,
+    word: &str,
+    partitions: i32,
+    configs: &[(&str, &str)],
+) -> Topic {
     let name = fresh_name(word);
     let made = create_topic(peer, &name, partitions, configs).await;
     assert_eq!(made.error_code, 0, "{made:?}");
@@ -132,7 +137,7 @@ pub async fn topic_with(peer: &mut Peer, word: &str, partitions: i32, configs: &
 
 /// With `partitions` -1 the broker chooses partitions and replication factor. Returns when it serves them.
 pub async fn create_topic(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     name: &str,
     partitions: i32,
     configs: &[(&str, &str)],
@@ -146,7 +151,7 @@ pub async fn create_topic(
 }
 
 /// Waits until the broker has begun to lead a partition. A fetch without `max_wait_ms` waits only 100 ms for that.
-pub async fn is_served(peer: &mut Peer, topic: &str, partition: i32) {
+pub async fn is_served(peer: &mut BrokerConn, topic: &str, partition: i32) {
     let wait = Wait::until("the partition is served");
     loop {
         let error = code(list_offset(peer, topic, partition, -1).await.0);
@@ -158,7 +163,7 @@ pub async fn is_served(peer: &mut Peer, topic: &str, partition: i32) {
 }
 
 /// A topic of one partition with the default configuration.
-pub async fn topic(peer: &mut Peer, word: &str) -> Topic {
+pub async fn topic(peer: &mut BrokerConn, word: &str) -> Topic {
     topic_with(peer, word, 1, &[]).await
 }
 
@@ -168,7 +173,7 @@ pub async fn groups_are_served(address: &str) {
 }
 
 /// As [`groups_are_served`], for a client that may describe groups.
-pub async fn groups_are_served_to(peer: &mut Peer) {
+pub async fn groups_are_served_to(peer: &mut BrokerConn) {
     // Each partition of the topic gets its leader and is loaded independently.
     for group in 0..12 {
         let group = GroupId(text(&format!("warm-{group}")));

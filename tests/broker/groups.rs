@@ -7,7 +7,7 @@ use ketcd::client::messages::{
     DeleteGroupsRequest, DescribeGroupsRequest, GroupId, JoinGroupRequest, LeaveGroupRequest,
     ListGroupsRequest,
 };
-use ketcd::client::{Peer, encode_frame};
+use ketcd::client::{BrokerConn, encode_frame};
 
 use crate::broker::fixture::{LONG_MS, OwnBroker, fresh_name, groups_are_served, shared, topic};
 use crate::broker::member::{Classic, UNKNOWN_MEMBER_ID, commit, committed};
@@ -22,12 +22,12 @@ const NON_EMPTY_GROUP: i16 = 68;
 const GROUP_ID_NOT_FOUND: i16 = 69;
 const FENCED_INSTANCE_ID: i16 = 82;
 
-async fn ready() -> Peer {
+async fn ready() -> BrokerConn {
     groups_are_served(shared()).await;
     connect(shared()).await
 }
 
-async fn state_of(peer: &mut Peer, group: &str) -> String {
+async fn state_of(peer: &mut BrokerConn, group: &str) -> String {
     let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
     peer.call_at(&request, 5).await.unwrap().groups[0].group_state.to_string()
 }
@@ -323,7 +323,7 @@ async fn only_empty_groups_are_deleted_together_with_their_offsets() {
         GroupId(text("not-there")),
         name.clone(),
     ]);
-    let errors = async |peer: &mut Peer| {
+    let errors = async |peer: &mut BrokerConn| {
         let answer = peer.call_at(&request, 2).await.unwrap();
         answer.results.iter().map(|one| one.error_code).collect::<Vec<_>>()
     };

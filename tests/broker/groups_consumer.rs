@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use harness::client::{connect, text};
 use harness::eventually;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::describe_configs_request::DescribeConfigsResource;
 use ketcd::client::messages::describe_configs_response::DescribeConfigsResult;
 use ketcd::client::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -24,12 +24,12 @@ const GROUP_ID_NOT_FOUND: i16 = 69;
 const FENCED_MEMBER_EPOCH: i16 = 110;
 const STALE_MEMBER_EPOCH: i16 = 113;
 
-async fn ready() -> Peer {
+async fn ready() -> BrokerConn {
     groups_are_served(shared()).await;
     connect(shared()).await
 }
 
-async fn describe(peer: &mut Peer, version: i16, group: &str) -> ConsumerGroupDescribeResponse {
+async fn describe(peer: &mut BrokerConn, version: i16, group: &str) -> ConsumerGroupDescribeResponse {
     let request = ConsumerGroupDescribeRequest::default()
         .with_group_ids(vec![GroupId(text(group))])
         .with_include_authorized_operations(true);
@@ -37,7 +37,7 @@ async fn describe(peer: &mut Peer, version: i16, group: &str) -> ConsumerGroupDe
 }
 
 /// Sends heartbeats until the group is stable and each of `count` partitions has exactly one owner.
-async fn settle(peer: &mut Peer, members: &mut [&mut Modern], count: i32) {
+async fn settle(peer: &mut BrokerConn, members: &mut [&mut Modern], count: i32) {
     let group = members[0].group.to_string();
     eventually("the group settles", async || {
         for member in members.iter_mut() {
@@ -203,7 +203,7 @@ async fn api_versions_returns_feature_group_version() {
     }
 }
 
-async fn set(peer: &mut Peer, group: &str, keys: &[(&str, Option<&str>)]) -> i16 {
+async fn set(peer: &mut BrokerConn, group: &str, keys: &[(&str, Option<&str>)]) -> i16 {
     let configs = keys.iter().map(|(key, value)| {
         AlterableConfig::default()
             .with_name(text(key))
@@ -218,7 +218,7 @@ async fn set(peer: &mut Peer, group: &str, keys: &[(&str, Option<&str>)]) -> i16
     peer.call_at(&request, 1).await.unwrap().responses[0].error_code
 }
 
-async fn configs(peer: &mut Peer, group: &str) -> DescribeConfigsResult {
+async fn configs(peer: &mut BrokerConn, group: &str) -> DescribeConfigsResult {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(32)
         .with_resource_name(text(group))
@@ -275,7 +275,7 @@ async fn group_configuration_overrides_broker_defaults_within_broker_limits() {
     })
     .await;
 
-    let listed = async |peer: &mut Peer| {
+    let listed = async |peer: &mut BrokerConn| {
         let request = ListConfigResourcesRequest::default().with_resource_types(vec![32]);
         let answer = peer.call_at(&request, 1).await.unwrap();
         assert!(answer.config_resources.iter().all(|one| one.resource_type == 32));
@@ -291,7 +291,7 @@ async fn group_configuration_overrides_broker_defaults_within_broker_limits() {
 #[tokio::test]
 async fn config_resources_are_listed_by_type() {
     let mut peer = ready().await;
-    let ask = async |peer: &mut Peer, version: i16, types: &[i8]| {
+    let ask = async |peer: &mut BrokerConn, version: i16, types: &[i8]| {
         let request = ListConfigResourcesRequest::default().with_resource_types(types.to_vec());
         peer.call_at(&request, version).await.unwrap()
     };

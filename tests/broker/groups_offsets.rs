@@ -11,7 +11,7 @@ use ketcd::client::messages::offset_fetch_request::{
 use ketcd::client::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, GroupId, OffsetDeleteRequest, OffsetFetchRequest,
 };
-use ketcd::client::{Peer, encode_frame};
+use ketcd::client::{BrokerConn, encode_frame};
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::messages::offsets::{
     self, CommitPartition, CommitTopic, OffsetCommit, OffsetFetch, OffsetFetchTopic,
@@ -28,7 +28,7 @@ const INVALID_GROUP_ID: i16 = 24;
 const GROUP_ID_NOT_FOUND: i16 = 69;
 const GROUP_SUBSCRIBED_TO_TOPIC: i16 = 86;
 
-async fn ready() -> Peer {
+async fn ready() -> BrokerConn {
     groups_are_served(shared()).await;
     connect(shared()).await
 }
@@ -67,7 +67,7 @@ async fn offsets_committed_at_any_version_are_fetched_at_any_version() {
 }
 
 async fn fetch_one(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     version: i16,
     group: &str,
     topic: &str,
@@ -98,7 +98,7 @@ async fn fetch_one(
 }
 
 /// The response to a commit by topic id, for partition 0.
-async fn commit_by_id(peer: &mut Peer, group: &str, id: TopicId, offset: i64) -> ErrorCode {
+async fn commit_by_id(peer: &mut BrokerConn, group: &str, id: TopicId, offset: i64) -> ErrorCode {
     let partition = CommitPartition { offset, ..CommitPartition::default() };
     let topic = CommitTopic { id, partitions: vec![partition], ..CommitTopic::default() };
     let commit = OffsetCommit { group: group.into(), topics: vec![topic], ..OffsetCommit::default() };
@@ -109,7 +109,7 @@ async fn commit_by_id(peer: &mut Peer, group: &str, id: TopicId, offset: i64) ->
 
 /// The offsets of topics that are requested by their ids, or all.
 async fn fetch_by_id(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     group: &str,
     ids: Option<&[TopicId]>,
 ) -> Vec<(TopicId, i64, ErrorCode)> {
@@ -143,7 +143,7 @@ async fn commit_for_a_deleted_topic_does_not_count_for_its_successor() {
 }
 
 /// Deletes a topic and creates one with the same name. Returns its id.
-async fn recreate(peer: &mut Peer, name: &str) -> TopicId {
+async fn recreate(peer: &mut BrokerConn, name: &str) -> TopicId {
     let deletion =
         DeleteTopicsRequest::default().with_topic_names(vec![named(name)]).with_timeout_ms(LONG_MS);
     assert_eq!(peer.call_at(&deletion, 5).await.unwrap().responses[0].error_code, 0);
@@ -259,7 +259,7 @@ async fn commits_of_one_connection_are_applied_in_order() {
     assert_eq!(committed(&mut peer, &group, &topic, 0).await, 500);
 }
 
-async fn delete(peer: &mut Peer, group: &str, topics: &[(&str, &[i32])]) -> (i16, Vec<i16>) {
+async fn delete(peer: &mut BrokerConn, group: &str, topics: &[(&str, &[i32])]) -> (i16, Vec<i16>) {
     let topics = topics.iter().map(|(topic, indexes)| {
         let indexes =
             indexes.iter().map(|index| OffsetDeleteRequestPartition::default().with_partition_index(*index));

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use harness::client::{batch, connect, fetch, named, produce, produce_values, text, values_of};
 use harness::eventually;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use ketcd::client::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ketcd::client::messages::{
@@ -28,7 +28,7 @@ struct Disks {
     _data: TempDir,
     paths: [String; 2],
     broker: OwnBroker,
-    peer: Peer,
+    peer: BrokerConn,
 }
 
 impl Disks {

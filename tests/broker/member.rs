@@ -15,7 +15,7 @@ use ketcd::client::messages::{
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest, OffsetFetchRequest,
     SyncGroupRequest, SyncGroupResponse,
 };
-use ketcd::client::{Peer, StrBytes};
+use ketcd::client::{BrokerConn, StrBytes};
 
 use crate::broker::fixture::LONG_MS;
 
@@ -35,7 +35,7 @@ pub fn subscription(topic: &str) -> Bytes {
 
 /// A member of a classic group.
 pub struct Classic {
-    pub peer: Peer,
+    pub peer: BrokerConn,
     /// Version of JoinGroup; the other APIs use the version released with it.
     pub version: i16,
     pub group: GroupId,
@@ -176,13 +176,13 @@ pub fn commit_request(group: &GroupId, topic: &str, offsets: &[(i32, i64)]) -> O
 }
 
 /// Commits offsets as a consumer that is not a group member.
-pub async fn commit(peer: &mut Peer, group: &str, topic: &str, partition: i32, offset: i64) -> i16 {
+pub async fn commit(peer: &mut BrokerConn, group: &str, topic: &str, partition: i32, offset: i64) -> i16 {
     let request = commit_request(&GroupId(text(group)), topic, &[(partition, offset)]);
     peer.call_at(&request, 8).await.unwrap().topics[0].partitions[0].error_code
 }
 
 /// The committed offset of a partition, -1 if there is none.
-pub async fn committed(peer: &mut Peer, group: &str, topic: &str, partition: i32) -> i64 {
+pub async fn committed(peer: &mut BrokerConn, group: &str, topic: &str, partition: i32) -> i64 {
     let topic =
         OffsetFetchRequestTopic::default().with_name(named(topic)).with_partition_indexes(vec![partition]);
     let request =
@@ -195,7 +195,7 @@ pub async fn committed(peer: &mut Peer, group: &str, topic: &str, partition: i32
 
 /// A member of a group with the consumer protocol (KIP-848).
 pub struct Modern {
-    pub peer: Peer,
+    pub peer: BrokerConn,
     pub group: GroupId,
     pub member: StrBytes,
     pub epoch: i32,

@@ -4,7 +4,7 @@ use harness::client::{connect, named};
 use ketcd::client::messages::MetadataRequest;
 use ketcd::client::messages::metadata_request::MetadataRequestTopic;
 use ketcd::client::messages::metadata_response::MetadataResponseTopic;
-use ketcd::client::{Peer, encode_frame};
+use ketcd::client::{BrokerConn, encode_frame};
 use uuid::Uuid;
 
 use crate::broker::fixture::{OwnBroker, fresh_name, peer, shared, topic, topic_with};
@@ -21,7 +21,7 @@ fn by_name(names: &[&str]) -> MetadataRequest {
     MetadataRequest::default().with_topics(Some(topics.collect())).with_allow_auto_topic_creation(false)
 }
 
-async fn ask(peer: &mut Peer, request: &MetadataRequest, version: i16) -> Vec<MetadataResponseTopic> {
+async fn ask(peer: &mut BrokerConn, request: &MetadataRequest, version: i16) -> Vec<MetadataResponseTopic> {
     peer.call_at(request, version).await.unwrap().topics
 }
 

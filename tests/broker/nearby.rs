@@ -2,7 +2,7 @@
 
 use harness::client::{connect, fetch_partition, fetch_request, produce_values, text, values_of};
 use harness::eventually;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::fetch_response::PartitionData;
 
 use crate::broker::fixture::LONG_MS;
@@ -26,7 +26,7 @@ const ZONES: [&str; 4] = [
 
 /// The response to a fetch without waiting, from a consumer in `rack` with the leader epoch `epoch`.
 async fn read_in(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     version: i16,
     topic: &str,
     rack: &str,
@@ -38,7 +38,7 @@ async fn read_in(
     peer.call_at(&request, version).await.unwrap().responses.remove(0).partitions.remove(0)
 }
 
-async fn read(peer: &mut Peer, topic: &str, rack: &str, offset: i64) -> PartitionData {
+async fn read(peer: &mut BrokerConn, topic: &str, rack: &str, offset: i64) -> PartitionData {
     read_in(peer, *WITH_RACKS.end(), topic, rack, offset, -1).await
 }
 

@@ -8,11 +8,11 @@ use harness::certificates::Authority;
 use harness::client::now_ms;
 use harness::tokens::Signer;
 use harness::{TIMEOUT, eventually};
-use ketcd::client::{Peer, PeerError};
+use ketcd::client::{BrokerConn, ClientError};
 use ketcd::node::Node;
-use ketcd::security::client::{ClientKeys, ClientSecurity};
+use ketcd::security::client::{ClientSecurity, ClientSettings};
 use ketcd::security::sasl::{Credentials, Mechanism};
-use ketcd::security::tls::{Pem, Tls, TlsKeys};
+use ketcd::security::tls::{Pem, Tls, TlsSettings};
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use serde_json::{Value, json};
@@ -60,7 +60,7 @@ impl Provider {
         let scheme = if identity.is_some() { "https" } else { "http" };
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
         let tls = identity.map(|path| {
-            let keys = TlsKeys { identity: Some(Pem::File(path.to_owned())), ..TlsKeys::default() };
+            let keys = TlsSettings { identity: Some(Pem::File(path.to_owned())), ..TlsSettings::default() };
             TlsAcceptor::from(Tls::<ServerConfig>::load(keys).unwrap().config())
         });
         let state = Arc::new(Mutex::new(State { keys: vec![key], ..State::default() }));
@@ -111,12 +111,14 @@ async fn error_of_start(settings: &[String]) -> String {
     format!("{:#}", started.err().expect("the start fails"))
 }
 
-async fn log_in(broker: &OwnBroker, signer: &Signer, key_id: &str) -> Result<Peer, PeerError> {
+async fn log_in(broker: &OwnBroker, signer: &Signer, key_id: &str) -> Result<BrokerConn, ClientError> {
     let claims = json!({"sub": "alice", "exp": now_ms() / 1000 + 3600});
     let password = signer.sign(&json!({"alg": "ES256", "kid": key_id}), &claims).into();
     let credentials = Credentials { mechanism: Mechanism::OauthBearer, user: String::new(), password };
-    let security = ClientSecurity::load(ClientKeys { tls: None, credentials: Some(credentials) }).unwrap();
-    Peer::connect_as(&security, &broker.node().listeners()[1].address.to_string(), "tests", TIMEOUT).await
+    let security =
+        ClientSecurity::load(ClientSettings { tls: None, credentials: Some(credentials) }).unwrap();
+    BrokerConn::connect_as(&security, &broker.node().listeners()[1].address.to_string(), "tests", TIMEOUT)
+        .await
 }
 
 #[tokio::test]
@@ -132,7 +134,7 @@ async fn first_token_of_a_new_key_is_accepted_and_the_withdrawn_key_is_not() {
         // A login waits only 5 s for the keys.
         assert!(log_in(&broker, &new, new_id).await.is_ok() || begun.elapsed().as_secs() >= 5);
         eventually("the new key is in use", async || log_in(&broker, &new, new_id).await).await;
-        assert!(matches!(log_in(&broker, &old, "old").await, Err(PeerError::Login { .. })));
+        assert!(matches!(log_in(&broker, &old, "old").await, Err(ClientError::Login { .. })));
         broker.stop().await;
     }
 }

@@ -3,7 +3,7 @@
 use harness::client::{connect, now_ms, produce_values, text};
 use harness::eventually;
 use ketcd::broker::reports::problems::CONFIG_ENTRY;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::DescribeConfigsRequest;
 use ketcd::client::messages::describe_configs_request::DescribeConfigsResource;
 use ketcd::config::CleanerConfig;
@@ -15,7 +15,7 @@ use crate::broker::configs::BROKER;
 use crate::broker::fixture::{OwnBroker, topic, topic_with};
 
 /// The problem kinds that the broker lists, with their counts.
-async fn problems(peer: &mut Peer) -> Vec<(String, u64)> {
+async fn problems(peer: &mut BrokerConn) -> Vec<(String, u64)> {
     let resource =
         DescribeConfigsResource::default().with_resource_type(BROKER).with_resource_name(text("0"));
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
@@ -29,7 +29,7 @@ async fn problems(peer: &mut Peer) -> Vec<(String, u64)> {
 }
 
 /// Waits until the broker lists exactly these problem kinds with these counts.
-pub async fn until(peer: &mut Peer, expected: &[(&str, u64)]) {
+pub async fn until(peer: &mut BrokerConn, expected: &[(&str, u64)]) {
     let expected: Vec<_> = expected.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect();
     eventually(&format!("the problems are {expected:?}"), async || {
         let listed = problems(peer).await;

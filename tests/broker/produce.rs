@@ -7,7 +7,7 @@ use harness::client::{
 };
 use harness::in_time;
 use ketcd::client::messages::produce_request::PartitionProduceData;
-use ketcd::client::{Peer, encode_frame};
+use ketcd::client::{BrokerConn, encode_frame};
 use ketcd::protocol::records::batch;
 use ketcd::protocol::records::compression::Codec;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
@@ -62,7 +62,7 @@ async fn each_number_of_acks_stores_the_records() {
         assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
     }
     let silent = produce_request(&topic.name, 0, 0, Some(batch_of(&["silent"])));
-    peer.send_silent(&produce_by_id(silent, &topic)).await.unwrap();
+    peer.send_one_way(&produce_by_id(silent, &topic)).await.unwrap();
     // Responses are in order, so the next response belongs to the next request.
     assert_eq!(produce_values(&mut peer, &topic.name, 0, &["after"]).await, 3);
     let fetched = fetch(&mut peer, &topic.name, 0, 0).await;
@@ -137,7 +137,7 @@ async fn partitions_of_one_request_have_independent_results() {
 }
 
 /// Produces `records` and expects `code` with a message, and that no record is stored.
-async fn refused(peer: &mut Peer, topic: &Topic, records: Bytes, code: i16, why: &str) {
+async fn refused(peer: &mut BrokerConn, topic: &Topic, records: Bytes, code: i16, why: &str) {
     let answer = produce(peer, &topic.name, 0, records).await;
     assert_eq!((answer.error_code, answer.base_offset), (code, -1), "{why}: {answer:?}");
     assert!(answer.error_message.is_some_and(|text| !text.is_empty()), "{why}: no message");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use harness::client::{build, fetch, named, now_ms, produce, values_of};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::create_partitions_request::CreatePartitionsTopic;
 use ketcd::client::messages::describe_producers_request::TopicRequest;
 use ketcd::client::messages::{CreatePartitionsRequest, DescribeProducersRequest, InitProducerIdRequest};
@@ -16,7 +16,7 @@ const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 const INVALID_PRODUCER_EPOCH: i16 = 47;
 
-async fn init(peer: &mut Peer) -> i64 {
+async fn init(peer: &mut BrokerConn) -> i64 {
     let request =
         InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(60_000);
     let answer = peer.call_at(&request, 5).await.unwrap();

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use harness::client::{batch, fetch_partition, fetch_request, named, produce_request, text};
 use harness::{TIMEOUT, eventually};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use ketcd::client::messages::create_topics_request::CreatableTopic;
 use ketcd::client::messages::{
@@ -25,12 +25,12 @@ const WINDOWS: [&str; 4] = [
 const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
 const INVALID_REQUEST: i16 = 42;
 
-async fn connect(broker: &OwnBroker, client_id: &str) -> Peer {
-    Peer::connect(&broker.address, client_id, TIMEOUT).await.unwrap()
+async fn connect(broker: &OwnBroker, client_id: &str) -> BrokerConn {
+    BrokerConn::connect(&broker.address, client_id, TIMEOUT).await.unwrap()
 }
 
 /// Sets a quota, and returns the error code. Without a name, it is the default of the entity type.
-async fn set(peer: &mut Peer, entity: (&str, Option<&str>), key: &str, value: f64) -> i16 {
+async fn set(peer: &mut BrokerConn, entity: (&str, Option<&str>), key: &str, value: f64) -> i16 {
     let part = EntityData::default().with_entity_type(text(entity.0)).with_entity_name(entity.1.map(text));
     let change = OpData::default().with_key(text(key)).with_value(value);
     let entry = EntryData::default().with_entity(vec![part]).with_ops(vec![change]);
@@ -97,7 +97,7 @@ async fn topics_above_the_quota_for_changes_are_refused() {
     let broker = OwnBroker::start(folder.path(), &WINDOWS).await;
     let mut peer = connect(&broker, "admin").await;
     assert_eq!(set(&mut peer, ("user", Some("ANONYMOUS")), "controller_mutation_rate", 0.001).await, 0);
-    let create = async |peer: &mut Peer, name: &str, version| {
+    let create = async |peer: &mut BrokerConn, name: &str, version| {
         let topic = CreatableTopic::default().with_name(named(name)).with_num_partitions(3);
         let request = CreateTopicsRequest::default().with_timeout_ms(LONG_MS);
         let request = request.with_topics(vec![topic.with_replication_factor(1)]);

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use harness::{TIMEOUT, eventually, in_time, pause};
 use ketcd::client::messages::MetadataRequest;
 use ketcd::client::replica_fetch::ReplicaConnection;
-use ketcd::client::{Peer, PeerError};
+use ketcd::client::{BrokerConn, ClientError};
 use ketcd::protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use ketcd::security::client::{ClientKeys, ClientSecurity};
+use ketcd::security::client::{ClientSecurity, ClientSettings};
 use ketcd::security::sasl::scram::Hash;
 use ketcd::security::sasl::{Credentials, Mechanism};
 
@@ -32,7 +32,11 @@ async fn start(data: &std::path::Path) -> (OwnBroker, String, ClientSecurity) {
         user: "ann".to_owned(),
         password: "pass".into(),
     };
-    (broker, address, ClientSecurity::load(ClientKeys { tls: None, credentials: Some(credentials) }).unwrap())
+    (
+        broker,
+        address,
+        ClientSecurity::load(ClientSettings { tls: None, credentials: Some(credentials) }).unwrap(),
+    )
 }
 
 #[tokio::test]
@@ -40,12 +44,12 @@ async fn connection_that_was_idle_beyond_its_session_logs_in_before_the_next_req
     let data = harness::directory();
     let (broker, address, security) = start(data.path()).await;
     eventually("a connection serves in three sessions", async || {
-        let mut peer = Peer::connect_as(&security, &address, "tests", TIMEOUT).await?;
+        let mut peer = BrokerConn::connect_as(&security, &address, "tests", TIMEOUT).await?;
         for _ in 0..2 {
             pause(SESSION).await;
             peer.call(&MetadataRequest::default()).await?;
         }
-        Ok::<_, PeerError>(())
+        Ok::<_, ClientError>(())
     })
     .await;
     broker.stop().await;
@@ -69,7 +73,7 @@ async fn follower_logs_in_again_although_it_always_has_a_waiting_fetch_in_flight
             assert!(in_time(connection.receive()).await?.error.is_none());
             assert_eq!(connection.under_way(), 1);
         }
-        Ok::<_, PeerError>(())
+        Ok::<_, ClientError>(())
     })
     .await;
     broker.stop().await;

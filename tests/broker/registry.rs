@@ -13,7 +13,7 @@ use ketcd::client::messages::{
     MetadataRequest, OffsetDeleteRequest, OffsetForLeaderEpochRequest, ProduceRequest, ResponseHeader,
     SyncGroupRequest, UnregisterBrokerRequest, UpdateFeaturesRequest,
 };
-use ketcd::client::{Decodable, HeaderVersion, Peer, Request};
+use ketcd::client::{BrokerConn, Decodable, HeaderVersion, Request};
 use ketcd::handlers::REGISTRY;
 use ketcd::protocol::codec::apis;
 use ketcd::protocol::error::ErrorCode;
@@ -56,7 +56,7 @@ fn keys_are_unique_and_sorted_and_ranges_can_be_decoded() {
 }
 
 /// A topic with three records of an idempotent producer, for a request of the API `key`.
-async fn subject(peer: &mut Peer, key: i16) -> Subject {
+async fn subject(peer: &mut BrokerConn, key: i16) -> Subject {
     let topic = topic(peer, "registry").await;
     let now = now_ms();
     let batch = build(BatchBuilder::new().producer(4711, 3, 0), &[(now, "a"), (now, "b"), (now, "c")]);

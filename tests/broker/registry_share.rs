@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use harness::client::text;
 use harness::eventually;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::FindCoordinatorRequest;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::messages::share_fetch::{ShareAcknowledge, ShareFetch};
@@ -12,14 +12,14 @@ use ketcd::protocol::messages::share_group::{
     ShareGroupHeartbeat,
 };
 use ketcd::protocol::messages::share_state::{
-    DeleteState, InitializeState, Question, ReadState, SummarizeState, WriteState,
+    DeleteState, InitializeState, PartitionRequest, ReadState, SummarizeState, WriteState,
 };
 use ketcd::types::TopicId;
 
 use crate::broker::registry::body;
 
 /// Waits until the broker is the share coordinator of all keys.
-pub async fn are_served(peer: &mut Peer) {
+pub async fn are_served(peer: &mut BrokerConn) {
     let find = FindCoordinatorRequest::default().with_key_type(2).with_coordinator_keys(vec![text("any")]);
     let topics =
         vec![(TopicId::ZERO, (0..30).map(|index| SummarizeState { index, leader_epoch: 0 }).collect())];
@@ -37,7 +37,7 @@ pub async fn are_served(peer: &mut Peer) {
 
 /// The first error of a response.
 pub fn error(key: i16, v: i16, id: i32, answer: Bytes) -> ErrorCode {
-    fn of_state<Q: Question>(v: i16, id: i32, answer: Bytes) -> ErrorCode {
+    fn of_state<Q: PartitionRequest>(v: i16, id: i32, answer: Bytes) -> ErrorCode {
         Q::error(&Q::answers(body::<Q::Request>(v, id, answer))[0].1[0])
     }
     match key {

@@ -8,7 +8,7 @@ use harness::client::{
     View, ask_on, connect, fetch, named, produce_values, request_topic, until_all, values_of,
 };
 use harness::eventually;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -92,7 +92,7 @@ impl Trio {
         self.brokers[id] = Some(broker);
     }
 
-    pub async fn peer(&self, id: usize) -> Peer {
+    pub async fn peer(&self, id: usize) -> BrokerConn {
         connect(&self.brokers[id].as_ref().unwrap().address).await
     }
 
@@ -111,7 +111,7 @@ impl Trio {
 }
 
 /// The codes and the first message of DeleteRecords, OffsetForLeaderEpoch and DescribeProducers.
-async fn answers(peer: &mut Peer, topic: &str, index: i32) -> ([i16; 3], Option<String>) {
+async fn answers(peer: &mut BrokerConn, topic: &str, index: i32) -> ([i16; 3], Option<String>) {
     let (deleted, _) = crate::broker::delete_records::delete(peer, topic, index, 0).await;
     let partition = OffsetForLeaderPartition::default().with_partition(index).with_leader_epoch(0);
     let asked = OffsetForLeaderTopic::default().with_topic(named(topic)).with_partitions(vec![partition]);
@@ -146,7 +146,7 @@ async fn clients_are_referred_to_the_leader_by_brokers_without_a_replica() {
 }
 
 /// A topic with the given replicas of each partition.
-pub async fn create(peer: &mut Peer, assignment: &[&[i32]]) -> (String, i16) {
+pub async fn create(peer: &mut BrokerConn, assignment: &[&[i32]]) -> (String, i16) {
     let name = fresh_name("replicas");
     let one = |(index, ids): (usize, &&[i32])| {
         CreatableReplicaAssignment::default()
@@ -162,7 +162,7 @@ pub async fn create(peer: &mut Peer, assignment: &[&[i32]]) -> (String, i16) {
 }
 
 /// Returns the error code, or 0 when every running broker has the topic in its metadata.
-async fn create_topic(peer: &mut Peer, topic: CreatableTopic) -> i16 {
+async fn create_topic(peer: &mut BrokerConn, topic: CreatableTopic) -> i16 {
     let made = request_topic(peer, topic).await.unwrap();
     if made.error_code == 0 {
         let brokers: Vec<_> = ask_on(peer, &made.name).await.unwrap().brokers.into_values().collect();
@@ -172,13 +172,13 @@ async fn create_topic(peer: &mut Peer, topic: CreatableTopic) -> i16 {
     made.error_code
 }
 
-async fn partitions(peer: &mut Peer, topic: &str) -> Vec<MetadataResponsePartition> {
+async fn partitions(peer: &mut BrokerConn, topic: &str) -> Vec<MetadataResponsePartition> {
     let asked = MetadataRequestTopic::default().with_name(Some(named(topic)));
     let request = MetadataRequest::default().with_topics(Some(vec![asked]));
     peer.call_at(&request, 12).await.unwrap().topics.remove(0).partitions
 }
 
-pub async fn partition(peer: &mut Peer, topic: &str) -> MetadataResponsePartition {
+pub async fn partition(peer: &mut BrokerConn, topic: &str) -> MetadataResponsePartition {
     partitions(peer, topic).await.remove(0)
 }
 
@@ -186,7 +186,7 @@ pub fn ids<T: Copy + Into<i32>>(ids: &[T]) -> Vec<i32> {
     ids.iter().map(|id| (*id).into()).collect()
 }
 
-pub async fn reassign(peer: &mut Peer, topic: &str, target: Option<&[i32]>) -> i16 {
+pub async fn reassign(peer: &mut BrokerConn, topic: &str, target: Option<&[i32]>) -> i16 {
     let target = target.map(|ids| ids.iter().map(|id| (*id).into()).collect());
     let partition = ReassignablePartition::default().with_partition_index(0).with_replicas(target);
     let topic = ReassignableTopic::default().with_name(named(topic)).with_partitions(vec![partition]);
@@ -195,14 +195,14 @@ pub async fn reassign(peer: &mut Peer, topic: &str, target: Option<&[i32]>) -> i
     peer.call_at(&request, 1).await.unwrap().responses[0].partitions[0].error_code
 }
 
-async fn moving(peer: &mut Peer) -> Vec<OngoingPartitionReassignment> {
+async fn moving(peer: &mut BrokerConn) -> Vec<OngoingPartitionReassignment> {
     let request = ListPartitionReassignmentsRequest::default().with_topics(None);
     let answer = peer.call_at(&request, 0).await.unwrap();
     answer.topics.into_iter().flat_map(|topic| topic.partitions).collect()
 }
 
 /// The error codes of an election for one partition, or of an election for all partitions.
-async fn elect(peer: &mut Peer, kind: i8, topic: Option<&str>) -> Vec<i16> {
+async fn elect(peer: &mut BrokerConn, kind: i8, topic: Option<&str>) -> Vec<i16> {
     let topics =
         topic.map(|name| vec![TopicPartitions::default().with_topic(named(name)).with_partitions(vec![0])]);
     let request = ElectLeadersRequest::default()
@@ -215,13 +215,13 @@ async fn elect(peer: &mut Peer, kind: i8, topic: Option<&str>) -> Vec<i16> {
     results.map(|result| result.error_code).collect()
 }
 
-pub async fn in_sync(peer: &mut Peer, topic: &str, count: usize) {
+pub async fn in_sync(peer: &mut BrokerConn, topic: &str, count: usize) {
     eventually("all replicas are in sync", async || partition(peer, topic).await.isr_nodes.len() == count)
         .await;
 }
 
 /// Whether a broker has a log of the topic.
-async fn has_log(peer: &mut Peer, topic: &str) -> bool {
+async fn has_log(peer: &mut BrokerConn, topic: &str) -> bool {
     let asked = DescribableLogDirTopic::default().with_topic(named(topic)).with_partitions(vec![0]);
     let request = DescribeLogDirsRequest::default().with_topics(Some(vec![asked]));
     let answer = peer.call_at(&request, 4).await.unwrap();

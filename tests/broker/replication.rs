@@ -8,12 +8,12 @@ use harness::client::{
     produce_request, try_connect, until_all, values_of,
 };
 use harness::{Wait, eventually, in_time};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use ketcd::client::messages::fetch_request::{FetchPartition, ReplicaState};
 use ketcd::client::messages::metadata_request::MetadataRequestTopic;
 use ketcd::client::messages::{DeleteRecordsRequest, FetchResponse, MetadataRequest};
-use ketcd::replication::{Stage, Withdrawal};
+use ketcd::replication::{OfflineReason, Stage};
 use tempfile::TempDir;
 
 use crate::broker::fixture::{LONG_MS, OwnBroker, fresh_name};
@@ -77,7 +77,7 @@ impl Two {
     /// Produces one value with acks=all to the current leader, and retries until it succeeds.
     async fn produce(
         &self,
-        peers: &mut BTreeMap<String, Peer>,
+        peers: &mut BTreeMap<String, BrokerConn>,
         topic: &str,
         partition: i32,
         value: &str,
@@ -114,7 +114,7 @@ impl Two {
     }
 }
 
-async fn try_produce(peer: &mut Peer, topic: &str, partition: i32, value: &str) -> Option<i64> {
+async fn try_produce(peer: &mut BrokerConn, topic: &str, partition: i32, value: &str) -> Option<i64> {
     let request = produce_request(topic, partition, -1, Some(batch(&[value])));
     let mut response = peer.call_at(&request, 12).await.ok()?;
     let answer = response.responses.remove(0).partition_responses.remove(0);
@@ -290,7 +290,7 @@ async fn withdrawn_replica_gives_up_leadership_and_rejoins_after_repair() {
     let damaged = if leader == 0 { &two.first } else { two.second.as_ref().unwrap() };
     let partition =
         damaged.node().broker().partitions().topic(&topic).unwrap().partition(0).cloned().unwrap();
-    let mut stages = partition.withdraw(Withdrawal::Damaged);
+    let mut stages = partition.take_offline(OfflineReason::Damaged);
     let replaceable = stages.wait_for(|stage| *stage == Stage::Replaceable);
     in_time(replaceable).await.unwrap();
     let refused = try_produce(&mut connect(&address).await, &topic, 0, "refused").await;
@@ -316,7 +316,7 @@ async fn withdrawn_last_copy_stays_leader_and_serves_again_after_repair() {
     two.produce(&mut peers, &topic, 0, "alone").await;
     let held = two.first.node().broker().partitions().topic(&topic).unwrap();
     let partition = held.partition(0).unwrap();
-    let mut stages = partition.withdraw(Withdrawal::Offline);
+    let mut stages = partition.take_offline(OfflineReason::Offline);
     let last = stages.wait_for(|stage| *stage == Stage::LastCopy);
     in_time(last).await.unwrap();
     let refused = try_produce(&mut connect(&two.first.address).await, &topic, 0, "refused").await;

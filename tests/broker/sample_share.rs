@@ -9,7 +9,7 @@ use ketcd::protocol::messages::share_group::{
     NamedTopic, ShareGroupDescribe, ShareGroupHeartbeat,
 };
 use ketcd::protocol::messages::share_state::{
-    DeleteState, InitializeState, Question, ReadState, SummarizeState, WriteState,
+    DeleteState, InitializeState, PartitionRequest, ReadState, SummarizeState, WriteState,
 };
 use ketcd::types::TopicId;
 
@@ -46,11 +46,15 @@ pub fn frame(key: i16, v: i16, id: i32, subject: &Subject) -> Bytes {
             v,
             id,
         ),
-        83 => encoded(&Question::request(group, vec![(topic, vec![InitializeState::default()])]), v, id),
-        84 => encoded(&Question::request(group, vec![(topic, vec![ReadState::default()])]), v, id),
-        85 => encoded(&Question::request(group, vec![(topic, vec![WriteState::default()])]), v, id),
-        86 => encoded(&Question::request(group, vec![(topic, vec![DeleteState::default()])]), v, id),
-        87 => encoded(&Question::request(group, vec![(topic, vec![SummarizeState::default()])]), v, id),
+        83 => {
+            encoded(&PartitionRequest::request(group, vec![(topic, vec![InitializeState::default()])]), v, id)
+        }
+        84 => encoded(&PartitionRequest::request(group, vec![(topic, vec![ReadState::default()])]), v, id),
+        85 => encoded(&PartitionRequest::request(group, vec![(topic, vec![WriteState::default()])]), v, id),
+        86 => encoded(&PartitionRequest::request(group, vec![(topic, vec![DeleteState::default()])]), v, id),
+        87 => {
+            encoded(&PartitionRequest::request(group, vec![(topic, vec![SummarizeState::default()])]), v, id)
+        }
         90 => {
             let asked = DescribeOffsetsOfGroup { group, topics: Some(vec![(name, vec![0])]) };
             encoded(&DescribeShareGroupOffsets { groups: vec![asked] }, v, id)

@@ -20,16 +20,16 @@ use ketcd::client::messages::{
     MetadataRequest, OffsetDeleteRequest, OffsetFetchRequest as FetchOffsets, RenewDelegationTokenRequest,
     SaslAuthenticateRequest, SaslHandshakeRequest,
 };
-use ketcd::client::{Peer, PeerError, encode_frame};
+use ketcd::client::{BrokerConn, ClientError, encode_frame};
 use ketcd::handlers::REGISTRY;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::messages::log_dirs::DescribeLogDirsRequest;
 use ketcd::protocol::messages::offsets::OffsetFetchRequest;
 use ketcd::protocol::messages::share_fetch::{AcknowledgedPartition, ShareAcknowledge, ShareFetch};
-use ketcd::security::client::{ClientKeys, ClientSecurity};
+use ketcd::security::client::{ClientSecurity, ClientSettings};
 use ketcd::security::sasl::scram::Hash;
 use ketcd::security::sasl::{Credentials, Mechanism};
-use ketcd::security::tls::{Pem, TlsKeys};
+use ketcd::security::tls::{Pem, TlsSettings};
 use ketcd::types::TopicId;
 
 use crate::broker::fixture::{LONG_MS, OwnBroker, groups_are_served_to, topic};
@@ -91,7 +91,7 @@ impl Secured {
         &self,
         listener: &str,
         user: Option<(Mechanism, &str, &str)>,
-    ) -> Result<Peer, PeerError> {
+    ) -> Result<BrokerConn, ClientError> {
         self.connect_with(listener, user, None).await
     }
 
@@ -100,23 +100,23 @@ impl Secured {
         listener: &str,
         user: Option<(Mechanism, &str, &str)>,
         identity: Option<&Path>,
-    ) -> Result<Peer, PeerError> {
-        let tls = TlsKeys {
+    ) -> Result<BrokerConn, ClientError> {
+        let tls = TlsSettings {
             trust: Some(Pem::File(self.folder.path().join("ca.pem"))),
             identity: identity.map(|path| Pem::File(path.to_owned())),
-            ..TlsKeys::default()
+            ..TlsSettings::default()
         };
         let credentials = user.map(|(mechanism, user, password)| Credentials {
             mechanism,
             user: user.to_owned(),
             password: password.into(),
         });
-        let keys = ClientKeys { tls: listener.ends_with("SSL").then_some(tls), credentials };
+        let keys = ClientSettings { tls: listener.ends_with("SSL").then_some(tls), credentials };
         let security = ClientSecurity::load(keys).unwrap();
-        Peer::connect_as(&security, &self.address(listener), "tests", TIMEOUT).await
+        BrokerConn::connect_as(&security, &self.address(listener), "tests", TIMEOUT).await
     }
 
-    async fn admin(&self) -> Peer {
+    async fn admin(&self) -> BrokerConn {
         let admin = (Mechanism::Scram(Hash::Sha512), "admin", "secret");
         self.connect("SASL_SSL", Some(admin)).await.unwrap()
     }
@@ -160,7 +160,7 @@ async fn users_log_in_with_every_mechanism() {
         ] {
             let error = secured.connect(listener, Some(user)).await.unwrap_err();
             let has_reason = error.to_string().contains("wrong user or password");
-            assert!(has_reason && matches!(error, PeerError::Login { .. }), "{user:?}: {error}");
+            assert!(has_reason && matches!(error, ClientError::Login { .. }), "{user:?}: {error}");
         }
     }
     secured.broker.stop().await;
@@ -173,7 +173,8 @@ async fn connection_is_served_after_its_session_only_if_client_logs_in_again() {
     let secured = Secured::start(&[&format!("connections.max.reauth.ms={}", SESSION.as_millis())]).await;
     let credentials =
         Credentials { mechanism: Mechanism::Plain, user: "ann".to_owned(), password: "pass".into() };
-    let security = ClientSecurity::load(ClientKeys { tls: None, credentials: Some(credentials) }).unwrap();
+    let security =
+        ClientSecurity::load(ClientSettings { tls: None, credentials: Some(credentials) }).unwrap();
     let user = Some((Mechanism::Plain, "ann", "pass"));
     // If the last session has also ended before its request, the test needs new connections.
     let mut renewed = eventually("a request within the renewed session", async || {
@@ -196,7 +197,7 @@ async fn connection_is_served_after_its_session_only_if_client_logs_in_again() {
     })
     .await;
     let bob = Credentials { mechanism: Mechanism::Plain, user: "bob".to_owned(), password: "builder".into() };
-    let bob = ClientSecurity::load(ClientKeys { tls: None, credentials: Some(bob) }).unwrap();
+    let bob = ClientSecurity::load(ClientSettings { tls: None, credentials: Some(bob) }).unwrap();
     let error = renewed.log_in(&bob).await.unwrap_err();
     assert!(error.to_string().contains("another user"), "{error}");
     secured.broker.stop().await;
@@ -229,7 +230,7 @@ async fn requests_before_login_close_the_connection() {
     let secured = Secured::start(&[]).await;
     let mut peer = secured.connect("SASL_PLAINTEXT", None).await.unwrap();
     let error = peer.call(&MetadataRequest::default()).await.unwrap_err();
-    assert!(matches!(error, PeerError::Closed { .. }), "{error}");
+    assert!(matches!(error, ClientError::Closed { .. }), "{error}");
     // An announced length that only authenticated clients may use.
     let mut socket = wire::open(&secured.address("SASL_PLAINTEXT")).await;
     let announced = Bytes::from_static(&[0, 3, 0, 0, 0, 18, 0, 0]);
@@ -242,7 +243,7 @@ async fn requests_before_login_close_the_connection() {
 async fn old_password_is_invalid_for_plain_after_a_change_of_one_credential() {
     let secured = Secured::start(&[]).await;
     let mut admin = secured.admin().await;
-    let change = async |admin: &mut Peer, mechanism: i8, hash: Hash, password: &str| {
+    let change = async |admin: &mut BrokerConn, mechanism: i8, hash: Hash, password: &str| {
         let credential = ScramCredentialUpsertion::default()
             .with_name(text("bob"))
             .with_mechanism(mechanism)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use harness::client::share_member::{ACCEPT, RELEASE, ShareMember, acquired, configure, from_earliest, lags};
 use harness::client::{batch_at, connect, named, now_ms, produce, produce_values, text, values_of};
 use harness::eventually;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::create_partitions_request::CreatePartitionsTopic;
 use ketcd::client::messages::{CreatePartitionsRequest, DeleteGroupsRequest, GroupId};
 use ketcd::protocol::error::ErrorCode;
@@ -19,7 +19,7 @@ use crate::broker::delete_records::delete;
 use crate::broker::fixture::{LONG_MS, OwnBroker, is_served, options, peer, shared, topic, topic_with};
 
 /// A topic with one batch of `values`, and a group of the same name that begins with it.
-pub async fn queue(address: &str, values: &[&str]) -> (Peer, String) {
+pub async fn queue(address: &str, values: &[&str]) -> (BrokerConn, String) {
     let mut peer = connect(address).await;
     let name = topic(&mut peer, "queue").await.name;
     produce_values(&mut peer, &name, 0, values).await;
@@ -134,7 +134,7 @@ async fn session_that_stays_open_gets_the_records_again_after_a_seek() {
 }
 
 /// A member that fetches both partitions of a new topic.
-async fn member_of_two_partitions(word: &str) -> (Peer, String, ShareMember) {
+async fn member_of_two_partitions(word: &str) -> (BrokerConn, String, ShareMember) {
     let mut peer = peer().await;
     let name = topic_with(&mut peer, word, 2, &[]).await.name;
     let mut member = member(shared(), &name, "m").await;

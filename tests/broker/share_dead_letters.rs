@@ -3,7 +3,7 @@
 use harness::client::share_member::{ACCEPT, REJECT, RELEASE, configure, lags};
 use harness::client::{BROKER, TOPIC, alter_config, connect, fetch, now_ms, produce, text};
 use harness::eventually;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::{DeleteGroupsRequest, GroupId};
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::batch::{self, BATCH_HEADER_BYTES};
@@ -28,7 +28,7 @@ async fn use_dead_letters(address: &str, group: &str) -> String {
 }
 
 /// Waits until the group has no lag. Returns key, value and headers of each dead letter, as text.
-async fn letters(peer: &mut Peer, group: &str) -> Vec<String> {
+async fn letters(peer: &mut BrokerConn, group: &str) -> Vec<String> {
     eventually("all records are finished", async || lags(peer, group).await[0].1 == 0).await;
     let text =
         |bytes: Option<&[u8]>| bytes.map_or("-".into(), |bytes| String::from_utf8_lossy(bytes).into_owned());

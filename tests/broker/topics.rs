@@ -2,7 +2,7 @@
 
 use harness::client::{connect, fetch, named, produce_values, text, values_of};
 use harness::eventually;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use ketcd::client::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
@@ -38,7 +38,7 @@ fn wanted(name: &str, partitions: i32, factor: i16) -> CreatableTopic {
 }
 
 async fn create(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     topics: Vec<CreatableTopic>,
     validate_only: bool,
 ) -> Vec<CreatableTopicResult> {
@@ -49,7 +49,7 @@ async fn create(
     peer.call_at(&request, 7).await.unwrap().topics
 }
 
-async fn exists(peer: &mut Peer, name: &str) -> bool {
+async fn exists(peer: &mut BrokerConn, name: &str) -> bool {
     let answer = peer.call_at(&MetadataRequest::default().with_topics(None), 12).await.unwrap();
     answer.topics.iter().any(|topic| topic.name.as_ref().is_some_and(|it| it.as_str() == name))
 }

@@ -2,7 +2,7 @@
 
 use harness::client::{build, fetch_partition, fetch_request, named, now_ms, produce_request, text};
 use harness::eventually;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use ketcd::client::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use ketcd::client::messages::txn_offset_commit_request::{
@@ -34,7 +34,7 @@ const TRANSACTION_ABORTABLE: i16 = 120;
 const ADDS_PARTITIONS: i16 = 12;
 
 /// Waits until the broker coordinates transactions: the first request creates their topic.
-pub async fn are_served(peer: &mut Peer) {
+pub async fn are_served(peer: &mut BrokerConn) {
     for number in 0..12 {
         let id = format!("warm-{number}");
         eventually("the coordinator serves transactions", async || {
@@ -52,14 +52,14 @@ pub async fn are_served(peer: &mut Peer) {
 
 /// A transactional producer.
 struct Producer {
-    peer: Peer,
+    peer: BrokerConn,
     id: TransactionalId,
     producer: ProducerId,
     epoch: i16,
     sequence: i32,
 }
 
-async fn init(peer: &mut Peer, id: &str, timeout_ms: i32, version: i16) -> InitProducerIdResponse {
+async fn init(peer: &mut BrokerConn, id: &str, timeout_ms: i32, version: i16) -> InitProducerIdResponse {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(TransactionalId(text(id))))
         .with_transaction_timeout_ms(timeout_ms);
@@ -231,7 +231,7 @@ async fn commit_offset(producer: &mut Producer, group: &str, topic: &str, offset
 }
 
 /// Error code and committed offset.
-async fn committed(peer: &mut Peer, group: &str, topic: &str, require_stable: bool) -> (i16, i64) {
+async fn committed(peer: &mut BrokerConn, group: &str, topic: &str, require_stable: bool) -> (i16, i64) {
     let topics = OffsetFetchRequestTopics::default().with_name(named(topic)).with_partition_indexes(vec![0]);
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(GroupId(text(group)))

@@ -3,7 +3,7 @@
 use harness::client::{batch, connect, list_offset, produce_request};
 use harness::eventually;
 use ketcd::client::messages::{FetchRequest, FetchResponse};
-use ketcd::client::{Peer, decode_frame, encode_frame};
+use ketcd::client::{BrokerConn, decode_frame, encode_frame};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
@@ -18,7 +18,7 @@ pub struct WaitingFetch {
     socket: TcpStream,
     /// The topic for these records, and another connection that sees them.
     topic: String,
-    observer: Peer,
+    observer: BrokerConn,
 }
 
 impl WaitingFetch {

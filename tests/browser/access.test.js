@@ -27,7 +27,7 @@ test("records need a login, and the user's access rules apply", async () => {
   await logIn(page, "ann", "pässword");
   await sees(page, /Logged in as ann.*an order/s);
   await page.goto(`${broker.url}/#/topics/salaries/records`);
-  await sees(page, 'the access rules do not allow user "ann" to read topic "salaries"');
+  await sees(page, 'the ACLs do not allow user "ann" to read topic "salaries"');
 
   const sessionOfPage = async () => ({ headers: { "ketcd-session": await page.evaluate(() => sessionStorage.session) } });
   const first = await sessionOfPage();
@@ -63,7 +63,7 @@ test("without passwords the view of records says that it is not to be had", asyn
   const broker = await dev("--tls", "--set", "ssl.client.auth=required", "--set", "admin.tls=true", "--topic", "orders");
   assert.match(broker.url, /^https:/);
   const page = await open(`${broker.url}/#/topics/orders/records`, { ignoreHTTPSErrors: true });
-  await sees(page, "log in with certificates or OAuth");
+  await sees(page, "authenticate with certificates or OAuth");
   assert.equal(await page.evaluate(async () => (await fetch("api/records?topic=orders")).status), 403);
   await page.getByRole("link", { name: "Overview" }).click();
   await sees(page, "✓ healthy");

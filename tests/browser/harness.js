@@ -69,7 +69,7 @@ class Dev {
     this.screen = screen;
     this.pid = pid;
     this.data = data;
-    this.url = /^.*\n +page +(\S+)/.exec(screen)?.[1] ?? assert.fail(`the page's address is not first:\n${screen}`);
+    this.url = /^.*\n +web UI +(\S+)/.exec(screen)?.[1] ?? assert.fail(`the web UI's address is not first:\n${screen}`);
     this.address = /(?:kafka|node 1) +(\S+)/.exec(screen)?.[1] ?? "";
     const settings = /settings in (\S+)/.exec(screen)?.[1];
     this.login = settings ? ["--command-config", settings] : [];

@@ -45,7 +45,7 @@ test("records are read from the end, an offset or a time, and by a word", async 
   assert.equal(await page.getByRole("searchbox").inputValue(), "BER 24");
   await page.getByLabel("From").fill("yesterday");
   await page.keyboard.press("Enter");
-  await sees(page, '"yesterday" is no position');
+  await sees(page, '"yesterday" is not a position');
 });
 
 test("new records come by themselves when the view is live", async () => {
@@ -94,7 +94,7 @@ test("large records come a few at a time, and are cut", async () => {
   await broker.run("topic alter large -c max.message.bytes=5000000");
   await broker.produce("large", [{ value: "x".repeat(3_000_000) }, { value: "after it" }]);
   await page.goto(`${broker.url}/#/topics/large/records?from=5`);
-  await sees(page, /too large for the page: ketcd topic consume large -n 1 --partition 0 --from 5.*after it/s);
+  await sees(page, /too large for the web UI: ketcd topic consume large -n 1 --partition 0 --from 5.*after it/s);
 });
 
 test("wrong questions get an error that says why", async () => {

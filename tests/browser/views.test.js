@@ -101,7 +101,7 @@ test("the overview shows traffic and a broker that is killed, and comes back aft
     assert.match(await page.locator("figcaption").first().innerText(), /in [1-9].*out [1-9]/s);
   });
   process.kill(pidOf(3), "SIGKILL");
-  await sees(page, /not healthy.*broker 3 is away.*ketcd cluster drain 3 --replicas --wait.*under-replicated/s);
+  await sees(page, /not healthy.*broker 3 is offline.*ketcd cluster drain 3 --replicas --wait.*under-replicated/s);
   await isReadable(page);
   if (picture) {
     await page.setViewportSize({ width: 1260, height: 690 });
@@ -118,7 +118,7 @@ test("the overview shows traffic and a broker that is killed, and comes back aft
   await start(3);
   await sees(page, "✓ healthy");
   process.kill(pidOf(1), "SIGKILL");
-  await sees(page, /the broker does not answer.*what you see is from/s);
+  await sees(page, /the broker does not respond.*what you see is from/s);
   await start(1);
   await eventually(async () => assert.equal(await page.locator("#notice").innerText(), ""));
   await sees(page, "✓ healthy");

@@ -70,7 +70,7 @@ fn rights_that_stay_without_authorization_get_a_note() {
     };
     apply("authorization: {acls: [{resource: {type: topic, name: pay}, operations: [All]}]}").ok();
     let bare = apply("");
-    assert!(bare.code == 0 && bare.stderr.contains("note: user al keeps its rights"), "{bare:?}");
+    assert!(bare.code == 0 && bare.stderr.contains("note: user al keeps its ACLs"), "{bare:?}");
 }
 
 #[test]

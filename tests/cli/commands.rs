@@ -51,7 +51,7 @@ fn topic_commands_create_list_describe_and_delete_topic() {
         gone.stderr,
         format!(
             "error: topic {topic:?} does not exist\n  --> {}\nhelp: create it: ketcd topic create {topic}\n      \
-             see what there is: ketcd topic list\n",
+             list the topics: ketcd topic list\n",
             broker.bootstrap()
         )
     );

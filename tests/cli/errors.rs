@@ -64,7 +64,7 @@ fn delete_without_terminal_requires_yes_also_without_a_broker() {
     assert_eq!(
         ended.stderr,
         "error: would delete orders and all records in it: this needs --yes, or a terminal to ask\n\
-         help: add --yes if you mean it\n"
+         help: add --yes to confirm\n"
     );
 }
 

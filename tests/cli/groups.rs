@@ -101,7 +101,7 @@ fn seek_commits_and_moves_offsets_and_delete_removes_them() {
         (
             1,
             &*format!(
-                "error: group {group:?} does not exist\n  --> {}\nhelp: see what there is: ketcd group list\n",
+                "error: group {group:?} does not exist\n  --> {}\nhelp: list the groups: ketcd group list\n",
                 broker.bootstrap()
             )
         )

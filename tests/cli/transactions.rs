@@ -2,7 +2,7 @@
 
 use harness::client::{BROKER, alter_config, produce_request, text};
 use harness::{Broker, block_on, eventually};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::{InitProducerIdRequest, TransactionalId};
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
@@ -13,7 +13,7 @@ use crate::broker::fixture::LONG_MS;
 const TRANSACTIONAL: i16 = 0x10;
 
 /// Writes a record in a transaction and leaves it open. Before version 12, the request does not add the partition to the transaction.
-async fn write(peer: &mut Peer, id: &str, topic: &str, version: i16) {
+async fn write(peer: &mut BrokerConn, id: &str, topic: &str, version: i16) {
     let init = InitProducerIdRequest::default()
         .with_transactional_id(Some(TransactionalId(text(id))))
         .with_transaction_timeout_ms(LONG_MS);

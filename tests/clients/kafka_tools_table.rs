@@ -105,7 +105,7 @@ pub const TABLE: &[Tool] = &[
         "--bootstrap-server @ --command-config /dev/null --describe",
         "Delegation Token requests are not allowed on PLAINTEXT",
     )
-    .remark("On a connection with a login, as with Kafka"),
+    .remark("On an authenticated connection, as with Kafka"),
     tool(
         "org.apache.kafka.tools.TransactionsCommand",
         "kafka-transactions",

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use harness::client::{build, fetch, list_offset, now_ms, produce, produce_values, records_of, values_of};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::protocol::records::BatchBuilder;
 use ketcd::protocol::records::batch;
 use ketcd::protocol::records::compression::Codec;
@@ -24,7 +24,7 @@ fn changed(good: &Bytes, at: usize, to: &[u8]) -> Bytes {
 }
 
 /// Reads the log batch by batch and checks that offsets have no gap. Returns the end offset.
-async fn read_everything(peer: &mut Peer, topic: &Topic) -> i64 {
+async fn read_everything(peer: &mut BrokerConn, topic: &Topic) -> i64 {
     let (_, _, end, _) = list_offset(peer, &topic.name, 0, -1).await;
     let mut next = 0;
     while next < end {
@@ -42,7 +42,7 @@ async fn read_everything(peer: &mut Peer, topic: &Topic) -> i64 {
 }
 
 /// Produces each batch; returns the number of stored batches.
-async fn produce_all(peer: &mut Peer, topic: &Topic, batches: &[Bytes]) -> usize {
+async fn produce_all(peer: &mut BrokerConn, topic: &Topic, batches: &[Bytes]) -> usize {
     let mut stored = 0;
     for (index, batch) in batches.iter().enumerate() {
         let answer = produce(peer, &topic.name, 0, batch.clone()).await;

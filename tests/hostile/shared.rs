@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use harness::client::{connect, produce_values};
 use harness::{Broker, TIMEOUT, eventually_blocking};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 
 use crate::broker::fixture::topic;
 use crate::broker::wire;
@@ -116,7 +116,7 @@ impl Limited {
 }
 
 /// A connection to the shared broker.
-pub async fn peer() -> Peer {
+pub async fn peer() -> BrokerConn {
     connect(shared()).await
 }
 

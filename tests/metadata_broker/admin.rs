@@ -227,13 +227,13 @@ async fn restarted_broker_sends_ballots_for_all_its_partitions(server: &mut Serv
     };
     let before = epochs(&metadata.image());
     assert!(
-        metadata.partitions_stand(topic.id, before.clone()).await.unwrap(),
+        metadata.partitions_unchanged(topic.id, before.clone()).await.unwrap(),
         "all 1,000 as they were read"
     );
     let outcomes = metadata.change_partitions(vec![again]).await;
     assert!(matches!(outcomes[..], [PartitionOutcome::Written(_)]), "{outcomes:?}");
-    assert!(!metadata.partitions_stand(topic.id, before).await.unwrap(), "one has changed");
-    assert!(metadata.partitions_stand(topic.id, epochs(&metadata.image())).await.unwrap());
+    assert!(!metadata.partitions_unchanged(topic.id, before).await.unwrap(), "one has changed");
+    assert!(metadata.partitions_unchanged(topic.id, epochs(&metadata.image())).await.unwrap());
     let stored = client.get(key, None).await.unwrap();
     let value: serde_json::Value = serde_json::from_slice(stored.kvs()[0].value()).unwrap();
     assert_eq!((&value["later"], &value["leader_epoch"]), (&7.into(), &2.into()));

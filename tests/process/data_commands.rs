@@ -85,7 +85,7 @@ async fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
     for batch in [1, 3] {
         damage(&segment, batch);
         let text = succeeds(&repair);
-        assert!(text.contains("1 damaged place repaired"), "{text}");
+        assert!(text.contains("1 damaged range repaired"), "{text}");
         assert_eq!(fs::metadata(&segment).unwrap().mode() & 0o777, 0o640);
     }
     belongs_to_owner(&data);

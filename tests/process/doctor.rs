@@ -52,13 +52,17 @@ fn doctor_reports_failed_name_port_protocol_or_login() {
     // The resolver rejects an empty label without asking a name server.
     finds("no-such-host..invalid:9092", &[], &["name", "cannot be resolved"]);
     let closed = Ports::reserve();
-    finds(&closed.address(), &["name"], &["tcp: ", "refused", "look at: listeners"]);
+    finds(&closed.address(), &["name"], &["tcp: ", "refused", "broker setting: listeners"]);
     let tls = answers(&[&[0x15, 3, 3, 0, 2, 2, 50]]);
-    finds(&tls, &["name", "tcp"], &["tls: ", "look at: listener.security.protocol.map"]);
+    finds(&tls, &["name", "tcp"], &["tls: ", "broker setting: listener.security.protocol.map"]);
     // ApiVersions in version 0 lists Metadata from 0 to 2. The server then expects a login and gets another request.
     const LOGIN: &[&[u8]] = &[&[0, 0, 0, 16, 0, 0, 0, 1, 0, 35, 0, 0, 0, 1, 0, 3, 0, 0, 0, 2], &[]];
     let sasl = answers(LOGIN);
-    finds(&sasl, &["name", "tcp", "tls"], &["login: ", "SASL", "look at: listener.security.protocol.map"]);
+    finds(
+        &sasl,
+        &["name", "tcp", "tls"],
+        &["login: ", "SASL", "broker setting: listener.security.protocol.map"],
+    );
 }
 
 #[test]
@@ -67,7 +71,7 @@ fn doctor_reports_unreachable_or_wrong_advertised_address() {
     let closed = Ports::reserve();
     let nowhere = ["--set", &format!("advertised.listeners=PLAINTEXT://{}", closed.address())];
     let node = Broker::dev(&place.path().join("a"), &nowhere).started();
-    let key = "look at: advertised.listeners";
+    let key = "broker setting: advertised.listeners";
     let refused = format!("{}: connection refused", closed.address());
     finds(&node.bootstrap(), &["login", "metadata"], &["broker 0: ", &refused, key]);
 

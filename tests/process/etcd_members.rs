@@ -130,7 +130,7 @@ fn member_that_lost_its_data_is_reported_and_joins_again() {
     std::fs::remove_dir_all(folder.path().join("2")).unwrap();
     node.wait_for_line(0, "etcd has fewer members to lose");
     eventually_blocking("the member is reported", || {
-        health(&node).contains(&format!("{last} does not answer"))
+        health(&node).contains(&format!("{last} does not respond"))
     });
     let (_member, said) = start(&program, folder.path(), first, 2, "1m");
     assert!(said.contains("joins the running cluster"), "{said}");

@@ -101,7 +101,7 @@ async fn brokers_wait_for_the_restore_of_a_lost_etcd_and_enable_authentication_a
     let from = starting.line_count();
     starting.spawn();
     starting.wait_for_line(from, "the start waits for an operator");
-    running.wait_for_line(0, "rejected the state of etcd");
+    running.wait_for_line(0, "refused the state of etcd");
     starting.freeze();
     let (copy, endpoint) = (starting.data().display().to_string(), etcd.endpoint());
     harness::program::run(&["meta", "restore", &copy, "--yes", "--etcd", &endpoint, "--cluster", "ketcd"])

@@ -161,7 +161,7 @@ async fn partitions_of_a_removed_log_directory_are_reported_and_take_records_aga
     for partition in &lost {
         Producer::new(&node.bootstrap(), "t", *partition, 10).await.send(1).await;
     }
-    let reported = || node.lines_with(0, "the log is new in the place of one that is gone");
+    let reported = || node.lines_with(0, "an empty log replaces a missing one");
     eventually("the new logs are reported", async || reported() >= lost.len()).await;
     assert_eq!(reported(), lost.len());
     for partition in here {

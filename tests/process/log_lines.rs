@@ -5,8 +5,8 @@ use std::time::Instant;
 use harness::program::ketcd;
 use harness::{Broker, TIMEOUT, directory};
 use ketcd::client::messages::{DescribeAclsRequest, SaslHandshakeRequest};
-use ketcd::client::{Peer, StrBytes};
-use ketcd::security::client::{ClientKeys, ClientSecurity};
+use ketcd::client::{BrokerConn, StrBytes};
+use ketcd::security::client::{ClientSecurity, ClientSettings};
 use ketcd::security::sasl::{Credentials, Mechanism};
 
 const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
@@ -40,17 +40,17 @@ async fn client_with_many_long_names_gets_few_short_lines() {
     let begun = Instant::now();
     for number in 0..ATTEMPTS {
         let security = ClientSecurity::default();
-        let mut peer = Peer::connect_bare(&security, &address, "before-login", TIMEOUT).await.unwrap();
+        let mut peer = BrokerConn::connect_bare(&security, &address, "before-login", TIMEOUT).await.unwrap();
         let mechanism = StrBytes::from_string(format!("{number:02}{}", "M".repeat(32_000)));
         let handshake = SaslHandshakeRequest::default().with_mechanism(mechanism);
         let answer = peer.call_at(&handshake, 1).await.unwrap();
         assert_eq!(answer.error_code, UNSUPPORTED_SASL_MECHANISM);
     }
     let bob = Credentials { mechanism: Mechanism::Plain, user: "bob".to_owned(), password: "builder".into() };
-    let bob = ClientSecurity::load(ClientKeys { tls: None, credentials: Some(bob) }).unwrap();
+    let bob = ClientSecurity::load(ClientSettings { tls: None, credentials: Some(bob) }).unwrap();
     for number in 0..ATTEMPTS {
         let client_id = format!("{number:02}{}", "c".repeat(5_000));
-        let mut peer = Peer::connect_as(&bob, &address, &client_id, TIMEOUT).await.unwrap();
+        let mut peer = BrokerConn::connect_as(&bob, &address, &client_id, TIMEOUT).await.unwrap();
         let answer = peer.call(&DescribeAclsRequest::default()).await.unwrap();
         assert_eq!(answer.error_code, CLUSTER_AUTHORIZATION_FAILED);
     }

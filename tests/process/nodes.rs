@@ -165,7 +165,7 @@ fn second_start_reports_that_cluster_already_runs() {
     for data in [data.path(), other.path()] {
         let (code, text) = start("3", port, data);
         assert_eq!(code, 78, "{text}");
-        assert!(text.contains("is taken") && text.contains("look at it: ketcd cluster"), "{text}");
+        assert!(text.contains("is taken") && text.contains("show it: ketcd cluster"), "{text}");
     }
     // The ports of the nodes overlap, so the brokers on them belong to the first cluster.
     // A third node would leave the reserved ports.

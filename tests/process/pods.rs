@@ -7,7 +7,7 @@ use std::path::Path;
 use harness::client::{self, Producer};
 use harness::etcd::Release;
 use harness::{Broker, Etcd, Ports, Wait, directory, eventually, eventually_blocking};
-use ketcd::client::PeerError;
+use ketcd::client::ClientError;
 use ketcd::client::messages::MetadataRequest;
 use ketcd::protocol::error::ErrorCode;
 
@@ -34,7 +34,7 @@ fn volume_is_accepted_only_by_its_pod() {
         // The next pod with the same name, for example on another machine.
         let mut next = pod(&data, "kafka-1", "1", settings).started();
         assert_eq!(id(&next), before);
-        assert_eq!(next.lines_with(0, "without matching ends"), 0);
+        assert_eq!(next.lines_with(0, "without matching log end offsets"), 0);
         assert!(next.stop().success());
         let renamed = [settings, &["--set", "log.dirs.accept.moved=true"]].concat();
         let mut renamed = pod(&data, "queue-1", "1", &renamed).started();
@@ -112,7 +112,7 @@ async fn probes_get_responses_while_start_waits_for_etcd_without_limit() {
         node.wait_for_line(0, "etcd does not answer: the start waits for it");
         assert_eq!(node.admin("/livez").0, 200);
         let error = client::try_connect(&node.bootstrap()).await.unwrap_err();
-        assert!(matches!(error, PeerError::Refused { .. }), "clients try another broker: {error}");
+        assert!(matches!(error, ClientError::Refused { .. }), "clients try another broker: {error}");
         for path in ["/readyz", "/startupz"] {
             let (status, text) = node.admin(path);
             assert!(status == 503 && text.contains("[-]start failed: waits for etcd: "), "{status} {text}");

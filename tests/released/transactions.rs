@@ -9,7 +9,7 @@ use harness::client::{
     begin_transaction, code, connect, fetch_partition, fetch_request, produce_values, text, values_of,
 };
 use harness::{Broker, eventually, program};
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::fetch_response::PartitionData;
 use ketcd::client::messages::{EndTxnRequest, InitProducerIdResponse, TransactionalId};
 use ketcd::protocol::error::ErrorCode;
@@ -25,7 +25,7 @@ const LONG_TIMEOUT_MS: i32 = 900_000;
 /// The end of the partition in the archive: four records and two markers.
 const STORED_END: i64 = 6;
 
-async fn end(peer: &mut Peer, id: &str, producer: &InitProducerIdResponse, commits: bool) {
+async fn end(peer: &mut BrokerConn, id: &str, producer: &InitProducerIdResponse, commits: bool) {
     let request = EndTxnRequest::default()
         .with_transactional_id(TransactionalId(text(id)))
         .with_producer_id(producer.producer_id)
@@ -35,7 +35,7 @@ async fn end(peer: &mut Peer, id: &str, producer: &InitProducerIdResponse, commi
 }
 
 /// Fetches with `read_committed` as soon as all transactions before `end` have their markers.
-async fn fetch_until(peer: &mut Peer, end: i64) -> PartitionData {
+async fn fetch_until(peer: &mut BrokerConn, end: i64) -> PartitionData {
     let request = fetch_request(TOPIC, vec![fetch_partition(0, 0)]).with_isolation_level(1);
     eventually("the last stable offset", async || {
         let fetched = peer.call_at(&request, 12).await.unwrap().responses.remove(0).partitions.remove(0);

@@ -16,7 +16,7 @@ use harness::client::Producer;
 use harness::process::command;
 use harness::program::{self, ketcd};
 use harness::{client, eventually_blocking, skip};
-use ketcd::client::PeerError;
+use ketcd::client::ClientError;
 use ketcd::client::messages::DeleteTopicsRequest;
 use ketcd::client::messages::delete_topics_request::DeleteTopicState;
 use ketcd::metadata::backup::{Backup, FILE_NAME};
@@ -157,7 +157,7 @@ struct Changes {
 
 impl Changes {
     /// Fills a segment of `t`, creates `new` and deletes `old`. After an error, this can be repeated with the next process of the broker.
-    async fn complete(&mut self, bootstrap: &str) -> Result<(), PeerError> {
+    async fn complete(&mut self, bootstrap: &str) -> Result<(), ClientError> {
         self.producer.move_to(bootstrap);
         while self.producer.next_number < 2 * RECORDS {
             assert_eq!(self.producer.try_send(BATCH).await?, ErrorCode::None);

@@ -1,5 +1,5 @@
 //! Checks the rules of `src/types/rules.rs`: each cited rule exists, and each existing rule is cited and tested. Checks that each
-//! seeded bug disables a guard of the broker itself in some test.
+//! mutation disables a guard of the broker itself in some test.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ const RULES: &str = "src/types/rules.rs";
 const BUGS: &str = "src/types/mutation.rs";
 const SCENARIOS: &str = "src/tests/sim/scenarios/mod.rs";
 
-/// A test for each rule that neither a seeded bug nor a comment in a test cites.
+/// A test for each rule that neither a mutation nor a comment in a test cites.
 const TESTS: &[(&str, &str)] = &[
     ("E11", "check_rejects_txn_above_limits"),
     ("E12", "recreated_topic_is_empty_and_has_another_id"),
@@ -70,7 +70,7 @@ pub fn broken(sources: &[Source]) -> Vec<String> {
         }
         if !bugs.contains(&rule) && !cited_by_tests.contains(&rule) && !test.is_some_and(exists) {
             broken.push(format!(
-                "{RULES}: {rule} has no seeded bug and no test: name one in tests/tidy/rules.rs"
+                "{RULES}: {rule} has no mutation and no test: name one in tests/tidy/rules.rs"
             ));
         }
     }
@@ -78,10 +78,11 @@ pub fn broken(sources: &[Source]) -> Vec<String> {
     broken
 }
 
-/// Seeded bugs that no test enables in the broker's own code. The simulation must find every bug, which proves that only if the bug has no
+/// Mutations that no test enables in the broker's own code. The simulation must find every bug, which proves that only if the bug has no
 /// switch in the simulation's models.
 fn bugs_not_tested(sources: &[Source]) -> Vec<String> {
-    let with_bugs: Vec<&Source> = sources.iter().filter(|source| source.text().contains("Bug::")).collect();
+    let with_bugs: Vec<&Source> =
+        sources.iter().filter(|source| source.text().contains("Mutation::")).collect();
     let under = |folder: &'static str| {
         with_bugs.iter().copied().filter(move |source| source.path.starts_with(folder))
     };
@@ -89,9 +90,9 @@ fn bugs_not_tested(sources: &[Source]) -> Vec<String> {
     let guarded: BTreeSet<&str> = under("src/").flat_map(guarded_bugs).collect();
     let mut broken = Vec::new();
     for bug in variants(sources, BUGS) {
-        let switch = format!("seeded(Bug::{bug})");
+        let switch = format!("mutated(Mutation::{bug})");
         let has_switch = |source: &Source| {
-            source.text().contains(&switch) && !source.code_lines_with(&format!("Bug::{bug}")).is_empty()
+            source.text().contains(&switch) && !source.code_lines_with(&format!("Mutation::{bug}")).is_empty()
         };
         if !under("src/").filter(is_product).any(has_switch) {
             broken.push(format!("{BUGS}: the broker's code has no `{switch}`"));
@@ -99,7 +100,7 @@ fn bugs_not_tested(sources: &[Source]) -> Vec<String> {
             && !guarded.contains(bug.as_str())
         {
             broken.push(format!(
-                "{}: a model has `{switch}`: test the broker's own guard under src/ with `guarded(&[Bug::{bug}], ..)`",
+                "{}: a model has `{switch}`: test the broker's own guard under src/ with `guarded(&[Mutation::{bug}], ..)`",
                 model.path
             ));
         }
@@ -107,7 +108,7 @@ fn bugs_not_tested(sources: &[Source]) -> Vec<String> {
     broken
 }
 
-/// The bugs in every `guarded(&[Bug::A, Bug::B], ..)` of the code.
+/// The bugs in every `guarded(&[Mutation::A, Mutation::B], ..)` of the code.
 fn guarded_bugs(source: &Source) -> Vec<&str> {
     let text = source.text();
     let is_code =
@@ -117,7 +118,7 @@ fn guarded_bugs(source: &Source) -> Vec<&str> {
         .filter(|(at, _)| is_code(*at))
         .map(|(at, call)| &text[at + call.len()..]);
     let lists = calls.filter_map(|call| Some(call.trim_start().strip_prefix("&[")?.split_once(']')?.0));
-    lists.flat_map(|list| list.split(',')).filter_map(|bug| bug.trim().strip_prefix("Bug::")).collect()
+    lists.flat_map(|list| list.split(',')).filter_map(|bug| bug.trim().strip_prefix("Mutation::")).collect()
 }
 
 /// Scenarios that are cited (`N12`) but not listed.
@@ -189,10 +190,11 @@ fn citations_are_found_in_all_forms() {
 
 #[test]
 fn seeded_bug_needs_a_switch_in_the_product_and_a_unit_test_if_a_model_has_one_too() {
-    const SWITCH: &str = "fn f() { seeded(Bug::L1Early); }";
+    const SWITCH: &str = "fn f() { mutated(Mutation::L1Early); }";
     let product = ("src/log/append.rs", SWITCH);
     let model = ("src/tests/sim/log.rs", SWITCH);
-    let test = ("src/log/tests/guards.rs", "fn t() { guarded(&[Bug::L2Late, Bug::L1Early], || {}); }");
+    let test =
+        ("src/log/tests/guards.rs", "fn t() { guarded(&[Mutation::L2Late, Mutation::L1Early], || {}); }");
     let is_accepted = |files: &[(&str, &str)]| {
         let files = files.iter().chain(&[(BUGS, "    L1Early,")]);
         let sources: Vec<_> = files.map(|(path, text)| Source::new((*path).into(), (*text).into())).collect();
@@ -202,7 +204,7 @@ fn seeded_bug_needs_a_switch_in_the_product_and_a_unit_test_if_a_model_has_one_t
     assert!(is_accepted(&[product, model, test]));
     assert!(!is_accepted(&[model, test]));
     assert!(!is_accepted(&[("src/log/tests/support.rs", SWITCH), test]));
-    assert!(!is_accepted(&[(product.0, "// seeded(Bug::L1Early)")]));
+    assert!(!is_accepted(&[(product.0, "// mutated(Mutation::L1Early)")]));
     assert!(!is_accepted(&[product, model]));
-    assert!(!is_accepted(&[product, model, (test.0, "// guarded(&[Bug::L1Early], || {});")]));
+    assert!(!is_accepted(&[product, model, (test.0, "// guarded(&[Mutation::L1Early], || {});")]));
 }

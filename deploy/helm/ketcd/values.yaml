@@ -24,7 +24,7 @@ annotations: {}
 config: {}
 #  log.retention.hours: 48
 
-# Topics, users, access rules and quotas: the texts of files as for `ketcd apply`, by their names. The controller applies them when they
+# Topics, users, ACLs and quotas: the texts of files as for `ketcd apply`, by their names. The controller applies them when they
 # change; no broker restarts. Passwords are in the secret RELEASE-passwords, as USER.password. See examples/resources.yaml.
 resourceFiles: {}
 
@@ -57,7 +57,7 @@ listeners:
 etcd:
   # bundled: three members of this chart. external: those at `endpoints`, never the control plane's.
   # embedded: inside of the only broker, for development.
-  # A bundled one asks for a login if the secret RELEASE-etcd-login exists: see docs/kubernetes.md.
+  # A bundled one requires authentication if the Secret RELEASE-etcd-login exists: see docs/kubernetes.md.
   type: bundled
   endpoints: []
   # A secret with ca.crt, tls.crt and tls.key for external endpoints.
@@ -65,7 +65,7 @@ etcd:
   image: gcr.io/etcd-development/etcd:v3.7.3
   storage: 10Gi
 
-# Encryption, logins and access rules on all listeners. docs/security.md makes the secrets. They need an external etcd with TLS.
+# TLS, authentication and ACLs on all listeners. docs/security.md makes the secrets. They need an external etcd with TLS.
 security:
   # A secret with ca.crt, tls.crt and tls.key, as cert-manager makes it. Empty: none of this.
   tlsSecret: ""

@@ -4,14 +4,14 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
 
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::metadata::{MetadataError, PartitionOutcome};
 use crate::types::PartitionEpoch;
 
 /// The most attempts for one partition while its record stays the same. Attempts that lose against a concurrent change do not count.
-const ROUNDS: u32 = 8;
+const ATTEMPTS_MAX: u32 = 8;
 /// How long an attempt waits for a newer image before the next one.
 const NEWER_IMAGE: Duration = Duration::from_millis(200);
 
@@ -23,9 +23,9 @@ impl Broker {
         &self,
         asks: &[A],
         timeout: Duration,
-        decide: impl Fn(&ClusterImage, &A) -> Result<Option<PartitionChange>, Refusal>,
-    ) -> Vec<Result<bool, Refusal>> {
-        let mut done: BTreeMap<usize, Result<bool, Refusal>> = BTreeMap::new();
+        decide: impl Fn(&ClusterImage, &A) -> Result<Option<PartitionChange>, ApiError>,
+    ) -> Vec<Result<bool, ApiError>> {
+        let mut done: BTreeMap<usize, Result<bool, ApiError>> = BTreeMap::new();
         let mut revision = 0;
         // The partition epoch of each one's last attempt, and the number of attempts with it.
         let mut tried: BTreeMap<usize, (PartitionEpoch, u32)> = BTreeMap::new();
@@ -54,12 +54,14 @@ impl Broker {
                         revision = revision.max(at.get());
                         Ok(true)
                     }
-                    PartitionOutcome::Rejected if round < ROUNDS => continue,
-                    PartitionOutcome::Rejected => Err(MetadataError::Conflict { what, attempts: ROUNDS }),
+                    PartitionOutcome::Rejected if round < ATTEMPTS_MAX => continue,
+                    PartitionOutcome::Rejected => {
+                        Err(MetadataError::Conflict { what, attempts: ATTEMPTS_MAX })
+                    }
                     PartitionOutcome::Unknown { why } => Err(MetadataError::UnknownOutcome { what, why }),
                     PartitionOutcome::NotSent(cause) => Err(cause),
                 };
-                done.insert(index, outcome.map_err(Refusal::from));
+                done.insert(index, outcome.map_err(ApiError::from));
             }
             if done.len() == asks.len() {
                 break;

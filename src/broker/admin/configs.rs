@@ -9,7 +9,7 @@ use tracing::warn;
 
 use crate::broker::Broker;
 use crate::broker::controller::balance::{LEAVING, check_leaving, is_leaving};
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::config::{
     AlterError, AlterOp, CORDONED_LOG_DIRS, Change, Config, DEAD_LETTER_TOPIC, DeadLetterTopic, Dynamic,
     Owner, TopicConfig, validate_change,
@@ -33,10 +33,10 @@ pub struct ConfigChange {
 }
 
 /// A change that is not valid. For a broker, Kafka returns INVALID_REQUEST in all cases (KAFKA-13609); clients expect it.
-fn invalid(entity: &ConfigEntity, error: AlterError) -> Refusal {
+fn invalid(entity: &ConfigEntity, error: AlterError) -> ApiError {
     match entity {
         ConfigEntity::Topic(_) | ConfigEntity::Group(_) => error.into(),
-        _ => Refusal::invalid(error),
+        _ => ApiError::invalid(error),
     }
 }
 
@@ -151,7 +151,7 @@ impl Broker {
         change: ConfigChange,
         validate_only: bool,
         who: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let image = self.image_to_decide_by(&entity, &change).await;
         check_entity(&image, &entity)?;
         let (config, me) = (Arc::clone(self.config()), self.id());
@@ -162,7 +162,7 @@ impl Broker {
             && let Some(directories) = altered.get(CORDONED_LOG_DIRS)
         {
             let before = current.get(CORDONED_LOG_DIRS).map_or("", String::as_str);
-            self.check_cordoned(before, directories).map_err(Refusal::invalid)?;
+            self.check_cordoned(before, directories).map_err(ApiError::invalid)?;
         }
         if let ConfigEntity::Broker(id) = &entity
             && !is_leaving(&image, *id)
@@ -175,7 +175,7 @@ impl Broker {
             && !image.has_dead_letters()
         {
             let why = "dead-letter topics need share.version 2: when all brokers run this version, run ketcd cluster features share.version=2";
-            return Err(Refusal::new(ErrorCode::InvalidConfig, why));
+            return Err(ApiError::new(ErrorCode::InvalidConfig, why));
         }
         if validate_only || altered == *current {
             return Ok(());
@@ -213,10 +213,10 @@ impl Broker {
     }
 
     /// Forgets the owner of a deleted user or ACL. It has no id, so `ketcd apply --prune` would claim a later one of the same name.
-    pub(in crate::broker) async fn forget_who_made(&self, subject: &str) {
+    pub(in crate::broker) async fn forget_owner(&self, subject: &str) {
         let entity = ConfigEntity::Applied(stored::name_of(subject));
         let has_claims = self.image().config(&entity).is_some();
-        if has_claims && let Err(cause) = self.edit_config(entity, stored::forget_who_made).await {
+        if has_claims && let Err(cause) = self.edit_config(entity, stored::forget_owner).await {
             warn!(subject, %cause, "it is deleted, but still counts as made by ketcd apply");
         }
     }
@@ -239,14 +239,14 @@ impl Broker {
     }
 }
 
-fn check_entity(image: &ClusterImage, entity: &ConfigEntity) -> Result<(), Refusal> {
+fn check_entity(image: &ClusterImage, entity: &ConfigEntity) -> Result<(), ApiError> {
     match entity {
         ConfigEntity::Topic(name) if image.topic(name.as_str()).is_none() => {
-            Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")))
+            Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")))
         }
         // A broker that is offline can be marked as leaving: other brokers copy its replicas from the leaders.
         ConfigEntity::Broker(id) if !image.knows(*id) => {
-            Err(Refusal::invalid(format!("broker {id} is not known")))
+            Err(ApiError::invalid(format!("broker {id} is not known")))
         }
         _ => Ok(()),
     }

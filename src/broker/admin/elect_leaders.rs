@@ -6,15 +6,15 @@ use std::time::Duration;
 use super::reassignments::find_partition;
 use crate::broker::Broker;
 use crate::broker::election::after_restore::report::Reports;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::protocol::error::ErrorCode;
 use crate::replication::election::{self, ElectionRules};
-use crate::replication::record::At;
+use crate::replication::record::PartitionRef;
 use crate::replication::{members, reassignment, restored};
 use crate::telemetry::events;
-use crate::telemetry::labels::Won;
+use crate::telemetry::labels::ElectionLabel;
 use tracing::warn;
 
 /// Kind of a requested election.
@@ -42,7 +42,7 @@ impl Broker {
         asks: &[Elect],
         timeout: Duration,
         who: &str,
-    ) -> Vec<Result<(), Refusal>> {
+    ) -> Vec<Result<(), ApiError>> {
         let image = self.image();
         let is_restored = kind == ElectionKind::Unclean && image.restored_revision > 0;
         let logs = if is_restored { self.reports(&image).await } else { Reports::default() };
@@ -53,9 +53,9 @@ impl Broker {
         if elected > 0 {
             for (ask, _) in asks.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
                 match kind {
-                    ElectionKind::Preferred => events::elected(Won::HandOver),
+                    ElectionKind::Preferred => events::elected(ElectionLabel::LeaderTransfer),
                     ElectionKind::Unclean => {
-                        events::elected(Won::Unclean);
+                        events::elected(ElectionLabel::Unclean);
                         warn!(
                             topic = %ask.topic,
                             partition = ask.partition,
@@ -80,7 +80,7 @@ impl Broker {
         kind: ElectionKind,
         ask: &Elect,
         logs: &Reports,
-    ) -> Result<PartitionChange, Refusal> {
+    ) -> Result<PartitionChange, ApiError> {
         let (topic, state) = find_partition(image, &ask.topic, ask.partition)?;
         let min_insync_replicas = self.election_rules(image, topic).min_insync_replicas;
         let at = image.at(topic.id, ask.partition);
@@ -97,7 +97,7 @@ impl Broker {
                     best(at, state, rules)
                 };
                 let nobody = "none of the live replicas can be elected";
-                elected.ok_or_else(|| Refusal::new(ErrorCode::EligibleLeadersNotAvailable, nobody))
+                elected.ok_or_else(|| ApiError::new(ErrorCode::EligibleLeadersNotAvailable, nobody))
             }
         }
     }
@@ -110,15 +110,15 @@ pub fn is_not_needed(image: &ClusterImage, kind: ElectionKind, state: &Partition
     leader.is_some() && (kind == ElectionKind::Unclean || preferred)
 }
 
-fn not_needed() -> Refusal {
-    Refusal::new(ErrorCode::ElectionNotNeeded, "the partition needs no leader election")
+fn not_needed() -> ApiError {
+    ApiError::new(ErrorCode::ElectionNotNeeded, "the partition needs no leader election")
 }
 
 fn prefer(
-    at: At<'_>,
+    at: PartitionRef<'_>,
     state: &PartitionImage,
     min_insync_replicas: usize,
-) -> Result<PartitionChange, Refusal> {
+) -> Result<PartitionChange, ApiError> {
     let image = at.image;
     if is_not_needed(image, ElectionKind::Preferred, state) {
         return Err(not_needed());
@@ -140,12 +140,12 @@ fn prefer(
         let id = preferred.map_or(-1, |id| id.get());
         let message =
             format!("the preferred replica {id} is not in sync and alive, or takes no leaderships now");
-        Refusal::new(ErrorCode::PreferredLeaderNotAvailable, message)
+        ApiError::new(ErrorCode::PreferredLeaderNotAvailable, message)
     })
 }
 
 /// Returns the best ballot that any live replica could send now.
-fn best(at: At<'_>, state: &PartitionImage, rules: ElectionRules) -> Option<PartitionChange> {
+fn best(at: PartitionRef<'_>, state: &PartitionImage, rules: ElectionRules) -> Option<PartitionChange> {
     let alive = state.replicas.iter().filter_map(|id| registration(at.image, *id));
     let ballots = alive.filter_map(|me| election::ballot(at, me, rules));
     ballots.min_by_key(|ballot| (ballot.grounds, ballot.rank)).map(|ballot| ballot.change)

@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::topics::TopicSpec;
 use crate::broker::Broker;
-use crate::broker::metadata::image_updates::Images;
+use crate::broker::metadata::image_updates::ImageUpdates;
 use crate::broker::reports::problems::Kind;
 use crate::protocol::error::ErrorCode;
 
@@ -47,6 +47,6 @@ pub async fn create(broker: &Arc<Broker>) -> bool {
 
 /// Repeats [`create`] until all exist, or until `stop`.
 pub async fn keep_trying(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = Images::new(&broker, stop);
+    let mut images = ImageUpdates::new(&broker, stop);
     while images.next(Some(PAUSE)).await.is_some() && !create(&broker).await {}
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::topics::invalid_assignment;
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::protocol::error::ErrorCode;
@@ -32,7 +32,7 @@ impl Broker {
         allow_factor_change: bool,
         timeout: Duration,
         who: &str,
-    ) -> Vec<Result<(), Refusal>> {
+    ) -> Vec<Result<(), ApiError>> {
         let decide =
             |image: &ClusterImage, ask: &Reassign| self.decide_reassignment(image, ask, allow_factor_change);
         self.reassign_by(asks, timeout, who, decide).await
@@ -44,8 +44,8 @@ impl Broker {
         asks: &[Reassign],
         timeout: Duration,
         who: &str,
-        decide: impl Fn(&ClusterImage, &Reassign) -> Result<Option<PartitionChange>, Refusal>,
-    ) -> Vec<Result<(), Refusal>> {
+        decide: impl Fn(&ClusterImage, &Reassign) -> Result<Option<PartitionChange>, ApiError>,
+    ) -> Vec<Result<(), ApiError>> {
         let outcomes = self.change_each(asks, timeout, decide).await;
         let changed = asks.iter().zip(&outcomes).filter(|(_, outcome)| matches!(outcome, Ok(true)));
         let all: Vec<String> = changed.take(LISTED_MAX).map(|(ask, _)| describe(ask)).collect();
@@ -63,7 +63,7 @@ impl Broker {
         image: &ClusterImage,
         ask: &Reassign,
         allow_factor_change: bool,
-    ) -> Result<Option<PartitionChange>, Refusal> {
+    ) -> Result<Option<PartitionChange>, ApiError> {
         let (topic, state) = find_partition(image, &ask.topic, ask.partition)?;
         let min = self.election_rules(image, topic).min_insync_replicas;
         let Some(target) = &ask.target else {
@@ -72,7 +72,7 @@ impl Broker {
         check_target(image, state, target)?;
         let now = state.replicas.iter().filter(|id| !state.adding.contains(id)).count();
         if !allow_factor_change && target.len() != now {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::InvalidReplicationFactor,
                 format!(
                     "the replication factor is {now}, the assignment has {} replicas, and the request does not allow a change of it",
@@ -89,10 +89,10 @@ pub(in crate::broker) fn find_partition<'a>(
     image: &'a ClusterImage,
     topic: &str,
     index: i32,
-) -> Result<(&'a TopicImage, &'a PartitionImage), Refusal> {
+) -> Result<(&'a TopicImage, &'a PartitionImage), ApiError> {
     let topic = image.topic(topic);
     let found = topic.and_then(|topic| Some((topic.as_ref(), topic.partition(index)?.as_ref())));
-    found.ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicOrPartition, "there is no such partition"))
+    found.ok_or_else(|| ApiError::new(ErrorCode::UnknownTopicOrPartition, "there is no such partition"))
 }
 
 /// Most partitions that one entry of the audit trail lists.
@@ -111,7 +111,7 @@ fn describe(ask: &Reassign) -> String {
 /// Checks that the target consists of registered brokers without duplicates
 /// (`ReplicationControlManager.validateManualPartitionAssignment`). A broker that is offline is allowed, as in Kafka: the reassignment
 /// waits for it.
-fn check_target(image: &ClusterImage, state: &PartitionImage, target: &[BrokerId]) -> Result<(), Refusal> {
+fn check_target(image: &ClusterImage, state: &PartitionImage, target: &[BrokerId]) -> Result<(), ApiError> {
     let invalid = |why: String| Err(invalid_assignment(why));
     if target.is_empty() {
         return invalid("it names no broker".to_owned());

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::broker::replicas::strays::{StraySearch, TOPIC_ID_CONFIG};
 use crate::config::validate_topic_configs;
 use crate::controller::placement::{self, Candidate};
@@ -69,11 +69,11 @@ impl Broker {
         mut spec: TopicSpec,
         validate_only: bool,
         timeout: Duration,
-    ) -> Result<NewTopic, Refusal> {
+    ) -> Result<NewTopic, ApiError> {
         let image = self.image_to_place_by().await;
         let name = TopicName::new(&spec.name)?;
         if name.as_str() == kraft_records::TOPIC {
-            return Err(Refusal::invalid(format!(
+            return Err(ApiError::invalid(format!(
                 "topic {name} cannot be created: Apache Kafka stores its metadata under this name"
             )));
         }
@@ -83,11 +83,11 @@ impl Broker {
         if let Some(other) = colliding(&image, &name) {
             let message =
                 format!("topic {name:?} collides with {other:?}: '.' and '_' are the same in metric names");
-            return Err(Refusal::new(ErrorCode::InvalidTopicException, message));
+            return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
         }
         let adopted = match spec.configs.remove(TOPIC_ID_CONFIG) {
             Some(_) if spec.places_partitions() => {
-                return Err(Refusal::invalid(format!(
+                return Err(ApiError::invalid(format!(
                     "{TOPIC_ID_CONFIG} places the partitions where their logs are: leave out partitions, replicas and assignment"
                 )));
             }
@@ -153,8 +153,8 @@ impl Broker {
     async fn placed<T>(
         &self,
         image: &ClusterImage,
-        place: impl Fn(&ClusterImage) -> Result<T, Refusal>,
-    ) -> Result<T, Refusal> {
+        place: impl Fn(&ClusterImage) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
         match place(image) {
             Err(_) if self.metadata().catch_up().await.is_ok() => place(&self.image()),
             placed => placed,
@@ -162,7 +162,11 @@ impl Broker {
     }
 
     /// Refuses new replicas if a broker would hold more than `max.broker.partitions`.
-    fn check_replica_limit(&self, image: &Arc<ClusterImage>, added: &[Vec<BrokerId>]) -> Result<(), Refusal> {
+    fn check_replica_limit(
+        &self,
+        image: &Arc<ClusterImage>,
+        added: &[Vec<BrokerId>],
+    ) -> Result<(), ApiError> {
         let most = self.broker_config().max_broker_partitions;
         let mut present = self.replica_counts.lock();
         let present = present.of(image);
@@ -171,7 +175,7 @@ impl Broker {
             *counts.entry(*id).or_insert_with(|| present.get(id).copied().unwrap_or_default()) += 1;
         }
         match counts.into_iter().find(|(_, count)| *count > most) {
-            Some((broker, partitions)) => Err(Refusal::new(
+            Some((broker, partitions)) => Err(ApiError::new(
                 ErrorCode::PolicyViolation,
                 format!(
                     "broker {broker} would hold {partitions} partitions, more than max.broker.partitions={most} allows"
@@ -181,10 +185,10 @@ impl Broker {
         }
     }
 
-    fn assignment_of(&self, image: &ClusterImage, spec: &TopicSpec) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+    fn assignment_of(&self, image: &ClusterImage, spec: &TopicSpec) -> Result<Vec<Vec<BrokerId>>, ApiError> {
         if let Some(assignment) = &spec.assignment {
             if spec.partitions.is_some() || spec.replication_factor.is_some() {
-                return Err(Refusal::invalid(
+                return Err(ApiError::invalid(
                     "give either a replica assignment, or partitions and a replication factor",
                 ));
             }
@@ -208,7 +212,7 @@ impl Broker {
         validate_only: bool,
         timeout: Duration,
         who: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let revision = loop {
             let image = self.image_to_place_by().await;
             let topic = image.topic(name).ok_or_else(|| not_found(name))?;
@@ -238,7 +242,7 @@ impl Broker {
         topic: &TopicImage,
         count: i32,
         added: Option<&Vec<Vec<BrokerId>>>,
-    ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+    ) -> Result<Vec<Vec<BrokerId>>, ApiError> {
         let name = topic.name.as_str();
         if is_internal(name) {
             return Err(invalid_partitions(format!(
@@ -256,7 +260,7 @@ impl Broker {
             let message = format!(
                 "the logs of topic {name} are being compared after a restore of etcd: see ketcd cluster health"
             );
-            return Err(Refusal::new(ErrorCode::ReassignmentInProgress, message));
+            return Err(ApiError::new(ErrorCode::ReassignmentInProgress, message));
         }
         let added =
             self.placed(image, |image| added_replicas(image, topic, count - now, added.cloned())).await?;
@@ -266,9 +270,9 @@ impl Broker {
 
     /// Marks a topic for deletion and waits until this broker has removed its logs. If the topic is not in etcd, or was deleted and can be
     /// undeleted, deletes the logs of it that brokers still have.
-    pub async fn delete_topic(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), Refusal> {
+    pub async fn delete_topic(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), ApiError> {
         if !self.broker_config().delete_topic_enable {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::TopicDeletionDisabled,
                 "topic deletion is disabled: set delete.topic.enable=true",
             ));
@@ -288,7 +292,7 @@ impl Broker {
         if is_internal(topic.name.as_str())
             && !self.config().may_delete_internal_topics(&self.dynamic(&image))
         {
-            return Err(Refusal::invalid(format!(
+            return Err(ApiError::invalid(format!(
                 "{} is an internal topic: it holds state of the cluster, such as the offsets of all groups. \
                  To allow its deletion set delete.internal.topics.enable=true",
                 topic.name
@@ -304,7 +308,7 @@ impl Broker {
         Ok(self.wait_until_applied(revision, request.timeout).await?)
     }
 
-    async fn delete_strays(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), Refusal> {
+    async fn delete_strays(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), ApiError> {
         let Deletions { strays, timeout, who, .. } = request;
         let found = strays.find(self, id).await;
         let (name, holders) = found.ok_or_else(|| not_found(id))?;
@@ -319,24 +323,24 @@ impl Broker {
     }
 }
 
-fn exists(name: &TopicName) -> Refusal {
-    Refusal::new(ErrorCode::TopicAlreadyExists, format!("topic {name:?} already exists"))
+fn exists(name: &TopicName) -> ApiError {
+    ApiError::new(ErrorCode::TopicAlreadyExists, format!("topic {name:?} already exists"))
 }
 
-pub fn not_found(name: impl Display) -> Refusal {
-    Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist"))
+pub fn not_found(name: impl Display) -> ApiError {
+    ApiError::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist"))
 }
 
-fn invalid_partitions(message: String) -> Refusal {
-    Refusal::new(ErrorCode::InvalidPartitions, message)
+fn invalid_partitions(message: String) -> ApiError {
+    ApiError::new(ErrorCode::InvalidPartitions, message)
 }
 
-pub fn invalid_assignment(why: impl Display) -> Refusal {
+pub fn invalid_assignment(why: impl Display) -> ApiError {
     let message = format!("replica assignment is not usable: {why}");
-    Refusal::new(ErrorCode::InvalidReplicaAssignment, message)
+    ApiError::new(ErrorCode::InvalidReplicaAssignment, message)
 }
 
-fn check_count(partitions: i32) -> Result<(), Refusal> {
+fn check_count(partitions: i32) -> Result<(), ApiError> {
     if partitions > TOPIC_PARTITIONS_MAX {
         return Err(invalid_partitions(format!(
             "{partitions} partitions are more than the {TOPIC_PARTITIONS_MAX} that one topic can have"
@@ -353,7 +357,7 @@ pub fn is_internal(name: &str) -> bool {
 /// The brokers that may get new replicas: those that accept leaderships, or all if these are too few. Never a stopping or cordoned one.
 fn candidates(image: &ClusterImage, replicas: i32) -> Vec<Candidate> {
     let allowed = image.brokers.values().filter(|live| !live.stopping && !live.is_cordoned());
-    let (willing, others): (Vec<_>, Vec<_>) = allowed.partition(|live| live.is_willing());
+    let (willing, others): (Vec<_>, Vec<_>) = allowed.partition(|live| live.accepts_leadership());
     let enough = usize::try_from(replicas).unwrap_or(0) <= willing.len();
     let also = others.into_iter().filter(|_| !enough);
     willing.into_iter().chain(also).map(|live| Candidate { id: live.id, rack: live.rack.clone() }).collect()
@@ -385,7 +389,7 @@ fn added_replicas(
     topic: &TopicImage,
     added: i32,
     given: Option<Vec<Vec<BrokerId>>>,
-) -> Result<Vec<Vec<BrokerId>>, Refusal> {
+) -> Result<Vec<Vec<BrokerId>>, ApiError> {
     // Replicas that a reassignment adds do not count.
     let kept = |partition: &PartitionImage| partition.replicas.len().saturating_sub(partition.adding.len());
     let factor = topic.partitions.first().map_or(1, |partition| kept(partition).max(1));
@@ -407,7 +411,7 @@ fn added_replicas(
 }
 
 /// Checks a manual assignment: at least one partition, and the same number of distinct live brokers in each.
-fn check_assignment(image: &ClusterImage, assignment: &[Vec<BrokerId>]) -> Result<(), Refusal> {
+fn check_assignment(image: &ClusterImage, assignment: &[Vec<BrokerId>]) -> Result<(), ApiError> {
     let invalid = |text: String| Err(invalid_assignment(text));
     let Some(first) = assignment.first() else { return invalid("it has no partitions".to_owned()) };
     for (index, replicas) in assignment.iter().enumerate() {

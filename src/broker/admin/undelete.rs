@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
-use crate::broker::metadata::image_updates::Images;
+use crate::broker::errors::ApiError;
+use crate::broker::metadata::image_updates::ImageUpdates;
 use crate::broker::replicas::strays::{self, Adoption, StrayLog};
 use crate::controller::kept_logs;
 use crate::log::DirectoryInfo;
@@ -68,7 +68,7 @@ impl KeptLogs {
 
 /// Makes deletions final, until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = Images::new(&broker, stop);
+    let mut images = ImageUpdates::new(&broker, stop);
     let mut deleted = SelectedTopics::new(|image, topic| image.undo(topic.id).is_some());
     let mut pause = None;
     while let Some(image) = images.next(pause).await {
@@ -108,7 +108,7 @@ fn on_filling_disks(broker: &Broker) -> BTreeSet<TopicId> {
     if filling.is_empty() {
         return BTreeSet::new();
     }
-    let strays = strays::with_those_of_deleted_topics(broker).into_iter();
+    let strays = strays::including_deleted(broker).into_iter();
     let there =
         strays.filter(|stray| filling.iter().any(|directory| stray.directory.starts_with(&directory.path)));
     there.filter_map(|stray| stray.topic_id).collect()
@@ -142,7 +142,7 @@ impl Broker {
     pub(in crate::broker) async fn when_kept_by_all(
         &self,
         id: TopicId,
-    ) -> Result<Arc<ClusterImage>, Refusal> {
+    ) -> Result<Arc<ClusterImage>, ApiError> {
         let is_renaming = |image: &Arc<ClusterImage>| {
             let value = image.topic_values.get(&id).filter(|value| value.undo.is_some());
             value.is_some_and(|value| {
@@ -163,9 +163,9 @@ fn has_kept(value: &TopicValue, broker: BrokerId) -> bool {
 }
 
 /// The value of a topic that can be undeleted without loss. All replicas are needed, because any may have been the only one in sync.
-fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &Undo), Refusal> {
+fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &Undo), ApiError> {
     let (Some(value), Some(undo)) = (image.topic_values.get(&id), image.undo(id)) else {
-        return Err(Refusal::invalid(format!("topic {id} is permanently deleted, or is already undeleted")));
+        return Err(ApiError::invalid(format!("topic {id} is permanently deleted, or is already undeleted")));
     };
     for broker in value.assignment.iter().flatten().filter(|broker| image.knows(**broker)) {
         let is_away = !image.brokers.contains_key(broker);
@@ -180,7 +180,7 @@ fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &Undo), Refu
         } else {
             continue;
         };
-        return Err(Refusal::invalid(format!("broker {broker} had logs of the topic and {why}")));
+        return Err(ApiError::invalid(format!("broker {broker} had logs of the topic and {why}")));
     }
     Ok((value, undo))
 }
@@ -190,7 +190,7 @@ pub(in crate::broker) fn adoption(
     image: &ClusterImage,
     id: TopicId,
     strays: &[&(BrokerId, StrayLog)],
-) -> Result<Adoption, Refusal> {
+) -> Result<Adoption, ApiError> {
     let (value, undo) = check(image, id)?;
     let extents: BTreeMap<_, _> =
         strays.iter().map(|(broker, stray)| ((stray.partition, *broker), stray.extent())).collect();
@@ -198,7 +198,7 @@ pub(in crate::broker) fn adoption(
     for (partition, replicas) in (0..).zip(&mut assignment) {
         replicas.retain(|broker| image.knows(*broker));
         if replicas.is_empty() {
-            return Err(Refusal::invalid(format!(
+            return Err(ApiError::invalid(format!(
                 "the brokers of partition {partition} are no longer in the cluster"
             )));
         }

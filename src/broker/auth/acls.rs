@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::metadata::MetadataError;
 use crate::protocol::error::ErrorCode;
 use crate::resources::subject;
@@ -14,13 +14,13 @@ fn listed(entries: &BTreeSet<AclEntry>) -> String {
 }
 
 /// All ACLs of a resource are one value in etcd, so a smaller request does not help if that is too large.
-fn refusal(resource: &ResourcePattern, error: MetadataError) -> Refusal {
+fn refusal(resource: &ResourcePattern, error: MetadataError) -> ApiError {
     let MetadataError::TooLarge { size, limit, .. } = error else { return error.into() };
     let message = format!(
         "too many ACLs on {resource}: they would need {size} bytes, and the limit for one resource is {limit} \
          (about 9,800 ACLs); delete some, or put further ones on a prefixed pattern"
     );
-    Refusal::new(ErrorCode::PolicyViolation, message)
+    ApiError::new(ErrorCode::PolicyViolation, message)
 }
 
 impl Broker {
@@ -41,7 +41,7 @@ impl Broker {
         resource: ResourcePattern,
         entries: BTreeSet<AclEntry>,
         who: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let what = format!("created ACLs of {resource}: {}", listed(&entries));
         let change = move |current: &BTreeSet<AclEntry>| current.union(&entries).cloned().collect();
         let created = self.metadata().alter_acls(resource.clone(), change).await;
@@ -62,7 +62,7 @@ impl Broker {
             let revision = self.metadata().alter_acls(resource.clone(), change).await?;
             self.audit(who, what, revision);
             for acl in entries.into_iter().map(|entry| (resource.clone(), entry)) {
-                self.forget_who_made(&subject::rule(&acl)).await;
+                self.forget_owner(&subject::rule(&acl)).await;
                 deleted.push(acl);
             }
         }

@@ -14,7 +14,7 @@ use crate::types::TopicId;
 
 /// The permissions of one client, according to the ACLs of one image.
 #[derive(Clone)]
-pub struct Rights {
+pub struct Permissions {
     config: Arc<Config>,
     /// The image whose ACLs are used.
     pub image: Arc<ClusterImage>,
@@ -35,9 +35,9 @@ pub struct Denied {
 
 impl Broker {
     /// The permissions of a client; `None` if every client may do everything.
-    pub fn rights(&self, login: &Login, host: IpAddr) -> Option<Rights> {
+    pub fn rights(&self, login: &Login, host: IpAddr) -> Option<Permissions> {
         self.broker_config().access.as_ref().filter(|_| !login.is_this_broker())?;
-        Some(Rights {
+        Some(Permissions {
             config: Arc::clone(self.config()),
             image: self.image(),
             principal: login.principal().unwrap_or_else(|| Arc::new(Principal::anonymous())),
@@ -48,7 +48,7 @@ impl Broker {
     }
 }
 
-impl Rights {
+impl Permissions {
     /// The client.
     pub fn principal(&self) -> &Principal {
         &self.principal
@@ -73,7 +73,7 @@ impl Rights {
         is_allowed
     }
 
-    /// As [`Rights::allows`], but records no denial: the client has not requested the operation, or another permission can replace it.
+    /// As [`Permissions::allows`], but records no denial: the client has not requested the operation, or another permission can replace it.
     fn allows_quietly(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         self.ask(|config, client| config.allows(&self.image.acls, client, operation, kind, name))
     }
@@ -94,7 +94,7 @@ impl Rights {
         self.allows(operation, ResourceType::Cluster, CLUSTER)
     }
 
-    /// As [`Rights::cluster`], but records no denial, because a permission on another resource can replace it.
+    /// As [`Permissions::cluster`], but records no denial, because a permission on another resource can replace it.
     pub fn whole_cluster(&self, operation: Operation) -> bool {
         self.allows_quietly(operation, ResourceType::Cluster, CLUSTER)
     }
@@ -109,7 +109,7 @@ impl Rights {
         self.allows_quietly(Operation::Describe, ResourceType::Topic, name)
     }
 
-    /// As [`Rights::topic`], for a topic with this id. True if no topic has it: the handler then responds that the id is unknown.
+    /// As [`Permissions::topic`], for a topic with this id. True if no topic has it: the handler then responds that the id is unknown.
     pub fn topic_by_id(&self, operation: Operation, id: TopicId) -> bool {
         self.image.topics.get(&id).is_none_or(|topic| self.topic(operation, topic.name.as_str()))
     }

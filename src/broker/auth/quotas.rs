@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::config::ConnectionLimits;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::types::quota::{Quota, QuotaEntity, QuotaName};
@@ -97,11 +97,11 @@ impl Broker {
     pub async fn alter_quotas(
         &self,
         entity: QuotaEntity,
-        change: impl FnMut(&BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Refusal>
+        change: impl FnMut(&BTreeMap<String, String>) -> Result<BTreeMap<String, String>, ApiError>
         + Send
         + 'static,
         who: &str,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let what = format!("changed quotas of {entity}");
         let revision = self.metadata().alter_config(ConfigEntity::Quota(entity), change).await?;
         self.audit(who, what, revision);

@@ -42,7 +42,12 @@ impl Broker {
     }
 
     /// Changes the expiry time of a token. Returns false, and changes nothing, if it has already expired.
-    pub async fn end_token(&self, id: &str, expires_ms: i64, who: &str) -> Result<bool, MetadataError> {
+    pub async fn set_token_expiry(
+        &self,
+        id: &str,
+        expires_ms: i64,
+        who: &str,
+    ) -> Result<bool, MetadataError> {
         let now_ms = self.clock.now_ms();
         let change = move |current: Option<DelegationToken>| -> Result<_, Option<MetadataError>> {
             // Another broker may have expired it.
@@ -56,7 +61,7 @@ impl Broker {
         Ok(true)
     }
 
-    pub async fn delete_ended_tokens(&self) -> Result<(), MetadataError> {
+    pub async fn delete_expired_tokens(&self) -> Result<(), MetadataError> {
         let now_ms = self.clock.now_ms();
         for token in self.tokens().into_iter().filter(|token| token.expires_ms <= now_ms) {
             let if_valid = move |current: Option<DelegationToken>| {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tracing::info;
 
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::protocol::error::ErrorCode;
 use crate::resources::subject;
@@ -15,7 +15,7 @@ use crate::security::sasl::scram::{Hash, ITERATIONS, Verifier};
 use crate::types::random;
 
 /// The entry that names the credential which PLAIN checks: the last one that was set. Otherwise an old password would stay valid.
-const OF_PLAIN: &str = "PLAIN";
+const PLAIN_ENTRY: &str = "PLAIN";
 
 /// A change of one user.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub fn verifier(image: &ClusterImage, hash: Hash, user: &str) -> Option<Verifier
 /// The credential for authentication with SASL/PLAIN.
 pub fn plain_verifier(image: &ClusterImage, user: &str) -> Option<(Hash, Verifier)> {
     let entries = image.config(&ConfigEntity::User(user.to_owned()))?;
-    let Mechanism::Scram(hash) = Mechanism::named(entries.get(OF_PLAIN)?)? else { return None };
+    let Mechanism::Scram(hash) = Mechanism::named(entries.get(PLAIN_ENTRY)?)? else { return None };
     Some((hash, Verifier::parse(entries.get(Mechanism::Scram(hash).name())?)?))
 }
 
@@ -65,23 +65,23 @@ impl Broker {
         user: &str,
         changes: Vec<CredentialChange>,
         who: &str,
-    ) -> Result<(), Refusal> {
-        let change = move |current: &BTreeMap<String, String>| -> Result<_, Refusal> {
+    ) -> Result<(), ApiError> {
+        let change = move |current: &BTreeMap<String, String>| -> Result<_, ApiError> {
             let mut entries = current.clone();
             for change in &changes {
                 match change {
                     CredentialChange::Set(hash, verifier) => {
                         let name = Mechanism::Scram(*hash).name();
                         entries.insert(name.to_owned(), verifier.to_text());
-                        entries.insert(OF_PLAIN.to_owned(), name.to_owned());
+                        entries.insert(PLAIN_ENTRY.to_owned(), name.to_owned());
                     }
                     CredentialChange::Delete(hash) => {
                         let name = Mechanism::Scram(*hash).name();
                         entries.remove(name).ok_or_else(|| {
-                            Refusal::new(ErrorCode::ResourceNotFound, "the user has no such credential")
+                            ApiError::new(ErrorCode::ResourceNotFound, "the user has no such credential")
                         })?;
-                        if entries.get(OF_PLAIN).is_some_and(|of_plain| of_plain == name) {
-                            entries.remove(OF_PLAIN);
+                        if entries.get(PLAIN_ENTRY).is_some_and(|of_plain| of_plain == name) {
+                            entries.remove(PLAIN_ENTRY);
                         }
                     }
                 }
@@ -92,13 +92,13 @@ impl Broker {
         let revision = self.metadata().alter_config(entity.clone(), change).await?;
         self.audit(who, format!("changed credentials of user {user}"), revision);
         if self.image().config(&entity).is_none() {
-            self.forget_who_made(&subject::user(user)).await;
+            self.forget_owner(&subject::user(user)).await;
         }
         Ok(())
     }
 
     /// Creates the users of `scram.initial.users` that do not exist.
-    pub async fn create_initial_users(&self) -> Result<(), Refusal> {
+    pub async fn create_initial_users(&self) -> Result<(), ApiError> {
         for (user, password) in &self.broker_config().initial_users {
             if self.image().config(&ConfigEntity::User(user.clone())).is_some() {
                 continue;

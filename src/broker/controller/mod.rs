@@ -16,14 +16,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::Broker;
-use super::metadata::image_updates::Images;
+use super::metadata::image_updates::ImageUpdates;
 use crate::controller::plan::{self, ELECTIONS_MAX, Task, TaskKind};
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, SelectedTopics};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::replication::reassignment;
 use crate::telemetry::events;
-use crate::telemetry::labels::Won;
+use crate::telemetry::labels::ElectionLabel;
 use crate::types::random;
 
 /// Changes decided from one image.
@@ -33,11 +33,11 @@ const PACE: Duration = Duration::from_millis(100);
 /// Shortest pause after changes that were not written. A random part of up to the same length is added.
 const BACK_OFF_MS: u64 = 500;
 /// Time until a controller that may not act now checks again.
-const HELD_BACK: Duration = Duration::from_secs(1);
+const INACTIVE_RETRY: Duration = Duration::from_secs(1);
 
 /// Runs the controller until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = Images::new(&broker, stop);
+    let mut images = ImageUpdates::new(&broker, stop);
     let mut unsettled = SelectedTopics::new(|_, topic| plan::is_unsettled(topic));
     let (mut balance_at, mut pause) = (None, None);
     while let Some(image) = images.next(pause).await {
@@ -60,7 +60,7 @@ async fn round(
         *balance_at = None;
         // This broker is fenced or cannot reach etcd. No new image announces the end of that state, so it is polled.
         let elected = image.controller.is_some_and(|(controller, _)| controller == broker.id());
-        return elected.then_some(HELD_BACK);
+        return elected.then_some(INACTIVE_RETRY);
     };
     let keys = &broker.broker_config().replication;
     let (interval, now) = (keys.leader_imbalance_check_interval, broker.clock.elapsed());
@@ -148,7 +148,7 @@ async fn carry_out(broker: &Broker, tasks: &[Task], changes: Vec<PartitionChange
                         events::COMPLETED_REASSIGNMENTS.count();
                         info!(topic = %task.topic, partition = task.partition, "reassignment complete");
                     }
-                    TaskKind::PreferLeader => events::elected(Won::HandOver),
+                    TaskKind::PreferLeader => events::elected(ElectionLabel::LeaderTransfer),
                     TaskKind::TidyElr => {}
                 }
             }

@@ -61,5 +61,5 @@ pub(super) fn moves_back(racks: &Racks, state: &PartitionImage) -> bool {
     let replicas = original_replicas(state);
     state
         .substitutes(&replicas)
-        .any(|one| state.removing.contains(&one.id) || racks.ways_back(&replicas, one).next().is_some())
+        .any(|one| state.removing.contains(&one.id) || racks.return_targets(&replicas, one).next().is_some())
 }

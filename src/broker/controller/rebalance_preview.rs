@@ -4,20 +4,20 @@ use serde::{Deserialize, Serialize};
 
 use super::balance::requested_plan;
 use crate::broker::Broker;
-use crate::controller::balance::{Aim, Plan};
+use crate::controller::balance::{Goal, Plan};
 use crate::controller::substitutes::target_replicas;
 use crate::metadata::image::ClusterImage;
 use crate::replication::reassignment;
 use crate::types::BrokerId;
 
-/// The broker configuration entry that shows what a rebalance would move: an [`Outlook`] as JSON. Returned only if requested by name.
-pub const OUTLOOK_ENTRY: &str = "ketcd.rebalance.plan";
-/// Most bytes of the moves in an [`Outlook`]: strings in Kafka's protocol hold at most 32,767.
+/// The broker configuration entry that shows what a rebalance would move: an [`RebalancePreview`] as JSON. Returned only if requested by name.
+pub const PREVIEW_ENTRY: &str = "ketcd.rebalance.plan";
+/// Most bytes of the moves in an [`RebalancePreview`]: strings in Kafka's protocol hold at most 32,767.
 const MOVES_BYTES_MAX: usize = 24_000;
 
 /// The moves that a rebalance would make, or still has to make.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outlook {
+pub struct RebalancePreview {
     /// A rebalance was requested and is not finished.
     pub asked: bool,
     /// Partitions with a reassignment in progress.
@@ -46,15 +46,15 @@ pub struct Change {
 
 impl Broker {
     /// What a rebalance would move in the current image. Cost: as [`crate::controller::balance::plan`] for the whole cluster.
-    pub fn outlook(&self) -> Outlook {
+    pub fn preview(&self) -> RebalancePreview {
         let image = self.image();
         let asked = self.config().balancing(&self.dynamic(&image)).asked;
-        let plan = requested_plan(&image, Aim::Even, usize::MAX);
-        outlook(&image, &plan, asked)
+        let plan = requested_plan(&image, Goal::Even, usize::MAX);
+        preview(&image, &plan, asked)
     }
 }
 
-pub(in crate::broker) fn outlook(image: &ClusterImage, plan: &Plan, asked: bool) -> Outlook {
+pub(in crate::broker) fn preview(image: &ClusterImage, plan: &Plan, asked: bool) -> RebalancePreview {
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.get()).collect::<Vec<i32>>();
     let mut bytes_left = MOVES_BYTES_MAX;
     let changes = plan.moves.iter().filter_map(|one| {
@@ -67,7 +67,7 @@ pub(in crate::broker) fn outlook(image: &ClusterImage, plan: &Plan, asked: bool)
         let size = serde_json::to_string(change).map_or(usize::MAX, |text| text.len() + 1);
         bytes_left.checked_sub(size).inspect(|left| bytes_left = *left).is_some()
     };
-    Outlook {
+    RebalancePreview {
         asked,
         moving: image.partitions().filter(|(_, _, state)| reassignment::in_progress(state)).count(),
         partitions: plan.moves.len(),

@@ -10,7 +10,7 @@ use tracing::{debug, warn};
 use crate::broker::Broker;
 use crate::broker::partitions::PartitionId;
 use crate::client::StrBytes;
-use crate::controller::balance::{Member, Part, Placed};
+use crate::controller::balance::{BrokerPolicy, Member, PartitionAssignment};
 use crate::metadata::image::{ClusterImage, PartitionImage};
 use crate::protocol::messages::log_dirs::{DescribeLogDirsRequest, DescribedLogDir};
 use crate::replication::election;
@@ -45,8 +45,8 @@ impl Absences {
 /// Whether a partition has a replica on a broker that leaves, and another broker could take it.
 pub(super) fn can_be_replaced(members: &[Member], state: &PartitionImage) -> bool {
     let in_part = |part| members.iter().filter(move |member| member.part == part).map(|member| member.id);
-    in_part(Part::Leaves).any(|id| state.replicas.contains(&id))
-        && in_part(Part::Takes).any(|id| !state.replicas.contains(&id))
+    in_part(BrokerPolicy::Leaves).any(|id| state.replicas.contains(&id))
+        && in_part(BrokerPolicy::Takes).any(|id| !state.replicas.contains(&id))
 }
 
 /// The free space and the partition sizes that the brokers report.
@@ -119,7 +119,7 @@ impl Space {
     }
 
     /// Limits a plan to this space. Partitions of unknown size stay as they are.
-    pub fn limit(&self, members: &mut [Member], partitions: &mut [Placed]) {
+    pub fn limit(&self, members: &mut [Member], partitions: &mut [PartitionAssignment]) {
         for member in members {
             member.room_bytes = self.room.get(&member.id).copied().unwrap_or(0);
         }

@@ -9,8 +9,8 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use crate::broker::Broker;
-use crate::broker::peers::ANSWER_LIMIT;
-use crate::client::PeerError;
+use crate::broker::peers::RESPONSE_TIMEOUT;
+use crate::client::ClientError;
 use crate::client::inter_broker::{Partitions, Range};
 use crate::coordinator::group::command::{GroupKind, GroupState, Name};
 use crate::coordinator::share::progress::Progress;
@@ -52,7 +52,7 @@ impl Committed {
 
 /// The groups that this broker coordinates.
 #[derive(Debug, Clone, Default)]
-pub struct GroupNumbers {
+pub struct GroupMetrics {
     pub states: BTreeMap<(GroupKind, GroupState), usize>,
     /// Their committed offsets, at most [`OFFSETS_MAX`].
     pub committed: Vec<Committed>,
@@ -60,7 +60,7 @@ pub struct GroupNumbers {
     pub cut: bool,
 }
 
-impl GroupNumbers {
+impl GroupMetrics {
     fn add(&mut self, mut committed: impl Iterator<Item = Committed>) {
         self.committed.extend(committed.by_ref().take(OFFSETS_MAX - self.committed.len()));
         self.cut |= committed.next().is_some();
@@ -69,8 +69,8 @@ impl GroupNumbers {
 
 impl Broker {
     /// Reads every group once. Costs nothing if there are none.
-    pub fn group_numbers(&self) -> GroupNumbers {
-        let mut numbers = GroupNumbers::default();
+    pub fn group_metrics(&self) -> GroupMetrics {
+        let mut numbers = GroupMetrics::default();
         let image = self.image();
         self.groups().look(|shard| {
             for group in shard.listed() {
@@ -103,7 +103,7 @@ impl Broker {
 
     /// Requests the ranges of the partitions that groups of this coordinator read. Costs nothing if there are none.
     pub async fn ask_for_ranges(&self) {
-        let committed = self.group_numbers().committed;
+        let committed = self.group_metrics().committed;
         let wanted = committed.iter().map(|one| (one.topic.to_string(), one.partition)).collect();
         let answered = self.ranges(&wanted).await;
         let mut ranges = self.remote_ranges.0.lock();
@@ -124,7 +124,7 @@ impl Broker {
             }
         }
         let answers = remote.iter().map(|(leader, partitions)| async {
-            let answer = tokio::time::timeout(ANSWER_LIMIT, self.ranges_of(*leader, partitions)).await;
+            let answer = tokio::time::timeout(RESPONSE_TIMEOUT, self.ranges_of(*leader, partitions)).await;
             answer.ok()?.ok()
         });
         let answers = join_all(answers).await.into_iter().flatten().flatten();
@@ -135,7 +135,7 @@ impl Broker {
         &self,
         leader: BrokerId,
         partitions: &Partitions,
-    ) -> Result<BTreeMap<(String, i32), Range>, PeerError> {
+    ) -> Result<BTreeMap<(String, i32), Range>, ClientError> {
         match self.connect(leader, CLIENT_ID).await? {
             Some(mut peer) => peer.ranges(partitions).await,
             None => Ok(BTreeMap::new()),

@@ -40,14 +40,14 @@ type Creation = Shared<BoxFuture<'static, Result<(), Arc<str>>>>;
 
 /// State for the creation of internal topics.
 #[derive(Default)]
-pub(in crate::broker) struct Creating {
+pub(in crate::broker) struct TopicCreations {
     /// By name. Concurrent requests share one creation.
     topics: Mutex<BTreeMap<&'static str, Creation>>,
     /// The number of brokers, and since when it is unchanged.
     brokers: Mutex<(usize, Duration)>,
 }
 
-impl Creating {
+impl TopicCreations {
     pub fn count_brokers(&self, image: &ClusterImage, now: Duration) {
         let mut brokers = self.brokers.lock();
         if brokers.0 != image.brokers.len() {
@@ -325,7 +325,7 @@ mod tests {
 
     #[test]
     fn settle_time_restarts_when_number_of_brokers_changes() {
-        let creating = Creating::default();
+        let creating = TopicCreations::default();
         let at = Duration::from_secs;
         creating.count_brokers(&image(1, 0), at(10));
         creating.count_brokers(&image(1, 1), at(12));

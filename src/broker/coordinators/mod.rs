@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Broker;
-use super::errors::Refusal;
-use crate::coordinator::runtime::{AnyCoordinator, CoordinatorLog, Led, LogRefused};
+use super::errors::ApiError;
+use crate::coordinator::runtime::{AnyCoordinator, CoordinatorLog, OwnedPartition, ShardLogError};
 use crate::log::{AppendError, ReadOptions};
 use crate::metadata::image::{BrokerImage, ClusterImage};
 use crate::protocol::error::ErrorCode;
@@ -31,11 +31,11 @@ impl Broker {
             let held = self.partitions().topic(name);
             let led = held.iter().flat_map(|topic| topic.partitions()).filter_map(|partition| {
                 let Role::Leader { epoch } = partition.role() else { return None };
-                Some(Led {
+                Some(OwnedPartition {
                     index: partition.name().partition,
                     topic: partition.topic_id(),
                     epoch,
-                    log: Arc::new(LedLog(Arc::clone(partition))),
+                    log: Arc::new(LeaderLog(Arc::clone(partition))),
                 })
             });
             coordinator.lead(i32::try_from(count).unwrap_or(i32::MAX), led.collect());
@@ -47,7 +47,7 @@ impl Broker {
     pub async fn ensure_coordinator_topic(
         self: &Arc<Self>,
         coordinator: &Arc<dyn AnyCoordinator>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ApiError> {
         let topic = coordinator.options().topic.name;
         if self.image().topic(topic).is_some() {
             return Ok(());
@@ -60,7 +60,7 @@ impl Broker {
         &self,
         coordinator: &Arc<dyn AnyCoordinator>,
         key: &str,
-    ) -> Result<Arc<BrokerImage>, Refusal> {
+    ) -> Result<Arc<BrokerImage>, ApiError> {
         let (image, name) = (self.image(), coordinator.options().topic.name);
         let topic = image.topic(name).ok_or_else(|| no_topic(name, "it does not exist yet"))?;
         let index = coordinator.partition_of(key);
@@ -70,23 +70,23 @@ impl Broker {
             .and_then(|leader| image.brokers.get(&leader.id).cloned())
             .ok_or_else(|| {
                 let message = format!("{name}-{index} has no leader now");
-                Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
+                ApiError::new(ErrorCode::CoordinatorNotAvailable, message)
             })
     }
 }
 
-fn no_topic(name: &str, cause: &str) -> Refusal {
-    Refusal::new(ErrorCode::CoordinatorNotAvailable, format!("{name} cannot be created: {cause}"))
+fn no_topic(name: &str, cause: &str) -> ApiError {
+    ApiError::new(ErrorCode::CoordinatorNotAvailable, format!("{name} cannot be created: {cause}"))
 }
 
 /// A partition that this broker leads, as the coordinator's log.
-struct LedLog(Arc<Partition>);
+struct LeaderLog(Arc<Partition>);
 
-impl CoordinatorLog for LedLog {
-    fn ready(&self) -> MaybeFuture<Result<(), LogRefused>> {
+impl CoordinatorLog for LeaderLog {
+    fn ready(&self) -> MaybeFuture<Result<(), ShardLogError>> {
         self.0
             .ready()
-            .map(|ready| ready.map_err(|unusable| LogRefused::Unusable(unusable.to_string().into())))
+            .map(|ready| ready.map_err(|unusable| ShardLogError::Unusable(unusable.to_string().into())))
     }
 
     fn start_offset(&self) -> Offset {
@@ -105,7 +105,7 @@ impl CoordinatorLog for LedLog {
         self.0.has_min_isr()
     }
 
-    fn append(&self, batch: Bytes, epoch: LeaderEpoch) -> MaybeFuture<Result<Offset, LogRefused>> {
+    fn append(&self, batch: Bytes, epoch: LeaderEpoch) -> MaybeFuture<Result<Offset, ShardLogError>> {
         self.0.append_as_coordinator(batch, epoch).map(move |appended| match appended {
             Ok(info) => Ok(info.last_offset.advance(1)),
             Err(error) => Err(refused(&error, epoch)),
@@ -117,32 +117,32 @@ impl CoordinatorLog for LedLog {
         from: Offset,
         end: Offset,
         max_bytes: usize,
-    ) -> MaybeFuture<Result<Vec<Bytes>, LogRefused>> {
+    ) -> MaybeFuture<Result<Vec<Bytes>, ShardLogError>> {
         let options = ReadOptions { max_bytes, min_one_batch: true, end, cursor: None };
         self.0.log().read(from, options).map(|read| match read {
             Ok(read) => Ok(read.chunks.into_vec()),
-            Err(error) => Err(LogRefused::Unusable(error.to_string().into())),
+            Err(error) => Err(ShardLogError::Unusable(error.to_string().into())),
         })
     }
 
-    fn committed(&self, end: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), LogRefused>> {
+    fn committed(&self, end: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), ShardLogError>> {
         self.0.committed(end, epoch).map(move |committed| committed.map_err(|error| refused(&error, epoch)))
     }
 }
 
-fn refused(error: &PartitionError, epoch: LeaderEpoch) -> LogRefused {
+fn refused(error: &PartitionError, epoch: LeaderEpoch) -> ShardLogError {
     match error {
         PartitionError::NotLeader { .. }
-        | PartitionError::NotBegun { .. }
+        | PartitionError::RoleNotReady { .. }
         | PartitionError::NotFollowing { .. }
         | PartitionError::Follower(_)
         | PartitionError::FencedLeaderEpoch { .. }
         | PartitionError::UnknownLeaderEpoch { .. }
-        | PartitionError::Append(AppendError::StaleLeaderEpoch { .. }) => LogRefused::NotLeader(epoch),
+        | PartitionError::Append(AppendError::StaleLeaderEpoch { .. }) => ShardLogError::NotLeader(epoch),
         PartitionError::NotEnoughReplicas { .. }
         | PartitionError::NotEnoughReplicasAfterAppend { .. }
-        | PartitionError::TimedOut { .. } => LogRefused::NotEnoughReplicas,
-        PartitionError::Append(error) => LogRefused::Unusable(error.to_string().into()),
-        PartitionError::Read(error) => LogRefused::Unusable(error.to_string().into()),
+        | PartitionError::TimedOut { .. } => ShardLogError::NotEnoughReplicas,
+        PartitionError::Append(error) => ShardLogError::Unusable(error.to_string().into()),
+        PartitionError::Read(error) => ShardLogError::Unusable(error.to_string().into()),
     }
 }

@@ -17,10 +17,10 @@ use crate::types::TopicPartition;
 /// The wait in a pod if none is configured. It leaves 10 s of Kubernetes' default grace period for the stop itself.
 const WAIT_IN_POD: Duration = Duration::from_secs(20);
 /// Interval between two checks of the partitions.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns when this broker may stop, or after `controlled.shutdown.wait.ms`. It serves as before meanwhile.
-pub async fn wait_until_dispensable(broker: &Broker) {
+pub async fn wait_until_safe_to_stop(broker: &Broker) {
     let keys = broker.broker_config();
     let limit = keys.replication.shutdown_wait.or(keys.pod.as_ref().map(|_| WAIT_IN_POD)).unwrap_or_default();
     if limit.is_zero() || !keys.replication.controlled_shutdown || !has_replicas_to_spare(broker) {
@@ -32,7 +32,7 @@ pub async fn wait_until_dispensable(broker: &Broker) {
             let text = format!("it was asked to stop, and waits at most {} s because {why}", limit.as_secs());
             broker.set_problem(Kind::Draining, Some((count, text)));
             has_waited = true;
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         has_waited
     };

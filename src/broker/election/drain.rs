@@ -8,13 +8,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::super::Broker;
-use super::super::metadata::image_updates::Images;
+use super::super::metadata::image_updates::ImageUpdates;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry, SelectedTopics};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::metadata::{MetadataError, PartitionOutcome};
-use crate::replication::election::{self, HandOver};
+use crate::replication::election::{self, LeaderTransfer};
 use crate::telemetry::events;
-use crate::telemetry::labels::Won;
+use crate::telemetry::labels::ElectionLabel;
 use crate::types::BrokerId;
 
 /// Most hand-overs of one batch. The next batch uses the newest image.
@@ -31,7 +31,7 @@ const REDIRECTED_WITHIN: Duration = Duration::from_millis(300);
 
 /// Copies `ketcd.draining` into the flag of the registration, and hands leaderships over while it is set, until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = Images::new(&broker, stop);
+    let mut images = ImageUpdates::new(&broker, stop);
     let (mut busy, mut led) = (false, led_by(broker.id()));
     while let Some(image) = images.next(busy.then_some(RETRY)).await {
         busy = follow_configuration(&broker, &image, &mut led).await;
@@ -189,7 +189,7 @@ fn hand_overs(
             }
             let min_insync_replicas = *min_insync_replicas
                 .get_or_insert_with(|| broker.election_rules(image, topic).min_insync_replicas);
-            let hand_over = HandOver {
+            let hand_over = LeaderTransfer {
                 to,
                 sender: Precondition::BrokerEpochCurrent(me),
                 leaving: stops.then_some(me.id),
@@ -212,7 +212,7 @@ async fn send(broker: &Broker, changes: Vec<PartitionChange>) -> usize {
     let asked = changes.len();
     let outcomes = broker.metadata().change_partitions(changes).await;
     let written = outcomes.iter().filter(|outcome| matches!(outcome, PartitionOutcome::Written(_))).count();
-    (0..written).for_each(|_| events::elected(Won::HandOver));
+    (0..written).for_each(|_| events::elected(ElectionLabel::LeaderTransfer));
     if written > 0 {
         info!(partitions = written, asked, "handed leaderships over");
     }

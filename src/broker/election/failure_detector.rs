@@ -18,10 +18,10 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
 
 use super::super::Broker;
-use super::super::metadata::image_updates::Images;
+use super::super::metadata::image_updates::ImageUpdates;
 use super::super::replica_fetcher::address_of;
 use super::suspected::{AbsentBrokers, HOLD_MAX};
-use crate::client::{Peer, PeerError};
+use crate::client::{BrokerConn, ClientError};
 use crate::metadata::image::{BrokerImage, ClusterImage, ReplicaEntry};
 use crate::security::client::ClientSecurity;
 use crate::telemetry::events;
@@ -54,7 +54,7 @@ const LISTED_MAX: Duration = Duration::from_secs(5);
 
 /// Brokers that are dead or may be. Shared with the request handlers.
 #[derive(Debug, Default)]
-pub(super) struct Evidence {
+pub(super) struct FailureDetector {
     absent: Mutex<AbsentBrokers>,
     /// Notified when a broker is suspected or cleared.
     changed: watch::Sender<()>,
@@ -63,7 +63,7 @@ pub(super) struct Evidence {
     checks: Mutex<BTreeMap<ReplicaEntry, mpsc::Sender<oneshot::Sender<()>>>>,
 }
 
-impl Evidence {
+impl FailureDetector {
     fn suspect(&self, entry: ReplicaEntry) {
         self.absent.lock().suspect(entry);
         self.changed.send_replace(());
@@ -93,7 +93,7 @@ struct Watched {
 
 /// Watches other brokers until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = Images::new(&broker, stop);
+    let mut images = ImageUpdates::new(&broker, stop);
     let mut watches: BTreeMap<Watched, AbortOnDropHandle<()>> = BTreeMap::new();
     while let Some(image) = images.next(None).await {
         drop(broker.absent_brokers());
@@ -124,15 +124,17 @@ fn neighbours(image: &ClusterImage, me: BrokerId, listener: Option<&str>) -> Vec
 
 /// Watches one broker registration for as long as the image contains it.
 async fn watch(broker: Arc<Broker>, watched: Watched) {
-    let evidence = &broker.elections.evidence;
+    let detector = &broker.elections.detector;
     let mut connected = None;
     loop {
         let peer = match connected.take() {
             Some(peer) => Ok(peer),
-            None => Peer::connect_as(&broker.security, &watched.address, CLIENT_ID, CONNECT_TIMEOUT).await,
+            None => {
+                BrokerConn::connect_as(&broker.security, &watched.address, CLIENT_ID, CONNECT_TIMEOUT).await
+            }
         };
         if let Ok(peer) = peer
-            && let PeerError::Closed { .. } = watch_connection(evidence, watched.entry, peer).await
+            && let ClientError::Closed { .. } = watch_connection(detector, watched.entry, peer).await
         {
             match probe(&broker.security, &watched.address).await {
                 Ok(peer) => {
@@ -140,11 +142,11 @@ async fn watch(broker: Arc<Broker>, watched: Watched) {
                     continue;
                 }
                 // This needs a separate task, because the current one ends as soon as the image shows that the session ended.
-                Err(PeerError::Refused { .. }) => {
+                Err(ClientError::Refused { .. }) => {
                     let ended = tokio::spawn(end_dead_session(Arc::clone(&broker), watched.clone()));
                     let _ = ended.await;
                 }
-                Err(_) => evidence.clear(watched.entry),
+                Err(_) => detector.clear(watched.entry),
             }
         }
         // Without an established connection before it, a refusal proves nothing: the port may belong to another process, or not be open
@@ -155,11 +157,15 @@ async fn watch(broker: Arc<Broker>, watched: Watched) {
 
 /// Sends the requested checks to the broker until the connection ends. The broker is marked as suspected before the waiting requests
 /// continue.
-async fn watch_connection(evidence: &Evidence, entry: ReplicaEntry, mut peer: Peer) -> PeerError {
-    evidence.clear(entry);
+async fn watch_connection(
+    detector: &FailureDetector,
+    entry: ReplicaEntry,
+    mut peer: BrokerConn,
+) -> ClientError {
+    detector.clear(entry);
     let (checks, mut asked) = mpsc::channel(CHECKS_MAX);
     {
-        let mut open = evidence.checks.lock();
+        let mut open = detector.checks.lock();
         open.retain(|_, to| !to.is_closed());
         open.insert(entry, checks);
     }
@@ -173,7 +179,7 @@ async fn watch_connection(evidence: &Evidence, entry: ReplicaEntry, mut peer: Pe
         while let Ok(check) = asked.try_recv() {
             waiting.push(check);
         }
-        match peer.is_there(NO_LIMIT).await {
+        match peer.is_reachable(NO_LIMIT).await {
             Ok(()) => {
                 for check in waiting.drain(..) {
                     // The receiver may have stopped waiting.
@@ -183,23 +189,23 @@ async fn watch_connection(evidence: &Evidence, entry: ReplicaEntry, mut peer: Pe
             Err(error) => break error,
         }
     };
-    if let PeerError::Closed { .. } = error {
-        evidence.suspect(entry);
+    if let ClientError::Closed { .. } = error {
+        detector.suspect(entry);
     }
-    evidence.checks.lock().remove(&entry);
+    detector.checks.lock().remove(&entry);
     error
 }
 
-/// Tries to connect again to a broker whose connection closed. [`PeerError::Refused`]: its process is dead. Other errors say nothing.
-async fn probe(security: &ClientSecurity, address: &str) -> Result<Peer, PeerError> {
+/// Tries to connect again to a broker whose connection closed. [`ClientError::Refused`]: its process is dead. Other errors say nothing.
+async fn probe(security: &ClientSecurity, address: &str) -> Result<BrokerConn, ClientError> {
     for _ in 1..PROBES {
-        match Peer::probe(security, address, CLIENT_ID, CONNECT_TIMEOUT).await {
+        match BrokerConn::probe(security, address, CLIENT_ID, CONNECT_TIMEOUT).await {
             // Accepted by a port that is about to close, or by a server at its connection limit.
-            Err(PeerError::Closed { .. }) => tokio::time::sleep(PROBE_PAUSE).await,
+            Err(ClientError::Closed { .. }) => tokio::time::sleep(PROBE_PAUSE).await,
             probed => return probed,
         }
     }
-    Peer::probe(security, address, CLIENT_ID, CONNECT_TIMEOUT).await
+    BrokerConn::probe(security, address, CLIENT_ID, CONNECT_TIMEOUT).await
 }
 
 /// Ends the session of a dead broker, unless it has ended already or the broker is in a controlled shutdown.
@@ -233,7 +239,7 @@ async fn end_dead_session(broker: Arc<Broker>, watched: Watched) {
 impl Broker {
     /// Applies the newest image and returns the brokers that are dead or may be.
     fn absent_brokers(&self) -> AbsentBrokers {
-        let mut absent = self.elections.evidence.absent.lock();
+        let mut absent = self.elections.detector.absent.lock();
         // Read the image under the lock, so that images are applied in order.
         let kept = LISTED_MAX.min(self.broker_config().etcd.session_ttl);
         absent.observe(&self.image(), self.clock.elapsed(), kept);
@@ -242,7 +248,7 @@ impl Broker {
 
     /// Number of other brokers to which this one has an open connection, so that it detects their failure immediately.
     pub fn watched_brokers(&self) -> usize {
-        self.elections.evidence.checks.lock().values().filter(|checks| !checks.is_closed()).count()
+        self.elections.detector.checks.lock().values().filter(|checks| !checks.is_closed()).count()
     }
 
     /// Brokers that died recently. Clients still get their addresses.
@@ -258,11 +264,11 @@ impl Broker {
     /// Waits while a leader of `topics` is dead or may be and its successor is being elected. Then the image names the new leader.
     /// `leaders` are the brokers to check. Waits at most [`HOLD_MAX`].
     pub async fn until_leaders_are_known(&self, topics: Option<&[TopicId]>, leaders: Vec<ReplicaEntry>) {
-        let evidence = &self.elections.evidence;
+        let detector = &self.elections.detector;
         let begun = self.clock.elapsed();
         let mut images = self.metadata().images();
-        let mut changed = evidence.changed.subscribe();
-        join_all(leaders.into_iter().map(|leader| evidence.check_broker(leader))).await;
+        let mut changed = detector.changed.subscribe();
+        join_all(leaders.into_iter().map(|leader| detector.check_broker(leader))).await;
         let mut held = false;
         loop {
             images.mark_unchanged();
@@ -348,7 +354,10 @@ mod tests {
         // No process listens: refused at once.
         let port = Ports::reserve();
         let address = port.address();
-        assert!(matches!(probe(&ClientSecurity::default(), &address).await, Err(PeerError::Refused { .. })));
+        assert!(matches!(
+            probe(&ClientSecurity::default(), &address).await,
+            Err(ClientError::Refused { .. })
+        ));
         // A port that accepts connections and closes them is neither dead nor alive.
         let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -358,7 +367,7 @@ mod tests {
             }
         });
         let probed = probe(&ClientSecurity::default(), &address).await;
-        assert!(!matches!(probed, Ok(_) | Err(PeerError::Refused { .. })), "{probed:?}");
+        assert!(!matches!(probed, Ok(_) | Err(ClientError::Refused { .. })), "{probed:?}");
         closing.abort();
     }
 
@@ -372,7 +381,10 @@ mod tests {
                 drop(listener.accept().await);
             }
         });
-        assert!(matches!(probe(&ClientSecurity::default(), &address).await, Err(PeerError::Refused { .. })));
+        assert!(matches!(
+            probe(&ClientSecurity::default(), &address).await,
+            Err(ClientError::Refused { .. })
+        ));
         dying.await.unwrap();
     }
 }

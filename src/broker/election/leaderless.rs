@@ -31,10 +31,10 @@ pub(super) const EXAMINED_FIRST: usize = 256;
 
 /// The partitions without a leader that have a replica on this broker.
 #[derive(Debug, Default)]
-pub(super) struct Vacancies {
+pub(super) struct LeaderlessPartitions {
     seen: Arc<ClusterImage>,
     me: Option<ReplicaEntry>,
-    vacant: BTreeMap<PartitionId, Vacancy>,
+    vacant: BTreeMap<PartitionId, Leaderless>,
     /// The partitions that have a time for their next check, earliest first. So those for which this broker ranks first come first.
     due: BTreeSet<(Duration, PartitionId)>,
     /// The first topic that is not examined yet, and since when the examination is due.
@@ -42,19 +42,19 @@ pub(super) struct Vacancies {
 }
 
 #[derive(Debug)]
-struct Vacancy {
+struct Leaderless {
     /// The leader epoch that ended.
     epoch: LeaderEpoch,
     since: Duration,
-    /// Its time in [`Vacancies::due`]; `None`: only after a change.
-    look_at: Option<Duration>,
+    /// Its time in [`LeaderlessPartitions::due`]; `None`: only after a change.
+    check_at: Option<Duration>,
     /// No ballot is sent before this time, even after a change.
-    put_off: Duration,
+    not_before: Duration,
     /// Number of rejected ballots in a row.
     losses: u32,
 }
 
-impl Vacancies {
+impl LeaderlessPartitions {
     /// Applies a newer image, and this broker's id and epoch by its own session.
     pub fn observe(&mut self, image: &Arc<ClusterImage>, me: ReplicaEntry, now: Duration) {
         let seen = std::mem::replace(&mut self.seen, Arc::clone(image));
@@ -100,29 +100,29 @@ impl Vacancies {
             {
                 continue;
             }
-            let is_vacant = state.replicas.contains(&me.id) && election::is_vacant(&self.seen, state);
+            let is_leaderless = state.replicas.contains(&me.id) && election::is_leaderless(&self.seen, state);
             // With another epoch, another broker led meanwhile, and is gone too.
-            if self.vacant.get(&id).is_some_and(|vacancy| !is_vacant || vacancy.epoch != epoch) {
+            if self.vacant.get(&id).is_some_and(|vacancy| !is_leaderless || vacancy.epoch != epoch) {
                 self.remove(id);
             }
-            if is_vacant {
+            if is_leaderless {
                 let vacancy =
-                    Vacancy { epoch, since: now, look_at: None, put_off: Duration::ZERO, losses: 0 };
+                    Leaderless { epoch, since: now, check_at: None, not_before: Duration::ZERO, losses: 0 };
                 self.vacant.entry(id).or_insert(vacancy);
-                self.look_at(id, Some(now));
+                self.check_at(id, Some(now));
             }
         }
     }
 
     fn remove(&mut self, id: PartitionId) {
-        self.look_at(id, None);
+        self.check_at(id, None);
         self.vacant.remove(&id);
     }
 
-    fn look_at(&mut self, id: PartitionId, at: Option<Duration>) {
+    fn check_at(&mut self, id: PartitionId, at: Option<Duration>) {
         let Some(vacancy) = self.vacant.get_mut(&id) else { return };
-        let at = at.map(|at| at.max(vacancy.put_off));
-        if let Some(before) = std::mem::replace(&mut vacancy.look_at, at) {
+        let at = at.map(|at| at.max(vacancy.not_before));
+        if let Some(before) = std::mem::replace(&mut vacancy.check_at, at) {
             self.due.remove(&(before, id));
         }
         self.due.extend(at.map(|at| (at, id)));
@@ -134,8 +134,8 @@ impl Vacancies {
         self.vacant.len()
     }
 
-    /// When [`Vacancies::ballots`] has something to do next; `None`: only after a change.
-    pub fn next_look(&self) -> Option<Duration> {
+    /// When [`LeaderlessPartitions::ballots`] has something to do next; `None`: only after a change.
+    pub fn next_due(&self) -> Option<Duration> {
         self.unexamined.map(|(_, since)| since).or(self.due.first().map(|(at, _)| *at))
     }
 
@@ -148,11 +148,11 @@ impl Vacancies {
         may: impl Fn(TopicId, i32) -> bool,
     ) -> Vec<Ballot> {
         let mut ballots = Vec::new();
-        while ballots.is_empty() && self.next_look().is_some_and(|at| at <= now) {
+        while ballots.is_empty() && self.next_due().is_some_and(|at| at <= now) {
             let due = self.due.iter().take_while(|(at, _)| *at <= now).take(BALLOTS_MAX);
             for (at, id @ (topic, index)) in due.copied().collect::<Vec<_>>() {
                 if !may(topic, index) {
-                    self.look_at(id, Some(now + NOT_READY_RETRY));
+                    self.check_at(id, Some(now + NOT_READY_RETRY));
                     continue;
                 }
                 let ballot = self.ballot(id, &rules);
@@ -160,12 +160,12 @@ impl Vacancies {
                     .zip(self.vacant.get(&id))
                     .map(|(it, vacancy)| (vacancy.since + rank_delay(it.rank), it))
                 {
-                    None => self.look_at(id, None),
+                    None => self.check_at(id, None),
                     // This holds even if the delay has passed: with thousands of partitions, the candidates ahead need more time.
-                    Some((turn, _)) if turn > at => self.look_at(id, Some(turn)),
+                    Some((turn, _)) if turn > at => self.check_at(id, Some(turn)),
                     Some((_, ballot)) => {
                         ballots.push(ballot);
-                        self.look_at(id, Some(now + OUTCOME_RETRY));
+                        self.check_at(id, Some(now + OUTCOME_RETRY));
                     }
                 }
             }
@@ -198,8 +198,8 @@ impl Vacancies {
             PartitionOutcome::Unknown { .. } => UNKNOWN_RETRY,
             PartitionOutcome::NotSent(_) => NOT_SENT_RETRY,
         };
-        vacancy.put_off = now + pause;
-        self.look_at(id, Some(now));
+        vacancy.not_before = now + pause;
+        self.check_at(id, Some(now));
     }
 }
 
@@ -224,7 +224,7 @@ mod tests {
     use super::*;
     use crate::metadata::MetadataError;
     use crate::metadata::image::{BrokerImage, PartitionImage};
-    use crate::replication::election::Grounds;
+    use crate::replication::election::ElectionReason;
     use crate::types::{BrokerEpoch, BrokerId, PartitionEpoch, TopicName};
 
     const NONE: [i32; 0] = [];
@@ -276,14 +276,14 @@ mod tests {
     }
 
     struct Campaign {
-        vacancies: Vacancies,
+        vacancies: LeaderlessPartitions,
         unclean: bool,
         not_ready: Vec<i32>,
     }
 
     impl Campaign {
         fn new() -> Self {
-            Self { vacancies: Vacancies::default(), unclean: false, not_ready: vec![] }
+            Self { vacancies: LeaderlessPartitions::default(), unclean: false, not_ready: vec![] }
         }
 
         fn observe(&mut self, image: &ClusterImage, at: u64) {
@@ -302,7 +302,7 @@ mod tests {
         }
 
         fn next(&self) -> Option<u64> {
-            self.vacancies.next_look().map(|at| u64::try_from(at.as_millis()).unwrap())
+            self.vacancies.next_due().map(|at| u64::try_from(at.as_millis()).unwrap())
         }
     }
 
@@ -449,7 +449,7 @@ mod tests {
         campaign.observe(&image(&[1, 2], &[Arc::new(topic)]), 0);
         let ballots = campaign.ballots(0);
         assert_eq!(ballots.len(), 1);
-        assert_eq!((ballots[0].change.partition, ballots[0].grounds), (0, Grounds::InSync));
+        assert_eq!((ballots[0].change.partition, ballots[0].grounds), (0, ElectionReason::InSync));
     }
 
     #[test]
@@ -483,7 +483,7 @@ mod tests {
             image.configs.insert(entity.clone(), Arc::default());
             campaign.observe(&image, 5);
             let ballots = campaign.ballots(5);
-            assert_eq!((ballots.len(), ballots[0].grounds), (1, Grounds::Unclean), "{entity:?}");
+            assert_eq!((ballots.len(), ballots[0].grounds), (1, ElectionReason::Unclean), "{entity:?}");
             image.configs.remove(&entity);
         }
     }

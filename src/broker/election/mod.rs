@@ -22,17 +22,17 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::Broker;
-use super::metadata::image_updates::Images;
+use super::metadata::image_updates::ImageUpdates;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, ReplicaEntry, TopicImage};
-use crate::replication::election::{Ballot, ElectionRules, Grounds};
+use crate::replication::election::{Ballot, ElectionReason, ElectionRules};
 use crate::telemetry::events;
-use crate::telemetry::labels::Won;
+use crate::telemetry::labels::ElectionLabel;
 use crate::types::{TopicId, random};
-use leaderless::Vacancies;
+use leaderless::LeaderlessPartitions;
 
 /// Pause before a broker that may not campaign now (fenced, stopping, or without etcd) checks again.
-const HELD_BACK_RETRY: Duration = Duration::from_millis(200);
+const INACTIVE_RETRY: Duration = Duration::from_millis(200);
 /// Steps of the random part of a pause.
 const CHANCES: u32 = 1_000;
 
@@ -46,7 +46,7 @@ pub struct Elections {
     /// Held while this broker has ballots to send, so that ISR changes of idle partitions wait for the elections.
     pub(super) campaign: tokio::sync::Mutex<()>,
     /// Brokers that are dead or may be.
-    evidence: failure_detector::Evidence,
+    detector: failure_detector::FailureDetector,
 }
 
 impl Elections {
@@ -56,19 +56,19 @@ impl Elections {
     }
 }
 
-const fn won_by(grounds: Grounds) -> Won {
+const fn won_by(grounds: ElectionReason) -> ElectionLabel {
     match grounds {
-        Grounds::InSync => Won::InSync,
-        Grounds::Eligible => Won::Eligible,
-        Grounds::LastKnownLeader => Won::LastKnownLeader,
-        Grounds::Unclean => Won::Unclean,
+        ElectionReason::InSync => ElectionLabel::InSync,
+        ElectionReason::Eligible => ElectionLabel::Eligible,
+        ElectionReason::LastKnownLeader => ElectionLabel::LastKnownLeader,
+        ElectionReason::Unclean => ElectionLabel::Unclean,
     }
 }
 
 /// Sends ballots for partitions without a leader until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = Images::new(&broker, stop);
-    let mut vacancies = Vacancies::default();
+    let mut images = ImageUpdates::new(&broker, stop);
+    let mut vacancies = LeaderlessPartitions::default();
     let (mut pause, mut campaigns) = (None, None);
     while let Some(image) = images.next(pause).await {
         vacancies.observe(&image, broker.replica_entry(), broker.clock.elapsed());
@@ -79,9 +79,9 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
 }
 
 /// Sends the ballots that are due. Returns the time until the next ones, if no new image arrives before.
-async fn campaign(broker: &Broker, vacancies: &mut Vacancies) -> Option<Duration> {
+async fn campaign(broker: &Broker, vacancies: &mut LeaderlessPartitions) -> Option<Duration> {
     let now = broker.clock.elapsed();
-    let next = vacancies.next_look()?;
+    let next = vacancies.next_due()?;
     if next > now {
         return Some(next - now);
     }
@@ -89,7 +89,7 @@ async fn campaign(broker: &Broker, vacancies: &mut Vacancies) -> Option<Duration
     let reachable = broker.metadata().session().reachable;
     let held_back = broker.metadata().is_fenced() || broker.elections.is_leaving() || !reachable;
     if held_back || drain::is_to_be_announced(broker) {
-        return Some(HELD_BACK_RETRY);
+        return Some(INACTIVE_RETRY);
     }
     let ballots = vacancies.ballots(
         now,
@@ -108,7 +108,7 @@ async fn campaign(broker: &Broker, vacancies: &mut Vacancies) -> Option<Duration
         report_outcomes(broker, &ballots, &outcomes, then.saturating_sub(now));
     }
     let now = broker.clock.elapsed();
-    vacancies.next_look().map(|at| at.saturating_sub(now))
+    vacancies.next_due().map(|at| at.saturating_sub(now))
 }
 
 /// Counts and logs the outcomes of ballots: one line for all normal elections, one per topic for elections that may lose records.
@@ -116,13 +116,13 @@ fn report_outcomes(broker: &Broker, ballots: &[Ballot], outcomes: &[PartitionOut
     let mut won = 0_usize;
     let mut lost = 0_usize;
     let mut failed: Option<String> = None;
-    let mut doubtful: BTreeMap<(Grounds, TopicId), Vec<i32>> = BTreeMap::new();
+    let mut doubtful: BTreeMap<(ElectionReason, TopicId), Vec<i32>> = BTreeMap::new();
     for (ballot, outcome) in ballots.iter().zip(outcomes) {
         match outcome {
             PartitionOutcome::Written(_) => {
                 won += 1;
                 events::elected(won_by(ballot.grounds));
-                if ballot.grounds >= Grounds::LastKnownLeader {
+                if ballot.grounds >= ElectionReason::LastKnownLeader {
                     let topic = doubtful.entry((ballot.grounds, ballot.change.topic)).or_default();
                     topic.push(ballot.change.partition);
                 }
@@ -147,7 +147,7 @@ fn report_outcomes(broker: &Broker, ballots: &[Ballot], outcomes: &[PartitionOut
         let image = broker.image();
         let topic = image.topics.get(&topic).map_or_else(String::new, |topic| topic.name.to_string());
         match grounds {
-            Grounds::LastKnownLeader => warn!(
+            ElectionReason::LastKnownLeader => warn!(
                 topic,
                 ?partitions,
                 "elected as the last known leader: all in-sync replicas may have lost data"
@@ -179,7 +179,7 @@ impl Broker {
         topic.partition(partition).is_some_and(|partition| {
             let log = partition.log();
             // This starts the recovery, if it was not started yet.
-            log.is_ready() && partition.withdrawn().is_none() && partition.rolled_back().is_none()
+            log.is_ready() && partition.offline_state().is_none() && partition.rolled_back().is_none()
         })
     }
 }

@@ -13,17 +13,17 @@ use tokio::time::Instant;
 
 use self::session::{FetchPartition, ResumeAt, SessionContext};
 use super::Broker;
-use super::auth::permissions::Rights;
+use super::auth::permissions::Permissions;
 use super::errors::of_partition;
 use crate::log::{AbortedTransaction, Read, ReadError, ReadOptions};
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::protocol::error::ErrorCode;
-use crate::replication::fetch_waiter::{FetchWatch, PartitionKey, TopicKey};
-use crate::replication::follower::{self, FetchFrom};
-use crate::replication::replica_selector::{self, FollowerAnswer, Place};
+use crate::replication::fetch_waiter::{FetchWaiter, PartitionKey, TopicKey};
+use crate::replication::follower::{self, FetchPosition};
+use crate::replication::replica_selector::{self, ClientMetadata, FollowerResponse};
 use crate::replication::{Partition, PartitionError, Source};
 use crate::security::authorizer::Operation;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// How many times the unchanged partitions of a session are read within `replica.lag.time.max.ms`.
@@ -33,7 +33,7 @@ const UNANSWERED_MAX: usize = 32;
 /// How long a read waits at least for partitions whose role has not begun. Usually a role begins within milliseconds.
 const BEGINS_WITHIN_MIN: Duration = Duration::from_millis(100);
 /// How long a fetch waits at most for such partitions, also if its `max_wait` is longer. The recovery of a log may take minutes.
-const BEGINS_WITHIN_MAX: Duration = Duration::from_secs(1);
+const ROLE_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
 /// Limits and options of a fetch.
 #[derive(Clone, Copy)]
@@ -51,9 +51,9 @@ pub struct FetchParams<'a> {
     /// The client is a consumer that may read from a follower (v11+, KIP-392).
     pub may_read_follower: bool,
     /// Location of a consumer that may be redirected to the nearest replica, and the image to find that replica in.
-    pub near: Option<(Place<'a>, &'a ClusterImage)>,
+    pub near: Option<(ClientMetadata<'a>, &'a ClusterImage)>,
     /// The topics that a consumer may read; `None`: all.
-    pub rights: Option<&'a Rights>,
+    pub rights: Option<&'a Permissions>,
 }
 
 /// Result of the read of one partition.
@@ -177,7 +177,7 @@ pub async fn fetch(broker: &Broker, request: &SessionContext, params: FetchParam
     let in_session = request.turn().is_some();
     let at_least_every = broker.broker_config().replication.lag_max / READS_IN_LAG;
     let deadline = tokio::time::sleep(params.max_wait);
-    let ready_before = tokio::time::Instant::now() + params.max_wait.min(BEGINS_WITHIN_MAX);
+    let ready_before = tokio::time::Instant::now() + params.max_wait.min(ROLE_TIMEOUT_MAX);
     let superseded = request.superseded();
     tokio::pin!(deadline, superseded);
     let min_bytes = params.min_bytes.min(params.max_bytes);
@@ -188,7 +188,7 @@ pub async fn fetch(broker: &Broker, request: &SessionContext, params: FetchParam
     loop {
         watch.wake_after(0);
         let Some(asked) = request.to_read(params.follower, broker.clock.elapsed(), at_least_every) else {
-            watch.pass_on();
+            watch.wake_next();
             return Vec::new();
         };
         let watching = is_watching.then_some(&watch);
@@ -236,7 +236,7 @@ async fn read_all(
     broker: &Broker,
     asked: Vec<FetchPartition>,
     params: FetchParams<'_>,
-    watch: Option<&Arc<FetchWatch>>,
+    watch: Option<&Arc<FetchWaiter>>,
     ready_before: Instant,
 ) -> (Vec<Fetched>, usize) {
     let mut fetched = Vec::with_capacity(asked.len());
@@ -267,7 +267,7 @@ async fn read_all(
     (fetched, total)
 }
 
-fn may_read(rights: &Rights, topic: &TopicKey) -> bool {
+fn may_read(rights: &Permissions, topic: &TopicKey) -> bool {
     match topic {
         TopicKey::Name(name) => rights.topic(Operation::Read, name),
         TopicKey::Id(id) => rights.topic_by_id(Operation::Read, *id),
@@ -283,9 +283,9 @@ pub(super) fn find(broker: &Broker, (topic, index): &PartitionKey) -> Result<Arc
         return Ok(partition);
     }
     let (elsewhere, unknown) = match topic {
-        TopicKey::Name(name) => (broker.held_elsewhere(name, *index), ErrorCode::UnknownTopicOrPartition),
+        TopicKey::Name(name) => (broker.not_leader_error(name, *index), ErrorCode::UnknownTopicOrPartition),
         TopicKey::Id(id) if broker.image().topic_by_id(*id).is_none() => (None, ErrorCode::UnknownTopicId),
-        TopicKey::Id(id) => (broker.held_elsewhere_by_id(*id, *index), ErrorCode::UnknownTopicOrPartition),
+        TopicKey::Id(id) => (broker.not_leader_error_by_id(*id, *index), ErrorCode::UnknownTopicOrPartition),
     };
     Err(elsewhere.map_or_else(|| unknown.into(), FetchError::from))
 }
@@ -297,7 +297,7 @@ pub(super) async fn read_one(
     params: FetchParams<'_>,
     (total, ready_before): (usize, Instant),
 ) -> Result<PartitionData, FetchError> {
-    let known_epoch = asked.current_leader_epoch.filter(|_| !seeded(Bug::L8NoEpochCheck));
+    let known_epoch = asked.current_leader_epoch.filter(|_| !mutated(Mutation::L8NoEpochCheck));
     let source = if params.may_read_follower {
         partition.check_source(known_epoch)?
     } else {
@@ -313,13 +313,13 @@ pub(super) async fn read_one(
     if let Source::Follower { in_sync } = source {
         let held = partition.offsets(in_sync);
         match replica_selector::as_follower(held, from) {
-            FollowerAnswer::Records => {}
+            FollowerResponse::Records => {}
             // The leader may have the offset, and this error makes the consumer fetch from there.
-            FollowerAnswer::NotAvailable => return Err(ErrorCode::OffsetNotAvailable.into()),
-            FollowerAnswer::OutOfRange => return Err(out_of_range(held.end)),
+            FollowerResponse::NotAvailable => return Err(ErrorCode::OffsetNotAvailable.into()),
+            FollowerResponse::OutOfRange => return Err(out_of_range(held.end)),
         }
     }
-    let position = FetchFrom { offset: from, last_fetched_epoch: asked.last_fetched_epoch };
+    let position = FetchPosition { offset: from, last_fetched_epoch: asked.last_fetched_epoch };
     let diverging = match params.follower {
         // Record the follower's position before the high watermark is read for the response.
         Some(follower) => {
@@ -346,7 +346,7 @@ pub(super) async fn read_one(
         None if params.read_committed => data.last_stable_offset,
         None => data.high_watermark,
     };
-    if params.follower.is_none() && from > data.high_watermark && seeded(Bug::C3OutOfRange) {
+    if params.follower.is_none() && from > data.high_watermark && mutated(Mutation::C3OutOfRange) {
         return Err(out_of_range(log.log_end_offset())); // what rule C3 forbids
     }
     data.end = Some(end);
@@ -390,7 +390,7 @@ pub(super) async fn read_with_aborted(
 ) -> Result<(Read, Vec<AbortedTransaction>), ReadError> {
     let log = partition.log();
     loop {
-        let seen = log.segments_seen();
+        let seen = log.segments_version();
         let read = log.read(from, options).await?;
         if !read_committed || read.size_bytes == 0 {
             return Ok((read, Vec::new()));

@@ -10,12 +10,12 @@ use crate::broker::Broker;
 use crate::metadata::image::ClusterImage;
 
 /// The metadata images that a task receives until it must stop.
-pub(in crate::broker) struct Images {
+pub(in crate::broker) struct ImageUpdates {
     images: watch::Receiver<Arc<ClusterImage>>,
     stop: CancellationToken,
 }
 
-impl Images {
+impl ImageUpdates {
     pub fn new(broker: &Broker, stop: CancellationToken) -> Self {
         let mut images = broker.metadata().images();
         images.mark_changed();

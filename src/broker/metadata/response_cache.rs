@@ -13,7 +13,7 @@ const KEPT: usize = 4;
 
 /// All that a response depends on, besides the image.
 #[derive(Debug, PartialEq, Eq)]
-pub struct ListingKey {
+pub struct ResponseKey {
     pub version: i16,
     pub listener: Arc<str>,
     /// Whether the operations on topics, and on the cluster, are asked for.
@@ -24,22 +24,22 @@ pub struct ListingKey {
 
 /// The body of a response, and the error codes in it.
 #[derive(Debug, Clone)]
-pub struct Listing {
+pub struct CachedMetadata {
     pub body: Bytes,
     pub errors: Arc<[i16]>,
 }
 
 #[derive(Debug, Default)]
-pub struct Listings(Mutex<Vec<(Weak<ClusterImage>, ListingKey, Listing)>>);
+pub struct MetadataResponseCache(Mutex<Vec<(Weak<ClusterImage>, ResponseKey, CachedMetadata)>>);
 
-impl Listings {
+impl MetadataResponseCache {
     /// The response for this image and key. Calls `encode` on a cache miss; other callers wait for that instead of doing the same.
     pub fn get<E>(
         &self,
         image: &Arc<ClusterImage>,
-        key: ListingKey,
-        encode: impl FnOnce() -> Result<Listing, E>,
-    ) -> Result<Listing, E> {
+        key: ResponseKey,
+        encode: impl FnOnce() -> Result<CachedMetadata, E>,
+    ) -> Result<CachedMetadata, E> {
         let mut kept = self.0.lock();
         kept.retain(|(of, ..)| of.as_ptr() == Arc::as_ptr(image));
         if let Some((.., listing)) = kept.iter().find(|(_, other, _)| *other == key) {
@@ -58,14 +58,14 @@ mod tests {
 
     #[test]
     fn response_is_encoded_once_for_an_image_and_a_version() {
-        let (listings, first, second) = (Listings::default(), Arc::default(), Arc::default());
+        let (listings, first, second) = (MetadataResponseCache::default(), Arc::default(), Arc::default());
         let is_encoded = |image: &Arc<ClusterImage>, version| {
             let key =
-                ListingKey { version, listener: "A".into(), operations: (false, false), died: Vec::new() };
+                ResponseKey { version, listener: "A".into(), operations: (false, false), died: Vec::new() };
             let mut is_encoded = false;
             let encode = || {
                 is_encoded = true;
-                Ok::<_, ()>(Listing { body: Bytes::new(), errors: Arc::default() })
+                Ok::<_, ()>(CachedMetadata { body: Bytes::new(), errors: Arc::default() })
             };
             listings.get(image, key, encode).unwrap();
             is_encoded

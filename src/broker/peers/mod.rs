@@ -10,12 +10,12 @@ use serde::de::DeserializeOwned;
 
 use super::Broker;
 use super::replica_fetcher::address_of;
-use crate::client::{Peer, PeerError};
+use crate::client::{BrokerConn, ClientError};
 use crate::security::client::ClientSecurity;
 use crate::types::BrokerId;
 
 /// Time limit for opening a connection, and for each response.
-pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Broker {
     /// How this broker connects to others.
@@ -24,12 +24,16 @@ impl Broker {
     }
 
     /// Connects to another broker; `None` if it is not registered. That broker shows `client_id` in its logs and metrics.
-    pub(super) async fn connect(&self, to: BrokerId, client_id: &str) -> Result<Option<Peer>, PeerError> {
+    pub(super) async fn connect(
+        &self,
+        to: BrokerId,
+        client_id: &str,
+    ) -> Result<Option<BrokerConn>, ClientError> {
         let listener = self.broker_config().replication.inter_broker_listener.as_deref();
         let address = self.image().brokers.get(&to).and_then(|broker| address_of(broker, listener));
         match address {
             Some(address) => {
-                Peer::connect_as(&self.security, &address, client_id, ANSWER_LIMIT).await.map(Some)
+                BrokerConn::connect_as(&self.security, &address, client_id, RESPONSE_TIMEOUT).await.map(Some)
             }
             None => Ok(None),
         }
@@ -39,7 +43,7 @@ impl Broker {
     pub(super) async fn connect_to_others(
         &self,
         client_id: &str,
-    ) -> Vec<(BrokerId, Result<Peer, PeerError>)> {
+    ) -> Vec<(BrokerId, Result<BrokerConn, ClientError>)> {
         let others: Vec<BrokerId> =
             self.image().brokers.keys().copied().filter(|id| *id != self.id()).collect();
         let connected = others.into_iter().map(|id| async move {

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 
 use crate::broker::Broker;
-use crate::client::{Peer, PeerError, Request};
+use crate::client::{BrokerConn, ClientError, Request};
 use crate::types::{BrokerEpoch, BrokerId};
 
 /// Other brokers see this name in their logs and metrics.
@@ -19,30 +19,30 @@ type Registered = (BrokerId, BrokerEpoch);
 
 /// Idle connections by broker. Each is used only on the runtime that polls its socket: the thread of another one may be blocked by a disk.
 #[derive(Default)]
-pub(in crate::broker) struct Links {
-    idle: Mutex<BTreeMap<Registered, Vec<(runtime::Id, Peer)>>>,
+pub(in crate::broker) struct ConnectionPool {
+    idle: Mutex<BTreeMap<Registered, Vec<(runtime::Id, BrokerConn)>>>,
 }
 
-impl Links {
-    fn take(&self, to: Registered) -> Option<Peer> {
+impl ConnectionPool {
+    fn take(&self, to: Registered) -> Option<BrokerConn> {
         let (mut idle, here) = (self.idle.lock(), Handle::current().id());
         let idle = idle.get_mut(&to)?;
         Some(idle.remove(idle.iter().rposition(|(runtime, _)| *runtime == here)?).1)
     }
 
     /// Sends the request on idle connections until one of them works. `Ok(None)`: all were closed.
-    async fn ask_idle<R: LinkRequest>(
+    async fn ask_idle<R: BrokerRequest>(
         &self,
         to: Registered,
         request: &R,
-    ) -> Result<Option<R::Response>, PeerError> {
+    ) -> Result<Option<R::Response>, ClientError> {
         while let Some(mut peer) = self.take(to) {
             match request.send(&mut peer).await {
                 Ok(answer) => {
                     self.put_back(to, peer);
                     return Ok(Some(answer));
                 }
-                Err(error @ PeerError::Timeout { .. }) => {
+                Err(error @ ClientError::Timeout { .. }) => {
                     self.idle.lock().remove(&to);
                     return Err(error);
                 }
@@ -52,7 +52,7 @@ impl Links {
         Ok(None)
     }
 
-    fn put_back(&self, to: Registered, peer: Peer) {
+    fn put_back(&self, to: Registered, peer: BrokerConn) {
         let mut idle = self.idle.lock();
         idle.retain(|(id, epoch), _| *id != to.0 || *epoch >= to.1);
         let idle = idle.entry(to).or_default();
@@ -64,31 +64,32 @@ impl Links {
 }
 
 /// A request to another broker. It must be idempotent, because it may be sent twice.
-pub(in crate::broker) trait LinkRequest: Sync {
+pub(in crate::broker) trait BrokerRequest: Sync {
     type Response: Send;
 
     /// Sends the request and waits for the response.
-    fn send(&self, peer: &mut Peer) -> impl Future<Output = Result<Self::Response, PeerError>> + Send;
+    fn send(&self, peer: &mut BrokerConn)
+    -> impl Future<Output = Result<Self::Response, ClientError>> + Send;
 }
 
 /// A request in the newest version that both brokers know.
 pub(in crate::broker) struct Newest<R>(pub R);
 
-impl<R: Request<Response: Send> + Sync> LinkRequest for Newest<R> {
+impl<R: Request<Response: Send> + Sync> BrokerRequest for Newest<R> {
     type Response = R::Response;
 
-    async fn send(&self, peer: &mut Peer) -> Result<Self::Response, PeerError> {
+    async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {
         peer.call(&self.0).await
     }
 }
 
 impl Broker {
     /// Sends a request to another broker. If an idle connection turns out to be closed, sends it again on a new one.
-    pub(in crate::broker) async fn ask_broker<R: LinkRequest>(
+    pub(in crate::broker) async fn ask_broker<R: BrokerRequest>(
         &self,
         to: BrokerId,
         request: &R,
-    ) -> Result<R::Response, Option<PeerError>> {
+    ) -> Result<R::Response, Option<ClientError>> {
         let registered = (to, self.image().brokers.get(&to).ok_or(None)?.epoch);
         if let Some(answer) = self.links.ask_idle(registered, request).await? {
             return Ok(answer);
@@ -114,14 +115,14 @@ mod tests {
 
     /// A request that fails. It counts its attempts.
     struct Failing {
-        error: fn() -> PeerError,
+        error: fn() -> ClientError,
         attempts: AtomicUsize,
     }
 
-    impl LinkRequest for Failing {
+    impl BrokerRequest for Failing {
         type Response = ();
 
-        async fn send(&self, _: &mut Peer) -> Result<(), PeerError> {
+        async fn send(&self, _: &mut BrokerConn) -> Result<(), ClientError> {
             self.attempts.fetch_add(1, Ordering::Relaxed);
             Err((self.error)())
         }
@@ -132,9 +133,9 @@ mod tests {
         let [own, other] =
             [(); 2].map(|()| runtime::Builder::new_current_thread().enable_all().build().unwrap());
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let (links, address) = (Links::default(), listener.local_addr().unwrap().to_string());
+        let (links, address) = (ConnectionPool::default(), listener.local_addr().unwrap().to_string());
         own.block_on(async {
-            let peer = Peer::connect_bare(&ClientSecurity::default(), &address, "test", TIMEOUT).await;
+            let peer = BrokerConn::connect_bare(&ClientSecurity::default(), &address, "test", TIMEOUT).await;
             links.put_back(TO, peer.unwrap());
         });
         assert!(other.block_on(async { links.take(TO).is_none() }));
@@ -145,13 +146,16 @@ mod tests {
     async fn request_without_an_answer_is_not_repeated_on_every_idle_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let timeout = || PeerError::Timeout { address: "".into(), api: "", after: TIMEOUT };
-        let closed = || PeerError::Closed { address: "".into(), during: "" };
-        for (error, attempts, fails) in [(timeout as fn() -> PeerError, 1, true), (closed, 3, false)] {
-            let links = Links::default();
+        let timeout = || ClientError::Timeout { address: "".into(), api: "", after: TIMEOUT };
+        let closed = || ClientError::Closed { address: "".into(), during: "" };
+        for (error, attempts, fails) in [(timeout as fn() -> ClientError, 1, true), (closed, 3, false)] {
+            let links = ConnectionPool::default();
             for _ in 0..3 {
                 let security = ClientSecurity::default();
-                links.put_back(TO, Peer::connect_bare(&security, &address, "test", TIMEOUT).await.unwrap());
+                links.put_back(
+                    TO,
+                    BrokerConn::connect_bare(&security, &address, "test", TIMEOUT).await.unwrap(),
+                );
             }
             let request = Failing { error, attempts: AtomicUsize::new(0) };
             assert_eq!(links.ask_idle(TO, &request).await.is_err(), fails);

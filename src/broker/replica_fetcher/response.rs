@@ -60,7 +60,7 @@ pub type ResponseApplied = MaybeFuture<Result<(), FetchFailure>>;
 
 /// State of this replica under the leader that it follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Follows {
+pub struct FollowerState {
     /// Leader epoch of the fetch request.
     pub epoch: LeaderEpoch,
     /// The partition record lists this replica in the ISR, and its leader has all committed records.
@@ -68,7 +68,11 @@ pub struct Follows {
 }
 
 /// Applies the leader's response for one partition. The partition refuses responses that belong to another leader epoch.
-pub fn apply(partition: &Arc<Partition>, follows: Follows, answer: FetchedPartition) -> ResponseApplied {
+pub fn apply(
+    partition: &Arc<Partition>,
+    follows: FollowerState,
+    answer: FetchedPartition,
+) -> ResponseApplied {
     match answer.error {
         ErrorCode::None => {}
         ErrorCode::OffsetOutOfRange => return out_of_range(partition, follows, &answer),
@@ -118,7 +122,11 @@ const fn failed(trouble: FetchFailure) -> ResponseApplied {
 }
 
 /// Truncates the log to where the leader's epoch ends (rule F2). The next fetch compares the epochs again.
-fn diverged(partition: &Arc<Partition>, follows: Follows, diverging: EpochEndOffset) -> ResponseApplied {
+fn diverged(
+    partition: &Arc<Partition>,
+    follows: FollowerState,
+    diverging: EpochEndOffset,
+) -> ResponseApplied {
     let Some(leader_end) = Offset::new(diverging.end_offset) else {
         return failed(FetchFailure::InvalidResponse("a negative end offset of an epoch"));
     };
@@ -138,7 +146,7 @@ fn diverged(partition: &Arc<Partition>, follows: Follows, diverging: EpochEndOff
 /// Truncates the log, but no committed records (rule F3): an in-sync replica has no record below its high watermark that the leader lacks.
 /// A replica that is not in sync may have been skipped by an unclean election, or by a leader that lost its data: that election was logged
 /// where it was decided, and the truncation is counted here.
-fn truncate(partition: &Arc<Partition>, follows: Follows, to: Offset) -> ResponseApplied {
+fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> ResponseApplied {
     let high_watermark = partition.log().high_watermark();
     let epoch = follows.epoch;
     if to < high_watermark {
@@ -173,7 +181,11 @@ fn truncate(partition: &Arc<Partition>, follows: Follows, to: Offset) -> Respons
 }
 
 /// Handles OFFSET_OUT_OF_RANGE (rule F8). A ketcd leader sends its log start offset with it, and its log end offset as high watermark.
-fn out_of_range(partition: &Arc<Partition>, follows: Follows, answer: &FetchedPartition) -> ResponseApplied {
+fn out_of_range(
+    partition: &Arc<Partition>,
+    follows: FollowerState,
+    answer: &FetchedPartition,
+) -> ResponseApplied {
     let bounds = (Offset::new(answer.log_start_offset), Offset::new(answer.high_watermark));
     let (Some(leader_start), Some(leader_end)) = bounds else {
         return failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange));

@@ -16,10 +16,10 @@ use crate::log::LogHealth;
 use crate::metadata::Directories;
 use crate::metadata::image::{ClusterImage, ReplicaEntry, TopicImage};
 use crate::replication::Partition;
-use crate::replication::offline::{self, Decision, Stage, Withdrawal};
+use crate::replication::offline::{self, Decision, OfflineReason, Stage};
 
 /// Interval of the checks while replicas fail: other replicas may be able to take over by then, and logs may work again.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Takes the replicas of this broker offline and back online, until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
@@ -45,7 +45,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
             biased;
             () = stop.cancelled() => return,
             () = broker.log_dirs().health_changed() => {}
-            () = tokio::time::sleep(LOOK_AGAIN), if any_fails || announcing => {}
+            () = tokio::time::sleep(POLL_INTERVAL), if any_fails || announcing => {}
         }
     }
 }
@@ -69,7 +69,7 @@ fn check_replicas(broker: &Broker) -> bool {
         let Some(topic) = image.topic_by_id(held.id) else { continue };
         for partition in held.partitions() {
             let health = partition.log().health();
-            let is_out = partition.withdrawn().is_some_and(|(reason, _)| reason.is_temporary());
+            let is_out = partition.offline_state().is_some_and(|(reason, _)| reason.is_temporary());
             if partition.log().has_failed() && health != LogHealth::Offline {
                 any_fails = true;
                 try_again(partition);
@@ -78,8 +78,8 @@ fn check_replicas(broker: &Broker) -> bool {
                 continue;
             }
             any_fails |= health != LogHealth::Works;
-            match (serves_better_without(broker, &image, topic, partition, me, health), is_out) {
-                (true, false) => drop(partition.withdraw(reason_for(health))),
+            match (should_go_offline(broker, &image, topic, partition, me, health), is_out) {
+                (true, false) => drop(partition.take_offline(reason_for(health))),
                 (false, true) => partition.rejoin(),
                 _ => {}
             }
@@ -90,7 +90,7 @@ fn check_replicas(broker: &Broker) -> bool {
 
 /// Repeats the operation that failed on a log. The next check sees the result.
 fn try_again(partition: &Arc<Partition>) {
-    let is_replaceable = matches!(partition.withdrawn(), Some((_, Stage::Replaceable)));
+    let is_replaceable = matches!(partition.offline_state(), Some((_, Stage::Replaceable)));
     let (works, partition) = (partition.log().try_again(is_replaceable), Arc::clone(partition));
     tokio::spawn(async move {
         // The partition's role may have waited for the log.
@@ -102,17 +102,17 @@ fn try_again(partition: &Arc<Partition>) {
     });
 }
 
-const fn reason_for(health: LogHealth) -> Withdrawal {
+const fn reason_for(health: LogHealth) -> OfflineReason {
     match health {
-        LogHealth::NotOpened => Withdrawal::NotOpened,
-        LogHealth::NotWritten => Withdrawal::NotWritten,
-        LogHealth::Hangs => Withdrawal::Hangs,
-        LogHealth::Works | LogHealth::Offline => Withdrawal::Offline,
+        LogHealth::NotOpened => OfflineReason::NotOpened,
+        LogHealth::NotWritten => OfflineReason::NotWritten,
+        LogHealth::Hangs => OfflineReason::Hangs,
+        LogHealth::Works | LogHealth::Offline => OfflineReason::Offline,
     }
 }
 
 /// Whether the partition should be served by other replicas only.
-fn serves_better_without(
+fn should_go_offline(
     broker: &Broker,
     image: &ClusterImage,
     topic: &TopicImage,

@@ -23,7 +23,7 @@ use crate::types::LeaderEpoch;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Most idle partitions in one batch.
-const IDLE_AT_ONCE: usize = 1_024;
+const IDLE_BATCH: usize = 1_024;
 
 /// Runs until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
@@ -68,7 +68,7 @@ impl Checks {
     /// One batch at a time, and none during elections: after the loss of a broker, partitions without a leader need etcd first.
     async fn of_idle(&self) {
         loop {
-            let partitions = self.broker.isr_checks.idle.next(IDLE_AT_ONCE).await;
+            let partitions = self.broker.isr_checks.idle.next(IDLE_BATCH).await;
             drop(self.broker.elections.campaign.lock().await);
             match self.check(partitions) {
                 Some(batch) => drop(batch.await),
@@ -86,7 +86,7 @@ impl Checks {
         }
         offline::repair(broker, &partitions, batches);
         let taken = take_changes(broker, &partitions);
-        for partition in partitions.iter().filter(|partition| !partition.is_at_rest()) {
+        for partition in partitions.iter().filter(|partition| !partition.is_idle()) {
             again.add(partition);
             // It may become a problem before the next check.
             if !partition.waits_for(LASTING.saturating_sub(CHECK_INTERVAL_MAX)).is_empty() {

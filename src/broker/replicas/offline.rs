@@ -9,13 +9,13 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use crate::broker::Broker;
-use crate::client::{Peer, PeerError};
+use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::group::command::{GroupKind, Name};
 use crate::coordinator::runtime::AnyCoordinator as _;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::txn::partitions::PartitionChange;
-use crate::replication::{Partition, Stage, Withdrawal};
+use crate::replication::{OfflineReason, Partition, Stage};
 use crate::types::Offset;
 
 /// Pause before a partition is checked again whose change was rejected or has an unknown outcome.
@@ -41,15 +41,15 @@ pub(super) fn take_changes(
             return None;
         }
         let rules = broker.election_rules(&image, topic);
-        let change = partition.take_withdrawal(&image, me, rules)?;
+        let change = partition.next_offline_change(&image, me, rules)?;
         Some((Arc::clone(partition), change))
     };
-    partitions.iter().filter(|partition| partition.withdrawn().is_some()).filter_map(take).collect()
+    partitions.iter().filter(|partition| partition.offline_state().is_some()).filter_map(take).collect()
 }
 
 /// Recovers those of `partitions` whose damaged logs may be truncated now, and brings them back online.
 pub(in crate::broker) fn repair(broker: &Arc<Broker>, partitions: &[Arc<Partition>], tasks: &TaskTracker) {
-    for partition in partitions.iter().filter(|partition| partition.withdrawn().is_some()) {
+    for partition in partitions.iter().filter(|partition| partition.offline_state().is_some()) {
         let Some(stage) = partition.take_repair() else { continue };
         let (broker, partition) = (Arc::clone(broker), Arc::clone(partition));
         tasks.spawn(async move {
@@ -66,7 +66,7 @@ pub(in crate::broker) fn repair(broker: &Arc<Broker>, partitions: &[Arc<Partitio
                 Ok(missing) => {
                     match missing {
                         Some(missing) if stage == Stage::LastCopy => partition.note_lost(missing),
-                        _ if matches!(partition.withdrawn(), Some((Withdrawal::Gone, _))) => {}
+                        _ if matches!(partition.offline_state(), Some((OfflineReason::Gone, _))) => {}
                         _ => info!(
                             partition = %partition.name(),
                             from = missing.map(|missing| missing.from.get()),
@@ -80,7 +80,7 @@ pub(in crate::broker) fn repair(broker: &Arc<Broker>, partitions: &[Arc<Partitio
                     warn!(partition = %partition.name(), %error, "a damaged log cannot be recovered")
                 }
             }
-            partition.withdrawal_answered();
+            partition.end_offline_change();
         });
     }
 }
@@ -135,10 +135,10 @@ async fn largest_committed(broker: &Broker, replica: &Partition) -> Offset {
 
 /// Returns the largest committed offset and the share groups, once the coordinator has loaded its groups.
 async fn committed_there(
-    mut coordinator: Peer,
+    mut coordinator: BrokerConn,
     topic: &str,
     partition: i32,
-) -> Result<(i64, Vec<Name>), PeerError> {
+) -> Result<(i64, Vec<Name>), ClientError> {
     loop {
         if let Some(offset) = coordinator.largest_committed(topic, partition).await? {
             return Ok((offset, coordinator.share_groups().await?));
@@ -166,7 +166,7 @@ pub(in crate::broker) async fn send(broker: Arc<Broker>, taken: Vec<(Arc<Partiti
         tokio::time::sleep(RETRY_AFTER).await;
     }
     for partition in partitions {
-        partition.withdrawal_answered();
+        partition.end_offline_change();
         broker.isr_checks.busy.add(&partition);
     }
 }

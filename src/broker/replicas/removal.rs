@@ -18,12 +18,12 @@ use tracing::{error, info, warn};
 
 use crate::broker::Broker;
 use crate::broker::partitions::PartitionId;
-use crate::controller::housekeeping::{self, Ending};
+use crate::controller::housekeeping::{self, DeletionStep};
 use crate::log::{MAY_COME_BACK, Unusable};
 use crate::metadata::image::{ClusterImage, PartitionImage, SelectedTopics, TopicImage};
 use crate::metadata::keys::Key;
 use crate::replication::Partition;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{MaybeFuture, PartitionEpoch, TopicId, TopicPartition};
 
 /// Pause before a failed etcd request is tried again.
@@ -33,7 +33,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const WENT_BACK: &str = "etcd went back to a state in which this broker does not have this partition";
 
 /// The most concurrent reports to etcd.
-const REPORTS_AT_ONCE: usize = 32;
+const REPORTS_MAX: usize = 32;
 
 /// Work that follows from an image and waits for a disk or for etcd.
 pub type Work = BoxFuture<'static, WorkDone>;
@@ -49,7 +49,7 @@ pub enum WorkDone {
 }
 
 /// A replica that its partition record no longer assigns to this broker.
-struct Departing {
+struct UnassignedReplica {
     /// `None`: the log was found on disk and never opened.
     partition: Option<Arc<Partition>>,
     /// Partition epoch of the record that is being checked with etcd.
@@ -57,9 +57,9 @@ struct Departing {
 }
 
 /// Replicas that this broker no longer hosts, and the deletions of their logs.
-pub struct Departed {
+pub struct ReplicaRemover {
     /// Closed, but not to be deleted yet.
-    replicas: BTreeMap<PartitionId, Departing>,
+    replicas: BTreeMap<PartitionId, UnassignedReplica>,
     /// Number of deletions in progress, by topic.
     deletions: BTreeMap<TopicId, usize>,
     /// The topics among them with logs that a restore has made strays.
@@ -71,7 +71,7 @@ pub struct Departed {
     reporting: bool,
 }
 
-impl Default for Departed {
+impl Default for ReplicaRemover {
     fn default() -> Self {
         Self {
             replicas: BTreeMap::new(),
@@ -84,11 +84,11 @@ impl Default for Departed {
     }
 }
 
-impl Departed {
+impl ReplicaRemover {
     /// Closes a replica that was assigned to other brokers. Its log stays until etcd confirms the assignment.
     pub fn add(&mut self, partition: &Arc<Partition>) {
         partition.close();
-        let departing = Departing { partition: Some(Arc::clone(partition)), asked: None };
+        let departing = UnassignedReplica { partition: Some(Arc::clone(partition)), asked: None };
         self.replicas.insert((partition.topic_id(), partition.name().partition), departing);
     }
 
@@ -182,7 +182,7 @@ impl Departed {
             let is_kept = match readable(image, topic.id, name.partition) {
                 Some(state) if state.replicas.contains(&broker.id()) => continue,
                 Some(state) => {
-                    (is_after_restore || image.is_from_backup(topic, state)) && !seeded(Bug::E18Deletes)
+                    (is_after_restore || image.is_from_backup(topic, state)) && !mutated(Mutation::E18Deletes)
                 }
                 None if topic.partition(name.partition).is_none() => true,
                 None => continue,
@@ -192,13 +192,13 @@ impl Departed {
             } else {
                 self.replicas
                     .entry((topic.id, name.partition))
-                    .or_insert(Departing { partition: None, asked: None });
+                    .or_insert(UnassignedReplica { partition: None, asked: None });
             }
         }
         (!kept.is_empty()).then(|| self.delete(topic.id, kept))
     }
 
-    /// Whether [`Departed::keep`] is still renaming logs of the topic.
+    /// Whether [`ReplicaRemover::keep`] is still renaming logs of the topic.
     pub fn is_being_kept(&self, topic: TopicId) -> bool {
         self.being_kept.contains(&topic)
     }
@@ -216,7 +216,7 @@ impl Departed {
         open.map(keep).collect()
     }
 
-    fn take_topic(&mut self, id: TopicId) -> Vec<Departing> {
+    fn take_topic(&mut self, id: TopicId) -> Vec<UnassignedReplica> {
         let keys: Vec<_> =
             self.replicas.range((id, i32::MIN)..=(id, i32::MAX)).map(|(key, _)| *key).collect();
         keys.iter().filter_map(|key| self.replicas.remove(key)).collect()
@@ -267,7 +267,7 @@ impl Departed {
     }
 
     /// The deletions whose progress etcd must be told. The others are dropped, because they may wait for another broker for days.
-    fn endings(&mut self, broker: &Broker, image: &ClusterImage) -> Vec<Ending> {
+    fn endings(&mut self, broker: &Broker, image: &ClusterImage) -> Vec<DeletionStep> {
         let mut endings = Vec::new();
         self.unreported.retain(|id| {
             let has_logs = self.deletions.contains_key(id) || broker.partitions().topic_by_id(*id).is_some();
@@ -373,7 +373,7 @@ fn delete_replica(broker: &Broker, (name, partition): (TopicPartition, Option<Ar
 /// Checks that etcd still holds the records that assign the replicas to other brokers: partition indexes and the epochs that were read.
 fn confirm(broker: Arc<Broker>, topic: Arc<TopicImage>, records: Vec<(i32, PartitionEpoch)>) -> Work {
     Box::pin(async move {
-        let stand = broker.metadata().partitions_stand(topic.id, records.clone()).await;
+        let stand = broker.metadata().partitions_unchanged(topic.id, records.clone()).await;
         match &stand {
             Ok(true) => {}
             Ok(false) => {
@@ -392,18 +392,18 @@ fn confirm(broker: Arc<Broker>, topic: Arc<TopicImage>, records: Vec<(i32, Parti
 }
 
 /// Reports the progress of topic deletions to etcd.
-fn report(broker: Arc<Broker>, endings: Vec<Ending>) -> Work {
+fn report(broker: Arc<Broker>, endings: Vec<DeletionStep>) -> Work {
     Box::pin(async move {
         let metadata = broker.metadata();
         let write = |ending| async move {
             let (topic, reported) = match ending {
-                Ending::Removed(id) => (id, metadata.note_topic_removed(id).await),
-                Ending::Kept(id) => (id, metadata.note_topic_kept(id).await),
-                Ending::Finish(id) => (id, metadata.finish_topic_deletion(id).await),
+                DeletionStep::Removed(id) => (id, metadata.note_topic_removed(id).await),
+                DeletionStep::Kept(id) => (id, metadata.note_topic_kept(id).await),
+                DeletionStep::Finish(id) => (id, metadata.finish_topic_deletion(id).await),
             };
             reported.map(drop).map_err(|cause| (topic, cause))
         };
-        let written = stream::iter(endings).map(Ok).try_for_each_concurrent(REPORTS_AT_ONCE, write);
+        let written = stream::iter(endings).map(Ok).try_for_each_concurrent(REPORTS_MAX, write);
         if let Err((topic, cause)) = written.await {
             warn!(%topic, %cause, "deletion of a topic could not be finished: trying again");
             tokio::time::sleep(RETRY_AFTER).await;

@@ -16,9 +16,9 @@ use tracing::{debug, error, info};
 use crate::broker::Broker;
 use crate::log::DamagedLog;
 use crate::replication::Partition;
-use crate::replication::offline::{self, Stage, Withdrawal};
+use crate::replication::offline::{self, OfflineReason, Stage};
 use crate::types::TopicPartition;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 
 /// Interval of the checks.
 const PACE: Duration = Duration::from_secs(1);
@@ -65,9 +65,9 @@ fn is_etcd_reachable(broker: &Broker) -> bool {
 /// Truncates the log only when the record no longer counts on this replica.
 pub(in crate::broker) async fn repair(broker: &Broker, partition: &Partition, damaged: &DamagedLog) {
     let name = partition.name();
-    let mut stages = partition.withdraw(Withdrawal::Damaged);
+    let mut stages = partition.take_offline(OfflineReason::Damaged);
     let reached = loop {
-        if seeded(Bug::S9CutInService) {
+        if mutated(Mutation::S9CutInService) {
             break Ok(Stage::Replaceable);
         }
         let reached = stages.wait_for(|stage| *stage != Stage::Pending);
@@ -104,7 +104,7 @@ async fn truncate_later(broker: &Broker, partition: &Partition, damaged: &Damage
         tokio::time::sleep(PACE).await;
         let is_held = broker.partitions().topic_by_id(partition.topic_id()).is_some();
         // If the log was found damaged when it was opened again, another repair brings it back online.
-        if !is_held || partition.withdrawn().is_none() || partition.log().damage().is_some() {
+        if !is_held || partition.offline_state().is_none() || partition.log().damage().is_some() {
             return;
         }
         match partition.log().cut_from(damaged.segment).await {

@@ -11,7 +11,7 @@ use tokio::sync::OnceCell;
 
 use crate::broker::Broker;
 use crate::broker::admin::undelete;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::log::{Extent, Stray};
 use crate::metadata::image::ClusterImage;
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicName};
@@ -66,7 +66,7 @@ pub struct Adoption {
 
 /// The logs of this broker whose topic is not in etcd.
 pub fn strays(broker: &Broker) -> Vec<Stray> {
-    let (mut strays, image) = (with_those_of_deleted_topics(broker), broker.image());
+    let (mut strays, image) = (including_deleted(broker), broker.image());
     // A log with the id of a topic in use waits for an election ([`crate::broker::election::after_restore`]). A deletion of that id would delete the topic.
     strays.retain(|stray| stray.topic_id.is_none_or(|id| !image.topics.contains_key(&id)));
     strays
@@ -77,7 +77,7 @@ fn is_of_deleted_topic(image: &ClusterImage, stray: &Stray) -> bool {
 }
 
 /// [`strays`], and the logs that are kept so that a deletion can be undone.
-pub(in crate::broker) fn with_those_of_deleted_topics(broker: &Broker) -> Vec<Stray> {
+pub(in crate::broker) fn including_deleted(broker: &Broker) -> Vec<Stray> {
     let image = broker.image();
     let unused = broker.unused_logs.lock().clone();
     broker.log_dirs().strays(&unused, |partition, id| {
@@ -146,7 +146,7 @@ impl Broker {
         };
         let is_of_topic_in_use =
             |stray: &Stray| stray.topic_id.is_some_and(|id| image.topic_by_id(id).is_some());
-        with_those_of_deleted_topics(self)
+        including_deleted(self)
             .into_iter()
             .filter(|stray| !is_of_topic_in_use(stray))
             .filter_map(describe)
@@ -174,20 +174,20 @@ impl Broker {
         self: &Arc<Self>,
         topic_id: &str,
         name: &TopicName,
-    ) -> Result<(TopicId, Adoption), Refusal> {
+    ) -> Result<(TopicId, Adoption), ApiError> {
         let id: TopicId =
-            topic_id.parse().map_err(|_| Refusal::invalid(format!("{topic_id:?} is not a topic id")))?;
+            topic_id.parse().map_err(|_| ApiError::invalid(format!("{topic_id:?} is not a topic id")))?;
         let deleted = match self.image().topics.get(&id) {
             Some(topic) if topic.deleting => Some(self.when_kept_by_all(id).await?),
             Some(_) => {
-                return Err(Refusal::invalid(format!("topic {id} exists in etcd: its logs are in use")));
+                return Err(ApiError::invalid(format!("topic {id} exists in etcd: its logs are in use")));
             }
             None => None,
         };
         let strays = self.find_strays().await;
         if let Some(why) = strays.incomplete {
             // That broker may have the most complete copy.
-            return Err(Refusal::invalid(why));
+            return Err(ApiError::invalid(why));
         }
         let strays = of_topic(&strays.logs, id);
         if let Some(deleted) = deleted {
@@ -196,7 +196,7 @@ impl Broker {
         let keeps_name = |stray: &StrayLog| !stray.is_open || stray.topic.as_ref() == Some(name);
         if let Some((broker, stray)) = strays.iter().find(|(_, stray)| !keeps_name(stray)) {
             let old = stray.topic.as_ref().map_or("", |name| name.as_str());
-            return Err(Refusal::invalid(format!(
+            return Err(ApiError::invalid(format!(
                 "broker {broker} has the logs open as {old:?}: restart it, or adopt them under that name"
             )));
         }
@@ -209,7 +209,7 @@ fn of_topic(strays: &[(BrokerId, StrayLog)], id: TopicId) -> Vec<&(BrokerId, Str
 }
 
 /// Places each partition on the brokers that have a copy of it.
-fn adopt(strays: &[&(BrokerId, StrayLog)]) -> Result<Adoption, Refusal> {
+fn adopt(strays: &[&(BrokerId, StrayLog)]) -> Result<Adoption, ApiError> {
     let mut copies: BTreeMap<i32, BTreeMap<BrokerId, Extent>> = BTreeMap::new();
     for (broker, stray) in strays {
         let extent =
@@ -217,10 +217,10 @@ fn adopt(strays: &[&(BrokerId, StrayLog)]) -> Result<Adoption, Refusal> {
         *extent = stray.extent().max(*extent);
     }
     if copies.is_empty() {
-        return Err(Refusal::invalid("no registered broker has logs of this topic id"));
+        return Err(ApiError::invalid("no registered broker has logs of this topic id"));
     }
     if let Some(missing) = (0..).zip(copies.keys()).find(|(expected, found)| expected != *found) {
-        return Err(Refusal::invalid(format!(
+        return Err(ApiError::invalid(format!(
             "no registered broker has a log of partition {}: start the broker that has it",
             missing.0
         )));

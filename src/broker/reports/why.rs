@@ -118,7 +118,7 @@ fn replica(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> Replic
         standing: entry.map(|entry| {
             match image.replica_data(entry) {
                 ReplicaData::Intact => "counts",
-                ReplicaData::BrokerAway => "unknown",
+                ReplicaData::BrokerOffline => "unknown",
                 ReplicaData::MaybeLost => "refuted",
             }
             .to_owned()

@@ -16,13 +16,13 @@ use crate::broker::peers::pool::Newest;
 use crate::client::Request;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
-use crate::protocol::messages::share_state::{Question, by_topic};
+use crate::protocol::messages::share_state::{PartitionRequest, by_topic};
 use crate::types::{BrokerId, TopicId};
 
 /// Most requests that are under way in one channel.
 const REQUESTS_MAX: usize = 4;
 /// Most questions in a request.
-const QUESTIONS_MAX: usize = 1_000;
+const BATCH_MAX: usize = 1_000;
 /// How long a response may take beyond the time that the coordinator waits for its replicas.
 const TRANSFER: Duration = Duration::from_secs(1);
 
@@ -35,7 +35,7 @@ pub(super) struct Channel {
 /// A channel, an API key and a group.
 type QueueId = (Channel, i16, Name);
 
-type Queue<Q> = Vec<(TopicId, Q, oneshot::Sender<<Q as Question>::Answer>)>;
+type Queue<Q> = Vec<(TopicId, Q, oneshot::Sender<<Q as PartitionRequest>::Response>)>;
 
 #[derive(Default)]
 pub(super) struct Channels {
@@ -46,14 +46,14 @@ pub(super) struct Channels {
 
 impl Channels {
     /// The questions for the next request, sorted by partition. `None` removes the queue, which is empty.
-    fn take<Q: Question>(&self, id: &QueueId) -> Option<Queue<Q>> {
+    fn take<Q: PartitionRequest>(&self, id: &QueueId) -> Option<Queue<Q>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(id)?.downcast_mut::<Queue<Q>>()?;
         queue.retain(|(.., answer)| !answer.is_closed());
         // A request can name a partition only once.
         let mut named = BTreeSet::new();
         let is_new = |(topic, question, _): &mut (TopicId, Q, _)| named.insert((*topic, question.index()));
-        let mut taken: Queue<Q> = queue.extract_if(.., is_new).take(QUESTIONS_MAX).collect();
+        let mut taken: Queue<Q> = queue.extract_if(.., is_new).take(BATCH_MAX).collect();
         if taken.is_empty() {
             queues.remove(id);
             return None;
@@ -65,12 +65,12 @@ impl Channels {
 
 impl Broker {
     /// Returns the answer; `None` if the other broker cannot be reached.
-    pub(super) async fn ask_over<Q: Question>(
+    pub(super) async fn ask_over<Q: PartitionRequest>(
         &self,
         channel: Channel,
         key: &ShareKey,
         question: Q,
-    ) -> Option<Q::Answer> {
+    ) -> Option<Q::Response> {
         let (id, (sender, answer)) = ((channel, Q::Request::KEY, key.group.clone()), oneshot::channel());
         let broker = self.me.upgrade()?;
         let start = |id: &QueueId| -> Box<dyn Any + Send> {
@@ -87,7 +87,7 @@ impl Broker {
         answer.await.ok()
     }
 
-    async fn send_queue<Q: Question>(self: Arc<Self>, id: QueueId) {
+    async fn send_queue<Q: PartitionRequest>(self: Arc<Self>, id: QueueId) {
         let ((channel, _, group), channels) = (&id, &self.share_sessions.channels);
         let new = || Arc::new(Semaphore::new(REQUESTS_MAX));
         let requests = Arc::clone(channels.requests.lock().entry(*channel).or_insert_with(new));

@@ -9,17 +9,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use tracing::warn;
 
-use super::loaded::Source;
+use super::loaded::LeaderPartition;
 use crate::broker::Broker;
 use crate::broker::admin::topics::TopicSpec;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::broker::peers::pool::Newest;
 use crate::client::StrBytes;
 use crate::client::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::client::messages::{ProduceRequest, TopicName};
 use crate::config::DeadLetterTopic;
-use crate::coordinator::share::dead_letters::Letters;
-use crate::coordinator::share::partition::{DeadLetter, Holder};
+use crate::coordinator::share::dead_letters::DeadLetters;
+use crate::coordinator::share::partition::{DeadLetter, LockOwner};
 use crate::log::{AppendOptions, ReadOptions};
 use crate::metadata::image::TopicImage;
 use crate::protocol::error::ErrorCode;
@@ -38,7 +38,7 @@ const ENABLES_TOPIC: &str = "errors.deadletterqueue.group.enable";
 
 impl Broker {
     /// Writes the first dead letters of a share partition. Returns the pause before the next attempt, if that has failed.
-    pub(super) async fn write_dead_letters(self: &Arc<Self>, source: &Source) -> Option<Duration> {
+    pub(super) async fn write_dead_letters(self: &Arc<Self>, source: &LeaderPartition) -> Option<Duration> {
         let (slot, image) = (&source.slot, self.image());
         let rules = self.delivery_rules(&slot.key.group);
         let mut letters: Vec<_> =
@@ -48,7 +48,7 @@ impl Broker {
         if let Some(topic) = topic {
             match self.write_batch(source, topic, &letters).await {
                 Ok(written) => letters.truncate(written),
-                Err(Refusal { message: cause, .. }) => {
+                Err(ApiError { message: cause, .. }) => {
                     if let Some(kept_back) =
                         self.share_sessions.lines.admit("dead letters", self.clock.elapsed())
                     {
@@ -69,7 +69,7 @@ impl Broker {
             events::SHARE_RECORDS_DEAD_LETTERED.add(letters.len() as f64);
         }
         slot.letter_failures.end();
-        let step = self.step(&slot.key.group, Holder::NONE);
+        let step = self.step(&slot.key.group, LockOwner::NONE);
         self.change(source, &step, |core, _| core.finish_dead_letters(&letters, topic.is_some()));
         None
     }
@@ -77,21 +77,21 @@ impl Broker {
     /// Returns how many of the `letters` it has written.
     async fn write_batch(
         self: &Arc<Self>,
-        source: &Source,
+        source: &LeaderPartition,
         topic: DeadLetterTopic<'_>,
         letters: &[DeadLetter],
-    ) -> Result<usize, Refusal> {
+    ) -> Result<usize, ApiError> {
         let target = self.usable_topic(topic.name).await?;
         let config = self.topic_config(&self.image(), &target.name);
         if !config.takes_dead_letters {
             let repair = format!("ketcd config set --topic {} {ENABLES_TOPIC}=true", target.name);
-            return Err(Refusal::invalid(format!("it does not allow dead letters: run {repair}")));
+            return Err(ApiError::invalid(format!("it does not allow dead letters: run {repair}")));
         }
         let (records, end) = match letters.first().filter(|_| topic.has_copies) {
             Some(first) => read(source, first.offset).await?,
             None => (Vec::new(), i64::MAX),
         };
-        let all = Arc::new(Letters {
+        let all = Arc::new(DeadLetters {
             group: Arc::clone(&source.slot.key.group),
             from: source.partition.name().clone(),
             now_ms: self.clock.now_ms(),
@@ -103,7 +103,7 @@ impl Broker {
             // The records may be compressed, or not in memory.
             let all = Arc::clone(&all);
             let built = tokio::task::spawn_blocking(move || all.first_batch(bytes_max)).await;
-            let (batch, count) = built.map_err(Refusal::invalid)?.map_err(Refusal::invalid)?;
+            let (batch, count) = built.map_err(ApiError::invalid)?.map_err(ApiError::invalid)?;
             let size = batch.len();
             match self.produce(&target, source.slot.key.index, batch).await {
                 // The topic's compression can make a batch larger.
@@ -116,12 +116,12 @@ impl Broker {
     }
 
     /// The topic of this name, if the brokers' settings allow it. Creates it if they say so.
-    async fn usable_topic(self: &Arc<Self>, name: &str) -> Result<TopicImage, Refusal> {
+    async fn usable_topic(self: &Arc<Self>, name: &str) -> Result<TopicImage, ApiError> {
         let image = self.image();
         let allowed = self.config().dead_letters(&self.dynamic(&image));
         if !name.starts_with(&allowed.name_prefix) || name.starts_with("__") {
             let prefix = allowed.name_prefix;
-            return Err(Refusal::invalid(format!(
+            return Err(ApiError::invalid(format!(
                 "its name must begin with errors.deadletterqueue.topic.name.prefix, {prefix:?}"
             )));
         }
@@ -137,7 +137,7 @@ impl Broker {
             self.create_topic(spec, false, TIMEOUT).await?;
         }
         let missing = || {
-            Refusal::invalid(format!(
+            ApiError::invalid(format!(
                 "it does not exist: run ketcd topic create {name} -c {ENABLES_TOPIC}=true"
             ))
         };
@@ -145,15 +145,15 @@ impl Broker {
     }
 
     /// Writes with acks=all, to the partition that belongs to the partition `of` the records.
-    async fn produce(&self, topic: &TopicImage, of: i32, batch: Bytes) -> Result<(), Refusal> {
+    async fn produce(&self, topic: &TopicImage, of: i32, batch: Bytes) -> Result<(), ApiError> {
         let index = of.checked_rem(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)).unwrap_or(0);
         let leader = topic.partition(index).and_then(|state| election::leader_now(&self.image(), state));
         let leader =
-            leader.ok_or_else(|| Refusal::invalid(format!("its partition {index} has no leader")))?;
+            leader.ok_or_else(|| ApiError::invalid(format!("its partition {index} has no leader")))?;
         if leader == self.id() {
             let acks = Acks {
                 all_within: Some(TIMEOUT),
-                begins_within: TIMEOUT,
+                role_timeout: TIMEOUT,
                 lease_over: self.metadata().is_fenced(),
             };
             self.replica(topic.name.as_str(), index)?
@@ -171,16 +171,16 @@ impl Broker {
         let response = self.ask_broker(leader, &Newest(request.with_topic_data(vec![data]))).await.ok();
         let answer = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
         let answer = answer
-            .ok_or_else(|| Refusal::invalid(format!("its leader, broker {leader}, does not answer")))?;
+            .ok_or_else(|| ApiError::invalid(format!("its leader, broker {leader}, does not answer")))?;
         match ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => Ok(()),
-            code => Err(Refusal::new(code, answer.error_message.as_deref().unwrap_or(code.message()))),
+            code => Err(ApiError::new(code, answer.error_message.as_deref().unwrap_or(code.message()))),
         }
     }
 }
 
 /// Reads batches from the offset `from` on. Also returns the offset below which the log has no other records.
-async fn read(source: &Source, from: i64) -> Result<(Vec<Bytes>, i64), Refusal> {
+async fn read(source: &LeaderPartition, from: i64) -> Result<(Vec<Bytes>, i64), ApiError> {
     let log = source.partition.log();
     let Some(from) = Offset::new(from).filter(|from| *from >= log.log_start_offset()) else {
         return Ok((Vec::new(), log.log_start_offset().get()));

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use super::loaded::{NO_STATE, Source, Steps};
-use super::read::Taking;
-use super::request::{Answered, GRACE, Limits, ShareRequest, Time};
-use super::sessions::{Held, Session};
+use super::loaded::{LeaderPartition, NO_STATE, PendingWrites};
+use super::read::AcquireRequest;
+use super::request::{GRACE, Limits, PartitionResponses, ShareRequest, Time};
+use super::sessions::{CachedPartition, Session};
 use crate::broker::Broker;
 use crate::broker::fetch::FetchError;
 use crate::coordinator::share::partition::Acquisition;
@@ -27,15 +27,15 @@ pub(super) struct Fetch<'a> {
 /// What one look at the partitions has found.
 #[derive(Default)]
 struct Found {
-    records: Vec<(Arc<Held>, Source, Taking)>,
-    errors: Vec<(Arc<Held>, FetchError)>,
+    records: Vec<(Arc<CachedPartition>, LeaderPartition, AcquireRequest)>,
+    errors: Vec<(Arc<CachedPartition>, FetchError)>,
     /// Their state is being loaded, or its write is late.
-    not_ready: Vec<Arc<Held>>,
+    not_ready: Vec<Arc<CachedPartition>>,
 }
 
 impl Fetch<'_> {
     /// Ends with the first records, or with an error that is new to the member: it would fetch again at once after an old one.
-    pub async fn run(self, answered: &mut Answered) {
+    pub async fn run(self, answered: &mut PartitionResponses) {
         while !self.session.ended.is_cancelled() {
             let now = tokio::time::Instant::now();
             let has_passed = |deadline| now >= deadline || self.broker.fetches_end.is_cancelled();
@@ -67,12 +67,12 @@ impl Fetch<'_> {
     }
 
     /// Whether a partition that is not ready has just joined the session, and nothing has failed yet.
-    fn is_in_first_load(&self, held: &Held) -> bool {
+    fn is_in_first_load(&self, held: &CachedPartition) -> bool {
         self.broker.clock.elapsed() < held.since + GRACE && !held.slot.state_failures.are_any()
     }
 
     /// The source of a partition, if it is ready. The session watches it from now on.
-    fn source(&self, held: &Held) -> Result<Option<Source>, FetchError> {
+    fn source(&self, held: &CachedPartition) -> Result<Option<LeaderPartition>, FetchError> {
         let (watch, key) = (&self.session.watch, held.watch_key());
         held.slot.watches.add(watch, &key);
         let source = self.broker.readable_source(self.asked, held)?;
@@ -81,7 +81,7 @@ impl Fetch<'_> {
             .inspect(|source| source.partition.watch(watch, &key)))
     }
 
-    async fn has_min_bytes(&self, steps: &mut Steps<'_>) -> bool {
+    async fn has_min_bytes(&self, steps: &mut PendingWrites<'_>) -> bool {
         let mut lacking =
             usize::try_from(self.asked.request.min_bytes).unwrap_or(0).min(self.limits.max_bytes);
         if lacking <= 1 {
@@ -104,12 +104,12 @@ impl Fetch<'_> {
         false
     }
 
-    async fn acquire(&self, steps: &mut Steps<'_>) -> Found {
+    async fn acquire(&self, steps: &mut PendingWrites<'_>) -> Found {
         let (request, watch, mut found) = (self.asked.request, &self.session.watch, Found::default());
         let completes_batches = request.acquire_mode != RECORD_LIMIT;
         let acquisition =
             Acquisition::new(request.max_records.into(), completes_batches, request.batch_size.into());
-        let mut taking = Taking::new(acquisition, self.limits.max_bytes);
+        let mut taking = AcquireRequest::new(acquisition, self.limits.max_bytes);
         for _ in 0..watch.marked() {
             let Some(held) = watch.take_first().and_then(|key| self.session.fetched(&key)) else { continue };
             let source = match self.take(&held, steps, &mut taking).await {
@@ -142,10 +142,10 @@ impl Fetch<'_> {
     /// Acquires records of one partition, if it is ready.
     async fn take(
         &self,
-        held: &Held,
-        steps: &mut Steps<'_>,
-        taking: &mut Taking,
-    ) -> Result<Option<Source>, FetchError> {
+        held: &CachedPartition,
+        steps: &mut PendingWrites<'_>,
+        taking: &mut AcquireRequest,
+    ) -> Result<Option<LeaderPartition>, FetchError> {
         let Some(source) = self.source(held)? else { return Ok(None) };
         match source.take(steps, taking).await {
             Err(error) if taking.size_bytes == 0 => {
@@ -168,7 +168,12 @@ impl Fetch<'_> {
     }
 }
 
-fn deliver(held: &Held, source: &Source, taking: Taking, answered: &mut Answered) {
+fn deliver(
+    held: &CachedPartition,
+    source: &LeaderPartition,
+    taking: AcquireRequest,
+    answered: &mut PartitionResponses,
+) {
     let records = taking.acquisition.count();
     answered.records += records;
     answered.size_bytes += taking.size_bytes;

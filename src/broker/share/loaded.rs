@@ -19,7 +19,7 @@ use super::state::is_unanswered;
 use crate::broker::Broker;
 use crate::broker::partitions::PartitionId;
 use crate::config::DeliveryRules;
-use crate::coordinator::share::partition::{Acquisition, Holder, SharePartition, Step};
+use crate::coordinator::share::partition::{Acquisition, LockOwner, SharePartition, Step};
 use crate::coordinator::share::progress::Progress;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_state::WriteState;
@@ -34,7 +34,7 @@ pub(super) const NO_STATE: ErrorCode = ErrorCode::NotLeaderOrFollower;
 
 /// A partition that this broker leads, with its share partition.
 #[derive(Clone)]
-pub(super) struct Source {
+pub(super) struct LeaderPartition {
     pub partition: Arc<Partition>,
     pub slot: Arc<Slot>,
     pub loaded: Arc<Loaded>,
@@ -100,7 +100,7 @@ impl Loaded {
     }
 }
 
-impl Source {
+impl LeaderPartition {
     /// Whether this broker still leads in the epoch of the load.
     pub fn leads(&self) -> bool {
         self.partition.check_leader(Some(self.loaded.leader_epoch)).is_ok()
@@ -108,16 +108,20 @@ impl Source {
 }
 
 /// Steps of one session at one time.
-pub(super) struct Steps<'a> {
+pub(super) struct PendingWrites<'a> {
     broker: &'a Arc<Broker>,
     pub step: Step,
     /// The share partitions that they have changed, and their versions afterwards.
-    changed: BTreeMap<PartitionId, (Source, u64)>,
+    changed: BTreeMap<PartitionId, (LeaderPartition, u64)>,
 }
 
-impl Steps<'_> {
+impl PendingWrites<'_> {
     /// Lets the locks of a share partition expire, and takes a step in it.
-    pub fn take<T>(&mut self, source: &Source, take: impl FnOnce(&mut SharePartition, &Step) -> T) -> T {
+    pub fn take<T>(
+        &mut self,
+        source: &LeaderPartition,
+        take: impl FnOnce(&mut SharePartition, &Step) -> T,
+    ) -> T {
         let (taken, changed) = self.broker.change(source, &self.step, take);
         if let Some(version) = changed {
             self.changed.insert((source.slot.key.topic, source.slot.key.index), (source.clone(), version));
@@ -128,7 +132,7 @@ impl Steps<'_> {
     /// Waits until the changes are stored (rule G4), as long as the request may. Returns the partitions whose changes are not.
     pub async fn not_stored(self, time: Time) -> Vec<PartitionId> {
         let mut not_stored = Vec::new();
-        for (id, (Source { slot, loaded, .. }, version)) in self.changed {
+        for (id, (LeaderPartition { slot, loaded, .. }, version)) in self.changed {
             let has_ended = || (loaded.stored.load(SeqCst) >= version || loaded.is_dropped()).then_some(());
             slot.until(time, has_ended, || loaded.is_late()).await;
             loaded.late.fetch_max(version, SeqCst);
@@ -150,19 +154,23 @@ impl Broker {
         rules
     }
 
-    pub(super) fn step(&self, group: &str, holder: Holder) -> Step {
+    pub(super) fn step(&self, group: &str, holder: LockOwner) -> Step {
         Step { holder, now_ms: self.clock.elapsed_ms(), rules: self.delivery_rules(group) }
     }
 
     /// Begins steps of a session, now.
-    pub(super) fn steps_of<'a>(self: &'a Arc<Self>, session: &Session) -> Steps<'a> {
-        Steps { broker: self, step: self.step(&session.group, session.holder), changed: BTreeMap::new() }
+    pub(super) fn steps_of<'a>(self: &'a Arc<Self>, session: &Session) -> PendingWrites<'a> {
+        PendingWrites {
+            broker: self,
+            step: self.step(&session.group, session.holder),
+            changed: BTreeMap::new(),
+        }
     }
 
     /// Lets the locks expire and takes a step. Also returns the version if it is new: that is then being stored.
     pub(super) fn change<T>(
         self: &Arc<Self>,
-        source: &Source,
+        source: &LeaderPartition,
         step: &Step,
         take: impl FnOnce(&mut SharePartition, &Step) -> T,
     ) -> (T, Option<u64>) {
@@ -176,7 +184,7 @@ impl Broker {
         let (taken, version) = (take(&mut core, step), Some(core.version()).filter(|now| *now != before));
         let is_sooner = core.next_expiry_ms().is_some_and(|at| at < loaded.expiry_ms.fetch_min(at, SeqCst));
         let wakes = (may_expire || version.is_some()) && next(&core) != next_before;
-        let given_up = core.take_given_up();
+        let given_up = core.take_discarded();
         drop(core);
         if wakes {
             source.slot.watches.grew(Readable::Committed, 1);
@@ -207,7 +215,7 @@ impl Broker {
     }
 
     /// Starts the tasks that have work and do not run.
-    pub(super) fn start_tasks(self: &Arc<Self>, source: &Source) {
+    pub(super) fn start_tasks(self: &Arc<Self>, source: &LeaderPartition) {
         let mut running = source.loaded.running.lock();
         for task in [Task::Store, Task::WriteDeadLetters, Task::Expire] {
             if !running.contains(&task) && self.has_work(&source.loaded, task) {
@@ -228,7 +236,7 @@ impl Broker {
         }
     }
 
-    async fn run_task(self: Arc<Self>, source: Source, task: Task) {
+    async fn run_task(self: Arc<Self>, source: LeaderPartition, task: Task) {
         loop {
             let pause = match task {
                 Task::Store => self.store(&source).await,
@@ -251,20 +259,20 @@ impl Broker {
     }
 
     /// Waits until a lock or a pause may have ended, and ends those that have.
-    async fn expire(self: &Arc<Self>, source: &Source) -> Option<Duration> {
+    async fn expire(self: &Arc<Self>, source: &LeaderPartition) -> Option<Duration> {
         let loaded = &source.loaded;
         let left_ms = u64::try_from(loaded.expiry_ms.load(SeqCst) - self.clock.elapsed_ms()).unwrap_or(0);
         let wait = Duration::from_millis(left_ms).min(CHECK_INTERVAL);
         let wait = tokio::time::timeout(wait, loaded.expires_sooner.notified());
         let _ = self.fetches_end.run_until_cancelled(wait).await?;
-        self.change(source, &self.step(&source.slot.key.group, Holder::NONE), |core, _| {
+        self.change(source, &self.step(&source.slot.key.group, LockOwner::NONE), |core, _| {
             loaded.expiry_ms.store(core.next_expiry_ms().unwrap_or(Millis::MAX), SeqCst);
         });
         Some(Duration::ZERO)
     }
 
     /// Writes the present state once. Returns the pause before the next attempt, if one is needed.
-    async fn store(&self, Source { slot, loaded, .. }: &Source) -> Option<Duration> {
+    async fn store(&self, LeaderPartition { slot, loaded, .. }: &LeaderPartition) -> Option<Duration> {
         let (version, write) = loaded.to_write(slot.key.index);
         let mut pause = None;
         match self.ask_about(slot, write).await {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::loaded::{Source, Steps};
+use super::loaded::{LeaderPartition, PendingWrites};
 use crate::broker::fetch::{FetchError, read_with_aborted};
 use crate::coordinator::share::partition::{Acquisition, LogBatch, SharePartition, Step};
 use crate::log::{AbortedTransaction, Read, ReadError, ReadOptions};
@@ -16,7 +16,7 @@ use crate::types::Offset;
 const READ_BYTES: usize = 128 << 10;
 
 /// What one fetch takes from one partition.
-pub(super) struct Taking {
+pub(super) struct AcquireRequest {
     pub acquisition: Acquisition,
     /// The batches with acquired records.
     pub records: Chunks,
@@ -29,7 +29,7 @@ pub(super) struct Taking {
     is_cut: bool,
 }
 
-impl Taking {
+impl AcquireRequest {
     /// For the first partition of a fetch.
     pub fn new(acquisition: Acquisition, bytes_max: usize) -> Self {
         Self {
@@ -92,9 +92,13 @@ impl Taking {
     }
 }
 
-impl Source {
+impl LeaderPartition {
     /// Acquires records until `taking` has enough, or no more are available.
-    pub async fn take(&self, steps: &mut Steps<'_>, taking: &mut Taking) -> Result<(), FetchError> {
+    pub async fn take(
+        &self,
+        steps: &mut PendingWrites<'_>,
+        taking: &mut AcquireRequest,
+    ) -> Result<(), FetchError> {
         let taken = self.read_and_take(steps, taking).await;
         if taking.size_bytes == 0 {
             steps.take(self, |core, _| core.end_acquisition(&taking.acquisition));
@@ -102,7 +106,11 @@ impl Source {
         taken
     }
 
-    async fn read_and_take(&self, steps: &mut Steps<'_>, taking: &mut Taking) -> Result<(), FetchError> {
+    async fn read_and_take(
+        &self,
+        steps: &mut PendingWrites<'_>,
+        taking: &mut AcquireRequest,
+    ) -> Result<(), FetchError> {
         while let Some(mut from) = self.next_to_read(steps, &taking.acquisition) {
             let (read, aborted) = read(&self.partition, &steps.step, from, READ_BYTES).await?;
             if read.size_bytes == 0 {
@@ -121,7 +129,11 @@ impl Source {
     }
 
     /// The size of the log from the first available record on, or `enough` if it has more.
-    pub async fn available_bytes(&self, steps: &mut Steps<'_>, enough: usize) -> Result<usize, FetchError> {
+    pub async fn available_bytes(
+        &self,
+        steps: &mut PendingWrites<'_>,
+        enough: usize,
+    ) -> Result<usize, FetchError> {
         let Some(from) = self.next_to_read(steps, &Acquisition::ANY_RECORD) else { return Ok(0) };
         let end = end(&self.partition, &steps.step);
         let (read, _) = read(&self.partition, &steps.step, from, enough).await?;
@@ -129,7 +141,7 @@ impl Source {
         Ok(if is_cut { enough } else { read.size_bytes })
     }
 
-    fn next_to_read(&self, steps: &mut Steps<'_>, acquisition: &Acquisition) -> Option<i64> {
+    fn next_to_read(&self, steps: &mut PendingWrites<'_>, acquisition: &Acquisition) -> Option<i64> {
         let log_start = self.partition.log().log_start_offset().get();
         steps.take(self, |core, step| {
             core.skip_to(log_start);

@@ -8,17 +8,17 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::fetch::Fetch;
-use super::loaded::{NO_STATE, Source};
-use super::sessions::{Held, Session, ShareConnection};
+use super::loaded::{LeaderPartition, NO_STATE};
+use super::sessions::{CachedPartition, Session, ShareConnection};
 use crate::broker::Broker;
-use crate::broker::auth::permissions::Rights;
+use crate::broker::auth::permissions::Permissions;
 use crate::broker::fetch::FetchError;
 use crate::broker::partitions::PartitionId;
 use crate::coordinator::group::command::Name;
-use crate::coordinator::share::partition::{Acknowledgements, Verdict};
+use crate::coordinator::share::partition::{AcknowledgeType, Acknowledgements};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::fetch_response::CurrentLeader;
-use crate::protocol::messages::share_fetch::{CLOSES, OPENS, ShareFetch, SharedRecords};
+use crate::protocol::messages::share_fetch::{CLOSES, OPENS, ShareFetch, ShareFetchPartition};
 use crate::security::authorizer::Operation;
 use crate::telemetry::events;
 
@@ -32,7 +32,7 @@ pub struct ShareRequest<'a> {
     pub request: &'a ShareFetch,
     pub limits: Option<Limits>,
     /// `None`: it may read every topic.
-    pub rights: Option<&'a Rights>,
+    pub rights: Option<&'a Permissions>,
     pub connection: &'a ShareConnection,
 }
 
@@ -45,8 +45,8 @@ pub struct Limits {
 
 /// The partitions of a response: those with acknowledgements, records or an error.
 #[derive(Default)]
-pub struct Answered {
-    pub partitions: BTreeMap<PartitionId, SharedRecords>,
+pub struct PartitionResponses {
+    pub partitions: BTreeMap<PartitionId, ShareFetchPartition>,
     pub lock_ms: i32,
     /// The size of the records.
     pub size_bytes: usize,
@@ -54,13 +54,15 @@ pub struct Answered {
     pub records: i64,
 }
 
-impl Answered {
-    pub(super) fn partition(&mut self, id: PartitionId) -> &mut SharedRecords {
-        self.partitions.entry(id).or_insert_with(|| SharedRecords { index: id.1, ..SharedRecords::default() })
+impl PartitionResponses {
+    pub(super) fn partition(&mut self, id: PartitionId) -> &mut ShareFetchPartition {
+        self.partitions
+            .entry(id)
+            .or_insert_with(|| ShareFetchPartition { index: id.1, ..ShareFetchPartition::default() })
     }
 
-    /// As [`Answered::partition`], with the leader that `error` names.
-    pub(super) fn failed(&mut self, id: PartitionId, error: FetchError) -> &mut SharedRecords {
+    /// As [`PartitionResponses::partition`], with the leader that `error` names.
+    pub(super) fn failed(&mut self, id: PartitionId, error: FetchError) -> &mut ShareFetchPartition {
         let partition = self.partition(id);
         if let Some((leader, epoch)) = error.leader {
             partition.current_leader = CurrentLeader { leader_id: leader.get(), leader_epoch: epoch.get() };
@@ -85,15 +87,17 @@ impl Time {
 
 impl Broker {
     /// Errors: those of the session.
-    pub async fn share(self: &Arc<Self>, asked: ShareRequest<'_>) -> Result<Answered, ErrorCode> {
+    pub async fn share(self: &Arc<Self>, asked: ShareRequest<'_>) -> Result<PartitionResponses, ErrorCode> {
         let (began, write_timeout) =
             (tokio::time::Instant::now(), self.broker_config().groups.share.write_timeout);
         let max_wait = asked.limits.map_or(write_timeout, |limits| limits.max_wait);
         let for_writes = Time { began, deadline: began + max_wait.min(write_timeout) };
         let mut ended = Vec::new();
         let entered = self.enter_share_session(&asked, &mut ended);
-        let mut answered =
-            Answered { lock_ms: self.delivery_rules(&asked.id.0).lock_ms, ..Answered::default() };
+        let mut answered = PartitionResponses {
+            lock_ms: self.delivery_rules(&asked.id.0).lock_ms,
+            ..PartitionResponses::default()
+        };
         if let Ok(session) = &entered {
             self.acknowledge(&asked, session, for_writes, &mut answered).await;
         }
@@ -125,8 +129,8 @@ impl Broker {
     pub(super) fn readable_source(
         self: &Arc<Self>,
         asked: &ShareRequest<'_>,
-        held: &Held,
-    ) -> Result<Option<Source>, FetchError> {
+        held: &CachedPartition,
+    ) -> Result<Option<LeaderPartition>, FetchError> {
         if asked.rights.is_some_and(|rights| !rights.topic_by_id(Operation::Read, held.slot.key.topic)) {
             return Err(ErrorCode::TopicAuthorizationFailed.into());
         }
@@ -137,9 +141,9 @@ impl Broker {
     async fn loaded_source(
         self: &Arc<Self>,
         asked: &ShareRequest<'_>,
-        held: &Held,
+        held: &CachedPartition,
         time: Time,
-    ) -> Result<Source, FetchError> {
+    ) -> Result<LeaderPartition, FetchError> {
         let source = || self.readable_source(asked, held).transpose();
         held.slot
             .until(time, source, || held.slot.state_failures.are_any())
@@ -152,7 +156,7 @@ impl Broker {
         asked: &ShareRequest<'_>,
         session: &Session,
         time: Time,
-        answered: &mut Answered,
+        answered: &mut PartitionResponses,
     ) {
         let mut steps = self.steps_of(session);
         for (topic, partitions) in &asked.request.topics {
@@ -186,7 +190,7 @@ impl Broker {
 
 fn count(acknowledgements: &Acknowledgements) {
     let count = |verdict| acknowledgements.count(verdict) as f64;
-    events::SHARE_RECORDS_ACCEPTED.add(count(Verdict::Accept));
-    events::SHARE_RECORDS_RELEASED.add(count(Verdict::Release));
-    events::SHARE_RECORDS_REJECTED.add(count(Verdict::Reject) + count(Verdict::Gap));
+    events::SHARE_RECORDS_ACCEPTED.add(count(AcknowledgeType::Accept));
+    events::SHARE_RECORDS_RELEASED.add(count(AcknowledgeType::Release));
+    events::SHARE_RECORDS_REJECTED.add(count(AcknowledgeType::Reject) + count(AcknowledgeType::Gap));
 }

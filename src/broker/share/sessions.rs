@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::channel::Channels;
-use super::loaded::{Source, Steps};
+use super::loaded::{LeaderPartition, PendingWrites};
 use super::request::ShareRequest;
 use super::slot::{CHECK_INTERVAL, Slot};
 use crate::broker::Broker;
@@ -22,10 +22,10 @@ use crate::broker::fetch::find;
 use crate::broker::partitions::PartitionId;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
-use crate::coordinator::share::partition::{Holder, SharePartition};
+use crate::coordinator::share::partition::{LockOwner, SharePartition};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_fetch::{CLOSES, OPENS, ShareFetch};
-use crate::replication::fetch_waiter::{FetchWatch, PartitionKey, TopicKey};
+use crate::replication::fetch_waiter::{FetchWaiter, PartitionKey, TopicKey};
 use crate::telemetry::line_limit::LineLimit;
 
 /// The memory of a partition in a session, with its share of an idle share partition.
@@ -61,11 +61,11 @@ struct Table {
 #[derive(Default)]
 pub(super) struct Session {
     pub group: Name,
-    pub holder: Holder,
+    pub holder: LockOwner,
     /// Cancelled when it ends.
     pub ended: CancellationToken,
     /// The partitions that may have records, in the order in which they are fetched.
-    pub watch: Arc<FetchWatch>,
+    pub watch: Arc<FetchWaiter>,
     connection: u64,
     /// Lock order: the table, then this.
     state: Mutex<State>,
@@ -75,7 +75,7 @@ pub(super) struct Session {
 struct State {
     /// That of the next request.
     epoch: i32,
-    partitions: BTreeMap<PartitionId, Arc<Held>>,
+    partitions: BTreeMap<PartitionId, Arc<CachedPartition>>,
     /// These are not fetched, and stay as long as the session has locks in them.
     forgotten: BTreeSet<PartitionId>,
     /// When all partitions are looked at again, for what no watch reports: retention, settings, and an operator's change of the state.
@@ -87,18 +87,18 @@ impl Session {
         self.group.len() + self.state.lock().partitions.len() * HELD_BYTES
     }
 
-    pub fn held(&self, id: PartitionId) -> Option<Arc<Held>> {
+    pub fn held(&self, id: PartitionId) -> Option<Arc<CachedPartition>> {
         self.state.lock().partitions.get(&id).cloned()
     }
 
     /// The partition of a key of the watch, if the member fetches it.
-    pub fn fetched(&self, key: &PartitionKey) -> Option<Arc<Held>> {
+    pub fn fetched(&self, key: &PartitionKey) -> Option<Arc<CachedPartition>> {
         let ((TopicKey::Id(topic), index), state) = (key, self.state.lock()) else { return None };
         state.partitions.get(&(*topic, *index)).filter(|held| !state.forgotten.contains(&held.id())).cloned()
     }
 
     /// The fetched partitions in the watch.
-    pub fn marked(&self) -> Vec<Arc<Held>> {
+    pub fn marked(&self) -> Vec<Arc<CachedPartition>> {
         self.watch.peek().iter().filter_map(|key| self.fetched(key)).collect()
     }
 
@@ -114,14 +114,14 @@ impl Session {
 }
 
 /// A partition in a session.
-pub(super) struct Held {
+pub(super) struct CachedPartition {
     pub slot: Arc<Slot>,
     /// When the member began to fetch it. The share partition must have been compared with the stored one since.
     pub since: Duration,
     last_error: AtomicI16,
 }
 
-impl Held {
+impl CachedPartition {
     pub fn id(&self) -> PartitionId {
         (self.slot.key.topic, self.slot.key.index)
     }
@@ -135,12 +135,12 @@ impl Held {
         self.last_error.load(Ordering::Relaxed) != error.code()
     }
 
-    /// As [`Held::is_new`], and notes the outcome.
+    /// As [`CachedPartition::is_new`], and notes the outcome.
     pub fn note(&self, error: ErrorCode) -> bool {
         self.last_error.swap(error.code(), Ordering::Relaxed) != error.code()
     }
 
-    fn has_locks(&self, holder: Holder) -> bool {
+    fn has_locks(&self, holder: LockOwner) -> bool {
         self.slot.loaded.load().as_ref().is_some_and(|loaded| loaded.look(|core| core.has_locks(holder)))
     }
 }
@@ -226,12 +226,12 @@ impl Table {
         forgotten.extend(dropped.filter(|id| partitions.contains_key(id)));
     }
 
-    fn hold(&mut self, group: &Name, (topic, index): PartitionId, since: Duration) -> Held {
+    fn hold(&mut self, group: &Name, (topic, index): PartitionId, since: Duration) -> CachedPartition {
         let key = ShareKey { group: group.clone(), topic, index };
         let known = self.slots.entry(key.clone()).or_default();
         let slot = known.upgrade().unwrap_or_else(|| Arc::new(Slot::new(key)));
         *known = Arc::downgrade(&slot);
-        Held { slot, since, last_error: AtomicI16::new(0) }
+        CachedPartition { slot, since, last_error: AtomicI16::new(0) }
     }
 }
 
@@ -265,7 +265,7 @@ impl Broker {
             ended.extend(known);
             Arc::new(Session {
                 group: id.0.clone(),
-                holder: Holder(sessions.next_number()),
+                holder: LockOwner(sessions.next_number()),
                 connection: connection.0.get_or_init(|| (Arc::downgrade(self), sessions.next_number())).1,
                 ..Session::default()
             })
@@ -289,7 +289,7 @@ impl Broker {
     }
 
     /// Releases the records of a session that has ended.
-    pub(super) fn release_records<'a>(self: &'a Arc<Self>, session: &Session) -> Steps<'a> {
+    pub(super) fn release_records<'a>(self: &'a Arc<Self>, session: &Session) -> PendingWrites<'a> {
         session.ended.cancel();
         let mut steps = self.steps_of(session);
         let all: Vec<_> = session.state.lock().partitions.values().cloned().collect();
@@ -298,7 +298,7 @@ impl Broker {
                 (held.slot.loaded.load_full(), find(self, &held.watch_key()))
             {
                 steps.take(
-                    &Source { partition, slot: Arc::clone(&held.slot), loaded },
+                    &LeaderPartition { partition, slot: Arc::clone(&held.slot), loaded },
                     SharePartition::release_all,
                 );
             }

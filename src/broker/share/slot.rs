@@ -10,19 +10,19 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use super::failures::Failures;
-use super::loaded::{Loaded, Source};
+use super::loaded::{LeaderPartition, Loaded};
 use super::request::Time;
-use super::sessions::Held;
-use super::state::{StateQuestion, checked};
+use super::sessions::CachedPartition;
+use super::state::{StateRequest, checked};
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::broker::fetch::{FetchError, find};
 use crate::config::OffsetReset;
 use crate::coordinator::share::ShareKey;
 use crate::coordinator::share::progress::Progress;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_state::{NO_START, ReadState, StateSummary, SummarizeState};
-use crate::replication::fetch_waiter::Watches;
+use crate::replication::fetch_waiter::FetchWaiters;
 use crate::replication::{Acks, Partition};
 use crate::types::LeaderEpoch;
 
@@ -38,7 +38,7 @@ pub(super) struct Slot {
     /// When the last load or comparison began that has succeeded.
     checked_at: Mutex<Duration>,
     /// Sessions that wait for records to become available.
-    pub watches: Watches,
+    pub watches: FetchWaiters,
     /// Wakes requests that wait for a load or a write.
     pub changed: Notify,
     pub state_failures: Failures,
@@ -82,12 +82,15 @@ impl Slot {
 
 impl Broker {
     /// The partition, if this broker leads it, and its share partition. `None` until that is loaded, which this call starts.
-    pub(super) fn share_source(self: &Arc<Self>, held: &Held) -> Result<Option<Source>, FetchError> {
+    pub(super) fn share_source(
+        self: &Arc<Self>,
+        held: &CachedPartition,
+    ) -> Result<Option<LeaderPartition>, FetchError> {
         let (slot, partition) = (&held.slot, find(self, &held.watch_key())?);
         let checked_at = *slot.checked_at.lock();
         let loaded = slot.usable(partition.check_leader(None)?).filter(|_| checked_at > held.since);
         self.load_if_due(slot, &partition, loaded.is_none());
-        Ok(loaded.map(|loaded| Source { partition, slot: Arc::clone(slot), loaded }))
+        Ok(loaded.map(|loaded| LeaderPartition { partition, slot: Arc::clone(slot), loaded }))
     }
 
     /// Starts to load a share partition that `is_missing`, or else to compare it with its stored state if that was not done recently.
@@ -117,7 +120,7 @@ impl Broker {
     }
 
     /// Returns the pause before the next attempt.
-    fn note_not_loaded(&self, slot: &Slot, Refusal { code, message }: Refusal) -> Duration {
+    fn note_not_loaded(&self, slot: &Slot, ApiError { code, message }: ApiError) -> Duration {
         // Clients can ask for any partition: that must neither flood the log (rule X13) nor fail health.
         let (now, has_none) = (self.clock.elapsed(), code == ErrorCode::InvalidRequest);
         if (has_none || slot.state_failures.are_any())
@@ -134,8 +137,8 @@ impl Broker {
     }
 
     /// Loads the share partition, unless the one in memory is current.
-    async fn load(self: &Arc<Self>, slot: &Arc<Slot>, partition: &Arc<Partition>) -> Result<(), Refusal> {
-        partition.ready_before(tokio::time::Instant::now() + Acks::BEGINS_WITHIN_MAX).await?;
+    async fn load(self: &Arc<Self>, slot: &Arc<Slot>, partition: &Arc<Partition>) -> Result<(), ApiError> {
+        partition.ready_before(tokio::time::Instant::now() + Acks::ROLE_TIMEOUT_MAX).await?;
         let (epoch, index) = (partition.check_leader(None)?, slot.key.index);
         let stored = self.ask_about(slot, SummarizeState { index, leader_epoch: 0 }).await?;
         if let Some(loaded) = slot.usable(epoch)
@@ -168,7 +171,11 @@ impl Broker {
         }
         slot.loaded.store(Some(Arc::clone(&loaded)));
         slot.state_failures.end();
-        self.start_tasks(&Source { partition: Arc::clone(partition), slot: Arc::clone(slot), loaded });
+        self.start_tasks(&LeaderPartition {
+            partition: Arc::clone(partition),
+            slot: Arc::clone(slot),
+            loaded,
+        });
         Ok(())
     }
 
@@ -180,7 +187,7 @@ impl Broker {
         partition: &Partition,
         epoch: LeaderEpoch,
         stored: &StateSummary,
-    ) -> Result<i64, Refusal> {
+    ) -> Result<i64, ApiError> {
         let (log, has_gone_back) = (partition.log(), stored.leader_epoch > epoch.get());
         let delivered_in = if has_gone_back { epoch.get() - 1 } else { stored.leader_epoch };
         let epoch_end =
@@ -210,7 +217,7 @@ impl Broker {
     }
 
     /// Where a group begins in a partition that it has not read.
-    async fn first_offset(&self, partition: &Partition, reset: OffsetReset) -> Result<i64, Refusal> {
+    async fn first_offset(&self, partition: &Partition, reset: OffsetReset) -> Result<i64, ApiError> {
         let latest = partition.latest().ok_or(ErrorCode::OffsetNotAvailable);
         let offset = match reset {
             OffsetReset::Earliest => partition.log().log_start_offset(),
@@ -228,11 +235,11 @@ impl Broker {
     }
 
     /// Asks the coordinator of a share partition once.
-    pub(super) async fn ask_about<Q: StateQuestion>(
+    pub(super) async fn ask_about<Q: StateRequest>(
         &self,
         slot: &Slot,
         question: Q,
-    ) -> Result<Q::Answer, ErrorCode> {
+    ) -> Result<Q::Response, ErrorCode> {
         checked::<Q>(self.ask_once(&slot.key, question, slot.state_failures.are_any()).await)
     }
 }

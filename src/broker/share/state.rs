@@ -9,45 +9,45 @@ use tracing::warn;
 use super::channel::Channel;
 use crate::broker::Broker;
 use crate::coordinator::group::command::{Command, Name, StateChange};
-use crate::coordinator::runtime::{AnyCoordinator, Ask};
+use crate::coordinator::runtime::{AnyCoordinator, IntoCommand};
 use crate::coordinator::share::progress::Progress;
 use crate::coordinator::share::shard::ShareShard;
 use crate::coordinator::share::{ShareCoordinator, ShareKey};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_state::{
-    DeleteState, InitializeState, NO_START, Question, ReadState, SummarizeState,
+    DeleteState, InitializeState, NO_START, PartitionRequest, ReadState, SummarizeState,
 };
 use crate::replication::Partition;
 use crate::types::TopicId;
 
 /// How long a question is repeated: long enough for a failover of the coordinator, and shorter than clients wait.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Pause before a question is repeated. It doubles up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// A [`Question`] that the share coordinator of this broker answers.
-pub trait StateQuestion: Question {
+/// A [`PartitionRequest`] that the share coordinator of this broker answers.
+pub trait StateRequest: PartitionRequest {
     /// The coordinator takes its step in the call; the future waits until the answer may be sent.
     fn ask(
         &self,
         coordinator: &ShareCoordinator,
         group: &Name,
         topic: TopicId,
-    ) -> impl Future<Output = Self::Answer> + Send + 'static + use<Self>;
+    ) -> impl Future<Output = Self::Response> + Send + 'static + use<Self>;
 }
 
-impl<Q: Question> StateQuestion for Q
+impl<Q: PartitionRequest> StateRequest for Q
 where
-    (ShareKey, Q): Ask<ShareShard, Answer = Q::Answer>,
+    (ShareKey, Q): IntoCommand<ShareShard, Response = Q::Response>,
 {
     fn ask(
         &self,
         coordinator: &ShareCoordinator,
         group: &Name,
         topic: TopicId,
-    ) -> impl Future<Output = Q::Answer> + Send + 'static + use<Q> {
+    ) -> impl Future<Output = Q::Response> + Send + 'static + use<Q> {
         let key = ShareKey { group: group.clone(), topic, index: self.index() };
         let answer = coordinator.ask(&key.to_string(), (key, self.clone()));
         let question = self.clone();
@@ -57,12 +57,12 @@ where
 
 impl Broker {
     /// Asks the coordinator of a share partition, if it has one.
-    pub(super) async fn ask_once<Q: StateQuestion>(
+    pub(super) async fn ask_once<Q: StateRequest>(
         &self,
         key: &ShareKey,
         question: Q,
         is_retry: bool,
-    ) -> Q::Answer {
+    ) -> Q::Response {
         let coordinator: Arc<dyn AnyCoordinator> = self.shares.clone();
         let unanswered = question.refused(ErrorCode::CoordinatorNotAvailable);
         match self.coordinator_now(&coordinator, &key.to_string()).map(|at| at.id) {
@@ -76,8 +76,8 @@ impl Broker {
     }
 
     /// As [`Broker::ask_once`], and again while no coordinator answers.
-    async fn ask_patiently<Q: StateQuestion>(&self, key: &ShareKey, question: Q) -> Q::Answer {
-        let (deadline, mut pause) = (tokio::time::Instant::now() + ANSWERED_WITHIN, PAUSE);
+    async fn ask_with_retries<Q: StateRequest>(&self, key: &ShareKey, question: Q) -> Q::Response {
+        let (deadline, mut pause) = (tokio::time::Instant::now() + RESPONSE_TIMEOUT, PAUSE);
         loop {
             let answer = self.ask_once(key, question.clone(), pause > PAUSE).await;
             let is_over = tokio::time::Instant::now() >= deadline || self.fetches_end.is_cancelled();
@@ -90,14 +90,14 @@ impl Broker {
     }
 
     /// Asks each question at its coordinator, and again while there is none. The answers are in the order of the questions.
-    pub async fn ask_share_coordinators<Q: StateQuestion>(
+    pub async fn ask_share_coordinators<Q: StateRequest>(
         &self,
         group: &Name,
         questions: &[(TopicId, Q)],
-    ) -> Vec<Q::Answer> {
+    ) -> Vec<Q::Response> {
         let ask = async |topic, question: Q| {
             let key = ShareKey { group: group.clone(), topic, index: question.index() };
-            self.ask_patiently(&key, question).await
+            self.ask_with_retries(&key, question).await
         };
         let mut answers = Vec::new();
         for (topic, question) in questions {
@@ -110,10 +110,10 @@ impl Broker {
     ///
     /// Errors: INVALID_REQUEST if the group has no state in the partition.
     pub async fn stored_progress(&self, key: &ShareKey) -> Result<Progress, ErrorCode> {
-        let summary = self.ask_patiently(key, SummarizeState { index: key.index, leader_epoch: 0 }).await;
+        let summary = self.ask_with_retries(key, SummarizeState { index: key.index, leader_epoch: 0 }).await;
         let leader_epoch = checked::<SummarizeState>(summary)?.leader_epoch;
         let read = ReadState { index: key.index, leader_epoch, ..ReadState::default() };
-        let state = checked::<ReadState>(self.ask_patiently(key, read).await)?;
+        let state = checked::<ReadState>(self.ask_with_retries(key, read).await)?;
         Ok(Progress::of(state.start_offset, &state.batches))
     }
 
@@ -166,7 +166,7 @@ pub(super) const fn is_unanswered(error: ErrorCode) -> bool {
 }
 
 /// The answer, or its error.
-pub(super) fn checked<Q: Question>(answer: Q::Answer) -> Result<Q::Answer, ErrorCode> {
+pub(super) fn checked<Q: PartitionRequest>(answer: Q::Response) -> Result<Q::Response, ErrorCode> {
     if Q::error(&answer).is_none() { Ok(answer) } else { Err(Q::error(&answer)) }
 }
 

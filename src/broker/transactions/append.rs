@@ -66,7 +66,7 @@ impl Broker {
             let (broker, partition, from) = (Arc::clone(&broker), Arc::clone(&here), from.clone());
             async move { broker.confirmed(&partition, &from, options).await }.boxed()
         };
-        partition.append_in_turn(batch, acks, confirm).map(|appended| match appended {
+        partition.append_in_order(batch, acks, confirm).map(|appended| match appended {
             // A marker or a new leader epoch came since the confirmation: the producer must try again.
             Err(TransactionalAppendError::Partition(PartitionError::Append(
                 AppendError::UnverifiedTransaction,

@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use tracing::{debug, warn};
 
 use crate::broker::Broker;
-use crate::broker::errors::Refusal;
-use crate::broker::peers::pool::LinkRequest;
-use crate::client::{Peer, PeerError};
+use crate::broker::errors::ApiError;
+use crate::broker::peers::pool::BrokerRequest;
+use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::group::command::EndTransaction;
 use crate::coordinator::transaction::command::{Command, WriteMarkers};
@@ -51,12 +51,12 @@ pub(in crate::broker) async fn write_all(broker: Weak<Broker>, task: WriteMarker
 
 impl Broker {
     /// Writes the marker of a transaction to a partition that this broker leads, and waits until the replicas have it.
-    pub async fn write_marker(&self, topic: &str, index: i32, end: EndTransaction) -> Result<(), Refusal> {
+    pub async fn write_marker(&self, topic: &str, index: i32, end: EndTransaction) -> Result<(), ApiError> {
         if topic == OFFSETS_TOPIC {
             // The coordinator applies the offsets of the transaction (rule T8).
             return match self.groups().ask_partition(index, end).await {
                 Ok(ErrorCode::None) => Ok(()),
-                Ok(code) | Err(code) => Err(Refusal::new(code, code.name())),
+                Ok(code) | Err(code) => Err(ApiError::new(code, code.name())),
             };
         }
         let partition = self.replica(topic, index)?;
@@ -120,7 +120,7 @@ impl Broker {
     }
 
     /// Waits until an image shows that `leader` is offline or does not lead one of the partitions any more.
-    async fn leads_less(&self, leader: BrokerId, partitions: &Partitions) {
+    async fn until_leader_changes(&self, leader: BrokerId, partitions: &Partitions) {
         let mut images = self.metadata().images();
         let leads_all = |image: &Arc<ClusterImage>| {
             let leads = |(topic, index): (&Arc<str>, i32)| {
@@ -150,7 +150,7 @@ impl Broker {
         let answer = tokio::select! {
             answer = self.ask_broker(leader, &request) => answer,
             // Another broker leads now: it needs the markers.
-            () = self.leads_less(leader, &partitions) => return partitions,
+            () = self.until_leader_changes(leader, &partitions) => return partitions,
         };
         match answer {
             Ok(answer) => {
@@ -168,10 +168,10 @@ impl Broker {
     }
 }
 
-impl LinkRequest for WriteTxnMarkers {
+impl BrokerRequest for WriteTxnMarkers {
     type Response = WriteTxnMarkersResponse;
 
-    async fn send(&self, peer: &mut Peer) -> Result<Self::Response, PeerError> {
+    async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {
         peer.call_within(self, WRITE_TXN_MARKERS_VERSION, COMMIT_TIMEOUT).await
     }
 }

@@ -21,7 +21,7 @@ use crate::metadata::backup::inspect::StoredCluster;
 use crate::metadata::keys::Keys;
 use crate::metadata::{ConnectionOptions, MetadataError};
 use crate::sys::files::read;
-use original::Original;
+use original::SourceCluster;
 use plan::{Plan, empty, take_new_directory};
 
 /// Options of `ketcd adopt`.
@@ -64,7 +64,7 @@ pub async fn run(args: AdoptArgs) -> Outcome {
     if args.directories.iter().all(|path| read::is_file(path)) {
         return part::join(&args).await;
     }
-    let original = Original::read(&args.directories)?;
+    let original = SourceCluster::read(&args.directories)?;
     if args.verify {
         original.verify()?;
     }

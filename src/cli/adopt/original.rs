@@ -32,7 +32,7 @@ pub enum System {
 }
 
 /// A stopped cluster.
-pub struct Original {
+pub struct SourceCluster {
     /// What wrote the directories.
     pub system: System,
     pub cluster_id: String,
@@ -45,7 +45,7 @@ pub struct Original {
     pub differences: Vec<Difference>,
 }
 
-impl Original {
+impl SourceCluster {
     /// Reads and checks the directories.
     pub fn read(paths: &[PathBuf]) -> Outcome<Self> {
         let directories = read_directories(paths)?;

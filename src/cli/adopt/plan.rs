@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
-use super::original::{Original, System};
+use super::original::{SourceCluster, System};
 use crate::cli::log::lock_to_change;
 use crate::cli::prelude::*;
 use crate::cli::terminal::output::bytes;
@@ -20,7 +20,7 @@ use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId, random};
 
 /// The plan of an adoption.
 pub struct Plan {
-    pub original: Original,
+    pub original: SourceCluster,
     data: PathBuf,
     pub metadata: Backup,
     image: ClusterImage,
@@ -57,7 +57,7 @@ struct Broker {
 impl Plan {
     /// Decides what is imported. Fails if the new directory cannot take it. With `is_part`, other brokers are taken over on their machines:
     /// the metadata stays as it is.
-    pub fn new(original: Original, data: &Path, is_part: bool) -> Outcome<Self> {
+    pub fn new(original: SourceCluster, data: &Path, is_part: bool) -> Outcome<Self> {
         check_empty(data)?;
         let brokers: BTreeSet<BrokerId> = original
             .directories
@@ -304,7 +304,7 @@ fn on_same_device(one: &Path, other: &Path) -> bool {
 }
 
 /// Fails if the directory of a partition with committed records has disappeared.
-fn check_missing(original: &Original, image: &ClusterImage) -> Outcome {
+fn check_missing(original: &SourceCluster, image: &ClusterImage) -> Outcome {
     for directory in &original.directories {
         let is_known = |name: &&crate::types::TopicPartition| {
             let topic = image.topic(name.topic.as_str());
@@ -328,7 +328,7 @@ fn check_missing(original: &Original, image: &ClusterImage) -> Outcome {
 }
 
 /// The logs in the directories, with the partition and the broker of each.
-pub fn found_logs(original: &Original) -> impl Iterator<Item = (BrokerId, TopicId, i32, ReplicaLog)> {
+pub fn found_logs(original: &SourceCluster) -> impl Iterator<Item = (BrokerId, TopicId, i32, ReplicaLog)> {
     let logs =
         original.directories.iter().flat_map(|it| it.logs.iter().map(move |log| (it.meta.node_id, log)));
     logs.map(|(broker, log)| {

@@ -29,7 +29,7 @@ impl Kind {
 impl Cluster {
     /// Sends a request to the coordinator of `id`. `request` builds the request for a version, `code` returns the error code of the
     /// response. While the coordinator moves, is unavailable or loads, it is looked up again and the request repeated, up to the timeout.
-    pub async fn ask_coordinator<R: Request>(
+    pub async fn call_coordinator<R: Request>(
         &mut self,
         kind: Kind,
         id: &str,
@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     /// Sends a request to every broker, and repeats it until the broker has loaded its groups or transactions, up to the timeout.
-    pub async fn ask_coordinators<R: Request>(
+    pub async fn call_coordinators<R: Request>(
         &mut self,
         kind: Kind,
         request: impl Fn(i16) -> R,

@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use self::security::ClientSecurityArgs;
 use crate::broker::Broker;
 use crate::cli::prelude::*;
-use crate::client::{Peer, Request, StrBytes, with_port};
+use crate::client::{BrokerConn, Request, StrBytes, with_port};
 use crate::handlers::dispatch::in_process;
 use crate::security::Secret;
 use crate::security::client::ClientSecurity;
@@ -59,8 +59,8 @@ pub struct Cluster {
     /// The broker of this process.
     own: Option<Arc<Broker>>,
     /// The connection to the bootstrap broker, for requests that any broker serves.
-    pub first: Peer,
-    peers: BTreeMap<i32, Peer>,
+    pub first: BrokerConn,
+    peers: BTreeMap<i32, BrokerConn>,
     /// The last Metadata response.
     pub metadata: MetadataResponse,
     /// The coordinators of groups and transactional ids, as last found.
@@ -76,7 +76,7 @@ impl Cluster {
     /// As [`Cluster::connect`], with security that was loaded before.
     pub async fn connect_as(security: ClientSecurity, args: &ConnectArgs) -> Outcome<Self> {
         let bootstrap = addresses(args)?;
-        let first = first_that_answers(&security, &bootstrap, args.timeout).await?;
+        let first = connect_to_any(&security, &bootstrap, args.timeout).await?;
         Ok(Self { bootstrap, ..Self::new(first, Arc::new(security)) })
     }
 
@@ -86,7 +86,7 @@ impl Cluster {
         Ok(Self { own: Some(Arc::clone(broker)), ..Self::new(first, Arc::clone(broker.security())) })
     }
 
-    fn new(first: Peer, security: Arc<ClientSecurity>) -> Self {
+    fn new(first: BrokerConn, security: Arc<ClientSecurity>) -> Self {
         Self {
             bootstrap: Vec::new(),
             timeout: first.timeout(),
@@ -114,7 +114,7 @@ impl Cluster {
     /// New connections to the same cluster.
     pub async fn connect_again(&mut self) -> Outcome<&mut Self> {
         self.peers.clear();
-        self.first = first_that_answers(&self.security, &self.bootstrap, self.timeout).await?;
+        self.first = connect_to_any(&self.security, &self.bootstrap, self.timeout).await?;
         Ok(self)
     }
 
@@ -139,7 +139,7 @@ impl Cluster {
     }
 
     /// Sends requests to several brokers at the same time, in the highest version that both sides support, but not above `version_max`.
-    pub async fn ask_brokers<R: Request>(
+    pub async fn call_brokers<R: Request>(
         &mut self,
         requests: Vec<(i32, R)>,
         version_max: i16,
@@ -169,7 +169,7 @@ impl Cluster {
 
     /// Sends a request that has no response (Produce with acks=0).
     pub async fn tell<R: Request>(&mut self, broker: i32, request: &R) -> Outcome {
-        let sent = self.broker(broker).await?.send_silent(request).await;
+        let sent = self.broker(broker).await?.send_one_way(request).await;
         if sent.is_err() {
             self.disconnect(broker);
         }
@@ -177,13 +177,13 @@ impl Cluster {
     }
 
     /// Sends a request to each leader of the topic, for the partitions that it leads.
-    pub async fn ask_leaders<R: Request>(
+    pub async fn call_leaders<R: Request>(
         &mut self,
         topic: &MetadataResponseTopic,
         request: impl Fn(Vec<i32>) -> R,
     ) -> Outcome<Vec<R::Response>> {
         let requests = by_leader(topic).into_iter().map(|(leader, partitions)| (leader, request(partitions)));
-        let answers = self.ask_brokers(requests.collect(), i16::MAX).await;
+        let answers = self.call_brokers(requests.collect(), i16::MAX).await;
         answers.into_iter().map(|(_, answer)| answer).collect()
     }
 
@@ -218,9 +218,8 @@ impl Cluster {
             Ok(metadata) => metadata,
             Err(error) if error.is_unreachable() => {
                 // The bootstrap broker may be down while others are up.
-                self.first = first_that_answers(&self.security, &self.bootstrap, self.timeout)
-                    .await
-                    .map_err(|_| error)?;
+                self.first =
+                    connect_to_any(&self.security, &self.bootstrap, self.timeout).await.map_err(|_| error)?;
                 self.first.call_at(&request, version).await?
             }
             Err(error) => return Err(error.into()),
@@ -229,7 +228,7 @@ impl Cluster {
     }
 
     /// The connection to a broker of the last metadata.
-    pub async fn broker(&mut self, id: i32) -> Outcome<&mut Peer> {
+    pub async fn broker(&mut self, id: i32) -> Outcome<&mut BrokerConn> {
         if !self.peers.contains_key(&id) {
             let peer = self.open(id).await?;
             self.peers.insert(id, peer);
@@ -238,7 +237,7 @@ impl Cluster {
     }
 
     /// A new connection to a broker of the last metadata, owned by the caller.
-    pub async fn open(&self, id: i32) -> Outcome<Peer> {
+    pub async fn open(&self, id: i32) -> Outcome<BrokerConn> {
         // Its advertised address may be one that only clients can use, as in a container.
         if let Some(broker) = self.own.as_ref().filter(|broker| broker.id().get() == id) {
             return Ok(in_process::connect(broker, CLIENT_ID, self.timeout).await?);
@@ -246,7 +245,7 @@ impl Cluster {
         let broker = self.metadata.brokers.iter().find(|broker| broker.node_id.0 == id);
         let broker = broker.ok_or_else(|| unknown_broker(id))?;
         let address = format!("{}:{}", bracketed(&broker.host), broker.port);
-        Peer::connect_as(&self.security, &address, CLIENT_ID, self.timeout).await.map_err(|error| {
+        BrokerConn::connect_as(&self.security, &address, CLIENT_ID, self.timeout).await.map_err(|error| {
             let is_advertised = error.is_unreachable() && !self.bootstrap.contains(&address);
             let error = CliError::from(error);
             if !is_advertised {
@@ -269,7 +268,7 @@ impl Cluster {
         // A listener without SASL would log each attempt as a fault.
         for hash in hashes.iter().rev().filter(|_| self.security.credentials().is_some()) {
             let mut peer =
-                Peer::connect_bare(&self.security, self.address(), CLIENT_ID, self.timeout).await?;
+                BrokerConn::connect_bare(&self.security, self.address(), CLIENT_ID, self.timeout).await?;
             peer.negotiate().await?;
             let login = Credentials {
                 mechanism: Mechanism::Scram(*hash),
@@ -355,14 +354,14 @@ fn check_address(address: &str) -> Outcome {
         .help(format!("write HOST:PORT: -b {example}")))
 }
 
-async fn first_that_answers(
+async fn connect_to_any(
     security: &ClientSecurity,
     bootstrap: &[String],
     timeout: Duration,
-) -> Outcome<Peer> {
+) -> Outcome<BrokerConn> {
     let mut error = CliError::usage("the list of brokers is empty").help("name one: -b HOST:PORT");
     for address in bootstrap {
-        match Peer::connect_as(security, address, CLIENT_ID, timeout).await {
+        match BrokerConn::connect_as(security, address, CLIENT_ID, timeout).await {
             Ok(peer) => return Ok(peer),
             Err(failed) => error = failed.into(),
         }

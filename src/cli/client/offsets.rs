@@ -36,7 +36,7 @@ impl Cluster {
             ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic])
         };
         let mut found = BTreeMap::new();
-        for answer in self.ask_leaders(topic, request).await? {
+        for answer in self.call_leaders(topic, request).await? {
             for one in answer.topics.iter().flat_map(|topic| &topic.partitions) {
                 let what = format_args!("offsets of {name}-{}", one.partition_index);
                 self.check(what, one.error_code, &None)?;
@@ -57,7 +57,7 @@ impl Cluster {
             // A broker returns the first batch, however large it is.
             let request = fetch_request(topic, [(partition, offset)], 1, Duration::ZERO);
             let requests = vec![(leader(topic, partition).ok()?, request)];
-            let answer = self.ask_brokers(requests, version_max(topic)).await.pop()?.1.ok()?;
+            let answer = self.call_brokers(requests, version_max(topic)).await.pop()?.1.ok()?;
             let data = answer
                 .responses
                 .into_iter()

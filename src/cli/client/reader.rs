@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::records::{fetch_request, version_max};
 use crate::cli::prelude::*;
-use crate::client::Peer;
+use crate::client::BrokerConn;
 use crate::protocol::records::batch::{BatchError, split};
 
 /// How long a broker may wait for a record.
@@ -14,7 +14,7 @@ const WAIT: Duration = Duration::from_millis(500);
 
 /// A connection that reads one partition.
 pub struct PartitionReader {
-    peer: Peer,
+    peer: BrokerConn,
     topic: MetadataResponseTopic,
     partition: i32,
     version: i16,

@@ -8,11 +8,11 @@ use java_properties::PropertiesIter;
 use crate::cli::prelude::*;
 use crate::config::registry::misspelt;
 use crate::security::Secret;
-use crate::security::client::{ClientKeys, ClientSecurity};
+use crate::security::client::{ClientSecurity, ClientSettings};
 use crate::security::sasl::jaas::JaasConfig;
 use crate::security::sasl::listener::SecurityProtocol;
 use crate::security::sasl::{Credentials, Mechanism};
-use crate::security::tls::{Pem, TlsKeys};
+use crate::security::tls::{Pem, TlsSettings};
 use crate::sys;
 
 /// The settings that have an effect.
@@ -35,7 +35,7 @@ const KNOWN: &[&str] = &[
 ];
 
 /// Settings of stores. A name that is similar to one of them is no error, because a store that lacks its password says so.
-const OF_STORES: &[&str] = &[
+const STORE_KEYS: &[&str] = &[
     "ssl.truststore.password",
     "ssl.truststore.type",
     "ssl.keystore.password",
@@ -62,7 +62,7 @@ impl ClientSecurityArgs {
     pub fn load(&self) -> Outcome<ClientSecurity> {
         let mut settings = self.command_config.as_deref().map(read_file).transpose()?.unwrap_or_default();
         for (key, value) in &self.settings {
-            let accepted = [KNOWN, OF_STORES].concat();
+            let accepted = [KNOWN, STORE_KEYS].concat();
             if !accepted.contains(&key.as_str()) {
                 return Err(CliError::usage(format!("-X {key}: this setting has no effect here"))
                     .help(format!("settings are {}", accepted.join(", "))));
@@ -103,19 +103,19 @@ impl Settings {
         keys.iter().find_map(|key| self.0.get(*key)).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    fn keys(&self) -> Outcome<ClientKeys> {
+    fn keys(&self) -> Outcome<ClientSettings> {
         let name = self.get(&["security.protocol"]).unwrap_or("PLAINTEXT");
         let protocol = SecurityProtocol::named(&name.to_ascii_uppercase()).ok_or_else(|| {
             let names = SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ");
             CliError::usage(format!("security.protocol={name} is none of {names}"))
         })?;
-        Ok(ClientKeys {
+        Ok(ClientSettings {
             tls: protocol.has_tls().then(|| self.tls()).transpose()?,
             credentials: protocol.has_sasl().then(|| self.credentials()).transpose()?,
         })
     }
 
-    fn tls(&self) -> Outcome<TlsKeys> {
+    fn tls(&self) -> Outcome<TlsSettings> {
         let identity = match (self.get(&["ssl.key.location"]), self.get(&["ssl.certificate.location"])) {
             (Some(key), Some(chain)) => {
                 let read = |path: &str| {
@@ -127,8 +127,8 @@ impl Settings {
             _ => None,
         };
         let checks_name = self.0.get("ssl.endpoint.identification.algorithm").map(String::as_str);
-        let keys = TlsKeys::of_settings(|name| self.get(&[name]).map(str::to_owned));
-        Ok(TlsKeys {
+        let keys = TlsSettings::of_settings(|name| self.get(&[name]).map(str::to_owned));
+        Ok(TlsSettings {
             identity: identity.or(keys.identity),
             trust: keys.trust.or_else(|| self.get(&["ssl.ca.location"]).map(|path| Pem::File(path.into()))),
             checks_name: !matches!(checks_name, Some("" | "none")),
@@ -161,7 +161,7 @@ impl Settings {
 mod tests {
     use super::*;
 
-    fn keys(settings: &[(&str, &str)]) -> Outcome<ClientKeys> {
+    fn keys(settings: &[(&str, &str)]) -> Outcome<ClientSettings> {
         Settings(settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect())
             .keys()
     }
@@ -186,7 +186,7 @@ mod tests {
         let keys_of_java = keys(&java).unwrap();
         assert_eq!(keys_of_java, keys(&rdkafka).unwrap());
         assert_eq!(keys_of_java.credentials.unwrap().user, "a");
-        assert_eq!(keys(&[]).unwrap(), ClientKeys::default());
+        assert_eq!(keys(&[]).unwrap(), ClientSettings::default());
     }
 
     #[test]

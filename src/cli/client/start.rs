@@ -30,7 +30,7 @@ pub enum Start {
 
 /// The offset of a position in one partition, and the partition's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct Position {
     /// The log start offset.
     pub start: i64,
     /// The position. An offset that the user named may be outside of the log.
@@ -84,7 +84,7 @@ impl Start {
         cluster: &mut Cluster,
         topic: &MetadataResponseTopic,
         partitions: &[i32],
-    ) -> Outcome<BTreeMap<i32, Place>> {
+    ) -> Outcome<BTreeMap<i32, Position>> {
         let name = name_of(topic);
         for wanted in partitions {
             match topic.partitions.iter().find(|partition| partition.partition_index == *wanted) {
@@ -118,7 +118,10 @@ impl Start {
         let places = ends.into_iter().map(|(partition, end)| {
             let start = starts.get(&partition).copied().unwrap_or(0);
             let end = end.max(start);
-            (partition, Place { start, offset: self.offset(start, newer.get(&partition).copied(), end), end })
+            (
+                partition,
+                Position { start, offset: self.offset(start, newer.get(&partition).copied(), end), end },
+            )
         });
         Ok(places.collect())
     }

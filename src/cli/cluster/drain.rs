@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::broker::controller::balance::{DRAINING, LEAVING};
 use crate::cli::prelude::*;
-use crate::cli::topic::undelete::{deleted, needed_from};
+use crate::cli::topic::undelete::{deleted, logs_to_undelete};
 use crate::client::admin::configs::Resource;
 
 /// Default of `--wait`.
@@ -71,14 +71,14 @@ pub async fn run(args: DrainArgs) -> Outcome {
     };
     let changes = keys.iter().map(|key| (*key, (!args.undo).then_some("true")));
     cluster.alter_configs(&Resource::Broker(broker), changes).await?;
-    let mut drained = look(cluster.all_topics().await?, broker, replicas);
+    let mut drained = drain_status(cluster.all_topics().await?, broker, replicas);
     let mut ended = Ok(());
     if args.undo {
         drained = Drained { draining: false, waiting: 0, ..drained };
     } else {
         let mut progress = Progress::default();
         ended = retry(args.wait.unwrap_or(Some(WAIT)), async || {
-            drained = look(cluster.all_topics().await?, broker, replicas);
+            drained = drain_status(cluster.all_topics().await?, broker, replicas);
             if drained.waiting == 0 {
                 return Ok(());
             }
@@ -91,7 +91,7 @@ pub async fn run(args: DrainArgs) -> Outcome {
     }
     if replicas && ended.is_ok() {
         // The first version of ketcd has no such list.
-        drained.needed_logs = needed_from(&deleted(&mut cluster).await.unwrap_or_default(), broker);
+        drained.needed_logs = logs_to_undelete(&deleted(&mut cluster).await.unwrap_or_default(), broker);
     }
     args.common.output.print(&drained, |_| Screen::line(sentence(&drained, replicas)))?;
     ended
@@ -112,7 +112,7 @@ fn not_drained(drained: &Drained, replicas: bool) -> CliError {
 }
 
 /// Counts the leaderships and replicas of the broker.
-fn look(metadata: &MetadataResponse, broker: i32, replicas: bool) -> Drained {
+fn drain_status(metadata: &MetadataResponse, broker: i32, replicas: bool) -> Drained {
     let partitions = || metadata.topics.iter().flat_map(|topic| &topic.partitions);
     let led: Vec<_> = partitions().filter(|partition| partition.leader_id.0 == broker).collect();
     let shared = led.iter().filter(|partition| partition.replica_nodes.len() > 1).count();
@@ -165,7 +165,7 @@ mod tests {
         let metadata = MetadataResponse::default()
             .with_topics(vec![MetadataResponseTopic::default().with_partitions(partitions)]);
         let counts = |broker, replicas| {
-            let drained = look(&metadata, broker, replicas);
+            let drained = drain_status(&metadata, broker, replicas);
             (drained.leaders, drained.replicas, drained.waiting)
         };
         assert_eq!((counts(1, false), counts(2, false), counts(3, false)), ((2, 3, 1), (1, 2, 1), (0, 0, 0)));

@@ -11,12 +11,12 @@ mod unregister;
 use std::collections::BTreeMap;
 
 use super::topic::list::is_under_replicated;
-use super::topic::undelete::needed_from;
+use super::topic::undelete::logs_to_undelete;
 use crate::broker::reports::problems::Kind;
 use crate::broker::reports::status::Sample;
 use crate::cli::prelude::*;
 use crate::client::messages::metadata_response::MetadataResponsePartition;
-use snapshot::{BrokerProblem, Disk, Seen};
+use snapshot::{BrokerProblem, ClusterSnapshot, Disk};
 
 /// Options of `ketcd cluster`.
 #[derive(Debug, clap::Args)]
@@ -137,10 +137,10 @@ async fn check_health(args: ViewArgs) -> Outcome {
 
 /// Asks every broker.
 pub async fn state(cluster: &mut Cluster) -> Outcome<Report> {
-    snapshot::look(cluster).await.map(report)
+    snapshot::collect_snapshot(cluster).await.map(report)
 }
 
-fn report(seen: Seen) -> Report {
+fn report(seen: ClusterSnapshot) -> Report {
     let metadata = &seen.metadata;
     let partitions = || metadata.topics.iter().flat_map(|topic| &topic.partitions);
     let brokers = brokers(&seen);
@@ -156,7 +156,7 @@ fn report(seen: Seen) -> Report {
     if metadata.controller_id.0 < 0 {
         problems.push("no controller is elected".to_owned());
     }
-    problems.extend(brokers.iter().filter_map(|broker| absence(&seen, broker)));
+    problems.extend(brokers.iter().filter_map(|broker| offline_problem(&seen, broker)));
     problems
         .extend(seen.problems.iter().map(|problem| format!("broker {}: {}", problem.broker, problem.text)));
     for (places, what) in [
@@ -203,7 +203,7 @@ fn warnings(reported: &[BrokerProblem]) -> Vec<String> {
 }
 
 /// What is wrong with a broker that does not respond, and the remedy.
-fn absence(seen: &Seen, broker: &Broker) -> Option<String> {
+fn offline_problem(seen: &ClusterSnapshot, broker: &Broker) -> Option<String> {
     let Broker { id, host, port, .. } = broker;
     if !broker.fenced {
         return (!broker.reachable).then(|| format!("broker {id} cannot be reached at {host}:{port}"));
@@ -212,7 +212,7 @@ fn absence(seen: &Seen, broker: &Broker) -> Option<String> {
         "" => "it has replicas and is not registered".to_owned(),
         _ => format!("it was last seen at {host}:{port}"),
     };
-    let logs = needed_from(&seen.deleted, *id);
+    let logs = logs_to_undelete(&seen.deleted, *id);
     known.extend(logs.as_ref().map(|logs| format!(", and may have {logs}")));
     let repair = match broker.replicas {
         0 if logs.is_some() => format!("unregister {id} --yes"),
@@ -225,7 +225,7 @@ fn absence(seen: &Seen, broker: &Broker) -> Option<String> {
 }
 
 /// All brokers: registered ones, fenced ones, and those that only have replicas.
-fn brokers(seen: &Seen) -> Vec<Broker> {
+fn brokers(seen: &ClusterSnapshot) -> Vec<Broker> {
     let away = |id| Broker { id, fenced: true, state: "away", ..Broker::default() };
     let mut brokers: BTreeMap<i32, Broker> = BTreeMap::new();
     for broker in &seen.metadata.brokers {
@@ -264,7 +264,7 @@ fn brokers(seen: &Seen) -> Vec<Broker> {
 }
 
 /// The state of a registered broker.
-fn state_of(seen: &Seen, id: i32) -> &'static str {
+fn state_of(seen: &ClusterSnapshot, id: i32) -> &'static str {
     let reports = |kind: Kind| seen.problems.iter().any(|it| it.broker == id && it.kind == kind.name());
     match id {
         _ if seen.silent.contains(&id) => "unreachable",
@@ -275,7 +275,7 @@ fn state_of(seen: &Seen, id: i32) -> &'static str {
 }
 
 /// Names of the partitions for which `matches` is true.
-fn places(seen: &Seen, matches: impl Fn(&str, &MetadataResponsePartition) -> bool) -> Vec<String> {
+fn places(seen: &ClusterSnapshot, matches: impl Fn(&str, &MetadataResponsePartition) -> bool) -> Vec<String> {
     let mut places = Vec::new();
     for topic in &seen.metadata.topics {
         let name = name_of(topic);
@@ -362,14 +362,14 @@ mod tests {
             ])
     }
 
-    fn seen(metadata: MetadataResponse) -> Seen {
-        Seen { metadata, ..Seen::default() }
+    fn seen(metadata: MetadataResponse) -> ClusterSnapshot {
+        ClusterSnapshot { metadata, ..ClusterSnapshot::default() }
     }
 
     #[test]
     fn healthy_cluster_shows_summary_and_broker_table() {
         let disks = BTreeMap::from([(0, vec![Disk { size_bytes: 1_258_291, ..Disk::default() }])]);
-        let report = report(Seen { disks, ..seen(metadata(0, &[0])) });
+        let report = report(ClusterSnapshot { disks, ..seen(metadata(0, &[0])) });
         assert_eq!(
             health(&report) + brokers_table(&report, Format::Table),
             "\
@@ -385,7 +385,7 @@ ID  ADDRESS         RACK  LEADERS  DISK     STATE
         let mut metadata = metadata(-1, &[]);
         metadata.controller_id = BrokerId(-1);
         metadata.topics[0].partitions[0].replica_nodes.push(BrokerId(7));
-        let report = report(Seen {
+        let report = report(ClusterSnapshot {
             silent: BTreeSet::from([0]),
             fenced: BTreeMap::from([(8, ("old".to_owned(), 9092))]),
             problems: vec![BrokerProblem {
@@ -422,7 +422,8 @@ cluster dev-7f3a  NOT HEALTHY  1 broker  1 topic  1 partition  1 under-replicate
     #[test]
     fn warning_of_several_brokers_is_one_line_and_leaves_the_cluster_healthy() {
         let warning = |broker| BrokerProblem { broker, kind: "new".into(), count: 1, text: "a risk".into() };
-        let report = report(Seen { warnings: vec![warning(0), warning(1)], ..seen(metadata(0, &[0])) });
+        let report =
+            report(ClusterSnapshot { warnings: vec![warning(0), warning(1)], ..seen(metadata(0, &[0])) });
         assert!(report.healthy && report.problems.is_empty() && report.broker_problems.is_empty());
         assert!(health(&report).ends_with("under-replicated\n  warning: brokers 0, 1: a risk\n"));
     }
@@ -434,9 +435,9 @@ cluster dev-7f3a  NOT HEALTHY  1 broker  1 topic  1 partition  1 under-replicate
         metadata.brokers.push(MetadataResponseBroker::default().with_node_id(BrokerId(1)));
         let min_isr = BTreeMap::from([("t".to_owned(), 2)]);
         let adding = BTreeMap::from([(("t".to_owned(), 0), vec![1])]);
-        let before = report(Seen { min_isr: min_isr.clone(), ..seen(metadata.clone()) });
+        let before = report(ClusterSnapshot { min_isr: min_isr.clone(), ..seen(metadata.clone()) });
         assert_eq!((before.under_min_isr_partitions, before.under_replicated_partitions), (1, 1));
-        assert!(report(Seen { min_isr, adding, ..seen(metadata) }).healthy);
+        assert!(report(ClusterSnapshot { min_isr, adding, ..seen(metadata) }).healthy);
     }
 
     #[test]

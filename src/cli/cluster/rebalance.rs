@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::broker::controller::balance::REBALANCE;
-use crate::broker::controller::rebalance_preview::{OUTLOOK_ENTRY, Outlook};
+use crate::broker::controller::rebalance_preview::{PREVIEW_ENTRY, RebalancePreview};
 use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
 
@@ -58,7 +58,7 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
 }
 
 /// The planned moves, as reported by any broker.
-async fn outlook(cluster: &mut Cluster) -> Outcome<Outlook> {
+async fn outlook(cluster: &mut Cluster) -> Outcome<RebalancePreview> {
     let mut last = CliError::failure("no broker is in the cluster");
     // A broker reports only its own configuration, and one may be down.
     for id in cluster.brokers().await? {
@@ -70,16 +70,16 @@ async fn outlook(cluster: &mut Cluster) -> Outcome<Outlook> {
     Err(last)
 }
 
-async fn asked(cluster: &mut Cluster, id: i32) -> Outcome<Outlook> {
-    let value = cluster.broker(id).await?.broker_config_entry(id, OUTLOOK_ENTRY).await?;
+async fn asked(cluster: &mut Cluster, id: i32) -> Outcome<RebalancePreview> {
+    let value = cluster.broker(id).await?.broker_config_entry(id, PREVIEW_ENTRY).await?;
     let outlook = value.and_then(|value| serde_json::from_str(&value).ok());
     outlook.ok_or_else(|| {
         CliError::failure(format!("broker {id} does not report what would move: it runs another version"))
     })
 }
 
-fn sentence(outlook: &Outlook, dry_run: bool) -> String {
-    let Outlook { partitions, copies, leaders, .. } = outlook;
+fn sentence(outlook: &RebalancePreview, dry_run: bool) -> String {
+    let RebalancePreview { partitions, copies, leaders, .. } = outlook;
     if *partitions == 0 && *leaders == 0 {
         return "replicas and leaders are balanced already".to_owned();
     }
@@ -102,7 +102,7 @@ mod tests {
     #[test]
     fn sentence_counts_copies_and_leader_changes() {
         let printed = |partitions, copies, leaders, dry_run| {
-            let outlook = Outlook { partitions, copies, leaders, ..Outlook::default() };
+            let outlook = RebalancePreview { partitions, copies, leaders, ..RebalancePreview::default() };
             sentence(&outlook, dry_run)
         };
         assert_eq!(printed(0, 0, 0, true), "replicas and leaders are balanced already");

@@ -16,12 +16,12 @@ use crate::cli::topic::undelete::deleted;
 use crate::client::admin::configs::Resource;
 
 /// Topics in one DescribeConfigs request.
-const TOPICS_AT_ONCE: usize = 1_000;
+const TOPICS_PER_REQUEST: usize = 1_000;
 /// The first version of DescribeCluster that lists fenced brokers (KIP-1073).
 const WITH_FENCED: i16 = 2;
 
 /// How often, and at which interval, the metadata is requested again while the cluster has no controller.
-const CONTROLLER_LOOKS: usize = 10;
+const CONTROLLER_POLLS: usize = 10;
 const CONTROLLER_PAUSE: Duration = Duration::from_millis(100);
 
 /// A problem or a warning that a broker reports ([`problems`], [`warnings`]). A newer broker may report more kinds.
@@ -67,7 +67,7 @@ impl Disk {
 
 /// The collected state.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct ClusterSnapshot {
     /// Brokers, topics, partitions.
     pub metadata: MetadataResponse,
     /// The log directories of each broker that reports them.
@@ -88,7 +88,7 @@ pub struct Seen {
     pub adding: BTreeMap<(String, i32), Vec<i32>>,
 }
 
-impl Seen {
+impl ClusterSnapshot {
     /// The replicas of a partition without those that it is getting.
     pub fn old_replicas(
         &self,
@@ -102,10 +102,11 @@ impl Seen {
 }
 
 /// Queries every broker.
-pub async fn look(cluster: &mut Cluster) -> Outcome<Seen> {
-    let mut seen = Seen { metadata: cluster.all_topics().await?.clone(), ..Seen::default() };
+pub async fn collect_snapshot(cluster: &mut Cluster) -> Outcome<ClusterSnapshot> {
+    let mut seen =
+        ClusterSnapshot { metadata: cluster.all_topics().await?.clone(), ..ClusterSnapshot::default() };
     // A cluster that has just started, or lost its controller, elects one within a moment.
-    for _ in 0..CONTROLLER_LOOKS {
+    for _ in 0..CONTROLLER_POLLS {
         if seen.metadata.controller_id.0 >= 0 {
             break;
         }
@@ -121,7 +122,7 @@ pub async fn look(cluster: &mut Cluster) -> Outcome<Seen> {
     }
     let ids: Vec<i32> = seen.metadata.brokers.iter().map(|broker| broker.node_id.0).collect();
     for id in ids {
-        if one_broker(cluster, id, &mut seen).await.is_err() {
+        if query_broker(cluster, id, &mut seen).await.is_err() {
             seen.silent.insert(id);
             cluster.disconnect(id);
         }
@@ -134,7 +135,7 @@ pub async fn look(cluster: &mut Cluster) -> Outcome<Seen> {
 }
 
 /// Adds what one broker reports about itself.
-async fn one_broker(cluster: &mut Cluster, id: i32, seen: &mut Seen) -> Outcome {
+async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot) -> Outcome {
     let peer = cluster.broker(id).await?;
     if peer.serves::<DescribeLogDirsRequest>() {
         let answer = peer.call(&DescribeLogDirsRequest::default().with_topics(None)).await?;
@@ -179,7 +180,7 @@ async fn min_isr(cluster: &mut Cluster, metadata: &MetadataResponse) -> Outcome<
     });
     let names: Vec<String> = behind.map(name_of).collect();
     let mut found = BTreeMap::new();
-    for names in names.chunks(TOPICS_AT_ONCE) {
+    for names in names.chunks(TOPICS_PER_REQUEST) {
         let resource = |name: &String| Resource::Topic(name.clone()).query(Some(&["min.insync.replicas"]));
         let request = DescribeConfigsRequest::default().with_resources(names.iter().map(resource).collect());
         for result in cluster.ask(&request).await?.results {

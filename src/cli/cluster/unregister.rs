@@ -2,7 +2,7 @@
 
 use super::drain::replicas_on;
 use crate::cli::prelude::*;
-use crate::cli::topic::undelete::{deleted, needed_from};
+use crate::cli::topic::undelete::{deleted, logs_to_undelete};
 
 /// Options of `ketcd cluster unregister`.
 #[derive(Debug, clap::Args)]
@@ -38,7 +38,7 @@ pub async fn run(args: UnregisterArgs) -> Outcome {
             .help("a partition without another replica cannot move: delete its topic"));
     }
     // The first version of ketcd and Apache Kafka have no such list.
-    if let Some(logs) = needed_from(&deleted(&mut cluster).await.unwrap_or_default(), args.broker) {
+    if let Some(logs) = logs_to_undelete(&deleted(&mut cluster).await.unwrap_or_default(), args.broker) {
         confirm(args.yes, &format!("unregister broker {}, which may have {logs}", args.broker))?;
     }
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(args.broker));

@@ -10,7 +10,7 @@ use clap::Args;
 
 use crate::cli::prelude::*;
 use crate::cli::run::load_options;
-use crate::config::key::{Key, Tier, Update};
+use crate::config::key::{Key, Support, Update};
 use crate::config::problem::Severity;
 use crate::config::registry::{BROKER_KEYS, TOPIC_KEYS, topic_synonym_of};
 use crate::config::{self, ConfigErrors, LoadOptions, Mode, Problem, Settings};
@@ -173,9 +173,9 @@ struct KeyRow {
 impl KeyRow {
     fn new(key: &'static Key) -> Self {
         let (effect, reason) = match key.tier {
-            Tier::Effective => ("yes", None),
-            Tier::NoEffect(reason) => ("none", Some(reason)),
-            Tier::Refused(hint) => ("refused", Some(hint)),
+            Support::Effective => ("yes", None),
+            Support::NoEffect(reason) => ("none", Some(reason)),
+            Support::Refused(hint) => ("refused", Some(hint)),
         };
         Self {
             name: key.name,
@@ -302,9 +302,9 @@ impl Explained {
         }
         screen.push(text);
         match key.tier {
-            Tier::NoEffect(reason) => screen.and(format!("  No effect: {reason}.")),
-            Tier::Refused(hint) => screen.and(format!("  Refused unless it has its default: {hint}.")),
-            Tier::Effective => screen,
+            Support::NoEffect(reason) => screen.and(format!("  No effect: {reason}.")),
+            Support::Refused(hint) => screen.and(format!("  Refused unless it has its default: {hint}.")),
+            Support::Effective => screen,
         }
     }
 }
@@ -357,7 +357,7 @@ async fn check(args: CheckArgs) -> Outcome {
 }
 
 #[derive(Debug, Serialize)]
-struct Shown {
+struct ConfigRow {
     name: &'static str,
     value: Option<String>,
     origin: String,
@@ -366,12 +366,12 @@ struct Shown {
 
 async fn show(args: ShowArgs) -> Outcome {
     let settings = args.source.settings()?;
-    let rows: Vec<Shown> = BROKER_KEYS
+    let rows: Vec<ConfigRow> = BROKER_KEYS
         .iter()
         .filter(|key| {
             settings.layers(key.name).next().is_some() || (args.all && key.takes_effect() && !key.internal)
         })
-        .map(|key| Shown {
+        .map(|key| ConfigRow {
             name: key.name,
             value: settings.get(key.name).map(|setting| shown(key, &setting.value.to_text())),
             origin: settings.origin(key.name).to_string(),

@@ -22,7 +22,7 @@ pub async fn committed(cluster: &mut Cluster, group: &str) -> Outcome<Offsets> {
     };
     let code =
         |answer: &OffsetFetchResponse| answer.groups.first().map_or(answer.error_code, |it| it.error_code);
-    let answer = cluster.ask_coordinator(Kind::Group, group, request, code).await?;
+    let answer = cluster.call_coordinator(Kind::Group, group, request, code).await?;
     if code(&answer) != ErrorCode::GroupIdNotFound.code() {
         cluster.check(format_args!("offsets of group {group:?}"), code(&answer), &None)?;
     }
@@ -94,5 +94,5 @@ pub async fn commit_as(
             .with_generation_id_or_member_epoch(generation)
             .with_topics(topics.collect())
     };
-    cluster.ask_coordinator(Kind::Group, group, request, first_code).await
+    cluster.call_coordinator(Kind::Group, group, request, first_code).await
 }

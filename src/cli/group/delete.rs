@@ -81,7 +81,7 @@ async fn delete_group(cluster: &mut Cluster, name: &str, dry_run: bool) -> Outco
     if !dry_run {
         let request = |_| DeleteGroupsRequest::default().with_groups_names(vec![group_id(name)]);
         let code = |answer: &DeleteGroupsResponse| answer.results.first().map_or(0, |it| it.error_code);
-        let answer = cluster.ask_coordinator(Kind::Group, name, request, code).await?;
+        let answer = cluster.call_coordinator(Kind::Group, name, request, code).await?;
         cluster.check(format_args!("group {name:?} was not deleted"), code(&answer), &None)?;
     }
     Ok(Deleted { group: name.to_owned(), topic: None, offsets, deleted: !dry_run })
@@ -126,7 +126,7 @@ async fn delete_committed(cluster: &mut Cluster, name: &str, committed: &Offsets
         });
         OffsetDeleteRequest::default().with_group_id(group_id(name)).with_topics(topics.collect())
     };
-    let answer = cluster.ask_coordinator(Kind::Group, name, request, |answer| answer.error_code).await?;
+    let answer = cluster.call_coordinator(Kind::Group, name, request, |answer| answer.error_code).await?;
     cluster.check(format_args!("offsets of group {name:?} were not deleted"), answer.error_code, &None)?;
     for topic in &answer.topics {
         for one in &topic.partitions {

@@ -110,7 +110,7 @@ pub async fn lags(cluster: &mut Cluster, groups: &[String], topics: &[String]) -
 /// The names of all groups of consumers, including those that only have offsets.
 async fn all(cluster: &mut Cluster) -> Outcome<Vec<String>> {
     let request = |_| ListGroupsRequest::default();
-    let answers = cluster.ask_coordinators(Kind::Group, request, |answer| answer.error_code).await?;
+    let answers = cluster.call_coordinators(Kind::Group, request, |answer| answer.error_code).await?;
     let names: BTreeSet<String> = answers
         .iter()
         .flat_map(|(_, answer)| &answer.groups)

@@ -55,7 +55,7 @@ pub async fn list(cluster: &mut Cluster) -> Outcome<Vec<ListedGroup>> {
     let request = |_| ListGroupsRequest::default();
     let mut groups: Vec<ListedGroup> = Vec::new();
     for (coordinator, answer) in
-        cluster.ask_coordinators(Kind::Group, request, |answer| answer.error_code).await?
+        cluster.call_coordinators(Kind::Group, request, |answer| answer.error_code).await?
     {
         groups.extend(answer.groups.into_iter().map(|group| ListedGroup {
             group: group.group_id.to_string(),

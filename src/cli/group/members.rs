@@ -95,7 +95,7 @@ pub async fn describe(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group
     if cluster.first.serves::<ConsumerGroupDescribe>() {
         let request =
             |_| ConsumerGroupDescribe { groups: vec![name.into()], include_authorized_operations: false };
-        let answer = cluster.ask_coordinator(Kind::Group, name, request, |answer| {
+        let answer = cluster.call_coordinator(Kind::Group, name, request, |answer| {
             first_code(answer.groups.first().map(|group| group.error.code()))
         });
         if let Some(found) = answer.await?.groups.into_iter().find(|found| is_found(found.error)) {
@@ -104,7 +104,7 @@ pub async fn describe(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group
         }
     }
     let request = |_| DescribeGroupsRequest::default().with_groups(vec![group_id(name)]);
-    let answer = cluster.ask_coordinator(Kind::Group, name, request, |answer| {
+    let answer = cluster.call_coordinator(Kind::Group, name, request, |answer| {
         first_code(answer.groups.first().map(|group| group.error_code))
     });
     let Some(found) = answer.await?.groups.into_iter().next() else { return Ok(None) };
@@ -122,7 +122,7 @@ async fn describe_share(cluster: &mut Cluster, name: &str) -> Outcome<Option<Gro
         return Ok(None);
     }
     let request = |_| ShareGroupDescribe { groups: vec![name.into()], include_authorized_operations: false };
-    let answer = cluster.ask_coordinator(Kind::Group, name, request, |answer| {
+    let answer = cluster.call_coordinator(Kind::Group, name, request, |answer| {
         answer.groups.first().map_or(0, |group| group.error.code())
     });
     let Some(found) = answer.await?.groups.into_iter().find(|found| is_found(found.error)) else {

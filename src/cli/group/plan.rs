@@ -10,7 +10,7 @@ use crate::types::Millis;
 /// The new offsets: exactly one option is set.
 #[derive(Debug, Clone, clap::Args)]
 #[group(required = true, multiple = false)]
-pub struct Destination {
+pub struct SeekTarget {
     /// To the first available record
     #[arg(long)]
     to_earliest: bool,
@@ -57,7 +57,7 @@ pub struct Move {
     pub end: i64,
 }
 
-impl Destination {
+impl SeekTarget {
     /// The offsets to commit in `partitions` of topic `name` (all, if empty). Offsets outside of the log are moved to its nearer end.
     pub async fn moves(
         &self,

@@ -2,7 +2,7 @@
 
 use super::committed::{Offsets, commit};
 use super::members::{Group, describe};
-use super::plan::{Destination, Move};
+use super::plan::{Move, SeekTarget};
 use super::share;
 use crate::cli::prelude::*;
 
@@ -30,7 +30,7 @@ pub struct SeekArgs {
     #[arg(long, value_name = "N")]
     partition: Vec<i32>,
     #[command(flatten)]
-    destination: Destination,
+    destination: SeekTarget,
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,

@@ -18,7 +18,7 @@ pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offse
     let request = |_| DescribeShareGroupOffsets {
         groups: vec![DescribeOffsetsOfGroup { group: group.into(), topics: None }],
     };
-    let answer = cluster.ask_coordinator(Kind::Group, group, request, |answer| {
+    let answer = cluster.call_coordinator(Kind::Group, group, request, |answer| {
         answer.groups.first().map_or(0, |it| it.error.code())
     });
     let (mut offsets, mut lags) = (Offsets::new(), Lags::new());
@@ -43,7 +43,7 @@ pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offse
 pub async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
     let topics = offsets.iter().map(|(topic, of)| (topic.as_str().into(), of.clone().into_iter().collect()));
     let request = |_| AlterShareGroupOffsets { group: group.into(), topics: topics.clone().collect() };
-    let answer = cluster.ask_coordinator(Kind::Group, group, request, |answer| answer.error.code()).await?;
+    let answer = cluster.call_coordinator(Kind::Group, group, request, |answer| answer.error.code()).await?;
     check(cluster, format!("the offsets of group {group:?} were not moved"), answer.error, answer.message)?;
     for topic in answer.topics {
         for one in topic.partitions {
@@ -62,7 +62,7 @@ pub async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Out
 pub async fn delete(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
     let topics = offsets.keys().map(|topic| NamedTopic { name: topic.as_str().into() });
     let request = |_| DeleteShareGroupOffsets { group: group.into(), topics: topics.clone().collect() };
-    let answer = cluster.ask_coordinator(Kind::Group, group, request, |answer| answer.error.code()).await?;
+    let answer = cluster.call_coordinator(Kind::Group, group, request, |answer| answer.error.code()).await?;
     check(cluster, format!("offsets of group {group:?} were not deleted"), answer.error, answer.message)?;
     for topic in answer.topics {
         check(

@@ -9,7 +9,7 @@ use crate::cli::client::records::{records, timestamp, timestamp_type};
 use crate::cli::prelude::*;
 use crate::cli::terminal::output::{Stdout, json_line, text_line};
 use crate::cli::topic::consume::format::Text;
-use crate::protocol::records::segment_reader::{Placed, SegmentReader};
+use crate::protocol::records::segment_reader::{SegmentBatch, SegmentReader};
 use crate::protocol::records::walk;
 
 /// Options of `ketcd log dump`.
@@ -135,7 +135,7 @@ fn segment(path: &Path, with_records: bool, json: bool, out: &mut Stdout) -> Out
     Ok(())
 }
 
-fn describe(placed: &Placed) -> Batch {
+fn describe(placed: &SegmentBatch) -> Batch {
     let header = &placed.header;
     let idempotent = header.has_producer_id();
     Batch {
@@ -187,7 +187,7 @@ fn sentence(batch: &Batch) -> String {
     line
 }
 
-fn print_records(placed: &Placed, json: bool, out: &mut Stdout) -> Outcome {
+fn print_records(placed: &SegmentBatch, json: bool, out: &mut Stdout) -> Outcome {
     let header = &placed.header;
     let at = |why: String| CliError::failure(format!("batch at offset {}: {why}", header.base_offset));
     let section = records(header, &placed.bytes).map_err(at)?;

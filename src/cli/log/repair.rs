@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::lock_to_change;
 use crate::cli::prelude::*;
-use crate::log::recovery::repair::{Hole, holes, mend};
+use crate::log::recovery::repair::{Hole, holes, repair_holes};
 use crate::sys::Volume;
 use crate::sys::files::read;
 
@@ -31,7 +31,7 @@ pub struct RepairArgs {
 
 /// A removed range, as `-o json` prints it.
 #[derive(Debug, Serialize)]
-struct Lost {
+struct LostRange {
     segment: i64,
     position: u64,
     size_bytes: u64,
@@ -39,7 +39,7 @@ struct Lost {
     end_offset: i64,
 }
 
-impl From<&Hole> for Lost {
+impl From<&Hole> for LostRange {
     fn from(hole: &Hole) -> Self {
         Self {
             segment: hole.segment.get(),
@@ -74,7 +74,7 @@ pub async fn run(args: RepairArgs) -> Outcome {
     let _lock = if args.execute { Some(lock_to_change(root)?) } else { None };
     let volume = Volume::open(root).map_err(cannot)?;
     let found = holes(&volume, name).map_err(cannot)?;
-    let lost: Vec<Lost> = found.iter().map(Lost::from).collect();
+    let lost: Vec<LostRange> = found.iter().map(LostRange::from).collect();
     args.output.list(&lost, Table::new(&["SEGMENT", "POSITION", "SIZE", "LOST OFFSETS"]), |it| {
         let is_known = it.first_offset < it.end_offset;
         let offsets = is_known.then(|| format!("{}-{}", it.first_offset, it.end_offset - 1));
@@ -82,7 +82,7 @@ pub async fn run(args: RepairArgs) -> Outcome {
     })?;
     let holes = count(found.len(), "damaged range");
     if args.execute {
-        mend(&volume, name, &found).map_err(cannot)?;
+        repair_holes(&volume, name, &found).map_err(cannot)?;
         message!("{holes} repaired; start the broker again");
     } else {
         message!("dry run: {holes} would be repaired with --execute; nothing was changed");

@@ -7,7 +7,7 @@ use super::{base_offset, files, index};
 use crate::cli::client::records::records;
 use crate::cli::prelude::*;
 use crate::protocol::records::batch::BatchHeader;
-use crate::protocol::records::segment_reader::{Placed, SegmentReader};
+use crate::protocol::records::segment_reader::{SegmentBatch, SegmentReader};
 use crate::protocol::records::walk;
 
 /// Options of `ketcd log verify`.
@@ -35,7 +35,7 @@ pub struct VerifyArgs {
 
 /// One segment, as `-o json` prints it.
 #[derive(Debug, Default, Serialize)]
-struct Verdict {
+struct SegmentReport {
     file: String,
     batches: u64,
     records: u64,
@@ -76,7 +76,7 @@ pub async fn run(args: VerifyArgs) -> Outcome {
 }
 
 /// Segments in one directory belong to one log: the order of offsets continues from file to file.
-fn verify(files: &[PathBuf], args: &VerifyArgs) -> Outcome<Vec<Verdict>> {
+fn verify(files: &[PathBuf], args: &VerifyArgs) -> Outcome<Vec<SegmentReport>> {
     let mut verdicts = Vec::new();
     let mut directory: Option<&Path> = None;
     let mut order = Order::default();
@@ -99,12 +99,12 @@ struct Order {
     epoch: i32,
 }
 
-fn segment(path: &Path, order: &mut Order, args: &VerifyArgs) -> Outcome<Verdict> {
+fn segment(path: &Path, order: &mut Order, args: &VerifyArgs) -> Outcome<SegmentReport> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let parent = path.parent().and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned());
-    let mut verdict = Verdict {
+    let mut verdict = SegmentReport {
         file: parent.map_or_else(|| name.clone(), |parent| format!("{parent}/{name}")),
-        ..Verdict::default()
+        ..SegmentReport::default()
     };
     let mut reader = SegmentReader::open(path).map_err(|error| CliError::cannot_read(path, &error))?;
     let mut headers = BTreeMap::new();
@@ -128,7 +128,13 @@ fn segment(path: &Path, order: &mut Order, args: &VerifyArgs) -> Outcome<Verdict
     Ok(verdict)
 }
 
-fn check(placed: &Placed, order: &mut Order, args: &VerifyArgs, path: &Path, verdict: &mut Verdict) {
+fn check(
+    placed: &SegmentBatch,
+    order: &mut Order,
+    args: &VerifyArgs,
+    path: &Path,
+    verdict: &mut SegmentReport,
+) {
     let header = &placed.header;
     let mut problem = |what: String| verdict.problems.push(format!("position {}: {what}", placed.position));
     if let Err(error) = header.verify_crc(&placed.bytes) {
@@ -167,7 +173,7 @@ fn check(placed: &Placed, order: &mut Order, args: &VerifyArgs, path: &Path, ver
 }
 
 /// Decompresses a batch and checks its records.
-pub fn walk_records(placed: &Placed) -> Result<(), String> {
+pub fn walk_records(placed: &SegmentBatch) -> Result<(), String> {
     let header = &placed.header;
     let section = records(header, &placed.bytes)?;
     walk(&section, header.record_count)
@@ -176,7 +182,7 @@ pub fn walk_records(placed: &Placed) -> Result<(), String> {
 
 /// An index entry must point to the start of a batch whose base offset is not above the entry's offset. A time index entry must not claim
 /// a smaller timestamp than the batches up to its offset have. A missing index is no problem: brokers rebuild it.
-fn indexes(path: &Path, batches: &BTreeMap<u64, BatchHeader>, verdict: &mut Verdict) {
+fn indexes(path: &Path, batches: &BTreeMap<u64, BatchHeader>, verdict: &mut SegmentReport) {
     let base = base_offset(path).unwrap_or_default();
     let end = verdict.end_offset.unwrap_or(base);
     let mut problems = Vec::new();

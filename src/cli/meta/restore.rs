@@ -6,7 +6,7 @@ use super::backup::{describe, file_at, read_backup};
 use super::etcd::EtcdArgs;
 use crate::cli::prelude::*;
 use crate::metadata::backup::Backup;
-use crate::metadata::backup::copy::{self, Present, Purpose};
+use crate::metadata::backup::copy::{self, Purpose, TargetState};
 use crate::metadata::backup::difference::{self, TopicDefaults};
 use crate::metadata::keys::{ConfigEntity, Key};
 use crate::metadata::restore::held;
@@ -53,7 +53,7 @@ pub async fn restore(args: RestoreArgs) -> Outcome {
     }
     let (backup, path) = newest(&args.from)?;
     let stored = args.etcd.stored()?;
-    let present = Present::read(&stored).await;
+    let present = TargetState::read(&stored).await;
     match &present {
         Ok(present) if !["", &backup.cluster_id].contains(&&*present.image.cluster_id) => {
             message!(
@@ -117,7 +117,7 @@ fn newest(from: &[PathBuf]) -> Outcome<(Backup, PathBuf)> {
 }
 
 /// Prints how the backup differs from the metadata in etcd.
-fn print_changes(present: &Present, backup: &Backup) {
+fn print_changes(present: &TargetState, backup: &Backup) {
     if present.image.cluster_id.is_empty() {
         message!(
             "This etcd does not have the cluster, so there is nothing to compare the backup with. The logs of topics that it lacks become stray logs. {BROKERS_COMPARE}"
@@ -152,7 +152,7 @@ fn print_list<'l>(heading: &str, lines: impl Iterator<Item = &'l String>) {
 async fn accept(args: &RestoreArgs) -> Outcome {
     let place = format!("{} at {}", args.etcd.keys().prefix(), args.etcd.endpoints);
     let (stored, failed) = (args.etcd.stored()?, |error| args.etcd.error(&error));
-    let present = match Present::read(&stored).await {
+    let present = match TargetState::read(&stored).await {
         Ok(present) => present,
         Err(error) if args.yes => return Err(failed(error)),
         Err(error) => {

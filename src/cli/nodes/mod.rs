@@ -37,7 +37,7 @@ const TAIL_LINES: usize = 12;
 const TAIL_BYTES_MAX: u64 = 16 << 20;
 
 /// A running node.
-struct Running<'a> {
+struct NodeProcess<'a> {
     plan: &'a NodePlan,
     child: Child,
 }
@@ -98,7 +98,7 @@ pub async fn dev(args: DevArgs, count: u8) -> Outcome {
 }
 
 /// Starts the nodes and waits until they form a cluster.
-async fn serve<'a>(plan: &'a Plan, log_level: Option<&str>, nodes: &mut Vec<Running<'a>>) -> Outcome {
+async fn serve<'a>(plan: &'a Plan, log_level: Option<&str>, nodes: &mut Vec<NodeProcess<'a>>) -> Outcome {
     let program = std::env::current_exe().map_err(|error| {
         CliError::new(Exit::Internal, format!("cannot find the path of this program: {error}"))
     })?;
@@ -107,7 +107,7 @@ async fn serve<'a>(plan: &'a Plan, log_level: Option<&str>, nodes: &mut Vec<Runn
         arguments.extend(log_level.iter().flat_map(|level| ["--log-level".to_owned(), (*level).to_owned()]));
         let child = Child::start(&program, &arguments, Plan::hidden_variables(), &node.log)
             .map_err(|error| CliError::failure(format!("node {} cannot be started: {error}", node.id)))?;
-        nodes.push(Running { plan: node, child });
+        nodes.push(NodeProcess { plan: node, child });
     }
     let clock = Clock::system();
     let until = clock.elapsed() + START_TIMEOUT;
@@ -189,7 +189,7 @@ fn did_not_start(node: &NodePlan, what: &str) -> CliError {
 }
 
 /// Logs when a node ends, until a signal stops this process.
-async fn watch(nodes: &mut Vec<Running<'_>>, stop: &mut StopSignals) -> Outcome {
+async fn watch(nodes: &mut Vec<NodeProcess<'_>>, stop: &mut StopSignals) -> Outcome {
     let mut child = listen_for(SignalKind::child())?;
     loop {
         nodes.retain_mut(|node| {
@@ -212,7 +212,7 @@ async fn watch(nodes: &mut Vec<Running<'_>>, stop: &mut StopSignals) -> Outcome 
 }
 
 /// Stops all nodes at the same time; a second signal does not kill them earlier.
-async fn stop_all(nodes: &mut [Running<'_>]) {
+async fn stop_all(nodes: &mut [NodeProcess<'_>]) {
     let clock = Clock::system();
     let until = clock.elapsed() + STOP_TIMEOUT;
     nodes.iter_mut().for_each(|node| node.child.terminate());
@@ -226,7 +226,7 @@ async fn stop_all(nodes: &mut [Running<'_>]) {
 }
 
 /// The start screen: addresses, directories, and commands to try.
-fn print_screen(plan: &Plan, nodes: &[Running<'_>], ephemeral: bool, reused: bool, seconds: f64) {
+fn print_screen(plan: &Plan, nodes: &[NodeProcess<'_>], ephemeral: bool, reused: bool, seconds: f64) {
     let state = match (ephemeral, reused) {
         (true, _) => "removed at the end",
         (_, true) => "reused",

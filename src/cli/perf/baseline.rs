@@ -8,7 +8,7 @@ use super::pace::{Pacer, Schedule};
 use super::report::{Latencies, LatencySummary};
 use crate::cli::client::CLIENT_ID;
 use crate::cli::prelude::*;
-use crate::client::Peer;
+use crate::client::BrokerConn;
 use crate::security::client::ClientSecurity;
 use crate::types::Clock;
 
@@ -17,7 +17,7 @@ const ROUND_TRIPS: u32 = 3000;
 /// Warm-up round trips.
 const WARM_UP: u32 = 300;
 /// Largest response: the echo server responds with a small message, as a broker does.
-const ANSWER_BYTES: usize = 48;
+const RESPONSE_BYTES: usize = 48;
 /// Lowest rate per second, which limits the duration of the measurement.
 const RATE_MIN: f64 = 500.0;
 
@@ -27,7 +27,8 @@ pub async fn echo(rate: Option<f64>, size: usize) -> Outcome<Option<LatencySumma
     let address = listener.local_addr()?.to_string();
     std::thread::spawn(move || listener.accept().map(|(socket, _)| answer(socket)));
     let mut peer =
-        Peer::connect_bare(&ClientSecurity::default(), &address, CLIENT_ID, Duration::from_secs(5)).await?;
+        BrokerConn::connect_bare(&ClientSecurity::default(), &address, CLIENT_ID, Duration::from_secs(5))
+            .await?;
     let mut frame = u32::try_from(size).unwrap_or(u32::MAX).to_be_bytes().to_vec();
     frame.resize(size + 4, 0);
     let clock = Clock::system();
@@ -51,8 +52,8 @@ pub async fn echo(rate: Option<f64>, size: usize) -> Outcome<Option<LatencySumma
 /// Responds to each message of one connection until it closes.
 fn answer(mut socket: TcpStream) -> std::io::Result<()> {
     socket.set_nodelay(true)?;
-    let mut reply = u32::try_from(ANSWER_BYTES).unwrap_or_default().to_be_bytes().to_vec();
-    reply.resize(ANSWER_BYTES + 4, 0);
+    let mut reply = u32::try_from(RESPONSE_BYTES).unwrap_or_default().to_be_bytes().to_vec();
+    reply.resize(RESPONSE_BYTES + 4, 0);
     let mut message = Vec::new();
     loop {
         let mut prefix = [0; 4];

@@ -5,7 +5,7 @@ use futures_util::future::try_join;
 use super::baseline;
 use super::batch::Batch;
 use super::pace::Schedule;
-use super::produce::{Link, positive};
+use super::produce::{PerfProducer, positive};
 use super::run::Run;
 use super::setup::{self, RunArgs};
 use crate::cli::client::offsets::END;
@@ -15,7 +15,7 @@ use crate::cli::terminal::input::Acks;
 use crate::protocol::records::compression::Codec;
 
 /// Maximum number of records in flight. Beyond it the run fails, because the broker cannot keep up with the rate.
-const ON_THE_WAY_MAX: u32 = 1_000_000;
+const IN_FLIGHT_MAX: u32 = 1_000_000;
 
 /// Options of `ketcd perf e2e`.
 #[derive(Debug, clap::Args)]
@@ -52,7 +52,7 @@ pub async fn run(args: E2eArgs) -> Outcome {
     let topic = setup::topic(&mut cluster, &args.run).await?;
     let batch = Batch::fill(args.record_size, 1, Codec::None)?;
     let end = cluster.offsets(&topic, END).await?.get(&0).copied().unwrap_or_default();
-    let link = Link::connect(&cluster, &topic, 0, args.acks, &batch).await?;
+    let link = PerfProducer::connect(&cluster, &topic, 0, args.acks, &batch).await?;
     let mut reader = PartitionReader::connect(&cluster, &topic, 0, end).await?;
     let mut run = Run::new(None);
     if args.baseline {
@@ -67,7 +67,7 @@ pub async fn run(args: E2eArgs) -> Outcome {
                 run.latency(&run.end_to_end, schedule.moment(arrived));
                 arrived = arrived.saturating_add(1);
             }
-            if schedule.moment(arrived.saturating_add(ON_THE_WAY_MAX)) < run.now() {
+            if schedule.moment(arrived.saturating_add(IN_FLIGHT_MAX)) < run.now() {
                 return Err(
                     CliError::failure("the broker cannot keep up with the rate").help("give a lower --rate")
                 );
@@ -76,7 +76,7 @@ pub async fn run(args: E2eArgs) -> Outcome {
     };
     let connections = async {
         let both: Outcome<((), ())> =
-            try_join(link.drive(&run, ON_THE_WAY_MAX, Some(schedule)), arriving).await;
+            try_join(link.drive(&run, IN_FLIGHT_MAX, Some(schedule)), arriving).await;
         both.map(|_| ())
     };
     let settings = json!({

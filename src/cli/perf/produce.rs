@@ -18,7 +18,7 @@ use crate::cli::client::reader::leader;
 use crate::cli::client::records::{produce_request, version_max};
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::{Acks, codec};
-use crate::client::{Decodable as _, HeaderVersion as _, PeerReader, PeerWriter, encode_frame};
+use crate::client::{Decodable as _, HeaderVersion as _, RequestWriter, ResponseReader, encode_frame};
 use crate::protocol::records::compression::Codec;
 
 /// Options of `ketcd perf produce`.
@@ -80,7 +80,7 @@ pub async fn run(args: ProduceArgs) -> Outcome {
     let mut links = Vec::new();
     for connection in 0..args.connections {
         let partition = partition_of(&topic, connection);
-        links.push(Link::connect(&cluster, &topic, partition, args.acks, &batch).await?);
+        links.push(PerfProducer::connect(&cluster, &topic, partition, args.acks, &batch).await?);
     }
     let start = run.now();
     let connections = async {
@@ -105,9 +105,9 @@ pub async fn run(args: ProduceArgs) -> Outcome {
 }
 
 /// A connection that writes one batch repeatedly to one partition.
-pub struct Link {
-    reader: PeerReader,
-    writer: PeerWriter,
+pub struct PerfProducer {
+    reader: ResponseReader,
+    writer: RequestWriter,
     pacer: Pacer,
     acks: Acks,
     batch: Batch,
@@ -116,7 +116,7 @@ pub struct Link {
     version: i16,
 }
 
-impl Link {
+impl PerfProducer {
     /// Connects to the leader of the partition.
     pub async fn connect(
         cluster: &Cluster,
@@ -165,7 +165,7 @@ impl Link {
         };
         let receiving = async {
             loop {
-                check_answer(self.reader.recv().await?, self.version)?;
+                check_response(self.reader.recv().await?, self.version)?;
                 if let Some(since) = sent.borrow_mut().pop_front() {
                     done(since);
                 }
@@ -178,7 +178,7 @@ impl Link {
 }
 
 /// Fails if the records were not written.
-fn check_answer(mut answer: Bytes, version: i16) -> Outcome {
+fn check_response(mut answer: Bytes, version: i16) -> Outcome {
     let decoded = ResponseHeader::decode(&mut answer, ProduceResponse::header_version(version))
         .and_then(|_| ProduceResponse::decode(&mut answer, version));
     let answer = decoded

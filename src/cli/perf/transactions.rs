@@ -13,7 +13,7 @@ use crate::cli::client::coordinators::Kind;
 use crate::cli::client::records::{produce_request, version_max};
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::Acks;
-use crate::client::Peer;
+use crate::client::BrokerConn;
 use crate::protocol::records::batch::ATTRIBUTE_TRANSACTIONAL;
 use crate::protocol::records::{BatchBuilder, NewRecord};
 use crate::types::Clock;
@@ -73,7 +73,7 @@ struct Producer<'a> {
     id: TransactionalId,
     producer: ProducerId,
     epoch: i16,
-    coordinator: Peer,
+    coordinator: BrokerConn,
     leaders: Vec<Leader<'a>>,
     value: &'a [u8],
     records: usize,
@@ -81,7 +81,7 @@ struct Producer<'a> {
 
 /// A broker that leads some of the partitions.
 struct Leader<'a> {
-    peer: Peer,
+    peer: BrokerConn,
     topic: &'a MetadataResponseTopic,
     partitions: Vec<i32>,
 }
@@ -102,7 +102,8 @@ impl<'a> Producer<'a> {
                 .with_producer_id(ProducerId(-1))
                 .with_producer_epoch(-1)
         };
-        let answer = cluster.ask_coordinator(Kind::Transaction, id, init, |answer| answer.error_code).await?;
+        let answer =
+            cluster.call_coordinator(Kind::Transaction, id, init, |answer| answer.error_code).await?;
         cluster.check("init", answer.error_code, &None)?;
         let mut leaders = Vec::new();
         for (leader, partitions) in by_leader(topic) {

@@ -149,10 +149,10 @@ pub async fn dev(mut args: DevArgs, web_ui: WebUi) -> Outcome {
 }
 
 /// Creates the directory of `--ephemeral`, which is deleted when the returned value is dropped.
-pub fn scratch_of(args: &DevArgs) -> Outcome<Option<sys::files::scratch::Scratch>> {
+pub fn scratch_of(args: &DevArgs) -> Outcome<Option<sys::files::scratch::ScratchDir>> {
     let scratch = args
         .ephemeral
-        .then(|| sys::files::scratch::Scratch::new(&random::uuid().simple().to_string()))
+        .then(|| sys::files::scratch::ScratchDir::new(&random::uuid().simple().to_string()))
         .transpose();
     scratch.map_err(|error| {
         CliError::failure(format!("no directory for the ephemeral data: {error}")).help("set TMPDIR")
@@ -264,7 +264,7 @@ async fn run(config: Config, web_ui: WebUi, ready: impl FnOnce(&Node)) -> Outcom
     let signal = stop.recv().await;
     tracing::info!("{signal}: stopping");
     tokio::select! {
-        () = controlled_shutdown::wait_until_dispensable(node.broker()) => {}
+        () = controlled_shutdown::wait_until_safe_to_stop(node.broker()) => {}
         signal = stop.recv() => tracing::warn!("{signal} again: stopping without waiting for other brokers"),
     }
     node.stop().await;

@@ -123,7 +123,7 @@ pub struct DeleteArgs {
 
 /// One ACL, as `-o json` prints it.
 #[derive(Debug, Serialize)]
-struct AccessRule {
+struct AclRow {
     principal: String,
     permission: String,
     operation: String,
@@ -171,16 +171,15 @@ async fn add(args: AddArgs) -> Outcome {
 async fn list(args: ListArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.common.connect).await?;
     let filter = Filter { resource: args.resource.get(), principal: args.user.as_deref().map(principal) };
-    let rules =
-        acls::list(&mut cluster.first, &filter).await?.into_iter().map(|(resource, entry)| AccessRule {
-            principal: entry.principal,
-            permission: word(&entry.permission),
-            operation: word(&entry.operation),
-            resource: word(&resource.kind),
-            name: resource.name,
-            pattern: word(&resource.pattern),
-            host: entry.host,
-        });
+    let rules = acls::list(&mut cluster.first, &filter).await?.into_iter().map(|(resource, entry)| AclRow {
+        principal: entry.principal,
+        permission: word(&entry.permission),
+        operation: word(&entry.operation),
+        resource: word(&resource.kind),
+        name: resource.name,
+        pattern: word(&resource.pattern),
+        host: entry.host,
+    });
     let table = Table::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
     args.common.output.list(&rules.collect::<Vec<_>>(), table.wide(&["HOST"]).if_empty("no ACLs"), |it| {
         json!([it.principal, it.permission, it.operation, it.resource, it.name, it.pattern, it.host])

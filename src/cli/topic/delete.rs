@@ -74,7 +74,7 @@ pub async fn run(args: DeleteArgs) -> Outcome {
     confirm(args.yes, &what)?;
     let answer = topics::delete(&mut cluster.first, &names, &ids).await?;
     if args.now {
-        end_undo(&mut cluster, &answer).await?;
+        purge_deleted(&mut cluster, &answer).await?;
     }
     let results = answer.responses.iter().map(|result| {
         let id = || encode_uuid(result.topic_id);
@@ -128,7 +128,7 @@ async fn describe(cluster: &mut Cluster, names: &[String], ids: &[TopicId]) -> V
 }
 
 /// Makes the deletion of these topics final, where the cluster has kept them. Others have nothing left, and report the topics as unknown.
-async fn end_undo(cluster: &mut Cluster, answer: &DeleteTopicsResponse) -> Outcome {
+async fn purge_deleted(cluster: &mut Cluster, answer: &DeleteTopicsResponse) -> Outcome {
     let deleted = answer.responses.iter().filter(|result| result.error_code == ErrorCode::None.code());
     let ids: Vec<TopicId> = deleted.filter_map(|result| TopicId::new(result.topic_id)).collect();
     if ids.is_empty() {

@@ -78,12 +78,12 @@ pub async fn describe(
     }
     let usages = usage.measure(cluster, &named).await?;
     for topic in &named {
-        topics.push(look(cluster, topic, all_configs, &usages).await?);
+        topics.push(describe_topic(cluster, topic, all_configs, &usages).await?);
     }
     Ok(topics)
 }
 
-async fn look(
+async fn describe_topic(
     cluster: &mut Cluster,
     topic: &MetadataResponseTopic,
     all_configs: bool,

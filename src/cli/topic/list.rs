@@ -22,14 +22,14 @@ pub struct ListArgs {
     #[arg(long, conflicts_with_all = ["internal", "size", "rate", "retention"])]
     deleted: bool,
     #[command(flatten)]
-    wanted: Wanted,
+    wanted: ListOptions,
     #[command(flatten)]
     common: CommonArgs,
 }
 
 /// What the list includes.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub struct Wanted {
+pub struct ListOptions {
     /// Include internal topics
     #[arg(long)]
     pub internal: bool,
@@ -122,7 +122,7 @@ pub async fn run(args: ListArgs) -> Outcome {
     if args.deleted {
         return undelete::list(&mut cluster, args.common.output).await;
     }
-    let Wanted { usage, retention, .. } = args.wanted;
+    let ListOptions { usage, retention, .. } = args.wanted;
     let topics = list(&mut cluster, args.wanted).await?;
     let table = Table::new(&["NAME", "PARTITIONS", "REPLICAS", "HEALTH"]).wide(&["ID", "INTERNAL"]);
     let table = usage.columns(table).last(retention.then_some("RETENTION").as_slice());
@@ -143,7 +143,7 @@ pub async fn run(args: ListArgs) -> Outcome {
 }
 
 /// The topics, sorted by name.
-pub async fn list(cluster: &mut Cluster, wanted: Wanted) -> Outcome<Vec<ListedTopic>> {
+pub async fn list(cluster: &mut Cluster, wanted: ListOptions) -> Outcome<Vec<ListedTopic>> {
     cluster.all_topics().await?;
     let mut topics = std::mem::take(&mut cluster.metadata.topics);
     topics.retain(|topic| wanted.internal || !topic.is_internal);

@@ -65,7 +65,7 @@ pub async fn run(args: TrimArgs) -> Outcome {
         DeleteRecordsRequest::default().with_timeout_ms(timeout_ms).with_topics(topics)
     };
     let mut trimmed = Vec::new();
-    for answer in cluster.ask_leaders(&topic, request).await? {
+    for answer in cluster.call_leaders(&topic, request).await? {
         for result in answer.topics.iter().flat_map(|topic| &topic.partitions) {
             let what = format_args!("{}-{} was not trimmed", args.topic, result.partition_index);
             cluster.check(what, result.error_code, &None)?;

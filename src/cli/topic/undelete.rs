@@ -110,7 +110,7 @@ fn brokers(ids: &[crate::types::BrokerId]) -> String {
 }
 
 /// Describes the logs on a broker that are needed to undelete topics completely; `None` if they need none.
-pub fn needed_from(deleted: &[DeletedTopic], broker: i32) -> Option<String> {
+pub fn logs_to_undelete(deleted: &[DeletedTopic], broker: i32) -> Option<String> {
     let needs =
         |topic: &&DeletedTopic| topic.logs.iter().flat_map(|logs| &logs.needed).any(|id| id.get() == broker);
     let topics: Vec<_> = deleted.iter().filter(needs).collect();

@@ -51,7 +51,7 @@ async fn abort(cluster: &mut Cluster, id: &str) -> Outcome<String> {
     };
     // The request is refused while the markers of the aborted transaction are being written.
     retry(Some(cluster.timeout), async || {
-        let answer = cluster.ask_coordinator(Kind::Transaction, id, request, |it| it.error_code).await?;
+        let answer = cluster.call_coordinator(Kind::Transaction, id, request, |it| it.error_code).await?;
         cluster.check(format_args!("the transaction of {id:?} was not aborted"), answer.error_code, &None)
     })
     .await?;

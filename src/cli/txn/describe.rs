@@ -61,7 +61,7 @@ pub async fn describe(cluster: &mut Cluster, id: &str) -> Outcome<Described> {
     let code = |answer: &DescribeTransactionsResponse| {
         answer.transaction_states.first().map_or(0, |state| state.error_code)
     };
-    let mut answer = cluster.ask_coordinator(Kind::Transaction, id, request, code).await?;
+    let mut answer = cluster.call_coordinator(Kind::Transaction, id, request, code).await?;
     let state = answer.transaction_states.pop().unwrap_or_default();
     cluster
         .check(format_args!("transactional id {id:?}"), state.error_code, &None)

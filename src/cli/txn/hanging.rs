@@ -84,7 +84,7 @@ async fn open_transactions(cluster: &mut Cluster, topics: &[String]) -> Outcome<
                 .with_partition_indexes(partitions);
             DescribeProducersRequest::default().with_topics(vec![topic])
         };
-        let answers = cluster.ask_leaders(&topic, request).await?;
+        let answers = cluster.call_leaders(&topic, request).await?;
         for partition in
             answers.into_iter().flat_map(|answer| answer.topics).flat_map(|topic| topic.partitions)
         {
@@ -117,7 +117,7 @@ async fn known_partitions(
     let request = |_| {
         ListTransactionsRequest::default().with_producer_id_filters(filters.clone()).with_duration_filter(-1)
     };
-    let listed = cluster.ask_coordinators(Kind::Transaction, request, |answer| answer.error_code).await?;
+    let listed = cluster.call_coordinators(Kind::Transaction, request, |answer| answer.error_code).await?;
     let mut known = BTreeSet::new();
     for one in listed.into_iter().flat_map(|(_, answer)| answer.transaction_states) {
         let described = describe(cluster, &one.transactional_id).await?;
@@ -140,7 +140,7 @@ async fn abort(cluster: &mut Cluster, one: &OpenTransaction) -> Outcome {
             .with_topics(vec![topic.with_partition_indexes(partitions)]);
         WriteTxnMarkersRequest::default().with_markers(vec![marker])
     };
-    for answer in cluster.ask_leaders(&topic, request).await? {
+    for answer in cluster.call_leaders(&topic, request).await? {
         let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
         for partition in topics.flat_map(|topic| &topic.partitions) {
             let what = format_args!("the transaction in {}-{} was not aborted", one.topic, one.partition);

@@ -44,7 +44,7 @@ pub async fn run(args: ListArgs) -> Outcome {
     };
     let mut listed: Vec<ListedTransaction> = Vec::new();
     for (coordinator, answer) in
-        cluster.ask_coordinators(Kind::Transaction, request, |answer| answer.error_code).await?
+        cluster.call_coordinators(Kind::Transaction, request, |answer| answer.error_code).await?
     {
         listed.extend(answer.transaction_states.into_iter().map(|one| ListedTransaction {
             transactional_id: one.transactional_id.to_string(),

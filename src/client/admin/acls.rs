@@ -1,7 +1,7 @@
 //! Lists, creates and deletes ACLs.
 
 use super::{AdminError, text};
-use crate::client::Peer;
+use crate::client::BrokerConn;
 use crate::client::messages::create_acls_request::AclCreation;
 use crate::client::messages::delete_acls_request::DeleteAclsFilter;
 use crate::client::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
@@ -32,7 +32,7 @@ impl Filter<'_> {
     }
 }
 
-pub async fn list(peer: &mut Peer, filter: &Filter<'_>) -> Result<Vec<Acl>, AdminError> {
+pub async fn list(peer: &mut BrokerConn, filter: &Filter<'_>) -> Result<Vec<Acl>, AdminError> {
     let filter = filter.on_the_wire();
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(filter.resource_type_filter)
@@ -64,7 +64,7 @@ pub async fn list(peer: &mut Peer, filter: &Filter<'_>) -> Result<Vec<Acl>, Admi
     Ok(rules.collect())
 }
 
-pub async fn create(peer: &mut Peer, (resource, entry): &Acl) -> Result<(), AdminError> {
+pub async fn create(peer: &mut BrokerConn, (resource, entry): &Acl) -> Result<(), AdminError> {
     let creation = AclCreation::default()
         .with_resource_type(resource.kind.code())
         .with_resource_name(text(&resource.name))
@@ -81,7 +81,7 @@ pub async fn create(peer: &mut Peer, (resource, entry): &Acl) -> Result<(), Admi
 }
 
 /// Deletes exactly this ACL.
-pub async fn delete(peer: &mut Peer, (resource, entry): &Acl) -> Result<(), AdminError> {
+pub async fn delete(peer: &mut BrokerConn, (resource, entry): &Acl) -> Result<(), AdminError> {
     let filter =
         Filter { resource: Some((resource.kind, &resource.name)), principal: Some(entry.principal.clone()) };
     let filter = filter
@@ -94,11 +94,11 @@ pub async fn delete(peer: &mut Peer, (resource, entry): &Acl) -> Result<(), Admi
 }
 
 /// Returns how many ACLs were deleted.
-pub async fn delete_all(peer: &mut Peer, filter: &Filter<'_>) -> Result<usize, AdminError> {
+pub async fn delete_all(peer: &mut BrokerConn, filter: &Filter<'_>) -> Result<usize, AdminError> {
     send_deletion(peer, filter.on_the_wire()).await
 }
 
-async fn send_deletion(peer: &mut Peer, filter: DeleteAclsFilter) -> Result<usize, AdminError> {
+async fn send_deletion(peer: &mut BrokerConn, filter: DeleteAclsFilter) -> Result<usize, AdminError> {
     let answer = peer.call(&DeleteAclsRequest::default().with_filters(vec![filter])).await?;
     let mut deleted = 0;
     for result in &answer.filter_results {

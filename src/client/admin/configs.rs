@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::{AdminError, text};
-use crate::client::Peer;
+use crate::client::BrokerConn;
 use crate::client::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use crate::client::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest, describe_configs_request,
@@ -16,9 +16,9 @@ use crate::config::{AlterOp, ConfigSource, value};
 /// The type of [`Resource::Applied`] on the wire. Kafka's types are powers of two.
 pub const RESOURCE_APPLIED: i8 = 99;
 /// Resources in one DescribeConfigs request.
-const DESCRIBED_AT_ONCE: usize = 1_000;
+const DESCRIBE_BATCH: usize = 1_000;
 /// Resources in one IncrementalAlterConfigs request.
-const ALTERED_AT_ONCE: usize = 100;
+const ALTER_BATCH: usize = 100;
 
 /// A resource that has a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -123,12 +123,12 @@ pub struct ConfigValue {
 
 /// The values of `keys`, or of all keys, by the name of each resource and sorted.
 pub async fn describe(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     resources: &[Resource],
     keys: Option<&[&str]>,
 ) -> Result<BTreeMap<String, Vec<ConfigValue>>, AdminError> {
     let mut described = BTreeMap::new();
-    for resources in resources.chunks(DESCRIBED_AT_ONCE) {
+    for resources in resources.chunks(DESCRIBE_BATCH) {
         let queries = resources.iter().map(|resource| resource.query(keys)).collect();
         for result in peer.call(&DescribeConfigsRequest::default().with_resources(queries)).await?.results {
             let name = result.resource_name.to_string();
@@ -157,7 +157,7 @@ pub async fn describe(
 
 /// As [`describe`], for one resource.
 pub async fn describe_one(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     resource: &Resource,
     keys: Option<&[&str]>,
 ) -> Result<Vec<ConfigValue>, AdminError> {
@@ -171,7 +171,7 @@ pub fn number(values: &[ConfigValue], key: &str) -> Option<usize> {
 
 /// Changes the values of keys in one request; `None` removes a value.
 pub async fn alter<'a>(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     resource: &Resource,
     changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<(), AdminError> {
@@ -180,7 +180,7 @@ pub async fn alter<'a>(
 
 /// Fails where [`alter`] would, and changes nothing.
 pub async fn validate<'a>(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     resource: &Resource,
     changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<(), AdminError> {
@@ -189,10 +189,10 @@ pub async fn validate<'a>(
 
 /// As [`alter`], for many resources in few requests. After an error, some of them may be changed.
 pub async fn alter_many(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     changes: &[(Resource, BTreeMap<String, Option<String>>)],
 ) -> Result<(), AdminError> {
-    for changes in changes.chunks(ALTERED_AT_ONCE) {
+    for changes in changes.chunks(ALTER_BATCH) {
         let mut resources = Vec::new();
         for (resource, values) in changes {
             let values = values.iter().map(|(key, value)| (key.as_str(), value.as_deref()));
@@ -204,7 +204,7 @@ pub async fn alter_many(
 }
 
 async fn send(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     changes: Vec<(&Resource, AlterConfigsResource)>,
     validate_only: bool,
 ) -> Result<(), AdminError> {

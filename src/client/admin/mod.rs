@@ -11,10 +11,10 @@ pub mod users;
 use std::fmt::Display;
 
 use crate::client::messages::TopicName;
-use crate::client::{Peer, PeerError, StrBytes};
+use crate::client::{BrokerConn, ClientError, StrBytes};
 use crate::protocol::error::ErrorCode;
 
-impl Peer {
+impl BrokerConn {
     /// Fails with `what` if a response has an error code.
     pub fn check(&self, what: impl Display, code: i16, message: &Option<StrBytes>) -> Result<(), AdminError> {
         if code == ErrorCode::None.code() {
@@ -30,7 +30,7 @@ impl Peer {
 pub enum AdminError {
     /// There was no response.
     #[error(transparent)]
-    Peer(#[from] PeerError),
+    BrokerConn(#[from] ClientError),
     /// The broker `by` has answered with an error code.
     #[error("{what}: {}", reason(*code, message.as_deref()))]
     Refused { what: String, code: i16, message: Option<String>, by: String },

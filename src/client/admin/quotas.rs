@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{AdminError, text};
-use crate::client::Peer;
+use crate::client::BrokerConn;
 use crate::client::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use crate::client::messages::describe_client_quotas_request::ComponentData;
 use crate::client::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
@@ -17,7 +17,7 @@ const DEFAULT: i8 = 1;
 pub type Quotas = BTreeMap<QuotaEntity, BTreeMap<String, f64>>;
 
 /// The quotas of exactly this entity; without any part, all quotas.
-pub async fn list(peer: &mut Peer, entity: &QuotaEntity) -> Result<Quotas, AdminError> {
+pub async fn list(peer: &mut BrokerConn, entity: &QuotaEntity) -> Result<Quotas, AdminError> {
     let components = entity.parts().map(|(kind, name)| {
         ComponentData::default()
             .with_entity_type(text(kind))
@@ -46,7 +46,7 @@ pub async fn list(peer: &mut Peer, entity: &QuotaEntity) -> Result<Quotas, Admin
 
 /// Changes the values of quotas; `None` removes one.
 pub async fn alter(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     entity: &QuotaEntity,
     changes: &[(&str, Option<f64>)],
 ) -> Result<(), AdminError> {
@@ -55,7 +55,7 @@ pub async fn alter(
 
 /// Fails where [`alter`] would, and changes nothing.
 pub async fn validate(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     entity: &QuotaEntity,
     changes: &[(&str, Option<f64>)],
 ) -> Result<(), AdminError> {
@@ -63,7 +63,7 @@ pub async fn validate(
 }
 
 async fn send(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     entity: &QuotaEntity,
     changes: &[(&str, Option<f64>)],
     validate_only: bool,

@@ -61,7 +61,7 @@ pub fn place(
 
 /// Returns a warning if a partition with this many replicas needs all of them for a write. There is no warning unless `min.insync.replicas`
 /// is above 1: a user who chooses one replica knows that there is no redundancy.
-pub fn without_spare(replicas: usize, min_in_sync: usize) -> Option<String> {
+pub fn min_isr_warning(replicas: usize, min_in_sync: usize) -> Option<String> {
     (min_in_sync > 1 && replicas <= min_in_sync).then(|| {
         format!(
             "with replication factor {replicas} and {MIN_IN_SYNC}={min_in_sync}, writes with acks=all fail while one of its brokers is down \

@@ -1,8 +1,8 @@
 //! Creates, extends, moves and deletes topics.
 
 use super::{AdminError, text, topic_name};
-use crate::client::Peer;
-use crate::client::PeerError;
+use crate::client::BrokerConn;
+use crate::client::ClientError;
 use crate::client::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -39,26 +39,26 @@ pub fn new_topic(
 
 /// Creates topics, or with `dry_run` only validates them.
 pub async fn create(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     topics: Vec<CreatableTopic>,
     dry_run: bool,
-) -> Result<CreateTopicsResponse, PeerError> {
+) -> Result<CreateTopicsResponse, ClientError> {
     let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(peer.timeout_ms());
     peer.call(&request.with_validate_only(dry_run)).await
 }
 
 /// Adds partitions until a topic has `total`.
-pub async fn extend(peer: &mut Peer, name: &str, total: i32) -> Result<(), AdminError> {
+pub async fn extend(peer: &mut BrokerConn, name: &str, total: i32) -> Result<(), AdminError> {
     create_partitions(peer, name, total, false).await
 }
 
 /// Fails where [`extend`] would, and changes nothing.
-pub async fn validate_extension(peer: &mut Peer, name: &str, total: i32) -> Result<(), AdminError> {
+pub async fn validate_extension(peer: &mut BrokerConn, name: &str, total: i32) -> Result<(), AdminError> {
     create_partitions(peer, name, total, true).await
 }
 
 async fn create_partitions(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     name: &str,
     total: i32,
     validate_only: bool,
@@ -76,10 +76,10 @@ async fn create_partitions(
 
 /// Deletes topics by name, and from version [`DELETES_BY_ID`] on by id.
 pub async fn delete(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     names: &[String],
     ids: &[TopicId],
-) -> Result<DeleteTopicsResponse, PeerError> {
+) -> Result<DeleteTopicsResponse, ClientError> {
     let names = names.iter().map(|name| topic_name(name));
     let request = DeleteTopicsRequest::default().with_timeout_ms(peer.timeout_ms());
     if ids.is_empty() && peer.version_of::<DeleteTopicsRequest>()? < DELETES_BY_ID {
@@ -92,7 +92,7 @@ pub async fn delete(
 
 /// Sets the replicas of partitions; `None` cancels a move. Returns the errors of single partitions, which say that they were not `done`.
 pub async fn reassign(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     name: &str,
     targets: Vec<(i32, Option<Vec<i32>>)>,
     done: &str,
@@ -119,7 +119,7 @@ pub async fn reassign(
 
 /// The reassignments in progress: of these partitions of one topic, or of all topics.
 pub async fn reassignments(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     of: Option<(&str, Vec<i32>)>,
 ) -> Result<Vec<OngoingTopicReassignment>, AdminError> {
     let topics = of.map(|(name, partitions)| {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::{AdminError, text};
-use crate::client::Peer;
+use crate::client::BrokerConn;
 use crate::client::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -18,7 +18,7 @@ use crate::types::random;
 /// The users, with the hash functions of their credentials.
 pub type Users = BTreeMap<String, BTreeSet<Hash>>;
 
-pub async fn list(peer: &mut Peer) -> Result<Users, AdminError> {
+pub async fn list(peer: &mut BrokerConn) -> Result<Users, AdminError> {
     let answer = peer.call(&DescribeUserScramCredentialsRequest::default()).await?;
     peer.check("the users cannot be listed", answer.error_code, &answer.error_message)?;
     let users = answer.results.iter().map(|result| {
@@ -29,7 +29,7 @@ pub async fn list(peer: &mut Peer) -> Result<Users, AdminError> {
 }
 
 /// Creates a user, or changes its password.
-pub async fn set_password(peer: &mut Peer, user: &str, password: &str) -> Result<(), AdminError> {
+pub async fn set_password(peer: &mut BrokerConn, user: &str, password: &str) -> Result<(), AdminError> {
     for hash in Hash::ALL {
         let salt = random::uuid().into_bytes();
         let credential = ScramCredentialUpsertion::default()
@@ -45,7 +45,7 @@ pub async fn set_password(peer: &mut Peer, user: &str, password: &str) -> Result
 }
 
 /// Deletes the credentials that [`list`] has returned for a user.
-pub async fn delete(peer: &mut Peer, user: &str, hashes: &BTreeSet<Hash>) -> Result<(), AdminError> {
+pub async fn delete(peer: &mut BrokerConn, user: &str, hashes: &BTreeSet<Hash>) -> Result<(), AdminError> {
     for hash in hashes {
         let credential = ScramCredentialDeletion::default().with_name(text(user)).with_mechanism(hash.code());
         alter(peer, AlterUserScramCredentialsRequest::default().with_deletions(vec![credential]), "deleted")
@@ -55,7 +55,7 @@ pub async fn delete(peer: &mut Peer, user: &str, hashes: &BTreeSet<Hash>) -> Res
 }
 
 async fn alter(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     request: AlterUserScramCredentialsRequest,
     done: &str,
 ) -> Result<(), AdminError> {

@@ -13,9 +13,9 @@ use crate::config::initial_topics::InitialTopic;
 use crate::config::value::Value;
 use crate::security::Secret;
 use crate::security::authorizer::AccessConfig;
-use crate::security::client::ClientKeys;
+use crate::security::client::ClientSettings;
 use crate::security::sasl::listener::ListenerSecurity;
-use crate::security::tls::{ClientAuth, TlsKeys};
+use crate::security::tls::{ClientAuth, TlsSettings};
 use crate::telemetry::logging::LogFormat;
 use crate::types::{BrokerId, Millis};
 
@@ -59,7 +59,7 @@ keys! {
         /// at a node port without a Service.
         checked_listeners: Vec<String> = "advertised.listeners.checked (list ketcd see=advertised.listeners)";
         /// How this broker connects to other brokers.
-        between_brokers: ClientKeys;
+        between_brokers: ClientSettings;
         /// The settings of the authorizer; `None` if every client may do everything.
         access: Option<AccessConfig>;
         /// Maximum size of a request. The connection is closed if a request is larger.
@@ -160,7 +160,7 @@ keys! {
         /// Show records in the web UI without a login. It has no effect if Kafka clients authenticate or ACLs are enabled.
         admin_records_open: bool = "admin.records.open = false (boolean ketcd see=admin.listen)";
         /// The certificate of the admin port, if it has one.
-        admin_certificate: Option<TlsKeys>;
+        admin_certificate: Option<TlsSettings>;
         /// Format of the log on stderr.
         log_format: LogFormat = "log.format = pretty (string pretty|logfmt|json ketcd)";
         /// Level of the log: error, warn, info, debug, trace, or a filter such as info,ketcd::log=debug.

@@ -25,7 +25,7 @@
 //! - `from=a,b`: the broker keys that set the value if the topic or group does not, the finest first
 //! - `see=a,b`: related keys
 
-use crate::config::key::{Check, Importance, Key, Kind, Synonym, Tier, Unit, Update};
+use crate::config::key::{Check, Importance, Key, Kind, Support, Synonym, Unit, Update};
 use crate::config::value::Value;
 
 /// Returns the value of the key with a name.
@@ -106,15 +106,15 @@ pub(super) fn name_of(declaration: &str) -> &str {
 
 /// Reads headings and keys. `update` applies to keys that do not state when they can change.
 pub(super) fn read(text: &'static str, update: Update) -> Vec<Key> {
-    let (mut heading, mut tier) = ("", Tier::Effective);
+    let (mut heading, mut tier) = ("", Support::Effective);
     let mut keys = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some((title, effect)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
             heading = title;
             tier = match effect.trim_start().split_once(": ") {
-                Some(("no effect", reason)) => Tier::NoEffect(reason),
-                Some(("refused", hint)) => Tier::Refused(hint),
-                _ => Tier::Effective,
+                Some(("no effect", reason)) => Support::NoEffect(reason),
+                Some(("refused", hint)) => Support::Refused(hint),
+                _ => Support::Effective,
             };
         } else {
             let key = read_key(line, update);
@@ -143,7 +143,7 @@ fn read_key(line: &'static str, update: Update) -> Option<Key> {
         update,
         internal: false,
         ketcd: false,
-        tier: Tier::Effective,
+        tier: Support::Effective,
         heading: "",
         doc: doc.trim_start(),
         synonyms: Vec::new(),

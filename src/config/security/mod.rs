@@ -13,12 +13,12 @@ use super::problem::Problem;
 use super::value::Value;
 use crate::security::Secret;
 use crate::security::authorizer::AccessConfig;
-use crate::security::client::ClientKeys;
+use crate::security::client::ClientSettings;
 use crate::security::principal::MappingRules;
 use crate::security::sasl::jaas::JaasConfig;
 use crate::security::sasl::listener::{ListenerSecurity, SaslConfig, SecurityProtocol};
 use crate::security::sasl::{Credentials, Mechanism};
-use crate::security::tls::{ClientAuth, TlsKeys};
+use crate::security::tls::{ClientAuth, TlsSettings};
 
 /// The keys of one listener.
 struct Keys<'a> {
@@ -57,8 +57,8 @@ impl Keys<'_> {
         }
     }
 
-    fn tls(&self) -> TlsKeys {
-        TlsKeys {
+    fn tls(&self) -> TlsSettings {
+        TlsSettings {
             client_auth: match self.text("ssl.client.auth").as_deref() {
                 Some("required") => ClientAuth::Required,
                 Some("requested") => ClientAuth::Requested,
@@ -67,12 +67,12 @@ impl Keys<'_> {
             versions: self.list("ssl.enabled.protocols"),
             cipher_suites: self.list("ssl.cipher.suites"),
             checks_name: self.text("ssl.endpoint.identification.algorithm").is_some(),
-            ..TlsKeys::of_settings(|name| self.text(name))
+            ..TlsSettings::of_settings(|name| self.text(name))
         }
     }
 
     /// `None` if the protocol has no TLS.
-    fn tls_of(&self, protocol: SecurityProtocol) -> Option<TlsKeys> {
+    fn tls_of(&self, protocol: SecurityProtocol) -> Option<TlsSettings> {
         let mut tls = protocol.has_tls().then(|| self.tls())?;
         // As in Kafka (KIP-684): clients with a password need no certificate, unless this listener asks for one.
         if protocol.has_sasl()
@@ -142,8 +142,8 @@ pub(super) fn of_listener(
 }
 
 /// The certificate of the admin port: that of `ssl.*` without a listener.
-pub(super) fn of_admin_port(settings: &Settings) -> TlsKeys {
-    TlsKeys { client_auth: ClientAuth::None, ..Keys { settings, listener: "" }.tls() }
+pub(super) fn of_admin_port(settings: &Settings) -> TlsSettings {
+    TlsSettings { client_auth: ClientAuth::None, ..Keys { settings, listener: "" }.tls() }
 }
 
 /// How this broker connects to others, on their listener called `name`.
@@ -152,9 +152,9 @@ pub(super) fn between_brokers(
     name: &str,
     protocol: SecurityProtocol,
     problems: &mut Vec<Problem>,
-) -> ClientKeys {
+) -> ClientSettings {
     let keys = Keys { settings, listener: name };
-    ClientKeys {
+    ClientSettings {
         tls: keys.tls_of(protocol),
         credentials: protocol.has_sasl().then(|| broker_credentials(&keys, problems)).flatten(),
     }

@@ -5,7 +5,7 @@ use crate::config::problem::{Problem, Severity};
 use crate::security::oauth::TokenRules;
 use crate::security::oauth::provider::KeyProvider;
 use crate::security::sasl::Mechanism;
-use crate::security::tls::TlsKeys;
+use crate::security::tls::TlsSettings;
 
 impl Keys<'_> {
     pub(super) fn tokens(&self, problems: &mut Vec<Problem>) -> Option<(TokenRules, KeyProvider)> {
@@ -41,16 +41,18 @@ impl Keys<'_> {
     }
 
     /// As in Kafka, the `ssl.*` settings for the provider are options of the login module. Those of the listener do not apply.
-    fn tls_of_provider(&self, problems: &mut Vec<Problem>) -> TlsKeys {
+    fn tls_of_provider(&self, problems: &mut Vec<Problem>) -> TlsSettings {
         let mut malformed = Vec::new();
         let jaas = self.jaas(Mechanism::OauthBearer, &mut malformed);
         // The listener also works without this entry, with the CAs of the system.
         problems
             .extend(malformed.into_iter().map(|problem| Problem { severity: Severity::Warning, ..problem }));
         let option = |name: &str| jaas.as_ref()?.get(name);
-        TlsKeys {
+        TlsSettings {
             checks_name: option("ssl.endpoint.identification.algorithm") != Some(""),
-            ..TlsKeys::of_settings(|name| option(name).filter(|value| !value.is_empty()).map(str::to_owned))
+            ..TlsSettings::of_settings(|name| {
+                option(name).filter(|value| !value.is_empty()).map(str::to_owned)
+            })
         }
     }
 }

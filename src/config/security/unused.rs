@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::key::{Key, Tier};
-use crate::config::merge::{Setting, Settings, is_of_security, listener_id, shown};
+use crate::config::key::{Key, Support};
+use crate::config::merge::{Setting, Settings, is_security_key, listener_id, shown};
 use crate::config::problem::{Problem, Severity};
 use crate::config::registry::{BROKER_KEYS, BrokerConfig};
 use crate::security::sasl::listener::SecurityProtocol;
@@ -71,7 +71,7 @@ impl Unused {
         problems: &mut Vec<Problem>,
     ) {
         let text = setting.value.to_text();
-        if matches!(key.tier, Tier::NoEffect(_))
+        if matches!(key.tier, Support::NoEffect(_))
             || text == key.default.unwrap_or_default()
             || is_built_in(key, &text)
         {
@@ -79,7 +79,7 @@ impl Unused {
         }
         if let Some(reason) = reason {
             self.0.entry(reason.to_owned()).or_default().push(format!("{name} ({})", setting.origin));
-        } else if let Tier::Refused(hint) = key.tier {
+        } else if let Support::Refused(hint) = key.tier {
             let problem = Problem::error(format!("{} is refused", shown(name, key, &text)));
             problems.push(problem.at(&setting.origin).help(hint));
         }
@@ -129,8 +129,8 @@ impl Used {
 
     /// Whether the key called `name` is a security key and has an effect.
     fn protects(&self, name: &str) -> bool {
-        let has_effect = |key: &Key| !matches!(key.tier, Tier::NoEffect(_)) && self.reason(name).is_none();
-        (is_of_security(name) || ALSO_PROTECT.contains(&name))
+        let has_effect = |key: &Key| !matches!(key.tier, Support::NoEffect(_)) && self.reason(name).is_none();
+        (is_security_key(name) || ALSO_PROTECT.contains(&name))
             && BROKER_KEYS.get(name).is_some_and(has_effect)
     }
 

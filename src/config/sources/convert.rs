@@ -6,8 +6,8 @@ use super::origin::Entry;
 use super::placeholder::Providers;
 use super::properties;
 use crate::config::checks;
-use crate::config::key::{Key, Kind, Tier};
-use crate::config::merge::{ListenerKey, family_of, key_of_listener, listener_id};
+use crate::config::key::{Key, Kind, Support};
+use crate::config::merge::{ListenerKey, key_of_listener, listener_id, why_ignored};
 use crate::config::problem::Problem;
 use crate::config::registry::BROKER_KEYS;
 use crate::config::value::{self, Value};
@@ -53,16 +53,16 @@ pub fn to_toml(path: &str, text: &str) -> (String, Vec<Problem>) {
             Err(_) => quoted(&entry.value),
         };
         let line = match key.tier {
-            Tier::Effective => {
+            Support::Effective => {
                 let left_out = left_out.iter().filter(|(key, _)| *key == entry.name);
                 let notes = left_out.map(|(_, endpoint)| {
                     format!("\n# without {endpoint}, a listener of Kafka's own metadata quorum\n")
                 });
                 notes.collect::<String>() + &format!("{name} = {text}\n")
             }
-            Tier::NoEffect(reason) => format!("\n# {reason}\n#{name} = {text}\n"),
+            Support::NoEffect(reason) => format!("\n# {reason}\n#{name} = {text}\n"),
             // The key stays, so that ketcd refuses both files for the same reason.
-            Tier::Refused(hint) => format!("\n# {hint}\n{name} = {text}\n"),
+            Support::Refused(hint) => format!("\n# {hint}\n{name} = {text}\n"),
         };
         toml.push_str(&line);
     }
@@ -76,10 +76,10 @@ fn other_key(entry: &Entry, controllers: &BTreeSet<String>) -> String {
         return format!("\n# a listener of Kafka's own metadata quorum\n#{line}");
     }
     let tier = key_of_listener(&entry.name).map(|key| key.tier);
-    match tier.or_else(|| family_of(&entry.name).map(Tier::NoEffect)) {
-        Some(Tier::Effective) => line,
-        Some(Tier::Refused(hint)) => format!("\n# {hint}\n{line}"),
-        Some(Tier::NoEffect(reason)) => format!("\n# {reason}\n#{line}"),
+    match tier.or_else(|| why_ignored(&entry.name).map(Support::NoEffect)) {
+        Some(Support::Effective) => line,
+        Some(Support::Refused(hint)) => format!("\n# {hint}\n{line}"),
+        Some(Support::NoEffect(reason)) => format!("\n# {reason}\n#{line}"),
         None => format!("\n# not a key of Kafka or ketcd\n#{line}"),
     }
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::origin::{Entry, Origin, ReadText};
 use crate::config::key::Key;
-use crate::config::merge::{family_of, key_of_listener};
+use crate::config::merge::{key_of_listener, why_ignored};
 use crate::config::problem::{Problem, Severity};
 use crate::config::registry::BROKER_KEYS;
 use crate::security::password_in;
@@ -32,7 +32,7 @@ const NOT_KEYS: &[&str] = &[
 
 /// Variables that configure the JVM, or that scripts of Kafka's images turn into files and commands. They are listed as without effect. An
 /// underscore at the end stands for all names that continue there.
-const OF_SCRIPTS: &[&str] = &[
+const IMAGE_VARIABLES: &[&str] = &[
     "KAFKA_OPTS",
     "KAFKA_HEAP_OPTS",
     "KAFKA_JVM_PERFORMANCE_OPTS",
@@ -106,13 +106,13 @@ pub fn read(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<
                 || NOT_KEY_PREFIXES.iter().any(|prefix| variable.starts_with(prefix))
                 || BITNAMI_USERS.iter().any(|(names, passwords)| variable == names || variable == passwords)
                 || SECRET_FILES.iter().any(|(name, _)| name == variable)
-                || is_of_service(variable, value)
+                || is_service_variable(variable, value)
             {
                 continue;
             }
             let of_scripts =
                 |name: &&str| variable == name || name.ends_with('_') && variable.starts_with(*name);
-            if OF_SCRIPTS.iter().any(of_scripts) {
+            if IMAGE_VARIABLES.iter().any(of_scripts) {
                 entries.push(Entry { name: variable.clone(), value: value.clone(), origin });
                 continue;
             }
@@ -121,7 +121,7 @@ pub fn read(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<
                 entries.push(Entry { name, value: value.clone(), origin });
             } else if let Some(name) = secret_file(&name) {
                 entries.extend(read_secret(name, value, origin, read, problems));
-            } else if family_of(&name).is_some() {
+            } else if why_ignored(&name).is_some() {
                 entries.push(Entry { name, value: value.clone(), origin });
             } else {
                 problems.push(unknown(prefix, rest, &name, &origin));
@@ -220,7 +220,7 @@ fn padded(list: &str, count: usize) -> impl Iterator<Item = &str> {
 }
 
 /// Whether Kubernetes or Docker set the variable for a Service: `KETCD_PORT=tcp://10.0.0.1:9092`, `KETCD_SERVICE_HOST`.
-pub fn is_of_service(variable: &str, value: &str) -> bool {
+pub fn is_service_variable(variable: &str, value: &str) -> bool {
     let is_port = variable.split_once("_PORT").is_some_and(|(_, rest)| {
         (rest.is_empty() && value.contains("://"))
             || rest.split('_').any(|part| matches!(part, "TCP" | "UDP"))

@@ -19,7 +19,7 @@ use crate::types::{BrokerId, TopicId};
 
 /// What a plan may do with the replicas of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum BrokerPolicy {
     /// It may get and lose replicas.
     Takes,
     /// It keeps its replicas: it is not registered, drains, or its disks are full.
@@ -35,14 +35,14 @@ pub struct Member {
     /// Its rack, if it has one.
     pub rack: Option<String>,
     /// What the plan may do with its replicas.
-    pub part: Part,
+    pub part: BrokerPolicy,
     /// It takes replicas of leaving brokers and of substitutes while their bytes stay below this.
     pub room_bytes: u64,
 }
 
 /// A partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Placed {
+pub struct PartitionAssignment {
     pub topic: TopicId,
     /// Its index.
     pub partition: i32,
@@ -93,7 +93,7 @@ impl Plan {
 
 /// The goal of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Aim {
+pub enum Goal {
     /// Only move replicas away from leaving brokers.
     Leave,
     /// Also balance all brokers.
@@ -106,13 +106,13 @@ pub enum Aim {
 ///
 /// # Cost
 /// 10,000 partitions: some milliseconds for a few moves, up to 20 for all (release build, five brokers).
-pub fn plan(members: &[Member], partitions: &[Placed], aim: Aim, most: usize) -> Plan {
+pub fn plan(members: &[Member], partitions: &[PartitionAssignment], aim: Goal, most: usize) -> Plan {
     let mut draft = Draft::new(members, partitions, most);
     match aim {
-        Aim::Leave | Aim::Even => draft.empty_leaving(),
-        Aim::Back => draft.move_back(),
+        Goal::Leave | Goal::Even => draft.empty_leaving(),
+        Goal::Back => draft.move_back(),
     }
-    if aim == Aim::Even {
+    if aim == Goal::Even {
         draft.spread_over_racks();
         draft.even_replicas();
         if !draft.is_full() {
@@ -129,7 +129,7 @@ type Movable = BTreeMap<(BrokerId, BrokerId), BinaryHeap<OfTopic>>;
 
 struct Draft<'a> {
     members: BTreeMap<BrokerId, &'a Member>,
-    partitions: &'a [Placed],
+    partitions: &'a [PartitionAssignment],
     /// The current replicas of each partition.
     replicas: Vec<Vec<BrokerId>>,
     /// The number of replicas per broker, in total and per topic.
@@ -143,7 +143,7 @@ struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    fn new(members: &'a [Member], partitions: &'a [Placed], most: usize) -> Self {
+    fn new(members: &'a [Member], partitions: &'a [PartitionAssignment], most: usize) -> Self {
         let mut draft = Self {
             members: members.iter().map(|member| (member.id, member)).collect(),
             partitions,
@@ -177,9 +177,9 @@ impl<'a> Draft<'a> {
         self.topic_counts.get(&(topic, id)).copied().unwrap_or(0)
     }
 
-    fn part(&self, id: BrokerId) -> Part {
+    fn part(&self, id: BrokerId) -> BrokerPolicy {
         // An unknown broker is not registered.
-        self.members.get(&id).map_or(Part::Keeps, |member| member.part)
+        self.members.get(&id).map_or(BrokerPolicy::Keeps, |member| member.part)
     }
 
     fn rack(&self, id: BrokerId) -> Option<&'a str> {
@@ -187,7 +187,7 @@ impl<'a> Draft<'a> {
     }
 
     fn takers(&self) -> impl Iterator<Item = BrokerId> {
-        self.members.values().filter(|member| member.part == Part::Takes).map(|member| member.id)
+        self.members.values().filter(|member| member.part == BrokerPolicy::Takes).map(|member| member.id)
     }
 
     fn racks(&self, replicas: impl IntoIterator<Item = BrokerId>) -> BTreeSet<Option<&'a str>> {
@@ -226,7 +226,7 @@ impl<'a> Draft<'a> {
     /// The best broker to replace `from`: in a rack without another replica of the partition if possible, then with the fewest
     /// replicas in total, then of the topic.
     fn taker(&self, index: usize, from: BrokerId) -> Option<BrokerId> {
-        let Placed { topic, size_bytes, .. } = *self.partitions.get(index)?;
+        let PartitionAssignment { topic, size_bytes, .. } = *self.partitions.get(index)?;
         let replicas = self.replicas_of(index);
         let racks = self.racks(replicas.iter().copied().filter(|id| *id != from));
         let others = self.takers().filter(|id| !replicas.contains(id) && self.has_room(*id, size_bytes));
@@ -242,8 +242,12 @@ impl<'a> Draft<'a> {
 
     fn empty_leaving(&mut self) {
         for index in 0..self.partitions.len() {
-            let leaving: Vec<BrokerId> =
-                self.replicas_of(index).iter().copied().filter(|id| self.part(*id) == Part::Leaves).collect();
+            let leaving: Vec<BrokerId> = self
+                .replicas_of(index)
+                .iter()
+                .copied()
+                .filter(|id| self.part(*id) == BrokerPolicy::Leaves)
+                .collect();
             for from in leaving {
                 if !self.is_open(index) {
                     continue;
@@ -262,7 +266,7 @@ impl<'a> Draft<'a> {
         for (index, placed) in self.partitions.iter().enumerate() {
             for substitute in &placed.substitutes {
                 let replicas = self.replicas_of(index);
-                let ways = racks.ways_back(replicas, *substitute);
+                let ways = racks.return_targets(replicas, *substitute);
                 let ways = ways.filter(|id| !replicas.contains(id) && self.has_room(*id, placed.size_bytes));
                 let best = ways.min_by_key(|id| (*id != substitute.replaces, self.count_of(*id), *id));
                 if let Some(to) = best.filter(|_| self.is_open(index)) {
@@ -284,7 +288,7 @@ impl<'a> Draft<'a> {
                 }
                 let shares = |id: &BrokerId| {
                     // A broker that is offline for a moment keeps its replicas.
-                    self.part(*id) != Part::Keeps
+                    self.part(*id) != BrokerPolicy::Keeps
                         && replicas.iter().any(|other| other != id && self.rack(*other) == self.rack(*id))
                 };
                 let from = replicas.iter().copied().filter(shares).max_by_key(|id| (self.count_of(*id), *id));
@@ -369,7 +373,8 @@ impl<'a> Draft<'a> {
 
     fn with_even_leaders(self) -> Plan {
         let takers: BTreeSet<BrokerId> = self.takers().collect();
-        let is_moving = |index| self.partitions.get(index).is_none_or(|placed: &Placed| placed.is_moving);
+        let is_moving =
+            |index| self.partitions.get(index).is_none_or(|placed: &PartitionAssignment| placed.is_moving);
         let after = leaders::even(&takers, self.replicas.clone(), is_moving);
         let other_order = |(index, replicas): (usize, Vec<BrokerId>)| {
             let placed = self.partitions.get(index)?;

@@ -9,4 +9,4 @@ pub use runtime::{Now, Ticket, TransactionPart};
 pub type Context<'a> = runtime::Context<'a, GroupShard>;
 
 /// The output of a step.
-pub type Turn = runtime::Turn<GroupShard>;
+pub type CoordinatorResult = runtime::CoordinatorResult<GroupShard>;

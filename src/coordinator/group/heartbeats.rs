@@ -60,7 +60,7 @@ pub fn named(image: &ClusterImage, partitions: &Partitions) -> DescribedAssignme
 
 /// The heartbeat interval of a member that is about to get another assignment: a tenth of the configured one, but at least 100 ms. Kafka
 /// always returns the configured one.
-pub fn hurried(interval_ms: i32) -> i32 {
+pub fn short_interval(interval_ms: i32) -> i32 {
     (interval_ms / 10).max(100).min(interval_ms)
 }
 

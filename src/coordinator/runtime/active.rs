@@ -12,16 +12,16 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::batches;
-use super::log::{CoordinatorLog, LogRefused};
-use super::shard::{Shard, Ticket, Turn};
+use super::log::{CoordinatorLog, ShardLogError};
+use super::shard::{CoordinatorResult, Shard, Ticket};
 use super::timers::Timers;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::records::compression::Codec;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
 
 /// The result for a waiting request.
-pub(super) type Reply<S> = Result<<S as Shard>::Answer, ErrorCode>;
+pub(super) type Reply<S> = Result<<S as Shard>::Response, ErrorCode>;
 
 /// The log of a shard, and the leader epoch for appends.
 pub(super) struct Target<'a> {
@@ -33,14 +33,14 @@ pub(super) struct Target<'a> {
 
 /// The output of a step, which waits until the step is committed.
 struct Output<S: Shard> {
-    answers: Vec<(Ticket, S::Answer)>,
+    answers: Vec<(Ticket, S::Response)>,
     tasks: Vec<S::Task>,
     /// When the responses started to wait.
     since: Duration,
 }
 
-type Append = BoxFuture<'static, Result<Offset, LogRefused>>;
-type Commit = BoxFuture<'static, Result<(), LogRefused>>;
+type Append = BoxFuture<'static, Result<Offset, ShardLogError>>;
+type Commit = BoxFuture<'static, Result<(), ShardLogError>>;
 
 /// What a task has to wait for, without holding the lock.
 pub(super) enum Work {
@@ -106,13 +106,13 @@ impl<S: Shard> Active<S> {
     }
 
     /// Appends the records of a step and sends the responses that are ready. Returns what a new task has to wait for.
-    pub fn finish_turn(
+    pub fn finish_step(
         &mut self,
-        turn: Turn<S>,
+        turn: CoordinatorResult<S>,
         target: &Target<'_>,
         codec: Codec,
         wall_ms: Millis,
-    ) -> Result<Option<Work>, LogRefused> {
+    ) -> Result<Option<Work>, ShardLogError> {
         let batches = match batches::encode(&turn, wall_ms, codec, target.log.batch_bytes_max()) {
             Ok(batches) => batches,
             Err(refused) => {
@@ -124,11 +124,11 @@ impl<S: Shard> Active<S> {
             }
         };
         if !batches.is_empty() || !turn.answers.is_empty() || !turn.tasks.is_empty() {
-            let Turn { answers, tasks, .. } = turn;
+            let CoordinatorResult { answers, tasks, .. } = turn;
             self.queued.push_back((batches, Output { answers, tasks, since: target.now }));
         }
         match self.waiting {
-            Waiting::Nothing => return self.go_on(target),
+            Waiting::Nothing => return self.advance(target),
             Waiting::Commit { delayed: None } => {
                 self.waiting = Waiting::Commit { delayed: self.append(target)? };
             }
@@ -138,7 +138,7 @@ impl<S: Shard> Active<S> {
     }
 
     /// Appends queued records and sends the responses that are ready. Returns what to wait for next.
-    fn go_on(&mut self, target: &Target<'_>) -> Result<Option<Work>, LogRefused> {
+    fn advance(&mut self, target: &Target<'_>) -> Result<Option<Work>, ShardLogError> {
         let delayed = self.append(target)?;
         let (waiting, work) = match (delayed, self.release(target)?) {
             (Some(append), _) => (Waiting::Append, Some(Work::Append(append))),
@@ -150,7 +150,7 @@ impl<S: Shard> Active<S> {
     }
 
     /// Appends the queued steps. Returns the first append that the disk delays: the others must wait for it.
-    fn append(&mut self, target: &Target<'_>) -> Result<Option<Append>, LogRefused> {
+    fn append(&mut self, target: &Target<'_>) -> Result<Option<Append>, ShardLogError> {
         while let Some((batches, _)) = self.queued.front_mut() {
             if let Some(batch) = batches.pop_front() {
                 match target.log.append(batch, target.epoch) {
@@ -166,11 +166,11 @@ impl<S: Shard> Active<S> {
 
     /// Sends the responses of steps that are below the high watermark, in the order of the steps (rule G1). Their tasks are
     /// then due. Returns the wait for the first step that is not.
-    fn release(&mut self, target: &Target<'_>) -> Result<Option<Commit>, LogRefused> {
+    fn release(&mut self, target: &Target<'_>) -> Result<Option<Commit>, ShardLogError> {
         while let Some((end, _)) = self.appended.front() {
             match target.log.committed(*end, target.epoch) {
                 MaybeFuture::Ready(committed) => committed?,
-                MaybeFuture::Pending(_) if seeded(Bug::T4Early) => {}
+                MaybeFuture::Pending(_) if mutated(Mutation::T4Early) => {}
                 MaybeFuture::Pending(commit) => return Ok(Some(commit)),
             }
             let Some((_, output)) = self.appended.pop_front() else { break };
@@ -185,19 +185,19 @@ impl<S: Shard> Active<S> {
     /// The delayed append is done. Returns what the task has to wait for next.
     pub fn append_done(
         &mut self,
-        end: Result<Offset, LogRefused>,
+        end: Result<Offset, ShardLogError>,
         target: &Target<'_>,
-    ) -> Result<Option<Work>, LogRefused> {
+    ) -> Result<Option<Work>, ShardLogError> {
         self.end = end?;
-        self.go_on(target)
+        self.advance(target)
     }
 
     /// The high watermark has moved. Returns what the task has to wait for next.
     pub fn commit_done(
         &mut self,
-        committed: Result<(), LogRefused>,
+        committed: Result<(), ShardLogError>,
         target: &Target<'_>,
-    ) -> Result<Option<Work>, LogRefused> {
+    ) -> Result<Option<Work>, ShardLogError> {
         committed?;
         if let Waiting::Commit { delayed } = &mut self.waiting
             && let Some(append) = delayed.take()
@@ -206,7 +206,7 @@ impl<S: Shard> Active<S> {
             self.release(target)?;
             return Ok(Some(Work::Append(append)));
         }
-        self.go_on(target)
+        self.advance(target)
     }
 
     /// When the oldest waiting response started to wait; `None` if none does.

@@ -9,10 +9,10 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::alarm::NEVER;
-use super::coordinator::{Coordinator, Led};
+use super::coordinator::{Coordinator, OwnedPartition};
 use super::numbers::Totals;
 use super::options::RuntimeOptions;
-use super::owned_partition::LedShard;
+use super::owned_partition::OwnedShard;
 use super::partitioner;
 use super::shard::Shard;
 use crate::metadata::image::ClusterImage;
@@ -27,7 +27,7 @@ pub trait AnyCoordinator: Send + Sync {
 
     /// Sets the partitions that this broker leads. Loads new ones and those with a new epoch, and drops those that are
     /// missing in `led`. `partitions` is the number of partitions of the topic, 0 if it does not exist.
-    fn lead(&self, partitions: i32, led: Vec<Led>);
+    fn lead(&self, partitions: i32, led: Vec<OwnedPartition>);
 
     /// Notifies every shard of a new image, if topics or brokers changed.
     fn image_changed(&self, image: &Arc<ClusterImage>);
@@ -63,7 +63,7 @@ impl<S: Shard> AnyCoordinator for Coordinator<S> {
         partitioner::partition_of(key, partitions)
     }
 
-    fn lead(&self, partitions: i32, led: Vec<Led>) {
+    fn lead(&self, partitions: i32, led: Vec<OwnedPartition>) {
         let _one_at_a_time = self.changing.lock();
         let before = self.shards.load_full();
         let mut after = BTreeMap::new();
@@ -77,7 +77,7 @@ impl<S: Shard> AnyCoordinator for Coordinator<S> {
                 if let Some(old) = before.get(&led.index) {
                     old.resign();
                 }
-                LedShard::begin(led.index, led.topic, led.epoch, led.log, Arc::clone(&self.shared))
+                OwnedShard::begin(led.index, led.topic, led.epoch, led.log, Arc::clone(&self.shared))
             });
             after.insert(led.index, shard);
         }

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::log::LogRefused;
-use super::shard::{LogRecord, Shard, TransactionPart, Turn};
+use super::log::ShardLogError;
+use super::shard::{CoordinatorResult, LogRecord, Shard, TransactionPart};
 use crate::protocol::records::batch::{self, ATTRIBUTE_TRANSACTIONAL, BatchHeader};
 use crate::protocol::records::compression::{self, Codec};
 use crate::protocol::records::marker::EndMarker;
@@ -20,13 +20,13 @@ const BATCH_OVERHEAD_BYTES: usize = 128;
 /// The batches of one step: one, so that the step is atomic in the log; several only if one would not fit into a
 /// segment.
 ///
-/// Errors: [`LogRefused::TooLarge`] if one record alone is larger than `max_bytes`.
+/// Errors: [`ShardLogError::TooLarge`] if one record alone is larger than `max_bytes`.
 pub(super) fn encode<S: Shard>(
-    turn: &Turn<S>,
+    turn: &CoordinatorResult<S>,
     wall_ms: Millis,
     codec: Codec,
     max_bytes: usize,
-) -> Result<VecDeque<Bytes>, LogRefused> {
+) -> Result<VecDeque<Bytes>, ShardLogError> {
     let mut batches = VecDeque::new();
     if let Some(TransactionPart::Marker(producer, marker)) = turn.transaction {
         batches.push_back(marker.batch(producer, wall_ms));
@@ -48,7 +48,7 @@ pub(super) fn encode<S: Shard>(
     for record in &turn.records {
         let (key, value) = record.encode();
         let size = RECORD_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len);
-        let too_large = LogRefused::TooLarge { size_bytes: size, max_bytes };
+        let too_large = ShardLogError::TooLarge { size_bytes: size, max_bytes };
         if size + BATCH_OVERHEAD_BYTES > max_bytes {
             return Err(too_large);
         }

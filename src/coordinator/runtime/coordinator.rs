@@ -15,8 +15,8 @@ use super::active::Reply;
 use super::alarm::Alarm;
 use super::log::CoordinatorLog;
 use super::options::RuntimeOptions;
-use super::owned_partition::LedShard;
-use super::shard::{Ask, Shard};
+use super::owned_partition::OwnedShard;
+use super::shard::{IntoCommand, Shard};
 use super::shared::{RunTask, Shared};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
@@ -26,7 +26,7 @@ use crate::types::{Clock, LeaderEpoch, TopicId};
 const LOADS_AT_A_TIME: usize = 4;
 
 /// A partition of the internal topic that this broker leads.
-pub struct Led {
+pub struct OwnedPartition {
     /// Partition index.
     pub index: i32,
     /// Id of the topic. A recreated topic has another one.
@@ -40,7 +40,7 @@ pub struct Led {
 pub struct Coordinator<S: Shard> {
     pub(super) shared: Arc<Shared<S>>,
     /// By partition.
-    pub(super) shards: ArcSwap<BTreeMap<i32, Arc<LedShard<S>>>>,
+    pub(super) shards: ArcSwap<BTreeMap<i32, Arc<OwnedShard<S>>>>,
     pub(super) changing: Mutex<()>,
     /// Number of partitions of the topic; 0 while it does not exist.
     pub(super) partitions: AtomicI32,
@@ -81,20 +81,20 @@ impl<S: Shard> Coordinator<S> {
     ///
     /// Errors: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE. UNKNOWN_SERVER_ERROR if the records are too large
     /// for the log, as in Kafka.
-    pub fn ask<A: Ask<S>>(
+    pub fn ask<A: IntoCommand<S>>(
         &self,
         key: &str,
         question: A,
-    ) -> impl Future<Output = Result<A::Answer, ErrorCode>> + Send + 'static + use<A, S> {
+    ) -> impl Future<Output = Result<A::Response, ErrorCode>> + Send + 'static + use<A, S> {
         self.ask_partition(self.partition_of(key), question)
     }
 
     /// As [`Coordinator::ask`], for a request that is addressed to a partition of the topic instead of a key.
-    pub fn ask_partition<A: Ask<S>>(
+    pub fn ask_partition<A: IntoCommand<S>>(
         &self,
         index: i32,
         question: A,
-    ) -> impl Future<Output = Result<A::Answer, ErrorCode>> + Send + 'static + use<A, S> {
+    ) -> impl Future<Output = Result<A::Response, ErrorCode>> + Send + 'static + use<A, S> {
         let asked = self.submit(index, question.into_command());
         answer::<S, A>(asked, self.shared.options.name)
     }
@@ -102,7 +102,10 @@ impl<S: Shard> Coordinator<S> {
     /// Asks every shard of this broker.
     ///
     /// Errors: COORDINATOR_LOAD_IN_PROGRESS while a shard loads.
-    pub async fn ask_all<A: Ask<S> + Copy>(&self, question: A) -> Result<Vec<A::Answer>, ErrorCode> {
+    pub async fn ask_all<A: IntoCommand<S> + Copy>(
+        &self,
+        question: A,
+    ) -> Result<Vec<A::Response>, ErrorCode> {
         let shards = self.shards.load_full();
         let asked: Vec<_> = shards.values().map(|shard| shard.ask(question.into_command())).collect();
         let mut answers = Vec::with_capacity(asked.len());
@@ -143,13 +146,13 @@ impl<S: Shard> Coordinator<S> {
 }
 
 /// Waits for the reply to a request and extracts the response.
-async fn answer<S: Shard, A: Ask<S>>(
+async fn answer<S: Shard, A: IntoCommand<S>>(
     asked: Result<oneshot::Receiver<Reply<S>>, ErrorCode>,
     name: &'static str,
-) -> Result<A::Answer, ErrorCode> {
+) -> Result<A::Response, ErrorCode> {
     // A dropped sender means that the shard is gone.
     let reply = asked?.await.unwrap_or(Err(ErrorCode::NotCoordinator))?;
-    A::from_answer(reply).ok_or_else(|| {
+    A::from_response(reply).ok_or_else(|| {
         error!("a {name} shard returned the response to another request");
         ErrorCode::UnknownServerError
     })

@@ -10,7 +10,7 @@ use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 /// The log of one partition of an internal topic that this broker leads.
 pub trait CoordinatorLog: Send + Sync + 'static {
     /// Waits until the offsets of the log are known.
-    fn ready(&self) -> MaybeFuture<Result<(), LogRefused>>;
+    fn ready(&self) -> MaybeFuture<Result<(), ShardLogError>>;
 
     /// Offset of the first retained record.
     fn start_offset(&self) -> Offset;
@@ -26,7 +26,7 @@ pub trait CoordinatorLog: Send + Sync + 'static {
 
     /// Appends one batch as leader of `epoch` and returns the offset after it. Appends take effect in the order of the
     /// calls.
-    fn append(&self, batch: Bytes, epoch: LeaderEpoch) -> MaybeFuture<Result<Offset, LogRefused>>;
+    fn append(&self, batch: Bytes, epoch: LeaderEpoch) -> MaybeFuture<Result<Offset, ShardLogError>>;
 
     /// Whole batches from `from` to `end`: about `max_bytes` of them, at least one if there is any.
     fn read(
@@ -34,16 +34,16 @@ pub trait CoordinatorLog: Send + Sync + 'static {
         from: Offset,
         end: Offset,
         max_bytes: usize,
-    ) -> MaybeFuture<Result<Vec<Bytes>, LogRefused>>;
+    ) -> MaybeFuture<Result<Vec<Bytes>, ShardLogError>>;
 
     /// Waits until everything below `end` is below the high watermark. Fails as soon as this broker no longer leads in
     /// `epoch`, even if the high watermark has reached `end`: checked at append and at completion.
-    fn committed(&self, end: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), LogRefused>>;
+    fn committed(&self, end: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), ShardLogError>>;
 }
 
 /// Why the log refused an operation.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum LogRefused {
+pub enum ShardLogError {
     /// This broker does not lead the partition in that epoch.
     #[error("this broker does not lead the partition in epoch {0}")]
     NotLeader(LeaderEpoch),
@@ -66,7 +66,7 @@ pub enum LogRefused {
     Panicked,
 }
 
-impl LogRefused {
+impl ShardLogError {
     /// The error for all requests that wait for the log (`CoordinatorOperationExceptionHelper`). All of these codes
     /// make clients look up the coordinator and retry.
     pub const fn code(&self) -> ErrorCode {

@@ -34,11 +34,13 @@ pub(crate) mod tests;
 mod timers;
 
 pub use self::any::AnyCoordinator;
-pub use self::coordinator::{Coordinator, Led};
-pub use self::log::{CoordinatorLog, LogRefused};
+pub use self::coordinator::{Coordinator, OwnedPartition};
+pub use self::log::{CoordinatorLog, ShardLogError};
 pub use self::numbers::Totals;
 pub use self::options::{InternalTopic, RuntimeOptions};
 pub(crate) use self::shard::ask;
-pub use self::shard::{Ask, Context, LogRecord, Now, Shard, Ticket, TransactionPart, Turn};
+pub use self::shard::{
+    Context, CoordinatorResult, IntoCommand, LogRecord, Now, Shard, Ticket, TransactionPart,
+};
 pub use self::shared::RunTask;
 pub use self::timers::Timers;

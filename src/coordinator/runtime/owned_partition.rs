@@ -12,8 +12,8 @@ use tracing::{error, info};
 use super::active::{Active, Reply, Target, Work};
 use super::alarm::NEVER;
 use super::batches::{self, Replayed};
-use super::log::{CoordinatorLog, LogRefused};
-use super::shard::{Context, Shard, Turn};
+use super::log::{CoordinatorLog, ShardLogError};
+use super::shard::{Context, CoordinatorResult, Shard};
 use super::shared::Shared;
 use crate::protocol::error::ErrorCode;
 use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset, TopicId};
@@ -22,12 +22,12 @@ use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset, TopicId};
 const RELOAD_AFTER: Duration = Duration::from_secs(1);
 
 /// Pause before expired deadlines are tried again.
-const TICK_AGAIN_MS: Millis = 100;
+const TICK_RETRY_MS: Millis = 100;
 /// Pause before the result of a task is tried again.
-const TASK_AGAIN: Duration = Duration::from_millis(100);
+const TASK_RETRY: Duration = Duration::from_millis(100);
 
 /// The shard of one partition in one leader epoch. A new epoch creates a new value; the old one becomes [`State::Gone`].
-pub(super) struct LedShard<S: Shard> {
+pub(super) struct OwnedShard<S: Shard> {
     pub index: i32,
     pub topic: TopicId,
     pub epoch: LeaderEpoch,
@@ -62,7 +62,7 @@ impl<S: Shard> State<S> {
     }
 }
 
-impl<S: Shard> LedShard<S> {
+impl<S: Shard> OwnedShard<S> {
     /// Starts to load. Completes immediately if the log is empty.
     pub fn begin(
         index: i32,
@@ -99,7 +99,7 @@ impl<S: Shard> LedShard<S> {
     /// are in sync: the log would refuse them, and the state would be dropped for all.
     pub fn ask(self: &Arc<Self>, command: S::Command) -> Result<oneshot::Receiver<Reply<S>>, ErrorCode> {
         if S::needs_records(&command) && !self.log.accepts_records() {
-            return Err(LogRefused::NotEnoughReplicas.code());
+            return Err(ShardLogError::NotEnoughReplicas.code());
         }
         let ticket = self.shared.next_ticket();
         let (sender, receiver) = oneshot::channel();
@@ -117,7 +117,7 @@ impl<S: Shard> LedShard<S> {
     pub fn tick(self: &Arc<Self>) {
         let state = self.state.lock();
         if matches!(&*state, State::Active(_)) && !self.log.accepts_records() {
-            let again = self.shared.now().elapsed_ms + TICK_AGAIN_MS;
+            let again = self.shared.now().elapsed_ms + TICK_RETRY_MS;
             self.deadline.store(again, Ordering::SeqCst);
             drop(state);
             self.shared.alarm.set(again);
@@ -170,7 +170,7 @@ impl<S: Shard> LedShard<S> {
     ) {
         let State::Active(active) = &mut *state else { return };
         let attempt = active.attempt;
-        let mut turn = Turn::default();
+        let mut turn = CoordinatorResult::default();
         let mut context: Context<'_, S> = Context {
             now: self.shared.now(),
             epoch: self.epoch,
@@ -183,8 +183,8 @@ impl<S: Shard> LedShard<S> {
         let wall_ms = context.now.wall_ms;
         let stepped = catch_unwind(AssertUnwindSafe(|| step(&mut active.shard, &mut context)));
         let done = stepped
-            .map_err(|_| LogRefused::Panicked)
-            .and_then(|()| active.finish_turn(turn, &self.target(), self.shared.options.codec, wall_ms));
+            .map_err(|_| ShardLogError::Panicked)
+            .and_then(|()| active.finish_step(turn, &self.target(), self.shared.options.codec, wall_ms));
         if let Some(work) = self.after(state, done) {
             let shard = Arc::clone(self);
             self.shared.runtime.spawn(async move { shard.wait_for_log(attempt, work).await });
@@ -195,7 +195,7 @@ impl<S: Shard> LedShard<S> {
     fn after(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, State<S>>,
-        done: Result<Option<Work>, LogRefused>,
+        done: Result<Option<Work>, ShardLogError>,
     ) -> Option<Work> {
         let State::Active(active) = &mut *state else { return None };
         let work = match done {
@@ -225,7 +225,7 @@ impl<S: Shard> LedShard<S> {
                 let command = (shard.shared.run_task)(task).await;
                 // The result may need records.
                 while !shard.log.accepts_records() {
-                    tokio::time::sleep(TASK_AGAIN).await;
+                    tokio::time::sleep(TASK_RETRY).await;
                 }
                 shard.task_done(attempt, command);
             };
@@ -255,7 +255,7 @@ impl<S: Shard> LedShard<S> {
                         tokio::select! {
                             biased;
                             committed = &mut commit => break committed,
-                            () = self.time_out_answers(attempt) => {}
+                            () = self.time_out_responses(attempt) => {}
                         }
                     };
                     self.resume(attempt, |active, target| active.commit_done(committed, target))
@@ -267,7 +267,7 @@ impl<S: Shard> LedShard<S> {
     }
 
     /// Waits until a request has waited for the replicas for the commit timeout, and answers it with an error.
-    async fn time_out_answers(&self, attempt: u64) {
+    async fn time_out_responses(&self, attempt: u64) {
         let timeout = self.shared.options.commit_timeout;
         let since = match &*self.state.lock() {
             State::Active(active) if active.attempt == attempt => active.waiting_since(),
@@ -287,11 +287,11 @@ impl<S: Shard> LedShard<S> {
     fn resume(
         self: &Arc<Self>,
         attempt: u64,
-        go_on: impl FnOnce(&mut Active<S>, &Target<'_>) -> Result<Option<Work>, LogRefused>,
+        advance: impl FnOnce(&mut Active<S>, &Target<'_>) -> Result<Option<Work>, ShardLogError>,
     ) -> Option<Work> {
         let mut state = self.state.lock();
         let done = match &mut *state {
-            State::Active(active) if active.attempt == attempt => go_on(active, &self.target()),
+            State::Active(active) if active.attempt == attempt => advance(active, &self.target()),
             _ => return None,
         };
         self.after(state, done)
@@ -299,10 +299,10 @@ impl<S: Shard> LedShard<S> {
 
     /// Drops a state that is ahead of the log or inconsistent, answers all waiting requests with an error and loads
     /// the shard again.
-    fn drop_state(self: &Arc<Self>, mut state: MutexGuard<'_, State<S>>, refused: &LogRefused) {
+    fn drop_state(self: &Arc<Self>, mut state: MutexGuard<'_, State<S>>, refused: &ShardLogError) {
         let State::Active(active) = std::mem::replace(&mut *state, State::Gone) else { return };
         let again = active.attempt + 1;
-        let leads = !matches!(refused, LogRefused::NotLeader(_));
+        let leads = !matches!(refused, ShardLogError::NotLeader(_));
         if leads {
             *state = State::Loading(again);
         }
@@ -374,16 +374,19 @@ impl<S: Shard> LedShard<S> {
     }
 
     /// The shard after a replay of the log up to its end; `None` if the load was superseded.
-    async fn replayed(self: &Arc<Self>, attempt: u64) -> Result<Option<(S, Offset, Replayed)>, LogRefused> {
+    async fn replayed(
+        self: &Arc<Self>,
+        attempt: u64,
+    ) -> Result<Option<(S, Offset, Replayed)>, ShardLogError> {
         self.log.ready().await?;
         let _permit = self.shared.loads.acquire().await;
         let this = Arc::clone(self);
         // A million records take a while, so the replay runs on a blocking thread.
         let replay = tokio::task::spawn_blocking(move || this.replay(attempt)).await;
-        replay.unwrap_or(Err(LogRefused::Panicked))
+        replay.unwrap_or(Err(ShardLogError::Panicked))
     }
 
-    fn replay(&self, attempt: u64) -> Result<Option<(S, Offset, Replayed)>, LogRefused> {
+    fn replay(&self, attempt: u64) -> Result<Option<(S, Offset, Replayed)>, ShardLogError> {
         let end = self.log.end_offset();
         let mut from = self.log.start_offset();
         let mut shard = S::default();

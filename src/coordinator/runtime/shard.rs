@@ -19,7 +19,7 @@ pub trait Shard: Default + Send + 'static {
     /// A request, or the result of a task.
     type Command: Send + 'static;
     /// The response to a request.
-    type Answer: Send + 'static;
+    type Response: Send + 'static;
     /// The purpose of a deadline.
     type Timer: Ord + Clone + Send + 'static;
     /// Work outside of the shard that may start when the records of its step are committed, for example requests to other brokers.
@@ -93,19 +93,19 @@ pub enum TransactionPart {
 }
 
 /// The output of a step.
-pub struct Turn<S: Shard> {
+pub struct CoordinatorResult<S: Shard> {
     /// To be appended in this order, atomically. A replay of these and all earlier records on an empty shard gives the
     /// state after the step.
     pub records: Vec<S::Record>,
     /// `None`: the records count immediately.
     pub transaction: Option<TransactionPart>,
     /// May be sent when the records of this step, and of all steps before, are below the high watermark.
-    pub answers: Vec<(Ticket, S::Answer)>,
+    pub answers: Vec<(Ticket, S::Response)>,
     /// May start at the same time as the responses are sent.
     pub tasks: Vec<S::Task>,
 }
 
-impl<S: Shard> Default for Turn<S> {
+impl<S: Shard> Default for CoordinatorResult<S> {
     fn default() -> Self {
         Self { records: Vec::new(), transaction: None, answers: Vec::new(), tasks: Vec::new() }
     }
@@ -126,7 +126,7 @@ pub struct Context<'a, S: Shard> {
     /// The deadlines of the shard.
     pub timers: &'a mut Timers<S::Timer>,
     /// The output so far.
-    pub turn: &'a mut Turn<S>,
+    pub turn: &'a mut CoordinatorResult<S>,
 }
 
 impl<S: Shard> Context<'_, S> {
@@ -135,36 +135,36 @@ impl<S: Shard> Context<'_, S> {
         self.turn.records.push(record);
     }
 
-    pub fn answer(&mut self, ticket: Ticket, answer: S::Answer) {
+    pub fn answer(&mut self, ticket: Ticket, answer: S::Response) {
         self.turn.answers.push((ticket, answer));
     }
 }
 
 /// Links a request struct to its command and its response. The macro `ask!` implements it.
-pub trait Ask<S: Shard>: 'static {
-    type Answer;
+pub trait IntoCommand<S: Shard>: 'static {
+    type Response;
 
     /// Wraps the request in its command.
     fn into_command(self) -> S::Command;
 
     /// Extracts the response; `None` if it belongs to another command.
-    fn from_answer(answer: S::Answer) -> Option<Self::Answer>;
+    fn from_response(answer: S::Response) -> Option<Self::Response>;
 }
 
-/// Implements [`Ask`] for the requests of a shard. The enums `Command` and `Answer` must be in scope and have the same variant for a
+/// Implements [`IntoCommand`] for the requests of a shard. The enums `Command` and `Response` must be in scope and have the same variant for a
 /// request. That of `Command` contains the request, or the field that is named.
 macro_rules! ask {
     ($shard:ty: $($request:ty => $variant:ident $(. $field:tt)? -> $answer:ty;)*) => {$(
-        impl $crate::coordinator::runtime::Ask<$shard> for $request {
-            type Answer = $answer;
+        impl $crate::coordinator::runtime::IntoCommand<$shard> for $request {
+            type Response = $answer;
 
             fn into_command(self) -> Command {
                 Command::$variant(self $(. $field)?)
             }
 
-            fn from_answer(answer: Answer) -> Option<$answer> {
+            fn from_response(answer: Response) -> Option<$answer> {
                 match answer {
-                    Answer::$variant(answer) => Some(answer),
+                    Response::$variant(answer) => Some(answer),
                     _ => None,
                 }
             }

@@ -17,7 +17,7 @@ const RECORD_OVERHEAD_BYTES: usize = 56;
 type Content<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
 /// Dead letters of one share partition.
-pub struct Letters {
+pub struct DeadLetters {
     pub group: Arc<str>,
     pub from: TopicPartition,
     pub now_ms: Millis,
@@ -27,7 +27,7 @@ pub struct Letters {
     pub records: Vec<Bytes>,
 }
 
-impl Letters {
+impl DeadLetters {
     /// A batch of the first letters, at least one, and their number.
     ///
     /// Errors: why the records cannot be read.

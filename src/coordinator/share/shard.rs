@@ -11,8 +11,8 @@ use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_group::PartitionOutcome;
 use crate::protocol::messages::share_state::{
-    DeleteState, InitializeState, LoadedState, NO_START, NOT_CHECKED, Question, ReadState, StateSummary,
-    SummarizeState, WriteState,
+    DeleteState, InitializeState, LoadedState, NO_START, NOT_CHECKED, PartitionRequest, ReadState,
+    StateSummary, SummarizeState, WriteState,
 };
 use crate::protocol::records::marker::EndMarker;
 use crate::types::{Millis, Producer, ProducerId};
@@ -33,7 +33,7 @@ pub enum Command {
 
 /// The response to the [`Command`] of the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     Initialize(PartitionOutcome),
     Read(LoadedState),
     Write(PartitionOutcome),
@@ -70,7 +70,7 @@ struct State {
 impl Shard for ShareShard {
     type Record = Record;
     type Command = Command;
-    type Answer = Answer;
+    type Response = Response;
     type Timer = Infallible;
     type Task = Infallible;
     type Settings = ();
@@ -107,19 +107,21 @@ impl Shard for ShareShard {
     fn step(&mut self, context: &mut Context<'_>, ticket: Ticket, command: Command) {
         let answer = match command {
             Command::Initialize((key, asked)) => {
-                Answer::Initialize(outcome(&asked, self.initialize(context, key, &asked)))
+                Response::Initialize(outcome(&asked, self.initialize(context, key, &asked)))
             }
             Command::Read((key, asked)) => {
-                Answer::Read(self.read(context, &key, &asked).unwrap_or_else(|error| asked.refused(error)))
+                Response::Read(self.read(context, &key, &asked).unwrap_or_else(|error| asked.refused(error)))
             }
-            Command::Write((key, asked)) => Answer::Write(outcome(&asked, self.write(context, &key, &asked))),
+            Command::Write((key, asked)) => {
+                Response::Write(outcome(&asked, self.write(context, &key, &asked)))
+            }
             Command::Delete((key, asked)) => {
                 if self.states.remove(&key).is_some() {
                     context.write(Record::Snapshot(key, None));
                 }
-                Answer::Delete(outcome(&asked, Ok(())))
+                Response::Delete(outcome(&asked, Ok(())))
             }
-            Command::Summarize((key, _)) => Answer::Summarize(self.summary(&key)),
+            Command::Summarize((key, _)) => Response::Summarize(self.summary(&key)),
         };
         context.answer(ticket, answer);
     }
@@ -268,6 +270,6 @@ impl State {
     }
 }
 
-fn outcome(asked: &impl Question, done: Result<(), ErrorCode>) -> PartitionOutcome {
+fn outcome(asked: &impl PartitionRequest, done: Result<(), ErrorCode>) -> PartitionOutcome {
     PartitionOutcome { index: asked.index(), error: done.err().unwrap_or_default(), message: None }
 }

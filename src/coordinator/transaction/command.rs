@@ -4,7 +4,7 @@ use super::state::{Partitions, TransactionalId};
 use crate::protocol::error::ErrorCode;
 use crate::types::{LeaderEpoch, Producer, ProducerId};
 
-pub use super::state::{Ended, Refusal};
+pub use super::state::{Ended, TxnError};
 pub use crate::protocol::messages::transactions::{AddToTransaction, DescribedTransaction, EndTxn};
 
 /// InitProducerId: a producer instance starts, or starts again after an error. It fences earlier instances.
@@ -15,7 +15,7 @@ pub struct Init {
     pub timeout_ms: i32,
     /// The previous id and epoch of the producer (KIP-360).
     pub expected: Option<Producer>,
-    /// An unused producer id, for [`Refusal::NeedsProducerId`].
+    /// An unused producer id, for [`TxnError::NeedsProducerId`].
     pub fresh: Option<ProducerId>,
 }
 
@@ -54,7 +54,7 @@ pub enum Command {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     Init(Ended),
     Add(ErrorCode),
     End(Ended),

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use super::command::{
-    AddToTransaction, Answer, Command, Describe, DescribedTransaction, EndTxn, Ended, Init, List,
+    AddToTransaction, Command, Describe, DescribedTransaction, EndTxn, Ended, Init, List, Response,
     WriteMarkers,
 };
 use super::records::Record;
-use super::state::{Refusal, State, Transaction, TransactionalId};
+use super::state::{State, Transaction, TransactionalId, TxnError};
 use crate::config::TransactionConfig;
 use crate::coordinator::runtime::{self, Shard, Ticket, ask};
 use crate::coordinator::schema::NAME_BYTES_MAX;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::records::marker::EndMarker;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{Millis, Producer, ProducerId};
 
 type Context<'a> = runtime::Context<'a, TransactionShard>;
@@ -62,7 +62,7 @@ ask! {
 impl Shard for TransactionShard {
     type Record = Record;
     type Command = Command;
-    type Answer = Answer;
+    type Response = Response;
     type Timer = Timer;
     type Task = WriteMarkers;
     type Settings = TransactionConfig;
@@ -86,7 +86,7 @@ impl Shard for TransactionShard {
 
     fn loaded(&mut self, context: &mut Context<'_>) {
         for (id, known) in &self.ids {
-            if known.transaction.is_ending() && !seeded(Bug::T5Forgotten) {
+            if known.transaction.is_ending() && !mutated(Mutation::T5Forgotten) {
                 // The earlier coordinator may not have written all markers (rule T5).
                 write_markers(context, id, &known.transaction);
             }
@@ -101,11 +101,11 @@ impl Shard for TransactionShard {
         match command {
             Command::Describe(Describe(id)) => {
                 let described = self.ids.get(&id).map(|known| known.described(&id));
-                context.answer(ticket, Answer::Describe(described));
+                context.answer(ticket, Response::Describe(described));
             }
             Command::List(List) => {
                 let all = self.ids.iter().map(|(id, known)| known.described(id)).collect();
-                context.answer(ticket, Answer::List(all));
+                context.answer(ticket, Response::List(all));
             }
             Command::MarkersWritten(written) => self.markers_written(context, &written),
             Command::Init(_) | Command::Add(_) | Command::End(_) => self.change(context, ticket, command),
@@ -124,7 +124,7 @@ impl Shard for TransactionShard {
             Timer::Waiting(id) => {
                 for (ticket, command) in self.ids.get_mut(&id).map(KnownId::take_waiting).unwrap_or_default()
                 {
-                    answer(context, ticket, &command, Err(Refusal::Incomplete));
+                    answer(context, ticket, &command, Err(TxnError::Incomplete));
                 }
             }
             Timer::Expiration => self.expire(context),
@@ -142,7 +142,7 @@ impl TransactionShard {
             Command::End(end) => (&end.id, self.end(context, end)),
             Command::Describe(_) | Command::List(_) | Command::MarkersWritten(_) => return,
         };
-        if done == Err(Refusal::Incomplete)
+        if done == Err(TxnError::Incomplete)
             && let Some(known) = self.ids.get_mut(id)
             && known.waiting.len() < WAITING_MAX
         {
@@ -164,7 +164,7 @@ impl TransactionShard {
         }
         let now = context.now.wall_ms;
         let Some(known) = self.ids.get_mut(&init.id) else {
-            let fresh = init.fresh.ok_or(Refusal::NeedsProducerId)?;
+            let fresh = init.fresh.ok_or(TxnError::NeedsProducerId)?;
             let transaction = Transaction::new(fresh, init.timeout_ms, now);
             let producer = transaction.producer;
             write(context, &init.id, &transaction);
@@ -190,7 +190,7 @@ impl TransactionShard {
         }
         let was_ongoing = known.transaction.state == State::Ongoing;
         if known.transaction.add(add.producer, &add.partitions, context.now.wall_ms)? {
-            if !was_ongoing || !seeded(Bug::T9OnlyInMemory) {
+            if !was_ongoing || !mutated(Mutation::T9OnlyInMemory) {
                 write(context, &add.id, &known.transaction);
             }
             if !was_ongoing {
@@ -302,9 +302,9 @@ fn set_timeout(context: &mut Context<'_>, id: &TransactionalId, transaction: &Tr
 
 fn answer(context: &mut Context<'_>, ticket: Ticket, command: &Command, done: Ended) {
     let answer = match command {
-        Command::Init(_) => Answer::Init(done),
-        Command::End(_) => Answer::End(done),
-        _ => Answer::Add(done.err().map_or(ErrorCode::None, Refusal::code)),
+        Command::Init(_) => Response::Init(done),
+        Command::End(_) => Response::End(done),
+        _ => Response::Add(done.err().map_or(ErrorCode::None, TxnError::code)),
     };
     context.answer(ticket, answer);
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::protocol::error::ErrorCode;
 use crate::types::enumeration;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{Millis, Producer, ProducerEpoch, ProducerId};
 
 pub use crate::protocol::messages::transactions::Partitions;
@@ -57,11 +57,11 @@ pub struct Transaction {
 }
 
 /// The producer id and epoch to continue with, or why the request failed.
-pub type Ended = Result<Producer, Refusal>;
+pub type Ended = Result<Producer, TxnError>;
 
 /// Why a request cannot be completed now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub enum TxnError {
     /// An earlier transaction is not complete: the request waits for that.
     Incomplete,
     /// The epochs of the producer id are used up: the request must be repeated with a fresh one.
@@ -70,7 +70,7 @@ pub enum Refusal {
     Code(ErrorCode),
 }
 
-impl Refusal {
+impl TxnError {
     /// The error code for the client. It retries after the errors that are not its fault.
     pub const fn code(self) -> ErrorCode {
         match self {
@@ -81,7 +81,7 @@ impl Refusal {
     }
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for TxnError {
     fn from(code: ErrorCode) -> Self {
         Self::Code(code)
     }
@@ -117,17 +117,18 @@ impl Transaction {
         fresh: Option<ProducerId>,
         timeout_ms: i32,
         now: Millis,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), TxnError> {
         if self.is_ending() || self.state == State::Ongoing {
-            return Err(Refusal::Incomplete);
+            return Err(TxnError::Incomplete);
         }
-        let is_repeated = expected.is_some() && expected == self.previous && !seeded(Bug::T1NotRepeated);
+        let is_repeated =
+            expected.is_some() && expected == self.previous && !mutated(Mutation::T1NotRepeated);
         if !is_repeated && expected.is_some_and(|expected| expected != self.producer) {
             return Err(ErrorCode::ProducerFenced.into());
         }
         let epoch = if is_repeated { self.producer.epoch } else { next(self.producer.epoch) };
         if epoch == EPOCH_MAX {
-            self.producer = first(fresh.ok_or(Refusal::NeedsProducerId)?);
+            self.producer = first(fresh.ok_or(TxnError::NeedsProducerId)?);
         } else {
             self.producer.epoch = epoch;
         }
@@ -140,10 +141,10 @@ impl Transaction {
     /// Adds partitions. Returns whether anything changed.
     ///
     /// Errors: INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED.
-    pub fn add(&mut self, producer: Producer, added: &Partitions, now: Millis) -> Result<bool, Refusal> {
+    pub fn add(&mut self, producer: Producer, added: &Partitions, now: Millis) -> Result<bool, TxnError> {
         self.check(producer)?;
-        if self.is_ending() && !seeded(Bug::T3AddsToDecided) {
-            return Err(Refusal::Incomplete);
+        if self.is_ending() && !mutated(Mutation::T3AddsToDecided) {
+            return Err(TxnError::Incomplete);
         }
         if self.state == State::Ongoing && self.partitions.contains_all(added) {
             return Ok(false);
@@ -161,10 +162,10 @@ impl Transaction {
     /// Checks that the ongoing transaction has these partitions.
     ///
     /// Errors: those of [`Transaction::add`]; TRANSACTION_ABORTABLE if one is missing.
-    pub fn verify(&self, producer: Producer, partitions: &Partitions) -> Result<(), Refusal> {
+    pub fn verify(&self, producer: Producer, partitions: &Partitions) -> Result<(), TxnError> {
         self.check(producer)?;
         if self.is_ending() {
-            return Err(Refusal::Incomplete);
+            return Err(TxnError::Incomplete);
         }
         if self.state != State::Ongoing || !self.partitions.contains_all(partitions) {
             return Err(ErrorCode::TransactionAbortable.into());
@@ -182,7 +183,7 @@ impl Transaction {
         bumps_epoch: bool,
         fresh: Option<ProducerId>,
         now: Millis,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, TxnError> {
         let decided = match self.state {
             State::PrepareCommit | State::CompleteCommit => Some(true),
             State::PrepareAbort | State::CompleteAbort => Some(false),
@@ -197,7 +198,7 @@ impl Transaction {
             return Err(ErrorCode::InvalidTxnState.into());
         }
         if self.is_ending() {
-            return Err(Refusal::Incomplete);
+            return Err(TxnError::Incomplete);
         }
         // The highest epoch only fences. A producer that was fenced with it gets a new id by an empty transaction.
         if is_repeated && self.producer.epoch < EPOCH_MAX {
@@ -208,7 +209,7 @@ impl Transaction {
             return Err(ErrorCode::InvalidTxnState.into());
         }
         if bumps_epoch && next(self.producer.epoch) == EPOCH_MAX {
-            self.next_id = Some(fresh.ok_or(Refusal::NeedsProducerId)?);
+            self.next_id = Some(fresh.ok_or(TxnError::NeedsProducerId)?);
         }
         if self.state != State::Ongoing {
             self.partitions = Partitions::default();
@@ -225,7 +226,7 @@ impl Transaction {
 
     /// `previous`: the producer, if its next transaction gets another epoch.
     fn decide(&mut self, commits: bool, previous: Option<Producer>, now: Millis) {
-        if previous.is_some() && !seeded(Bug::T1SameEpoch) {
+        if previous.is_some() && !mutated(Mutation::T1SameEpoch) {
             self.producer.epoch = next(self.producer.epoch);
         }
         self.previous = previous;
@@ -255,10 +256,10 @@ impl Transaction {
         self.updated_ms = now;
     }
 
-    fn check(&self, producer: Producer) -> Result<(), Refusal> {
+    fn check(&self, producer: Producer) -> Result<(), TxnError> {
         // The response to EndTxn had the next id: the producer may use it before all markers are written.
         if self.next_id.is_some() && producer == self.next_producer() {
-            return Err(Refusal::Incomplete);
+            return Err(TxnError::Incomplete);
         }
         if producer.id != self.producer.id {
             return Err(ErrorCode::InvalidProducerIdMapping.into());

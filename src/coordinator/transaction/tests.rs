@@ -3,7 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use super::command::{
-    AddToTransaction, Answer, Command, Describe, DescribedTransaction, EndTxn, Ended, Init, Refusal,
+    AddToTransaction, Command, Describe, DescribedTransaction, EndTxn, Ended, Init, Response, TxnError,
     WriteMarkers,
 };
 use super::records::Record;
@@ -11,7 +11,7 @@ use super::shard::TransactionShard;
 use super::state::{Partitions, State};
 use crate::config::TransactionConfig;
 use crate::coordinator::runtime::tests::lone::LoneShard;
-use crate::coordinator::runtime::{LogRecord as _, Now, Ticket, Turn};
+use crate::coordinator::runtime::{CoordinatorResult, LogRecord as _, Now, Ticket};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::types::{LeaderEpoch, Producer, ProducerEpoch, ProducerId};
@@ -24,7 +24,7 @@ struct World {
     shard: LoneShard<TransactionShard>,
     now: Now,
     records: Vec<Record>,
-    answers: Vec<(Ticket, Answer)>,
+    answers: Vec<(Ticket, Response)>,
     tasks: Vec<WriteMarkers>,
     tickets: u64,
     ids: i64,
@@ -43,7 +43,7 @@ fn partitions(indexes: &[i32]) -> Partitions {
 }
 
 impl World {
-    fn take(&mut self, turn: Turn<TransactionShard>) {
+    fn take(&mut self, turn: CoordinatorResult<TransactionShard>) {
         for record in &turn.records {
             let (key, value) = record.encode();
             assert_eq!(Record::decode(&key, value.as_deref()).unwrap().as_ref(), Some(record));
@@ -62,12 +62,12 @@ impl World {
         ticket
     }
 
-    fn answer(&mut self, ticket: Ticket) -> Option<Answer> {
+    fn answer(&mut self, ticket: Ticket) -> Option<Response> {
         let place = self.answers.iter().position(|(answered, _)| *answered == ticket)?;
         Some(self.answers.swap_remove(place).1)
     }
 
-    fn ask(&mut self, command: Command) -> Answer {
+    fn ask(&mut self, command: Command) -> Response {
         let ticket = self.send(command);
         self.answer(ticket).expect("an answer at once")
     }
@@ -97,7 +97,7 @@ impl World {
     fn init(&mut self) -> Producer {
         let ticket = self.init_with(None);
         match self.answer(ticket) {
-            Some(Answer::Init(Ok(producer))) => producer,
+            Some(Response::Init(Ok(producer))) => producer,
             other => panic!("{other:?}"),
         }
     }
@@ -110,7 +110,7 @@ impl World {
     fn added(&mut self, producer: Producer, indexes: &[i32]) -> ErrorCode {
         let ticket = self.add(producer, indexes);
         match self.answer(ticket) {
-            Some(Answer::Add(code)) => code,
+            Some(Response::Add(code)) => code,
             other => panic!("{other:?}"),
         }
     }
@@ -119,7 +119,7 @@ impl World {
         self.ids += 1;
         let fresh = Some(ProducerId(self.ids));
         match self.ask(Command::End(EndTxn { id: "x".into(), producer, commits, bumps_epoch, fresh })) {
-            Answer::End(ended) => ended,
+            Response::End(ended) => ended,
             other => panic!("{other:?}"),
         }
     }
@@ -131,7 +131,7 @@ impl World {
     }
 
     fn described(&mut self) -> DescribedTransaction {
-        let Answer::Describe(Some(described)) = self.ask(Command::Describe(Describe("x".into()))) else {
+        let Response::Describe(Some(described)) = self.ask(Command::Describe(Describe("x".into()))) else {
             panic!("unknown id")
         };
         described
@@ -139,7 +139,7 @@ impl World {
 }
 
 const fn refused(code: ErrorCode) -> Ended {
-    Err(Refusal::Code(code))
+    Err(TxnError::Code(code))
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn each_transaction_has_its_own_epoch_and_repeated_end_returns_the_same_one() {
     // KAFKA-17754: the delayed request must not end the next transaction.
     assert_eq!(world.added(first, &[1]), ErrorCode::ProducerFenced);
     let delayed = world.end(first, true, true);
-    assert!(matches!(delayed, Err(Refusal::Code(_))), "{delayed:?}");
+    assert!(matches!(delayed, Err(TxnError::Code(_))), "{delayed:?}");
     assert_eq!(&*world.described().state, State::Ongoing.name());
 }
 
@@ -201,12 +201,12 @@ fn next_transaction_waits_for_markers_of_the_one_before() {
     let waiting = world.add(producer, &[1]);
     assert_eq!(world.answer(waiting), None);
     world.write_markers();
-    assert_eq!(world.answer(waiting), Some(Answer::Add(ErrorCode::None)));
+    assert_eq!(world.answer(waiting), Some(Response::Add(ErrorCode::None)));
     assert_eq!(world.described().partitions, partitions(&[1]));
     world.end(producer, true, false).unwrap();
     let waiting = world.add(producer, &[2]);
     world.pass(500);
-    assert_eq!(world.answer(waiting), Some(Answer::Add(ErrorCode::ConcurrentTransactions)));
+    assert_eq!(world.answer(waiting), Some(Response::Add(ErrorCode::ConcurrentTransactions)));
 }
 
 #[test]
@@ -219,15 +219,15 @@ fn new_instance_aborts_transaction_of_the_old_one_and_fences_it() {
     assert!(!world.tasks[0].commits);
     assert_eq!(world.end(old, true, false), refused(ErrorCode::ProducerFenced));
     world.write_markers();
-    let Some(Answer::Init(Ok(new))) = world.answer(ticket) else { panic!("no answer") };
+    let Some(Response::Init(Ok(new))) = world.answer(ticket) else { panic!("no answer") };
     assert_eq!((new.id, new.epoch), (old.id, ProducerEpoch(2)));
     assert_eq!(world.added(old, &[0]), ErrorCode::ProducerFenced);
     let resumed = world.init_with(Some(old));
-    assert_eq!(world.answer(resumed), Some(Answer::Init(refused(ErrorCode::ProducerFenced))));
+    assert_eq!(world.answer(resumed), Some(Response::Init(refused(ErrorCode::ProducerFenced))));
     let resumed = world.init_with(Some(new));
-    let Some(Answer::Init(Ok(newer))) = world.answer(resumed) else { panic!("no answer") };
+    let Some(Response::Init(Ok(newer))) = world.answer(resumed) else { panic!("no answer") };
     let repeated = world.init_with(Some(new));
-    assert_eq!(world.answer(repeated), Some(Answer::Init(Ok(newer))), "the answer was lost");
+    assert_eq!(world.answer(repeated), Some(Response::Init(Ok(newer))), "the answer was lost");
 }
 
 #[test]
@@ -273,14 +273,14 @@ fn epoch_from(world: &mut World, producer: Producer, end: Option<(bool, bool)>) 
         Some((commits, bumps_epoch)) => world.end(producer, commits, bumps_epoch),
         None => {
             let ticket = world.init_with(Some(producer));
-            let Some(Answer::Init(ended)) = world.answer(ticket) else { panic!("no answer") };
+            let Some(Response::Init(ended)) = world.answer(ticket) else { panic!("no answer") };
             ended
         }
     };
     world.write_markers();
     match ended {
-        Err(Refusal::NeedsProducerId) => panic!("{producer:?} needs an id"),
-        ended => ended.map(|next| next.epoch.get()).map_err(Refusal::code),
+        Err(TxnError::NeedsProducerId) => panic!("{producer:?} needs an id"),
+        ended => ended.map(|next| next.epoch.get()).map_err(TxnError::code),
     }
 }
 
@@ -342,7 +342,7 @@ fn producer_that_continues_during_its_transaction_may_have_to_ask_again() {
     world.added(first, &[0]);
     let early = world.init_with(Some(first));
     world.pass(500);
-    assert_eq!(world.answer(early), Some(Answer::Init(Err(Refusal::Incomplete))));
+    assert_eq!(world.answer(early), Some(Response::Init(Err(TxnError::Incomplete))));
     world.write_markers();
     assert_eq!(epoch_from(&mut world, first, None), Ok(1));
 }
@@ -411,7 +411,7 @@ fn next_transaction_waits_for_markers_also_if_the_producer_id_is_replaced() {
     let early = world.add(next, &[0]);
     assert_eq!(world.answer(early), None);
     world.write_markers();
-    assert_eq!(world.answer(early), Some(Answer::Add(ErrorCode::None)));
+    assert_eq!(world.answer(early), Some(Response::Add(ErrorCode::None)));
 }
 
 /// Otherwise it would continue with the same id and epoch as the instance that fenced it.
@@ -429,7 +429,7 @@ fn fenced_producer_stays_fenced_when_the_producer_id_is_replaced() {
     let fenced = producer(id, i16::MAX - 3);
     assert_eq!(world.end(fenced, false, true), refused(ErrorCode::InvalidProducerIdMapping));
     let resumed = world.init_with(Some(fenced));
-    assert_eq!(world.answer(resumed), Some(Answer::Init(refused(ErrorCode::ProducerFenced))));
+    assert_eq!(world.answer(resumed), Some(Response::Init(refused(ErrorCode::ProducerFenced))));
 }
 
 #[test]
@@ -440,10 +440,10 @@ fn verification_finds_only_partitions_of_the_ongoing_transaction() {
         let partitions = partitions(indexes);
         world.ask(Command::Add(AddToTransaction { id: "x".into(), producer, partitions, verify_only: true }))
     };
-    assert_eq!(verify(&mut world, &[0]), Answer::Add(ErrorCode::TransactionAbortable));
+    assert_eq!(verify(&mut world, &[0]), Response::Add(ErrorCode::TransactionAbortable));
     world.added(producer, &[0, 1]);
-    assert_eq!(verify(&mut world, &[0, 1]), Answer::Add(ErrorCode::None));
-    assert_eq!(verify(&mut world, &[2]), Answer::Add(ErrorCode::TransactionAbortable));
+    assert_eq!(verify(&mut world, &[0, 1]), Response::Add(ErrorCode::None));
+    assert_eq!(verify(&mut world, &[2]), Response::Add(ErrorCode::TransactionAbortable));
 }
 
 #[test]
@@ -454,7 +454,7 @@ fn unused_ids_expire_and_ongoing_transactions_do_not() {
     world.pass(SETTINGS.id_expiration_ms);
     assert_eq!(world.described().producer, producer);
     world.pass(SETTINGS.id_expiration_check_ms);
-    assert_eq!(world.ask(Command::Describe(Describe("x".into()))), Answer::Describe(None));
+    assert_eq!(world.ask(Command::Describe(Describe("x".into()))), Response::Describe(None));
     assert_eq!(world.records.last().unwrap().value, None);
     let unknown = world.added(producer, &[0]);
     assert_eq!(unknown, ErrorCode::InvalidProducerIdMapping);

@@ -12,7 +12,7 @@ use tonic::service::Interceptor;
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use super::{Answer, Service, not_served};
+use super::{RpcResult, Service, not_served};
 use crate::security::Secret;
 use crate::types::random;
 
@@ -35,9 +35,9 @@ impl Login {
 
 /// Refuses requests without the auth token, if the store has a password.
 #[derive(Clone)]
-pub struct CheckLogin(pub Option<Arc<Login>>);
+pub struct CheckToken(pub Option<Arc<Login>>);
 
-impl Interceptor for CheckLogin {
+impl Interceptor for CheckToken {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let Some(login) = &self.0 else { return Ok(request) };
         match request.metadata().get(TOKEN) {
@@ -70,7 +70,7 @@ impl HttpService<http::Request<Body>> for AuthServer {
             match request.uri().path().rsplit('/').next() {
                 Some("Authenticate") => Ok(Grpc::new(ProstCodec::default()).unary(login, request).await),
                 call => {
-                    let refused: Answer<()> = not_served(call.unwrap_or_default());
+                    let refused: RpcResult<()> = not_served(call.unwrap_or_default());
                     Ok(refused.map_or_else(Status::into_http, |_| http::Response::default()))
                 }
             }
@@ -89,7 +89,7 @@ impl UnaryService<PbAuthenticateRequest> for AuthServer {
 }
 
 impl Service {
-    fn authenticate(&self, given: &PbAuthenticateRequest) -> Answer<PbAuthenticateResponse> {
+    fn authenticate(&self, given: &PbAuthenticateRequest) -> RpcResult<PbAuthenticateResponse> {
         let Some(login) = &self.login else {
             return Err(Status::failed_precondition("etcdserver: authentication is not enabled"));
         };

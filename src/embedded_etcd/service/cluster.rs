@@ -7,11 +7,11 @@ use etcd_client::proto::{
 };
 use tonic::{Request, Response};
 
-use super::{Answer, Service, not_served};
+use super::{RpcResult, Service, not_served};
 
 #[tonic::async_trait]
 impl PbClusterService for Service {
-    async fn member_list(&self, _request: Request<PbMemberListRequest>) -> Answer<PbMemberListResponse> {
+    async fn member_list(&self, _request: Request<PbMemberListRequest>) -> RpcResult<PbMemberListResponse> {
         let visible = self.state.read().1;
         let member = PbMember {
             id: self.identity.member_id,
@@ -22,28 +22,28 @@ impl PbClusterService for Service {
         Ok(Response::new(PbMemberListResponse { header: Some(self.header(visible)), members: vec![member] }))
     }
 
-    async fn member_add(&self, _request: Request<PbMemberAddRequest>) -> Answer<PbMemberAddResponse> {
+    async fn member_add(&self, _request: Request<PbMemberAddRequest>) -> RpcResult<PbMemberAddResponse> {
         not_served("MemberAdd")
     }
 
     async fn member_remove(
         &self,
         _request: Request<PbMemberRemoveRequest>,
-    ) -> Answer<PbMemberRemoveResponse> {
+    ) -> RpcResult<PbMemberRemoveResponse> {
         not_served("MemberRemove")
     }
 
     async fn member_update(
         &self,
         _request: Request<PbMemberUpdateRequest>,
-    ) -> Answer<PbMemberUpdateResponse> {
+    ) -> RpcResult<PbMemberUpdateResponse> {
         not_served("MemberUpdate")
     }
 
     async fn member_promote(
         &self,
         _request: Request<PbMemberPromoteRequest>,
-    ) -> Answer<PbMemberPromoteResponse> {
+    ) -> RpcResult<PbMemberPromoteResponse> {
         not_served("MemberPromote")
     }
 }

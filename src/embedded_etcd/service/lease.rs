@@ -8,7 +8,7 @@ use etcd_client::proto::{
 use futures_util::StreamExt;
 use tonic::{Request, Response, Streaming};
 
-use super::{Answer, Answers, Service};
+use super::{ResponseStream, RpcResult, Service};
 use crate::types::random;
 
 impl Service {
@@ -23,7 +23,7 @@ impl Service {
 
 #[tonic::async_trait]
 impl PbLeaseService for Service {
-    async fn lease_grant(&self, request: Request<PbLeaseGrantRequest>) -> Answer<PbLeaseGrantResponse> {
+    async fn lease_grant(&self, request: Request<PbLeaseGrantRequest>) -> RpcResult<PbLeaseGrantResponse> {
         let PbLeaseGrantRequest { ttl, id } = request.into_inner();
         let id = match id {
             0 => i64::try_from(random::below(i64::MAX.unsigned_abs())).unwrap_or(0) + 1,
@@ -35,17 +35,17 @@ impl PbLeaseService for Service {
         granted
     }
 
-    async fn lease_revoke(&self, request: Request<PbLeaseRevokeRequest>) -> Answer<PbLeaseRevokeResponse> {
+    async fn lease_revoke(&self, request: Request<PbLeaseRevokeRequest>) -> RpcResult<PbLeaseRevokeResponse> {
         let id = request.into_inner().id;
         self.write(move |execution| execution.revoke(id), |response| &mut response.header).await
     }
 
-    type LeaseKeepAliveStream = Answers<PbLeaseKeepAliveResponse>;
+    type LeaseKeepAliveStream = ResponseStream<PbLeaseKeepAliveResponse>;
 
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<PbLeaseKeepAliveRequest>>,
-    ) -> Answer<Self::LeaseKeepAliveStream> {
+    ) -> RpcResult<Self::LeaseKeepAliveStream> {
         let service = self.clone();
         let closing = self.closing.clone().cancelled_owned();
         let answers = request
@@ -58,7 +58,7 @@ impl PbLeaseService for Service {
     async fn lease_time_to_live(
         &self,
         request: Request<PbLeaseTimeToLiveRequest>,
-    ) -> Answer<PbLeaseTimeToLiveResponse> {
+    ) -> RpcResult<PbLeaseTimeToLiveResponse> {
         let PbLeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let now = self.clock.elapsed();
         let (store, visible) = self.state.read();
@@ -79,7 +79,10 @@ impl PbLeaseService for Service {
         Ok(Response::new(response))
     }
 
-    async fn lease_leases(&self, _request: Request<PbLeaseLeasesRequest>) -> Answer<PbLeaseLeasesResponse> {
+    async fn lease_leases(
+        &self,
+        _request: Request<PbLeaseLeasesRequest>,
+    ) -> RpcResult<PbLeaseLeasesResponse> {
         let (store, visible) = self.state.read();
         let leases = store.leases.ids().map(|id| PbLeaseStatus { id }).collect();
         Ok(Response::new(PbLeaseLeasesResponse { header: Some(self.header(visible)), leases }))

@@ -12,18 +12,18 @@ use tonic::{Request, Response};
 
 use super::super::API_VERSION;
 use super::super::writer::Command;
-use super::{Answer, Answers, Service, not_served};
+use super::{ResponseStream, RpcResult, Service, not_served};
 
 #[tonic::async_trait]
 impl PbMaintenanceService for Service {
-    async fn alarm(&self, _request: Request<PbAlarmRequest>) -> Answer<PbAlarmResponse> {
+    async fn alarm(&self, _request: Request<PbAlarmRequest>) -> RpcResult<PbAlarmResponse> {
         let visible = self.state.read().1;
         Ok(Response::new(PbAlarmResponse { header: Some(self.header(visible)), alarms: Vec::new() }))
     }
 
     /// Returns the size of the file after the last commit, and of the keys and values in it. Without a file only the
     /// latter.
-    async fn status(&self, _request: Request<PbStatusRequest>) -> Answer<PbStatusResponse> {
+    async fn status(&self, _request: Request<PbStatusRequest>) -> RpcResult<PbStatusResponse> {
         let (store, visible) = self.state.read();
         let in_use = i64::try_from(store.map.stored_bytes()).unwrap_or(i64::MAX);
         let file = i64::try_from(self.state.file_bytes()).unwrap_or(i64::MAX);
@@ -40,32 +40,32 @@ impl PbMaintenanceService for Service {
         }))
     }
 
-    async fn defragment(&self, _request: Request<PbDefragmentRequest>) -> Answer<PbDefragmentResponse> {
+    async fn defragment(&self, _request: Request<PbDefragmentRequest>) -> RpcResult<PbDefragmentResponse> {
         let (reply, answer) = oneshot::channel();
         self.send(Command::Defragment { reply }, answer).await?;
         let visible = self.state.read().1;
         Ok(Response::new(PbDefragmentResponse { header: Some(self.header(visible)) }))
     }
 
-    async fn hash(&self, _request: Request<PbHashRequest>) -> Answer<PbHashResponse> {
+    async fn hash(&self, _request: Request<PbHashRequest>) -> RpcResult<PbHashResponse> {
         not_served("Hash")
     }
 
-    async fn hash_kv(&self, _request: Request<PbHashKvRequest>) -> Answer<PbHashKvResponse> {
+    async fn hash_kv(&self, _request: Request<PbHashKvRequest>) -> RpcResult<PbHashKvResponse> {
         not_served("HashKV")
     }
 
-    type SnapshotStream = Answers<PbSnapshotResponse>;
+    type SnapshotStream = ResponseStream<PbSnapshotResponse>;
 
-    async fn snapshot(&self, _request: Request<PbSnapshotRequest>) -> Answer<Self::SnapshotStream> {
+    async fn snapshot(&self, _request: Request<PbSnapshotRequest>) -> RpcResult<Self::SnapshotStream> {
         not_served("Snapshot")
     }
 
-    async fn move_leader(&self, _request: Request<PbMoveLeaderRequest>) -> Answer<PbMoveLeaderResponse> {
+    async fn move_leader(&self, _request: Request<PbMoveLeaderRequest>) -> RpcResult<PbMoveLeaderResponse> {
         not_served("MoveLeader")
     }
 
-    async fn downgrade(&self, _request: Request<PbDowngradeRequest>) -> Answer<PbDowngradeResponse> {
+    async fn downgrade(&self, _request: Request<PbDowngradeRequest>) -> RpcResult<PbDowngradeResponse> {
         not_served("Downgrade")
     }
 }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::{Response, Status};
 
-pub use auth::{AuthServer, CheckLogin, Login};
+pub use auth::{AuthServer, CheckToken, Login};
 
 use super::error::RequestError;
 use super::file::Identity;
@@ -27,8 +27,8 @@ use super::txn::Execution;
 use super::writer::{self, Command, VisibleStore};
 use crate::types::Clock;
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
-type Answer<T> = Result<Response<T>, Status>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 /// The services of one store, and their common state. Cheap to clone.
 #[derive(Clone)]
@@ -101,7 +101,7 @@ impl Service {
         &self,
         run: impl FnOnce(&mut Execution<'_>) -> Result<T, RequestError> + Send + 'static,
         header_of: fn(&mut T) -> &mut Option<PbResponseHeader>,
-    ) -> Answer<T> {
+    ) -> RpcResult<T> {
         let mut response = self.submit(run).await?;
         let header = header_of(&mut response);
         *header = Some(self.complete(header.take()));

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::super::key_range::{is_empty, key_range};
 use super::super::watcher::{Due, Watcher};
-use super::{Answer, Answers, Service};
+use super::{ResponseStream, RpcResult, Service};
 
 /// Maximum number of queued messages per stream.
 const QUEUE: usize = 16;
@@ -28,9 +28,9 @@ const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 
 #[tonic::async_trait]
 impl PbWatchService for Service {
-    type WatchStream = Answers<PbWatchResponse>;
+    type WatchStream = ResponseStream<PbWatchResponse>;
 
-    async fn watch(&self, request: Request<Streaming<PbWatchRequest>>) -> Answer<Self::WatchStream> {
+    async fn watch(&self, request: Request<Streaming<PbWatchRequest>>) -> RpcResult<Self::WatchStream> {
         let (answers, queue) = mpsc::channel(QUEUE);
         let stream = WatchStream { shared: self.clone(), watchers: BTreeMap::new(), next_id: 0, answers };
         self.tasks.spawn(stream.run(request.into_inner()));

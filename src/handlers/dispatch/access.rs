@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::endpoint::RequestContext;
-use crate::broker::auth::permissions::Rights;
+use crate::broker::auth::permissions::Permissions;
 use crate::protocol::error::ErrorCode;
 use crate::types::TopicId;
 
@@ -15,7 +15,7 @@ pub use crate::security::authorizer::{CLUSTER, Operation, ResourceType};
 pub struct Access(Option<Arc<Restricted>>);
 
 struct Restricted {
-    rights: Rights,
+    rights: Permissions,
     context: RequestContext,
     api: &'static str,
 }
@@ -43,12 +43,12 @@ impl Access {
     }
 
     /// As [`Access::may`], but logs nothing.
-    pub fn quietly(&self, has: impl FnOnce(&Rights) -> bool) -> bool {
+    pub fn quietly(&self, has: impl FnOnce(&Permissions) -> bool) -> bool {
         self.0.as_deref().is_none_or(|restricted| has(&restricted.rights))
     }
 
     /// Whether the client has the permissions that `has` checks. Logs the first denial of the request.
-    pub fn may(&self, has: impl FnOnce(&Rights) -> bool) -> bool {
+    pub fn may(&self, has: impl FnOnce(&Permissions) -> bool) -> bool {
         let Some(Restricted { rights, context, api }) = self.0.as_deref() else { return true };
         let is_logged = rights.denied().is_some();
         let may = has(rights);
@@ -106,7 +106,7 @@ const fn refused(kind: ResourceType) -> ErrorCode {
 
 impl RequestContext {
     /// The permissions of the client; `None` if every client may do everything.
-    pub fn rights(&self) -> Option<Rights> {
+    pub fn rights(&self) -> Option<Permissions> {
         self.broker.rights(&self.connection.login, self.connection.peer.ip())
     }
 }

@@ -14,7 +14,7 @@ use super::quotas;
 use super::reply::{CloseReason, Concurrency, Connection, Reply, Response};
 use super::response_fields::ResponseFields;
 use crate::broker::Broker;
-use crate::broker::auth::permissions::{Denied, Rights};
+use crate::broker::auth::permissions::{Denied, Permissions};
 use crate::config::ListenerConfig;
 use crate::protocol::codec::apis;
 use crate::protocol::codec::message::FRAME_BYTES;
@@ -55,15 +55,15 @@ impl RequestContext {
 
     /// Whether a line about a refused request of this client may be logged now, with the number of suppressed ones. The client cannot
     /// choose what identifies it here (rule X13).
-    pub fn admits_line(&self) -> Option<u32> {
+    pub fn may_log(&self) -> Option<u32> {
         let client = (self.connection.login.principal(), self.connection.peer.ip());
         self.broker.denials.admit(client, self.broker.clock().elapsed())
     }
 
     /// Logs what the client was denied, at most once per second and client.
-    pub fn log_denied(&self, api: &str, rights: &Rights) {
+    pub fn log_denied(&self, api: &str, rights: &Permissions) {
         let Some(Denied { operation, kind, name }) = rights.denied() else { return };
-        let Some(kept_back) = self.admits_line() else { return };
+        let Some(kept_back) = self.may_log() else { return };
         let (who, name) = (self.who(), shortened(name, LOGGED_CHARS_MAX));
         info!(who, api, %operation, resource = %kind, name = name.as_ref(), kept_back, "a request was denied");
     }

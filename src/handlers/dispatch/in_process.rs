@@ -13,15 +13,19 @@ use tokio_util::io::StreamReader;
 use super::refused_batches::RefusedBatches;
 use crate::broker::Broker;
 use crate::broker::share::sessions::ShareConnection;
-use crate::client::{Peer, PeerError};
+use crate::client::{BrokerConn, ClientError};
 use crate::handlers::{BrokerService, Connection, Service as _};
 use crate::security::sasl::login::Login;
 
 /// Connects to `broker`. `client_id` stands in the audit trail. Handlers run on the caller's thread, while it waits for the response.
-pub async fn connect(broker: &Arc<Broker>, client_id: &str, timeout: Duration) -> Result<Peer, PeerError> {
+pub async fn connect(
+    broker: &Arc<Broker>,
+    client_id: &str,
+    timeout: Duration,
+) -> Result<BrokerConn, ClientError> {
     // Without a limit, because a request is read only when the caller waits for its response.
     let (requests, received) = tokio::io::duplex(usize::MAX);
-    let server = OwnServer {
+    let server = InProcessServer {
         received,
         service: BrokerService::new(Arc::clone(broker)),
         connection: Arc::new(connection(broker)),
@@ -29,7 +33,7 @@ pub async fn connect(broker: &Arc<Broker>, client_id: &str, timeout: Duration) -
     let responses = stream::unfold(server, |mut server| async { Some((server.respond().await, server)) });
     let transport = tokio::io::join(StreamReader::new(Box::pin(responses)), requests);
     let mut peer =
-        Peer::over(Box::new(transport), format!("broker {}", broker.id()).into(), client_id, timeout);
+        BrokerConn::over(Box::new(transport), format!("broker {}", broker.id()).into(), client_id, timeout);
     peer.negotiate().await?;
     Ok(peer)
 }
@@ -47,13 +51,13 @@ fn connection(broker: &Broker) -> Connection {
     }
 }
 
-struct OwnServer {
+struct InProcessServer {
     received: DuplexStream,
     service: BrokerService,
     connection: Arc<Connection>,
 }
 
-impl OwnServer {
+impl InProcessServer {
     /// The response to the next request.
     async fn respond(&mut self) -> io::Result<Bytes> {
         let mut frame = vec![0; self.received.read_u32().await? as usize];

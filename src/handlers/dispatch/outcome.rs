@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 
 /// Writes the error of an item, if there is one, into its result. The results of the codec crate have no common trait.
 macro_rules! with_outcome {
@@ -18,9 +18,9 @@ macro_rules! with_outcome {
 pub(in crate::handlers) use with_outcome;
 
 /// Refuses an item in `repeated`: a response has only one outcome for each.
-pub fn check_once<T: Ord>(repeated: &BTreeSet<T>, item: &T, what: &str) -> Result<(), Refusal> {
+pub fn check_once<T: Ord>(repeated: &BTreeSet<T>, item: &T, what: &str) -> Result<(), ApiError> {
     if repeated.contains(item) {
-        return Err(Refusal::invalid(format!("the request names the {what} more than once")));
+        return Err(ApiError::invalid(format!("the request names the {what} more than once")));
     }
     Ok(())
 }

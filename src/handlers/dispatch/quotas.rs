@@ -8,7 +8,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::endpoint::RequestContext;
 use crate::broker::auth::quotas::Limit;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::protocol::error::ErrorCode;
 use crate::types::Clock;
 use crate::types::quota::Quota;
@@ -41,7 +41,7 @@ impl RequestContext {
 
     /// The largest number of bytes that one response may have because of a quota.
     #[allow(clippy::cast_possible_truncation, reason = "a large number means no limit")]
-    pub fn bytes_at_once(&self, quota: Quota) -> usize {
+    pub fn quota_bytes_max(&self, quota: Quota) -> usize {
         self.limit(quota).map_or(usize::MAX, |limit| limit.at_once() as usize)
     }
 
@@ -98,7 +98,7 @@ impl<'a> Mutations<'a> {
         Self { context, limit, is_strict: context.version >= strict_from, pause: Duration::ZERO }
     }
 
-    pub fn count(&mut self, partitions: usize) -> Result<(), Refusal> {
+    pub fn count(&mut self, partitions: usize) -> Result<(), ApiError> {
         let Some(limit) = &self.limit else { return Ok(()) };
         let broker = &self.context.broker;
         if self.is_strict {
@@ -106,7 +106,7 @@ impl<'a> Mutations<'a> {
             if !pause.is_zero() {
                 self.pause = self.pause.max(pause);
                 let message = "the quota controller_mutation_rate of this client is used up";
-                return Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message));
+                return Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, message));
             }
         }
         let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);

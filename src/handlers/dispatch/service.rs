@@ -13,7 +13,7 @@ use crate::broker::Broker;
 use crate::handlers::{api_versions, find, sasl_authenticate};
 use crate::protocol::codec::{apis, guard, header};
 use crate::telemetry::events;
-use crate::types::memory::Share;
+use crate::types::memory::MemoryPool;
 
 /// The only requests that are allowed before authentication (rule X6).
 const BEFORE_LOGIN: [i16; 3] =
@@ -60,7 +60,7 @@ impl BrokerService {
         // A decoded request may use as much memory as the largest frame, but only a small part of the memory limit (rule X3).
         let config = self.broker.broker_config();
         let memory_bytes_max =
-            config.socket_request_max_bytes.min(Share::DecodedRequest.of(config.memory_limit_bytes));
+            config.socket_request_max_bytes.min(MemoryPool::DecodedRequest.of(config.memory_limit_bytes));
         if checked.memory_bytes() > memory_bytes_max {
             return Err(malformed(&format!("its {} elements are too many", checked.elements)));
         }

@@ -8,7 +8,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::access::{Access, Operation};
 use crate::broker::admin::configs::broker_entity;
 pub use crate::broker::admin::topics::is_internal;
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::client::admin::configs::RESOURCE_APPLIED;
 use crate::metadata::image::{ConfigEntity, Endpoint, ReplicaEntry};
 use crate::protocol::error::ErrorCode;
@@ -79,7 +79,7 @@ pub const CLUSTER_OPERATIONS: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
 /// Operations that Kafka defines for a group.
 pub const GROUP_OPERATIONS: i32 = bits(&[3, 6, 8, 10, 11]);
 /// The operations were not requested.
-pub const OPERATIONS_NOT_ASKED: i32 = i32::MIN;
+pub const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 const fn bits(codes: &[i32]) -> i32 {
     let mut field = 0;
@@ -131,7 +131,7 @@ pub fn config_entity(
     operation: Operation,
     resource_type: i8,
     name: &str,
-) -> Result<ConfigEntity, Refusal> {
+) -> Result<ConfigEntity, ApiError> {
     match resource_type {
         RESOURCE_TOPIC => access.topic(operation, name),
         RESOURCE_GROUP => access.group(operation, name),
@@ -140,16 +140,15 @@ pub fn config_entity(
     match resource_type {
         RESOURCE_TOPIC => TopicName::new(name)
             .map(ConfigEntity::Topic)
-            .map_err(|cause| Refusal::new(ErrorCode::InvalidTopicException, cause)),
-        RESOURCE_BROKER => {
-            broker_entity(name).ok_or_else(|| Refusal::invalid(format!("{name:?} is not the id of a broker")))
-        }
+            .map_err(|cause| ApiError::new(ErrorCode::InvalidTopicException, cause)),
+        RESOURCE_BROKER => broker_entity(name)
+            .ok_or_else(|| ApiError::invalid(format!("{name:?} is not the id of a broker"))),
         RESOURCE_GROUP if name.is_empty() => {
-            Err(Refusal::invalid("groups have no common configuration: name one"))
+            Err(ApiError::invalid("groups have no common configuration: name one"))
         }
         RESOURCE_GROUP => Ok(ConfigEntity::Group(name.to_owned())),
         RESOURCE_APPLIED if !name.is_empty() => Ok(ConfigEntity::Applied(name.to_owned())),
-        other => Err(Refusal::invalid(format!(
+        other => Err(ApiError::invalid(format!(
             "resource type {other} has no configuration here: topics are 2, brokers 4, groups 32"
         ))),
     }

@@ -11,17 +11,17 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::access::{Access, ResourceType};
 use super::endpoint::RequestContext;
-use super::wire::{GROUP_OPERATIONS, OPERATIONS_NOT_ASKED, text};
-use crate::broker::errors::Refusal;
+use super::wire::{GROUP_OPERATIONS, OPERATIONS_OMITTED, text};
+use crate::broker::errors::ApiError;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::runtime::Ask;
+use crate::coordinator::runtime::IntoCommand;
 use crate::metadata::image::{ClusterImage, TopicImage};
 use crate::protocol::error::ErrorCode;
 use crate::types::{MaybeFuture, TopicId, random};
 
 /// Groups of one request that are handled at a time. Limits the memory of a request that names a million.
-const GROUPS_AT_ONCE: usize = 64;
+const CONCURRENT_GROUPS: usize = 64;
 
 fn name(text: &str) -> Name {
     Arc::from(text)
@@ -78,38 +78,38 @@ pub fn operations(access: &Access, group: &str, asked: bool, error: ErrorCode) -
     if asked && error == ErrorCode::None {
         access.operations(GROUP_OPERATIONS, ResourceType::Group, group)
     } else {
-        OPERATIONS_NOT_ASKED
+        OPERATIONS_OMITTED
     }
 }
 
 /// Errors: UNSUPPORTED_VERSION in a cluster that an earlier version created, until the operator allows share groups.
-pub fn check_share_groups(context: &RequestContext) -> Result<(), Refusal> {
+pub fn check_share_groups(context: &RequestContext) -> Result<(), ApiError> {
     if context.broker.image().has_share_groups() {
         return Ok(());
     }
     let why = "share groups are off: when all brokers run this version, finalize them with `ketcd cluster features share.version=2`";
-    Err(Refusal::new(ErrorCode::UnsupportedVersion, why))
+    Err(ApiError::new(ErrorCode::UnsupportedVersion, why))
 }
 
 /// Sends a request to the coordinator of `group`. `refused` makes the response if the client is not `allowed`, if there is no coordinator,
 /// or if it cannot answer.
-pub fn ask_coordinator<Q: Ask<GroupShard, Answer: Send>>(
+pub fn ask_coordinator<Q: IntoCommand<GroupShard, Response: Send>>(
     context: &RequestContext,
     allowed: Result<(), ErrorCode>,
     group: &str,
     request: Q,
-    refused: impl FnOnce(ErrorCode) -> Q::Answer + Send + 'static,
-) -> MaybeFuture<Q::Answer> {
+    refused: impl FnOnce(ErrorCode) -> Q::Response + Send + 'static,
+) -> MaybeFuture<Q::Response> {
     if let Err(error) = allowed {
         return MaybeFuture::Ready(refused(error));
     }
     let asked = context.broker.groups().ask(group, request);
-    in_turn(async move { asked.await.unwrap_or_else(refused) })
+    poll_in_order(async move { asked.await.unwrap_or_else(refused) })
 }
 
 /// Polls `answer` once now, so that the coordinator gets the requests of a connection in order. If it must wait, the response follows
 /// later.
-pub fn in_turn<R: Send + 'static>(answer: impl Future<Output = R> + Send + 'static) -> MaybeFuture<R> {
+pub fn poll_in_order<R: Send + 'static>(answer: impl Future<Output = R> + Send + 'static) -> MaybeFuture<R> {
     let mut answer = Box::pin(answer);
     match answer.as_mut().now_or_never() {
         Some(answer) => MaybeFuture::Ready(answer),
@@ -122,7 +122,7 @@ pub async fn each<Q, F, A>(questions: impl IntoIterator<Item = Q>, ask: impl FnM
 where
     F: Future<Output = A>,
 {
-    stream::iter(questions).map(ask).buffered(GROUPS_AT_ONCE).collect().await
+    stream::iter(questions).map(ask).buffered(CONCURRENT_GROUPS).collect().await
 }
 
 #[cfg(test)]

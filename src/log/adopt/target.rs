@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::log::dirs::identity::{self, RunProof};
+use crate::log::dirs::identity::{self, RunMarker};
 use crate::log::dirs::offset_checkpoints::{Checkpoint, OffsetCheckpoints, Offsets};
 use crate::log::format::checkpoint::MetaProperties;
 use crate::log::format::clean_shutdown::{LogEnd, LogEnds};
 use crate::log::format::names::{META_PROPERTIES, SegmentFile};
 use crate::sys::Volume;
-use crate::sys::files::hard_links::Shared;
+use crate::sys::files::hard_links::LinkOutcome;
 use crate::sys::files::small_file;
 use crate::types::{BrokerId, ids, random};
 
@@ -66,7 +66,7 @@ impl Target {
                     self.volume.copy_start(&from, &to, *position)?;
                     copied += position;
                 }
-                _ if self.volume.share_file(&from, &to)? == Shared::Copied => {
+                _ if self.volume.link_or_copy(&from, &to)? == LinkOutcome::Copied => {
                     copied += self.volume.file_size(&to)?.unwrap_or_default();
                 }
                 _ => {}
@@ -98,8 +98,8 @@ impl Target {
             checkpoints.change(kind, &self.volume, |all| *all = offsets)?;
         }
         let directory_id = random::uuid();
-        let proof = RunProof::of_this_run(&self.volume, self.node_id)?;
-        RunProof { incarnations: vec![incarnation], ..proof }.write(&self.volume)?;
+        let proof = RunMarker::of_this_run(&self.volume, self.node_id)?;
+        RunMarker { incarnations: vec![incarnation], ..proof }.write(&self.volume)?;
         // ORDER: the marker states that everything is on the disk.
         self.volume.sync_file_system()?;
         let ends =

@@ -15,7 +15,7 @@ use super::io_threads::join;
 use super::stop_signal::Stop;
 use crate::log::dirs::LogDirsInner;
 use crate::log::dirs::hang;
-use crate::log::dirs::log_dir::Home;
+use crate::log::dirs::log_dir::LogDir;
 use crate::log::dirs::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log::error::Unusable;
 use crate::log::partition_log::Log;
@@ -57,7 +57,7 @@ impl Housekeeper {
                 .expect("a thread can be started at start-up")
         };
         let of_directory = |at| start("housekeeping", Box::new(move |shared, stop| serve(shared, at, stop)));
-        let mut threads: Vec<_> = (0..shared.homes.len()).map(of_directory).collect();
+        let mut threads: Vec<_> = (0..shared.log_dirs.len()).map(of_directory).collect();
         threads.extend([start("scrub", Box::new(scrub::serve)), start("hang", Box::new(hang::serve))]);
         Self { stop, threads }
     }
@@ -78,14 +78,14 @@ impl Housekeeper {
 fn serve(shared: &Weak<LogDirsInner>, at: usize, stop: &Stop) {
     while !stop.wait(ROUND) {
         let Some(shared) = shared.upgrade() else { return };
-        let Some((home, rounds)) = shared.homes.iter().zip(&shared.rounds).nth(at) else { return };
-        rounds.lock().next(&shared, home);
+        let Some((log_dir, rounds)) = shared.log_dirs.iter().zip(&shared.rounds).nth(at) else { return };
+        rounds.lock().next(&shared, log_dir);
     }
 }
 
 /// The state of the periodic work in one directory.
 #[derive(Debug, Default)]
-pub(in crate::log) struct Rounds {
+pub(in crate::log) struct HousekeepingState {
     number: u64,
     next_retention: Millis,
     /// Next check for expired producers, on [`crate::types::Clock::elapsed_ms`].
@@ -98,7 +98,7 @@ pub(in crate::log) struct Rounds {
     active: Vec<Arc<Log>>,
 }
 
-impl Rounds {
+impl HousekeepingState {
     /// Makes all work due that the next round would leave to a later one.
     pub fn make_all_due(&mut self) {
         *self =
@@ -106,13 +106,13 @@ impl Rounds {
     }
 
     /// Gives the logs that have moved to another directory to the rounds of that one.
-    pub fn pass_moved_logs_on(&mut self, home: &Arc<Home>) {
-        for moved in self.active.extract_if(.., |log| !log.is_in(home)) {
-            moved.home().activated.lock().push(Arc::downgrade(&moved));
+    pub fn pass_moved_logs_on(&mut self, log_dir: &Arc<LogDir>) {
+        for moved in self.active.extract_if(.., |log| !log.is_in(log_dir)) {
+            moved.log_dir().activated.lock().push(Arc::downgrade(&moved));
         }
     }
 
-    pub fn next(&mut self, shared: &LogDirsInner, home: &Arc<Home>) {
+    pub fn next(&mut self, shared: &LogDirsInner, log_dir: &Arc<LogDir>) {
         let now = shared.clock.now_ms();
         // The wall clock can be set back.
         let elapsed_ms = shared.clock.elapsed_ms();
@@ -121,14 +121,14 @@ impl Rounds {
             let first = self.next_retention == 0;
             self.next_retention = elapsed_ms.saturating_add(shared.options.retention_check_interval_ms);
             if !first {
-                retain(shared, home, now);
+                retain(shared, log_dir, now);
             }
         }
         // ORDER: first, so that a directory counts as settled only if this round sees all of its recovered logs.
-        shared.settle(home);
-        self.pass_moved_logs_on(home);
-        self.active.extend(home.activated.lock().drain(..).filter_map(|log| log.upgrade()));
-        self.active.iter().for_each(tend);
+        shared.settle(log_dir);
+        self.pass_moved_logs_on(log_dir);
+        self.active.extend(log_dir.activated.lock().drain(..).filter_map(|log| log.upgrade()));
+        self.active.iter().for_each(maintain);
         if self.number.is_multiple_of(UNMAP_ROUNDS) && mapped_file_bytes() > MAPPED_BYTES_MAX {
             unmap_pages(&self.active);
         }
@@ -137,30 +137,30 @@ impl Rounds {
                 elapsed_ms.saturating_add(shared.options.producer_id_expiration_check_interval_ms);
             expire_producers(&self.active, now);
         }
-        let due = self.take_due(home);
-        home.write_canary();
-        home.look_at_space();
-        if checkpoint(home, self.active.iter().filter(|log| log.is_in(home)), &due) {
-            home.delete_due_files(elapsed_ms);
+        let due = self.take_due(log_dir);
+        log_dir.write_canary();
+        log_dir.update_space();
+        if checkpoint(log_dir, self.active.iter().filter(|log| log.is_in(log_dir)), &due) {
+            log_dir.delete_due_files(elapsed_ms);
         }
-        home.resume_removals();
+        log_dir.resume_removals();
         self.active.retain(stays_active);
         self.number += 1;
     }
 
     /// Returns the checkpoints that may lag and are due now.
-    fn take_due(&mut self, home: &Home) -> Vec<Checkpoint> {
-        let (now, mut due) = (home.clock.elapsed(), Vec::new());
+    fn take_due(&mut self, log_dir: &LogDir) -> Vec<Checkpoint> {
+        let (now, mut due) = (log_dir.clock.elapsed(), Vec::new());
         for (kind, next, interval) in [
             (Checkpoint::RecoveryPoint, &mut self.next_recovery_points, Duration::ZERO),
             (
                 Checkpoint::HighWatermark,
                 &mut self.next_high_watermarks,
-                home.options.high_watermark_checkpoint_interval,
+                log_dir.options.high_watermark_checkpoint_interval,
             ),
         ] {
             if now >= *next {
-                let lines = home.checkpoints.lock().lines(kind);
+                let lines = log_dir.checkpoints.lock().lines(kind);
                 *next = now.saturating_add(interval.max(pause_after(lines)));
                 due.push(kind);
             }
@@ -176,11 +176,11 @@ fn pause_after(lines: usize) -> Duration {
 /// Whether housekeeping must check the log again, even if nobody changes it until then. See [`Log::activate`].
 fn stays_active(log: &Arc<Log>) -> bool {
     let has_work = || {
-        let home = log.home();
+        let log_dir = log.log_dir();
         let is_written =
             |written: &OffsetCheckpoints| WRITTEN.iter().all(|kind| !is_behind(written, *kind, log));
         !log.removed.load(Ordering::Acquire)
-            && (log.is_open() || !log.is_recovered() || !is_written(&home.checkpoints.lock()))
+            && (log.is_open() || !log.is_recovered() || !is_written(&log_dir.checkpoints.lock()))
     };
     if has_work() {
         return true;
@@ -191,9 +191,9 @@ fn stays_active(log: &Arc<Log>) -> bool {
 }
 
 /// Applies retention to logs that have something to delete. Idle logs stay closed.
-fn retain(shared: &LogDirsInner, home: &Arc<Home>, now: Millis) {
-    let logs: Vec<Arc<Log>> = shared.logs.lock().values().filter(|log| log.is_in(home)).cloned().collect();
-    for log in logs.iter().filter(|log| log.may_be_retained(now)) {
+fn retain(shared: &LogDirsInner, log_dir: &Arc<LogDir>, now: Millis) {
+    let logs: Vec<Arc<Log>> = shared.logs.lock().values().filter(|log| log.is_in(log_dir)).cloned().collect();
+    for log in logs.iter().filter(|log| log.is_retention_due(now)) {
         // Runs on the log's queue, where failures are reported.
         drop(log.apply_retention(now));
     }
@@ -207,21 +207,21 @@ fn unmap_pages(logs: &[Arc<Log>]) {
 }
 
 /// Checks that a log in use still has its file, syncs it when its flush interval is over, and closes it when it is idle.
-fn tend(log: &Arc<Log>) {
+fn maintain(log: &Arc<Log>) {
     if !log.is_open() {
         return;
     }
-    let idle_s = log.home().clock.elapsed().as_secs().saturating_sub(log.last_used_s());
+    let idle_s = log.log_dir().clock.elapsed().as_secs().saturating_sub(log.last_used_s());
     if idle_s <= IN_USE_S && !log.has_failed() {
         // The log records the failure. If a concurrent rename caused it, it ends when the log repeats the check in its queue.
-        let _ = log.look_for_active_file();
+        let _ = log.check_active_file();
     }
     let is_synced = log.recovery_point() >= log.log_end_offset();
     let flush_ms = log.config_ref().flush_ms;
     if !is_synced && flush_ms.is_some_and(|flush_ms| log.unsynced_for(flush_ms)) {
         log.sync_soon();
     }
-    let idle_close_s = u64::try_from(log.home().options.idle_close_ms).unwrap_or(u64::MAX) / 1000;
+    let idle_close_s = u64::try_from(log.log_dir().options.idle_close_ms).unwrap_or(u64::MAX) / 1000;
     // Closing the segments would drop the list of their damaged records. A log that cannot be written may not open again.
     if idle_s >= idle_close_s && log.damaged_records().is_none() && !log.has_failed() {
         // Runs on the log's queue; the next use opens the log again.
@@ -247,7 +247,7 @@ fn expire_producers(logs: &[Arc<Log>], now: Millis) {
 impl Log {
     /// Producers that last wrote before this time have expired at `now`.
     pub(in crate::log) fn producers_expire_before(&self, now: Millis) -> Millis {
-        now.saturating_sub(self.home().options.producer_id_expiration_ms.load(Ordering::Relaxed))
+        now.saturating_sub(self.log_dir().options.producer_id_expiration_ms.load(Ordering::Relaxed))
     }
 }
 
@@ -262,31 +262,31 @@ impl crate::log::LogDirs {
 /// Returns whether deleted files may be removed: until the new log start
 /// offsets are on the disk, a start needs the files to know that they were deleted. Only a full disk does not wait.
 pub(in crate::log) fn checkpoint<'a>(
-    home: &Home,
+    log_dir: &LogDir,
     logs: impl Iterator<Item = &'a Arc<Log>> + Clone,
     due: &[Checkpoint],
 ) -> bool {
-    if home.check().is_err() {
+    if log_dir.check().is_err() {
         return false;
     }
     let fill = |kind: Checkpoint| {
         let behind: Vec<_> = {
-            let written = home.checkpoints.lock();
+            let written = log_dir.checkpoints.lock();
             let known = logs.clone().filter(|log| log.is_recovered());
             known.filter(|log| is_behind(&written, kind, log)).collect()
         };
         if behind.is_empty() {
             return true;
         }
-        let stored = home.store(kind, |offsets| {
+        let stored = log_dir.store(kind, |offsets| {
             // A log that was moved or removed in the meantime has no offsets here.
             let here = behind.into_iter().filter(|log| {
-                log.home().directory_id == home.directory_id && !log.removed.load(Ordering::Acquire)
+                log.log_dir().directory_id == log_dir.directory_id && !log.removed.load(Ordering::Acquire)
             });
             offsets.extend(here.map(|log| (log.partition().clone(), offset_for(kind, log))));
         });
         if let Err(error) = &stored {
-            tracing::warn!(directory = %home.path().display(), file = kind.file(), %error, "checkpoint cannot be written");
+            tracing::warn!(directory = %log_dir.path().display(), file = kind.file(), %error, "checkpoint cannot be written");
         }
         matches!(stored, Ok(()) | Err(Unusable::DiskFull { .. }))
     };
@@ -295,10 +295,10 @@ pub(in crate::log) fn checkpoint<'a>(
     }
     let may_remove = fill(Checkpoint::LogStart);
     // Settled before this round: all logs whose log start offset may be missing are among `logs`.
-    if home.is_settled.load(Ordering::Acquire)
-        && let Err(error) = home.checkpoints.lock().certify_log_starts(&home.volume)
+    if log_dir.is_settled.load(Ordering::Acquire)
+        && let Err(error) = log_dir.checkpoints.lock().certify_log_starts(&log_dir.volume)
     {
-        tracing::debug!(directory = %home.path().display(), %error, "checksum of the log start offsets cannot be written");
+        tracing::debug!(directory = %log_dir.path().display(), %error, "checksum of the log start offsets cannot be written");
     }
     if due.contains(&Checkpoint::HighWatermark) {
         fill(Checkpoint::HighWatermark);

@@ -109,7 +109,7 @@ impl Storage {
     pub(in crate::log) fn run(&self, work: Work, job: impl FnOnce() + Send + 'static) {
         #[cfg(test)]
         let job = {
-            let (job, unfinished) = (crate::types::mutation::with_sown_bug(job), self.0.unfinished.token());
+            let (job, unfinished) = (crate::types::mutation::with_mutation(job), self.0.unfinished.token());
             move || {
                 job();
                 drop(unfinished);

@@ -27,7 +27,7 @@ impl Log {
     ///
     /// Errors: [`ReadError::OffsetOutOfRange`] if `before` is above the high watermark.
     pub fn delete_records_before(self: &Arc<Self>, before: Offset) -> MaybeFuture<Result<Offset, ReadError>> {
-        if let Err(hangs) = self.check_answers() {
+        if let Err(hangs) = self.check_responsive() {
             return MaybeFuture::Ready(Err(hangs.into()));
         }
         self.submit(move |log, state| {
@@ -37,7 +37,7 @@ impl Log {
                 return Err(ReadError::OffsetOutOfRange { offset: before.get(), start, end });
             }
             if before > log.log_start_offset() {
-                match log.home().store_offset(Checkpoint::LogStart, log.partition(), before) {
+                match log.log_dir().store_offset(Checkpoint::LogStart, log.partition(), before) {
                     Ok(()) | Err(Unusable::DiskFull { .. }) => {}
                     Err(error) => return Err(error.into()),
                 }
@@ -67,7 +67,7 @@ impl Log {
     }
 
     /// Whether [`Log::apply_retention`] could find something to delete at `now`. Touches no file, also if the log is closed.
-    pub(super) fn may_be_retained(&self, now: Millis) -> bool {
+    pub(super) fn is_retention_due(&self, now: Millis) -> bool {
         let config = self.config_ref();
         let segments = self.segments_ref();
         let first =
@@ -81,7 +81,7 @@ impl Log {
                 || (config.cleanup_delete && has_records && (is_too_large || is_too_old)))
     }
 
-    /// Stores the first segment's largest timestamp for [`Log::may_be_retained`]. Waits for the disk.
+    /// Stores the first segment's largest timestamp for [`Log::is_retention_due`]. Waits for the disk.
     pub(in crate::log) fn note_first_timestamp(&self) {
         let first = self.segments().and_then(|all| all.first().cloned());
         // An empty segment may get records later, and one that cannot be read may be readable later: check them each time.
@@ -114,7 +114,7 @@ impl Log {
         // If the active segment is deleted too, the log needs a new one first (`UnifiedLog.deleteSegments`). Without it the others are still
         // deleted: that may free the space or the inode that it needs.
         let rolled = if count == segments.len() { writer.roll(self, &config) } else { Ok(()) };
-        if rolled.is_err() && (count == 1 || self.home().check().is_err()) {
+        if rolled.is_err() && (count == 1 || self.log_dir().check().is_err()) {
             return rolled.map(|()| 0);
         }
         let Some(segments) = self.segments() else { return Ok(0) };
@@ -127,7 +127,7 @@ impl Log {
         for segment in deleted {
             self.size_bytes.fetch_sub(u64::from(segment.size_bytes()), Ordering::Relaxed);
             remove_segment(self, segment.base_offset())
-                .map_err(|error| self.home().write_error("deletion of a segment", error))?;
+                .map_err(|error| self.log_dir().write_error("deletion of a segment", error))?;
         }
         tracing::info!(partition = %self.partition(), segments = deleted.len(), start, "segments deleted");
         rolled.map(|()| deleted.len())
@@ -176,7 +176,7 @@ impl Log {
         }
         let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
         // A segment without a file time does not age: a disk error must not cause a deletion.
-        self.home().volume.modified_ms(&path).ok().flatten().unwrap_or(Millis::MAX)
+        self.log_dir().volume.modified_ms(&path).ok().flatten().unwrap_or(Millis::MAX)
     }
 
     /// The largest timestamp in a segment, from its time index if it is sealed. -1 if it has none; [`Millis::MAX`] if it cannot be read now,
@@ -204,7 +204,7 @@ impl Log {
             return None;
         }
         self.stored_times(base, end_offset, end_position).ok().flatten().or_else(|| {
-            let map = map_segment(&self.home().volume, &self.directory(), base).ok()?;
+            let map = map_segment(&self.log_dir().volume, &self.directory(), base).ok()?;
             Some(index_of(&map, base, end_position, self.config_ref().index_interval_bytes).1)
         })
     }

@@ -7,7 +7,7 @@ use crate::types::Millis;
 
 /// The properties of a segment that the decision needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Fact {
+pub struct SegmentInfo {
     pub base_offset: i64,
     pub size_bytes: u64,
     /// Largest timestamp; only used with `min.compaction.lag.ms`.
@@ -18,9 +18,9 @@ pub struct Fact {
 
 /// The properties of a log that the decision needs.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts<'a> {
+pub struct LogInfo<'a> {
     /// In order, the active one last.
-    pub segments: &'a [Fact],
+    pub segments: &'a [SegmentInfo],
     pub log_start: i64,
     pub log_end: i64,
     /// Records from here on are not committed or not decided: high watermark or last stable offset.
@@ -32,7 +32,7 @@ pub struct Facts<'a> {
 
 /// The decision.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Verdict {
+pub struct CleaningPlan {
     /// The first offset that was never cleaned.
     pub first_dirty: i64,
     /// The first offset that must not be cleaned yet. It is the base offset of a segment, unless the disk is full.
@@ -61,10 +61,10 @@ pub const fn first_dirty(checkpoint: Option<i64>, log_start: i64, log_end: i64) 
     }
 }
 
-impl Verdict {
+impl CleaningPlan {
     /// `LogCleanerManager.cleanableOffsets`, `maxCompactionDelay` and `LogToClean`.
-    pub fn of(facts: Facts<'_>, config: &TopicConfig, now: Millis) -> Self {
-        let Facts { segments, log_start, log_end, stable_end, checkpoint, is_disk_full } = facts;
+    pub fn of(facts: LogInfo<'_>, config: &TopicConfig, now: Millis) -> Self {
+        let LogInfo { segments, log_start, log_end, stable_end, checkpoint, is_disk_full } = facts;
         let (first_dirty, resets_checkpoint) = first_dirty(checkpoint, log_start, log_end);
         let active_base = segments.last().map_or(0, |active| active.base_offset);
         let sealed = segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
@@ -94,9 +94,10 @@ impl Verdict {
             holds_until = holds_until.min(oldest.saturating_add(lag));
         }
 
-        let sum = |segments: &[Fact]| segments.iter().map(|segment| segment.size_bytes).sum();
-        let until =
-            |segments: &[Fact], end: i64| segments.partition_point(|segment| segment.base_offset < end);
+        let sum = |segments: &[SegmentInfo]| segments.iter().map(|segment| segment.size_bytes).sum();
+        let until = |segments: &[SegmentInfo], end: i64| {
+            segments.partition_point(|segment| segment.base_offset < end)
+        };
         let cleanable = from_floor(segments, first_dirty.min(first_uncleanable));
         let cleanable = cleanable.get(..until(cleanable, first_uncleanable)).unwrap_or_default();
         Self {
@@ -126,7 +127,7 @@ impl Verdict {
 }
 
 /// The segments from the one that contains `offset`.
-fn from_floor(segments: &[Fact], offset: i64) -> &[Fact] {
+fn from_floor(segments: &[SegmentInfo], offset: i64) -> &[SegmentInfo] {
     let at = segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1);
     segments.get(at..).unwrap_or_default()
 }
@@ -138,9 +139,9 @@ mod tests {
 
     const NOW: Millis = 1_000_000;
 
-    fn segments() -> Vec<Fact> {
+    fn segments() -> Vec<SegmentInfo> {
         (0..5)
-            .map(|i| Fact {
+            .map(|i| SegmentInfo {
                 base_offset: i * 10,
                 size_bytes: 100,
                 largest_timestamp: NOW - 1000 + i * 100,
@@ -149,10 +150,10 @@ mod tests {
             .collect()
     }
 
-    fn verdict(stable_end: i64, checkpoint: Option<i64>, config: &TopicConfig) -> Verdict {
+    fn verdict(stable_end: i64, checkpoint: Option<i64>, config: &TopicConfig) -> CleaningPlan {
         let segments = segments();
-        Verdict::of(
-            Facts {
+        CleaningPlan::of(
+            LogInfo {
                 segments: &segments,
                 log_start: 0,
                 log_end: 45,

@@ -19,7 +19,7 @@ const ATTRIBUTE_DELETE_HORIZON: i16 = 0x40;
 
 /// The last record of a producer that is still active (`LastRecord`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LastOfProducer {
+pub struct LastRecord {
     /// Offset of its last record; `None` if the log has only a marker of it.
     pub last_offset: Option<i64>,
     pub epoch: i16,
@@ -32,7 +32,7 @@ pub struct Filter<'a> {
     pub now: Millis,
     pub delete_retention_ms: Millis,
     /// Active producers: the batch with the last sequence of each is kept, if necessary as an empty batch.
-    pub producers: &'a HashMap<i64, LastOfProducer>,
+    pub producers: &'a HashMap<i64, LastRecord>,
     /// The end of the part that may be cleaned: its last batch is kept, if necessary as an empty batch, and later ones do not change.
     pub upper: i64,
     pub transactions: CleanedTransactions,
@@ -42,7 +42,7 @@ pub struct Filter<'a> {
 
 /// The result for one batch.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Kept {
+pub enum BatchRetention {
     /// The batch is removed.
     Nothing,
     /// The batch is kept unchanged.
@@ -72,9 +72,9 @@ pub fn marker(header: &BatchHeader, plain: &[u8]) -> Result<Option<Marker>, Stri
 
 impl Filter<'_> {
     /// Decides what to keep of the next batch of the log. `bytes` is the whole batch; its CRC was checked.
-    pub fn keep(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<Kept, String> {
+    pub fn keep(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<BatchRetention, String> {
         if header.last_offset() >= self.upper {
-            return Ok(Kept::Whole);
+            return Ok(BatchRetention::Whole);
         }
         let plain = plain(header, bytes)?;
         let is_control = header.is_control();
@@ -101,10 +101,10 @@ impl Filter<'_> {
         if !is_kept.contains(&true) {
             let stays = self.is_last_of_producer(header) || header.next_offset() == self.upper;
             if !stays {
-                return Ok(Kept::Nothing);
+                return Ok(BatchRetention::Nothing);
             }
             if header.record_count == 0 {
-                return Ok(Kept::Whole);
+                return Ok(BatchRetention::Whole);
             }
             return Ok(empty(header));
         }
@@ -113,7 +113,7 @@ impl Filter<'_> {
             && !self.has_left_records;
         let is_whole = !is_kept.contains(&false);
         if is_whole && !starts_horizon {
-            return Ok(Kept::Whole);
+            return Ok(BatchRetention::Whole);
         }
         let horizon = starts_horizon.then(|| self.now.saturating_add(self.delete_retention_ms));
         let all = records::walk(&plain, header.record_count).map_while(Result::ok);
@@ -147,7 +147,7 @@ impl Filter<'_> {
 }
 
 /// Encodes the batch without records (`DefaultRecordBatch.writeEmptyHeader`).
-fn empty(header: &BatchHeader) -> Kept {
+fn empty(header: &BatchHeader) -> BatchRetention {
     let header = BatchHeader {
         attributes: header.attributes & !ATTRIBUTE_CODEC & !ATTRIBUTE_DELETE_HORIZON,
         base_timestamp: -1,
@@ -162,7 +162,7 @@ fn rebuild<'a>(
     header: &BatchHeader,
     kept: impl Iterator<Item = RecordView<'a>>,
     horizon: Option<Millis>,
-) -> Result<Kept, String> {
+) -> Result<BatchRetention, String> {
     let base_timestamp = horizon.unwrap_or(header.base_timestamp);
     let shift = header.base_timestamp.wrapping_sub(base_timestamp);
     let (mut plain, mut record_count, mut max_timestamp) = (Vec::new(), 0, -1);
@@ -207,7 +207,7 @@ fn put_shifted(output: &mut Vec<u8>, record: &RecordView<'_>, shift: i64) -> Opt
 }
 
 /// Encodes header and records as one batch, with length and CRC.
-fn finished(mut header: BatchHeader, body: &[u8]) -> Kept {
+fn finished(mut header: BatchHeader, body: &[u8]) -> BatchRetention {
     let bytes = header.write(body);
-    Kept::Part(Box::new(header), bytes)
+    BatchRetention::Part(Box::new(header), bytes)
 }

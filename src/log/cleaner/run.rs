@@ -18,12 +18,12 @@ use crate::protocol::records::batch::BatchHeader;
 use crate::types::TopicPartition;
 
 use super::Stopped;
-use super::choose::Verdict;
-use super::filter::{self, Filter, Kept, LastOfProducer};
+use super::choose::CleaningPlan;
+use super::filter::{self, BatchRetention, Filter, LastRecord};
 use super::offset_map::OffsetMap;
-use super::source::{Pace, Source, has_segment};
+use super::source::{IoThrottle, Source, has_segment};
 use super::space;
-use super::swap::{self, Replaced};
+use super::swap::{self, DeleteWhen};
 use super::target::Target;
 use super::threads::Control;
 use super::transactions::CleanedTransactions;
@@ -48,12 +48,12 @@ pub struct Cleaned {
 /// Cleans `log` as `verdict` describes. Waits for the disk, and for the log's writer.
 pub fn clean(
     log: &Arc<Log>,
-    verdict: &Verdict,
+    verdict: &CleaningPlan,
     config: &CleanerConfig,
     control: &Control,
 ) -> Result<Cleaned, Stopped> {
-    let started = log.home().clock.elapsed();
-    let pace = Pace::new(log, control);
+    let started = log.log_dir().clock.elapsed();
+    let pace = IoThrottle::new(log, control);
     let run = Run { log, config, control, topic: log.config(), pace: &pace };
     let (end_offset, keys) = match run.clean(verdict) {
         Err(bad @ Stopped::Bad { .. }) => {
@@ -69,7 +69,7 @@ pub fn clean(
         keys,
         bytes_read: pace.read.get(),
         bytes_written: pace.written.get(),
-        elapsed: log.home().clock.elapsed().saturating_sub(started),
+        elapsed: log.log_dir().clock.elapsed().saturating_sub(started),
     })
 }
 
@@ -78,7 +78,7 @@ struct Run<'a> {
     config: &'a CleanerConfig,
     control: &'a Control,
     topic: Arc<TopicConfig>,
-    pace: &'a Pace<'a>,
+    pace: &'a IoThrottle<'a>,
 }
 
 /// What was done with one map of keys.
@@ -91,7 +91,7 @@ struct Pass {
 }
 
 impl Run<'_> {
-    fn clean(&self, verdict: &Verdict) -> Result<(i64, usize), Stopped> {
+    fn clean(&self, verdict: &CleaningPlan) -> Result<(i64, usize), Stopped> {
         let first_dirty = verdict.first_dirty;
         // The log may have been closed as idle since it was chosen.
         self.log.touch();
@@ -114,11 +114,11 @@ impl Run<'_> {
     }
 
     fn disk_full(&self) -> Stopped {
-        Unusable::DiskFull { directory: self.log.home().path() }.into()
+        Unusable::DiskFull { directory: self.log.log_dir().path() }.into()
     }
 
     /// The end of the part to clean.
-    fn upper(&self, verdict: &Verdict) -> Result<i64, Stopped> {
+    fn upper(&self, verdict: &CleaningPlan) -> Result<i64, Stopped> {
         // It is unknown whether the records of an open transaction count.
         let upper = verdict.first_uncleanable.min(self.log.last_stable_offset().get());
         let split = self.sealed_before(upper)?.pop().filter(|last| last.end_offset() > upper);
@@ -158,18 +158,19 @@ impl Run<'_> {
         let producers = self.producers(dirty.end)?;
         let mut filter = Filter {
             map: &map,
-            now: self.log.home().clock.now_ms(),
+            now: self.log.log_dir().clock.now_ms(),
             delete_retention_ms: self.topic.delete_retention_ms,
             producers: &producers,
             upper: dirty.end,
             transactions: CleanedTransactions::new(&aborted),
             has_left_records: from > dirty.start || self.aborts_after(dirty.end)?,
         };
-        let replaced = if self.log.home().is_full() { Replaced::RemovedNow } else { Replaced::RemovedLater };
+        let replaced =
+            if self.log.log_dir().is_full() { DeleteWhen::RemovedNow } else { DeleteWhen::RemovedLater };
         // The loop owns the segments: the disk gets the space of a replaced one back only when its map is dropped.
         for group in self.groups(sources) {
             let bytes = group.iter().map(|segment| u64::from(segment.size_bytes())).sum();
-            if !filter.has_left_records && self.log.home().check_space(bytes).is_ok() {
+            if !filter.has_left_records && self.log.log_dir().check_space(bytes).is_ok() {
                 self.clean_group(&group, &newest, &mut filter, replaced)?;
                 continue;
             }
@@ -189,8 +190,8 @@ impl Run<'_> {
     ) -> Result<(), Stopped> {
         let mut from_its_start = filter.clone();
         let Some(kept_bytes) = self.kept_bytes(&segment, filter)? else { return Ok(()) };
-        if space::has_room(&self.log.home(), kept_bytes)? {
-            return self.clean_group(&[segment], newest, &mut from_its_start, Replaced::RemovedNow);
+        if space::has_room(&self.log.log_dir(), kept_bytes)? {
+            return self.clean_group(&[segment], newest, &mut from_its_start, DeleteWhen::RemovedNow);
         }
         filter.has_left_records = true;
         Ok(())
@@ -280,7 +281,7 @@ impl Run<'_> {
     fn groups(&self, all: Vec<Arc<Segment>>) -> Vec<Vec<Arc<Segment>>> {
         let index_bytes = |segment: &Segment, kind: SegmentFile| {
             let path = kind.path(&self.log.directory(), segment.base_offset());
-            self.log.home().volume.file_size(&path).ok().flatten().unwrap_or_default()
+            self.log.log_dir().volume.file_size(&path).ok().flatten().unwrap_or_default()
         };
         let most = u64::from(self.topic.segment_bytes);
         let index_most = u64::from(self.topic.segment_index_bytes);
@@ -310,7 +311,7 @@ impl Run<'_> {
         group: &[Arc<Segment>],
         newest: &Arc<Segment>,
         filter: &mut Filter<'_>,
-        replaced: Replaced,
+        replaced: DeleteWhen,
     ) -> Result<(), Stopped> {
         let Some(first) = group.first() else { return Ok(()) };
         self.pace.needs(first);
@@ -332,7 +333,7 @@ impl Run<'_> {
                         return Err(Stopped::Aborted);
                     }
                     swap::swap(log, state, &sources, &finished)?;
-                    if replaced == Replaced::RemovedNow {
+                    if replaced == DeleteWhen::RemovedNow {
                         swap::remove_replaced(log, &sources);
                     }
                     Ok(())
@@ -352,7 +353,7 @@ impl Run<'_> {
         group: &[Arc<Segment>],
         filter: &mut Filter<'_>,
         mut target: Target,
-    ) -> Result<Option<super::swap::Finished>, Stopped> {
+    ) -> Result<Option<super::swap::CleanedSegment>, Stopped> {
         let mut is_same = group.len() == 1;
         for segment in group {
             is_same &= self
@@ -373,9 +374,9 @@ impl Run<'_> {
         let source = Source::open(self.log, segment)?;
         source.batches(self.pace, |position, header, bytes| {
             match filter.keep(header, bytes).map_err(|reason| source.bad(position, reason))? {
-                Kept::Nothing => is_same = false,
-                Kept::Whole => each(header, bytes)?,
-                Kept::Part(header, bytes) => {
+                BatchRetention::Nothing => is_same = false,
+                BatchRetention::Whole => each(header, bytes)?,
+                BatchRetention::Part(header, bytes) => {
                     is_same = false;
                     each(&header, &bytes)?;
                 }
@@ -386,12 +387,12 @@ impl Run<'_> {
     }
 
     /// The active producers whose last batch may be in the part to clean.
-    fn producers(&self, upper: i64) -> Result<HashMap<i64, LastOfProducer>, Stopped> {
+    fn producers(&self, upper: i64) -> Result<HashMap<i64, LastRecord>, Stopped> {
         let producers = self.with_log(move |log, state| {
             let writer = log.writer(state)?;
             let last = writer.producers.iter().map(|(id, state)| {
                 let last_offset = state.batches().last().map(|batch| batch.last_offset);
-                (id, LastOfProducer { last_offset, epoch: state.epoch })
+                (id, LastRecord { last_offset, epoch: state.epoch })
             });
             Ok::<_, Unusable>(last.filter(|(_, last)| last.last_offset.is_none_or(|at| at < upper)).collect())
         })??;
@@ -403,12 +404,13 @@ impl Run<'_> {
         self.with_log(move |log, state| {
             // Fails if the log was deleted: another log may have its name now.
             log.writer(state)?;
-            let is_there = log.home().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()).is_some();
+            let is_there =
+                log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()).is_some();
             if if_absent && is_there {
                 // A full disk may have no room for the file.
                 return Ok(());
             }
-            log.home().store(Checkpoint::Cleaner, |offsets| {
+            log.log_dir().store(Checkpoint::Cleaner, |offsets| {
                 offsets.insert(log.partition().clone(), offset);
             })
         })??;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::log::format::names::SegmentFile;
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
-use crate::log::segment::scan::{bring_in, next_position};
+use crate::log::segment::scan::{next_position, read_ahead};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::Map;
 
@@ -14,10 +14,10 @@ use super::Stopped;
 use super::threads::Control;
 
 /// Bytes between two checks whether the cleaning should continue.
-const STRETCH_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// Counts the bytes that a cleaning reads and writes, limits its rate, and stops it.
-pub struct Pace<'a> {
+pub struct IoThrottle<'a> {
     log: &'a Arc<Log>,
     control: &'a Control,
     /// A segment that the cleaning needs. The cleaning is aborted if the log loses it.
@@ -27,7 +27,7 @@ pub struct Pace<'a> {
     since_look: Cell<usize>,
 }
 
-impl<'a> Pace<'a> {
+impl<'a> IoThrottle<'a> {
     pub const fn new(log: &'a Arc<Log>, control: &'a Control) -> Self {
         Self {
             log,
@@ -59,12 +59,12 @@ impl<'a> Pace<'a> {
     fn did_move(&self, bytes: usize) -> Result<(), Stopped> {
         let since = self.since_look.get() + bytes;
         self.since_look.set(since);
-        if since < STRETCH_BYTES {
+        if since < CHUNK_BYTES {
             return Ok(());
         }
         self.since_look.set(0);
         self.look()?;
-        self.control.wait_for_turn(since, self.log.home().clock.elapsed());
+        self.control.wait_for_rate(since, self.log.log_dir().clock.elapsed());
         Ok(())
     }
 
@@ -110,11 +110,11 @@ impl Source {
         };
         let failed = |error: std::io::Error| match error.kind() {
             std::io::ErrorKind::NotFound => bad(0, "the file of the segment is missing"),
-            _ => Stopped::Unusable(log.home().write_error("cleaning", error)),
+            _ => Stopped::Unusable(log.log_dir().write_error("cleaning", error)),
         };
         let file = match segment.file() {
             Some(file) => file,
-            None => Arc::new(log.home().volume.open_file(&path).map_err(failed)?),
+            None => Arc::new(log.log_dir().volume.open_file(&path).map_err(failed)?),
         };
         if file.size().map_err(failed)? < u64::from(end_position) {
             return Err(bad(end_position, "the segment is shorter than it was"));
@@ -126,7 +126,7 @@ impl Source {
     /// Calls `each` with every batch in order, until it returns false. Checks CRCs, so that damaged data never gets a valid CRC.
     pub fn batches(
         &self,
-        pace: &Pace<'_>,
+        pace: &IoThrottle<'_>,
         mut each: impl FnMut(u32, &BatchHeader, &[u8]) -> Result<bool, Stopped>,
     ) -> Result<(), Stopped> {
         let io = |error| Stopped::Unusable(crate::log::error::Unusable::Io(Arc::new(error)));
@@ -138,14 +138,14 @@ impl Source {
             if head.end > present {
                 pace.look()?;
             }
-            present = bring_in(&self.map, present, head.end).map_err(io)?;
+            present = read_ahead(&self.map, present, head.end).map_err(io)?;
             let header = BatchHeader::parse(self.map.get(head).unwrap_or_default())
                 .map_err(|error| self.bad(position, error.to_string()))?;
             let end = start + header.size_bytes();
             if end > size {
                 return Err(self.bad(position, "the batch is longer than the segment".to_owned()));
             }
-            present = bring_in(&self.map, present, end).map_err(io)?;
+            present = read_ahead(&self.map, present, end).map_err(io)?;
             let bytes = self.map.get(start..end).unwrap_or_default();
             header.verify_crc(bytes).map_err(|error| self.bad(position, error.to_string()))?;
             let goes_on = each(position, &header, bytes)?;

@@ -7,7 +7,7 @@
 //! markers ([`super::filter::Filter::has_left_records`]) and the indexes of aborted transactions. The cleaner's checkpoint
 //! does not move, so the next cleaning repeats the work, also after a crash.
 
-use crate::log::dirs::log_dir::Home;
+use crate::log::dirs::log_dir::LogDir;
 use crate::log::error::Unusable;
 
 /// The cleaner leaves the disk's reserve divided by this for checkpoints and snapshots.
@@ -18,8 +18,8 @@ const INDEX_PART: u64 = 64;
 pub const ROLLED_BYTES_MIN: u32 = 1 << 20;
 
 /// Whether a cleaned segment of `bytes` can be written.
-pub fn has_room(home: &Home, bytes: u64) -> Result<bool, Unusable> {
-    let space = home.volume.space().map_err(|error| home.write_error("statvfs", error))?;
+pub fn has_room(log_dir: &LogDir, bytes: u64) -> Result<bool, Unusable> {
+    let space = log_dir.volume.space().map_err(|error| log_dir.write_error("statvfs", error))?;
     Ok(bytes + bytes / INDEX_PART
-        <= space.usable_bytes.saturating_sub(home.options.reserve_bytes / RESERVE_PART))
+        <= space.usable_bytes.saturating_sub(log_dir.options.reserve_bytes / RESERVE_PART))
 }

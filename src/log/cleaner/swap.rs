@@ -33,7 +33,7 @@ const FILES: [SegmentFile; 3] = [SegmentFile::Index, SegmentFile::TimeIndex, Seg
 
 /// A cleaned segment whose bytes are on the disk.
 #[derive(Debug)]
-pub struct Finished {
+pub struct CleanedSegment {
     pub base_offset: i64,
     pub size_bytes: u32,
     pub largest_timestamp: i64,
@@ -47,7 +47,7 @@ pub struct Finished {
 
 /// When the files of replaced segments are removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Replaced {
+pub enum DeleteWhen {
     /// After `file.delete.delay.ms`.
     RemovedLater,
     /// After the swap, because the disk is short of space.
@@ -59,7 +59,7 @@ pub fn swap(
     log: &Arc<Log>,
     state: &mut WriterState,
     sources: &[Arc<Segment>],
-    cleaned: &Finished,
+    cleaned: &CleanedSegment,
 ) -> Result<Arc<Segment>, Stopped> {
     log.writer(state)?;
     let Some((before, after)) = surroundings(log, sources) else {
@@ -68,14 +68,14 @@ pub fn swap(
     };
     if let Err(error) = prepare(log, cleaned) {
         discard(log, cleaned.base_offset);
-        return Err(log.home().write_error("cleaning", error).into());
+        return Err(log.log_dir().write_error("cleaning", error).into());
     }
     match commit(log, sources, cleaned, before, after) {
         Ok(segment) => Ok(segment),
         Err(error) => {
             // The swap is committed but incomplete: opening the log completes it.
             log.reopen_unfinished(state);
-            Err(log.home().write_error("swap of a cleaned segment", error).into())
+            Err(log.log_dir().write_error("swap of a cleaned segment", error).into())
         }
     }
 }
@@ -95,8 +95,8 @@ fn surroundings(log: &Log, sources: &[Arc<Segment>]) -> Option<(Segments, Segmen
 }
 
 /// Steps 1 and 2, up to the rename that commits the swap.
-fn prepare(log: &Log, cleaned: &Finished) -> std::io::Result<()> {
-    let volume = &log.home().volume;
+fn prepare(log: &Log, cleaned: &CleanedSegment) -> std::io::Result<()> {
+    let volume = &log.log_dir().volume;
     let directory = log.directory();
     let path = |kind: SegmentFile| kind.path(&directory, cleaned.base_offset);
     for (kind, bytes) in [(SegmentFile::Index, &cleaned.index), (SegmentFile::TimeIndex, &cleaned.times)] {
@@ -113,11 +113,11 @@ fn prepare(log: &Log, cleaned: &Finished) -> std::io::Result<()> {
 fn commit(
     log: &Arc<Log>,
     sources: &[Arc<Segment>],
-    cleaned: &Finished,
+    cleaned: &CleanedSegment,
     before: Segments,
     after: Segments,
 ) -> std::io::Result<Arc<Segment>> {
-    let volume = &log.home().volume;
+    let volume = &log.log_dir().volume;
     let directory = log.directory();
     // ORDER: the swap is synced before an old file is removed.
     volume.sync_directory(&directory)?;
@@ -161,7 +161,7 @@ fn commit(
 pub fn remove_replaced(log: &Log, sources: &[Arc<Segment>]) {
     for source in sources {
         let path = SegmentFile::Log.path(&log.directory(), source.base_offset());
-        if let Err(error) = log.home().volume.remove_file(&format!("{path}{DELETED_SUFFIX}")) {
+        if let Err(error) = log.log_dir().volume.remove_file(&format!("{path}{DELETED_SUFFIX}")) {
             tracing::debug!(partition = %log.partition(), %error, "cannot remove a replaced segment before its delay ends");
         }
     }
@@ -169,14 +169,14 @@ pub fn remove_replaced(log: &Log, sources: &[Arc<Segment>]) {
 
 /// Removes the files of a cleaning that are not used. The caller holds the log's writer.
 pub fn discard(log: &Log, base_offset: i64) {
-    if log.home().stopped.load(Ordering::Acquire) {
+    if log.log_dir().stopped.load(Ordering::Acquire) {
         // The next opening removes them; another process may use the directory by now.
         return;
     }
     for kind in FILES {
         let path = kind.path(&log.directory(), base_offset);
         for suffix in [CLEANED_SUFFIX, SWAP_SUFFIX] {
-            if let Err(error) = log.home().volume.remove_file(&format!("{path}{suffix}")) {
+            if let Err(error) = log.log_dir().volume.remove_file(&format!("{path}{suffix}")) {
                 tracing::debug!(partition = %log.partition(), %error, "cannot remove a cleaned file; the next opening of the log removes it");
             }
         }
@@ -186,7 +186,7 @@ pub fn discard(log: &Log, base_offset: i64) {
 /// Completes the swaps that a crash interrupted, and removes the files of earlier steps. Call it before reading the files of a log.
 pub fn settle(log: &Log) -> std::io::Result<()> {
     let directory = log.directory();
-    let volume = &log.home().volume;
+    let volume = &log.log_dir().volume;
     let names: Vec<String> = match volume.list(&directory)? {
         Some(entries) => entries.into_iter().map(|entry| entry.name).collect(),
         None => return Ok(()),
@@ -217,7 +217,7 @@ pub fn settle(log: &Log) -> std::io::Result<()> {
 
 fn finish_swap(log: &Log, base: i64, names: &[String]) -> std::io::Result<()> {
     let directory = log.directory();
-    let volume = &log.home().volume;
+    let volume = &log.log_dir().volume;
     let path = format!("{}{SWAP_SUFFIX}", SegmentFile::Log.path(&directory, base));
     let file = volume.open_file(&path)?;
     let map = file.map(usize::try_from(file.size()?).unwrap_or(usize::MAX))?;

@@ -11,8 +11,8 @@ use crate::protocol::records::batch::BatchHeader;
 use crate::sys::DataFile;
 
 use super::Stopped;
-use super::source::Pace;
-use super::swap::Finished;
+use super::source::IoThrottle;
+use super::swap::CleanedSegment;
 
 /// The segment that a cleaning writes. Only the cleaner uses it before the swap.
 pub struct Target {
@@ -32,12 +32,12 @@ impl Target {
     pub fn create(log: &Log, base_offset: i64, buffer_bytes: usize) -> Result<Self, Unusable> {
         let path = format!("{}{CLEANED_SUFFIX}", SegmentFile::Log.path(&log.directory(), base_offset));
         let open = || {
-            let file = log.home().volume.create_file(&path)?;
+            let file = log.log_dir().volume.create_file(&path)?;
             // Discards the file of an aborted cleaning.
             file.set_size(0)?;
             Ok(file)
         };
-        let file = open().map_err(|error| log.home().write_error("cleaning", error))?;
+        let file = open().map_err(|error| log.log_dir().write_error("cleaning", error))?;
         let interval_bytes = log.config_ref().index_interval_bytes;
         Ok(Self {
             base_offset,
@@ -54,7 +54,7 @@ impl Target {
     pub fn add(
         &mut self,
         log: &Log,
-        pace: &Pace<'_>,
+        pace: &IoThrottle<'_>,
         header: &BatchHeader,
         bytes: &[u8],
     ) -> Result<(), Stopped> {
@@ -74,8 +74,8 @@ impl Target {
         Ok(())
     }
 
-    fn flush(&mut self, log: &Log, pace: &Pace<'_>) -> Result<(), Stopped> {
-        let failed = |error| log.home().write_error("cleaning", error);
+    fn flush(&mut self, log: &Log, pace: &IoThrottle<'_>) -> Result<(), Stopped> {
+        let failed = |error| log.log_dir().write_error("cleaning", error);
         self.file.write_at(&self.buffer, self.written).map_err(failed)?;
         self.written += self.buffer.len() as u64;
         pace.did_write(self.buffer.len())?;
@@ -84,12 +84,12 @@ impl Target {
     }
 
     /// Writes and syncs all bytes.
-    pub fn finish(mut self, log: &Arc<Log>, pace: &Pace<'_>) -> Result<Finished, Stopped> {
+    pub fn finish(mut self, log: &Arc<Log>, pace: &IoThrottle<'_>) -> Result<CleanedSegment, Stopped> {
         self.flush(log, pace)?;
         // ORDER: sync the file before it is renamed.
-        self.file.sync().map_err(|error| log.home().fail("cleaning", &error))?;
+        self.file.sync().map_err(|error| log.log_dir().fail("cleaning", &error))?;
         self.scan.finish_times();
-        Ok(Finished {
+        Ok(CleanedSegment {
             base_offset: self.base_offset,
             size_bytes: self.scan.end.position,
             largest_timestamp: self.scan.end.largest.0,

@@ -16,7 +16,7 @@ use crate::log::dirs::LogDirsInner;
 use crate::log::dirs::offset_checkpoints::Checkpoint;
 use crate::log::format::names::SegmentFile;
 use crate::log::partition_log::Log;
-use crate::log::segment::{Need, Segment};
+use crate::log::segment::{BlockingIo, Segment};
 use crate::log::write::writer_queue::WriterState;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::telemetry::events;
@@ -24,7 +24,7 @@ use crate::types::throttle::Throttle;
 use crate::types::{Millis, TopicId, TopicPartition};
 
 use super::Stopped;
-use super::choose::{self, Fact, Facts, Verdict};
+use super::choose::{self, CleaningPlan, LogInfo, SegmentInfo};
 use super::run::{self, Cleaned};
 use super::space::ROLLED_BYTES_MIN;
 
@@ -51,17 +51,17 @@ pub struct Control {
     /// exist.
     postponed: Mutex<HashMap<TopicPartition, (Weak<Log>, Millis)>>,
     /// Verdicts about logs that were closed since. Bound: logs that exist.
-    looked: Mutex<HashMap<TopicPartition, Looked>>,
+    looked: Mutex<HashMap<TopicPartition, LastCheck>>,
 }
 
 /// The inputs of a verdict about a closed log: while they are the same, opening the log would give the same verdict.
 #[derive(Debug, Clone)]
-struct Looked {
+struct LastCheck {
     topic: Arc<TopicConfig>,
     first_dirty: i64,
     active_base: i64,
     stable_end: i64,
-    verdict: Verdict,
+    verdict: CleaningPlan,
 }
 
 impl Cleaner {
@@ -143,7 +143,7 @@ impl Cleaner {
 /// A log to clean. No other thread takes the log until this is dropped.
 struct Job {
     log: Arc<Log>,
-    verdict: Verdict,
+    verdict: CleaningPlan,
     control: Arc<Control>,
 }
 
@@ -169,7 +169,7 @@ impl Control {
     }
 
     /// Counts `bytes` of I/O, and waits as long as the configured rate requires.
-    pub fn wait_for_turn(&self, bytes: usize, now: Duration) {
+    pub fn wait_for_rate(&self, bytes: usize, now: Duration) {
         let rate = self.config.load().io_max_bytes_per_second;
         let pause = self.throttle.lock().add(bytes as f64, rate, now);
         // A rate of 0 does not limit.
@@ -201,7 +201,7 @@ impl Control {
         self.forget_outdated(&logs);
         let now = shared.clock.now_ms();
         let mut ratio_max = 0.0f64;
-        let mut best: Option<(Arc<Log>, Verdict)> = None;
+        let mut best: Option<(Arc<Log>, CleaningPlan)> = None;
         for log in logs {
             if self.is_stopped() {
                 return None;
@@ -209,7 +209,7 @@ impl Control {
             if !log.config_ref().cleanup_compact || !self.may_clean(&log) {
                 continue;
             }
-            let is_disk_full = log.home().is_full();
+            let is_disk_full = log.log_dir().is_full();
             if is_disk_full {
                 self.roll_large_segment(&log);
             }
@@ -257,14 +257,14 @@ impl Control {
 
     fn may_clean(&self, log: &Log) -> bool {
         log.is_recovered()
-            && log.home().check().is_ok()
+            && log.log_dir().check().is_ok()
             && !self.is_postponed(log)
             && !self.busy.lock().contains(log.partition())
             && !self.uncleanable.lock().contains_key(&(log.partition().clone(), log.topic_id()))
     }
 
     fn is_postponed(&self, log: &Log) -> bool {
-        let now = log.home().clock.elapsed_ms();
+        let now = log.log_dir().clock.elapsed_ms();
         let postponed = self.postponed.lock();
         // Another log may have the name now.
         postponed
@@ -274,7 +274,7 @@ impl Control {
 
     fn postpone(&self, log: &Arc<Log>) {
         let backoff = self.config.load().backoff_ms.max(RETRY_MS);
-        let until = log.home().clock.elapsed_ms().saturating_add(backoff);
+        let until = log.log_dir().clock.elapsed_ms().saturating_add(backoff);
         self.postponed.lock().insert(log.partition().clone(), (Arc::downgrade(log), until));
     }
 
@@ -287,7 +287,7 @@ impl Control {
         };
         let end = bad.size_bytes();
         let opened = log.retry(|| bad.map(end, end));
-        let checked = opened.and_then(|_| log.satisfy(Need::Check(Arc::clone(bad), 0..end)));
+        let checked = opened.and_then(|_| log.satisfy(BlockingIo::Check(Arc::clone(bad), 0..end)));
         if let Err(error) = checked {
             tracing::debug!(partition = %log.partition(), %error, "a segment cannot be checked");
         }
@@ -295,11 +295,11 @@ impl Control {
     }
 
     /// Decides whether a log needs cleaning. Opens a closed log only if the verdict may have changed.
-    fn verdict(&self, log: &Arc<Log>, is_disk_full: bool, now: Millis) -> Option<Verdict> {
+    fn verdict(&self, log: &Arc<Log>, is_disk_full: bool, now: Millis) -> Option<CleaningPlan> {
         let topic = log.config();
         let (log_start, log_end) = (log.log_start_offset().get(), log.log_end_offset().get());
         let stable_end = log.last_stable_offset().get();
-        let checkpoint = log.home().checkpoints.lock().find(Checkpoint::Cleaner, log.partition());
+        let checkpoint = log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition());
         let (first_dirty, _) = choose::first_dirty(checkpoint, log_start, log_end);
         let active_base = log.active_base()?;
         if active_base <= first_dirty || stable_end <= first_dirty {
@@ -320,20 +320,20 @@ impl Control {
             }
             self.with_log(log, |log, state| log.writer(state).map(drop)).ok()?.ok()?;
         }
-        let segments: Vec<Fact> =
-            log.segments()?.iter().map(|segment| fact(log, segment, first_dirty, &topic)).collect();
-        let facts = Facts { segments: &segments, log_start, log_end, stable_end, checkpoint, is_disk_full };
-        let verdict = Verdict::of(facts, &topic, now);
+        let segments: Vec<SegmentInfo> =
+            log.segments()?.iter().map(|segment| segment_info(log, segment, first_dirty, &topic)).collect();
+        let facts = LogInfo { segments: &segments, log_start, log_end, stable_end, checkpoint, is_disk_full };
+        let verdict = CleaningPlan::of(facts, &topic, now);
         if verdict.resets_checkpoint {
             if !topic.cleanup_delete || checkpoint > Some(log_end) {
                 tracing::warn!(partition = %log.partition(), checkpoint, first_dirty, "cleaner checkpoint is outside the log and is reset");
             }
-            let stored = log.home().store(Checkpoint::Cleaner, |offsets| {
+            let stored = log.log_dir().store(Checkpoint::Cleaner, |offsets| {
                 offsets.insert(log.partition().clone(), first_dirty);
             });
             stored.ok()?;
         }
-        let looked = Looked { topic, first_dirty, active_base, stable_end, verdict };
+        let looked = LastCheck { topic, first_dirty, active_base, stable_end, verdict };
         self.looked.lock().insert(log.partition().clone(), looked);
         Some(verdict)
     }
@@ -385,11 +385,11 @@ fn may_have(log: &Log, segment: &Weak<Segment>) -> bool {
 }
 
 /// The facts about a segment that the choice needs. Reads files only if the configuration has compaction lags.
-fn fact(log: &Log, segment: &Arc<Segment>, first_dirty: i64, topic: &TopicConfig) -> Fact {
+fn segment_info(log: &Log, segment: &Arc<Segment>, first_dirty: i64, topic: &TopicConfig) -> SegmentInfo {
     let is_dirty = segment.end_offset() > first_dirty && segment.size_bytes() > 0;
     let needs_largest = is_dirty && topic.min_compaction_lag_ms > 0;
     let needs_first = is_dirty && topic.max_compaction_lag_ms < Millis::MAX;
-    Fact {
+    SegmentInfo {
         base_offset: segment.base_offset(),
         size_bytes: u64::from(segment.size_bytes()),
         largest_timestamp: if needs_largest { log.largest_timestamp_of(segment) } else { -1 },
@@ -401,6 +401,6 @@ fn fact(log: &Log, segment: &Arc<Segment>, first_dirty: i64, topic: &TopicConfig
 fn first_timestamp(log: &Log, segment: &Segment) -> Option<Millis> {
     let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
     let mut head = [0; BATCH_HEADER_BYTES];
-    log.home().volume.open_file(&path).and_then(|file| file.read_exact_at(&mut head, 0)).ok()?;
+    log.log_dir().volume.open_file(&path).and_then(|file| file.read_exact_at(&mut head, 0)).ok()?;
     BatchHeader::parse(&head).ok().map(|header| header.max_timestamp)
 }

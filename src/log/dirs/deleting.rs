@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{Millis, Offset, TopicPartition};
 
 use crate::log::error::Unusable;
@@ -17,15 +17,15 @@ use crate::log::write::writer_queue::Closed;
 
 /// The names of logs that are being deleted.
 #[derive(Debug, Default)]
-pub(super) struct Names {
-    taken: Mutex<HashMap<TopicPartition, Taken>>,
-    /// Tracks the existing [`TakenName`]s.
+pub(super) struct ReservedNames {
+    taken: Mutex<HashMap<TopicPartition, NameState>>,
+    /// Tracks the existing [`ReservedName`]s.
     deletions: TaskTracker,
 }
 
 /// The state of one name.
 #[derive(Debug, Default)]
-struct Taken {
+struct NameState {
     /// Logs of this name that are being deleted.
     deletions: usize,
     /// Logs that were opened since. Each waits for the deletion of the one before it.
@@ -34,23 +34,27 @@ struct Taken {
 
 /// Reserves a name until it is dropped.
 #[derive(Debug)]
-pub(super) struct TakenName {
-    names: Arc<Names>,
+pub(super) struct ReservedName {
+    names: Arc<ReservedNames>,
     pub partition: TopicPartition,
     _counted: TaskTrackerToken,
 }
 
-impl Names {
+impl ReservedNames {
     /// Reserves the name of a log that is to be deleted.
-    pub fn take(self: &Arc<Self>, partition: &TopicPartition) -> TakenName {
+    pub fn take(self: &Arc<Self>, partition: &TopicPartition) -> ReservedName {
         self.taken.lock().entry(partition.clone()).or_default().deletions += 1;
-        TakenName { names: Arc::clone(self), partition: partition.clone(), _counted: self.deletions.token() }
+        ReservedName {
+            names: Arc::clone(self),
+            partition: partition.clone(),
+            _counted: self.deletions.token(),
+        }
     }
 
     /// Makes a new log wait if its name is reserved. Must be called before the first request to the log.
     pub fn wait_for_name(&self, log: &Arc<Log>) {
         if let Some(name) = self.taken.lock().get_mut(log.partition())
-            && !seeded(Bug::S10NameTooEarly)
+            && !mutated(Mutation::S10NameTooEarly)
         {
             name.waiting.push_back((Arc::clone(log), log.hold()));
         }
@@ -63,7 +67,7 @@ impl Names {
     }
 }
 
-impl Drop for TakenName {
+impl Drop for ReservedName {
     fn drop(&mut self) {
         let mut taken = self.names.taken.lock();
         let Some(name) = taken.get_mut(&self.partition) else { return };
@@ -81,7 +85,7 @@ impl Drop for TakenName {
 
 /// What happens to a log's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Disposal {
     /// Removed after this delay.
     Deleted(Millis),
     /// Kept as a stray with this log start offset, for this reason.
@@ -91,8 +95,8 @@ pub(super) enum Fate {
 /// A log whose files are closed and wait for their removal.
 #[derive(Debug)]
 pub(super) struct Removal {
-    pub name: TakenName,
-    pub fate: Fate,
+    pub name: ReservedName,
+    pub fate: Disposal,
     pub done: oneshot::Sender<Result<(), Unusable>>,
 }
 

@@ -73,13 +73,13 @@ pub(in crate::log) struct Failure {
 impl Log {
     /// Whether the log accepts records, as of the last check. Reads memory only.
     pub fn health(&self) -> LogHealth {
-        let home = self.home();
+        let log_dir = self.log_dir();
         let own = self.failure.lock().as_ref().map_or(LogHealth::Works, |failure| failure.health);
         match own {
-            _ if home.check().is_err() => LogHealth::Offline,
+            _ if log_dir.check().is_err() => LogHealth::Offline,
             LogHealth::NotOpened => own,
-            _ if home.responsiveness.hang().is_some() => LogHealth::Hangs,
-            _ if !home.takes_records() => LogHealth::NotWritten,
+            _ if log_dir.responsiveness.hang().is_some() => LogHealth::Hangs,
+            _ if !log_dir.takes_records() => LogHealth::NotWritten,
             own => own,
         }
     }
@@ -118,31 +118,33 @@ impl Log {
 
     fn repeat(self: &Arc<Self>, state: &mut WriterState, is_replaceable: bool) -> Result<(), Unusable> {
         let Some(failure) = self.failure.lock().clone() else { return Ok(()) };
-        if is_replaceable && self.look_for_active_file().is_err() {
+        if is_replaceable && self.check_active_file().is_err() {
             self.reopen_unfinished(state);
             return self.writer(state).map(drop);
         }
         let writer = self.writer(state)?;
         match failure.attempt {
             Attempt::Open => Ok(()),
-            Attempt::Find => self.look_for_active_file(),
+            Attempt::Find => self.check_active_file(),
             Attempt::Sync => self.sync_now().map(drop),
             // Other batches were appended since.
             Attempt::Append(..) if self.log_end_offset() > failure.end => Ok(()),
             Attempt::Append(header, size) => {
-                let (header, home) = (BatchHeader { base_offset: writer.end.offset, ..header }, self.home());
-                writer.make_room(self, &header, size, home.clock.now_ms(), &self.config())?;
+                let (header, log_dir) =
+                    (BatchHeader { base_offset: writer.end.offset, ..header }, self.log_dir());
+                writer.make_room(self, &header, size, log_dir.clock.now_ms(), &self.config())?;
                 // Zeros are what the file has after its last batch.
                 let written = writer.file.write_zeros(u64::from(writer.end.position), size as u64);
-                let written = written.map_err(|error| home.write_error("append", error));
+                let written = written.map_err(|error| log_dir.write_error("append", error));
                 written.inspect_err(|error| self.note_not_written(failure.attempt, error))
             }
         }
     }
 
     /// Fails if the file of the active segment was removed. Waits for the disk.
-    pub(in crate::log) fn look_for_active_file(&self) -> Result<(), Unusable> {
-        if !self.active_file().is_some_and(|path| matches!(self.home().volume.file_size(&path), Ok(None))) {
+    pub(in crate::log) fn check_active_file(&self) -> Result<(), Unusable> {
+        if !self.active_file().is_some_and(|path| matches!(self.log_dir().volume.file_size(&path), Ok(None)))
+        {
             return Ok(());
         }
         let error = self.active_file_removed();
@@ -179,9 +181,9 @@ impl Log {
 
     /// `health_after` gets the time since the first failure.
     fn note_failure(&self, attempt: Attempt, error: &Unusable, health_after: impl Fn(Millis) -> LogHealth) {
-        let home = self.home();
+        let log_dir = self.log_dir();
         let cause = match error {
-            Unusable::DiskFull { .. } if home.space().lacks_inodes => {
+            Unusable::DiskFull { .. } if log_dir.space().lacks_inodes => {
                 "its file system has no inodes left".to_owned()
             }
             Unusable::DiskFull { .. } => {
@@ -190,7 +192,7 @@ impl Log {
             Unusable::Io(error) => error.to_string(),
             other => other.to_string(),
         };
-        let (now_ms, end) = (home.clock.elapsed_ms(), self.log_end_offset());
+        let (now_ms, end) = (log_dir.clock.elapsed_ms(), self.log_end_offset());
         let mut failure = self.failure.lock();
         let before = failure.as_ref().map(|before| before.health);
         let (since_ms, is_queued) =
@@ -205,12 +207,12 @@ impl Log {
             return;
         }
         // A full disk is logged once, not for each of its logs.
-        if health != LogHealth::Works && !home.is_full() {
+        if health != LogHealth::Works && !log_dir.is_full() {
             let what = if health == LogHealth::NotOpened { "opened" } else { "written" };
             warn!(partition = %self.partition(), path = %self.path().display(), cause, "a log cannot be {what}");
         }
-        home.failed_logs.lock().insert(self.partition().clone());
-        home.health_changed();
+        log_dir.failed_logs.lock().insert(self.partition().clone());
+        log_dir.health_changed();
     }
 
     fn end_failure(&self, has_ended: impl FnOnce(&Failure) -> bool) {
@@ -220,7 +222,7 @@ impl Log {
         drop(failure);
         if ended.health != LogHealth::Works {
             info!(partition = %self.partition(), cause = ended.cause, "a log that had failed works again");
-            self.home().health_changed();
+            self.log_dir().health_changed();
         }
     }
 
@@ -228,14 +230,14 @@ impl Log {
     pub(in crate::log) fn failing(&self) -> Option<FailingLog> {
         let Failure { health, cause, .. } = *self.failure.lock().clone()?;
         let is_own = match health {
-            LogHealth::NotOpened => self.home().check().is_ok(),
-            LogHealth::NotWritten => self.home().takes_records(),
+            LogHealth::NotOpened => self.log_dir().check().is_ok(),
+            LogHealth::NotWritten => self.log_dir().takes_records(),
             _ => false,
         };
         is_own.then(|| FailingLog { partition: self.partition().clone(), health, path: self.path(), cause })
     }
 
     fn path(&self) -> PathBuf {
-        self.home().path().join(self.directory())
+        self.log_dir().path().join(self.directory())
     }
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tracing::{error, info};
 
 use super::LogDirsInner;
-use super::log_dir::Home;
+use super::log_dir::LogDir;
 use crate::log::background::stop_signal::Stop;
 
 /// Interval between two checks of the pending calls.
@@ -109,9 +109,9 @@ pub(in crate::log) fn serve(shared: &Weak<LogDirsInner>, stop: &Stop) {
         let Some(shared) = shared.upgrade() else { return };
         let limit =
             u32::try_from(shared.options.hang_limit.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX);
-        detectors.resize_with(shared.homes.len(), || Detector::new(limit.max(SLOW_TICKS)));
-        for (home, detector) in shared.homes.iter().zip(&mut detectors) {
-            if begins_to_hang(home, detector) {
+        detectors.resize_with(shared.log_dirs.len(), || Detector::new(limit.max(SLOW_TICKS)));
+        for (log_dir, detector) in shared.log_dirs.iter().zip(&mut detectors) {
+            if begins_to_hang(log_dir, detector) {
                 shared.hang_began.notify_one();
             }
         }
@@ -119,25 +119,25 @@ pub(in crate::log) fn serve(shared: &Weak<LogDirsInner>, stop: &Stop) {
 }
 
 /// Updates the state of a directory.
-fn begins_to_hang(home: &Home, detector: &mut Detector) -> bool {
-    let (call, ticks) = home.volume.pending().tick().map_or(("", 0), |call| (call.name, call.ticks));
+fn begins_to_hang(log_dir: &LogDir, detector: &mut Detector) -> bool {
+    let (call, ticks) = log_dir.volume.pending().tick().map_or(("", 0), |call| (call.name, call.ticks));
     let hang = detector.tick(ticks).map(|left| match ticks >= detector.limit {
         true => Hang::Pending(call, TICK * ticks),
         false => Hang::Probation(TICK * left),
     });
     let is_near_limit = ticks >= detector.limit.saturating_sub(NOTICE_TICKS).max(detector.limit / 2);
-    let state = &home.responsiveness;
+    let state = &log_dir.responsiveness;
     state.is_slow.store(ticks >= SLOW_TICKS, Ordering::Relaxed);
     let was_near_limit = state.is_near_limit.swap(is_near_limit, Ordering::Relaxed);
     let before = std::mem::replace(&mut *state.hang.lock(), hang);
     if before.is_some() != hang.is_some() || was_near_limit != is_near_limit {
-        home.health_changed();
+        log_dir.health_changed();
     }
     let begins = hang.is_some_and(Hang::is_pending) && !before.is_some_and(Hang::is_pending);
     if begins {
-        error!(directory = %home.path().display(), call, seconds = (TICK * ticks).as_secs(), "the disk of a log directory does not respond");
+        error!(directory = %log_dir.path().display(), call, seconds = (TICK * ticks).as_secs(), "the disk of a log directory does not respond");
     } else if before.is_some() && hang.is_none() {
-        info!(directory = %home.path().display(), "the disk of a log directory responds again");
+        info!(directory = %log_dir.path().display(), "the disk of a log directory responds again");
     }
     begins
 }

@@ -13,18 +13,18 @@ use crate::types::{BrokerId, TopicPartition, random};
 use crate::log::error::OpenError;
 use crate::log::format::checkpoint::{self, MetaProperties};
 use crate::log::format::clean_shutdown::{LogEnd, LogEnds};
-use crate::log::format::names::{CLEAN_SHUTDOWN, ENDS_CHECKPOINT, META_PROPERTIES, RUN_PROOF};
+use crate::log::format::names::{CLEAN_SHUTDOWN, ENDS_CHECKPOINT, META_PROPERTIES, RUN_MARKER};
 
 /// Written during a run. It proves to the next run that the page cache still has all writes, if the machine did not reboot, the device
 /// and the directory are the same (not a copy), and there was no I/O error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::log) struct RunProof {
+pub(in crate::log) struct RunMarker {
     pub node_id: i32,
     pub boot_id: String,
     pub device_id: u64,
     #[serde(default)]
     pub directory_inode: u64,
-    /// [`NONE_SEEN`], or the first error.
+    /// [`NO_IO_ERRORS`], or the first error.
     pub io_errors: String,
     /// Incarnations (processes) of the broker since which this directory lost no data. If the last registered incarnation is not in the
     /// list, the directory missed a run (a stale disk) and proves nothing.
@@ -35,15 +35,15 @@ pub(in crate::log) struct RunProof {
     pub directories: Vec<Uuid>,
     /// What the logs of the directory may lack: a later start has to check for it as well.
     #[serde(default)]
-    pub lost: Lost,
-    /// [`FORM`] of the ketcd version that ran.
+    pub lost: PossibleLoss,
+    /// [`LAYOUT_VERSION`] of the ketcd version that ran.
     #[serde(default)]
     pub form: u32,
 }
 
 /// What may be missing since the last time when all logs of a directory were recovered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(in crate::log) struct Lost {
+pub(in crate::log) struct PossibleLoss {
     /// Pages that were not synced: the machine has restarted. Otherwise a torn batch before a good one was damaged later.
     pub pages: bool,
     /// Whole logs: the directory was empty, or another one was removed.
@@ -53,14 +53,14 @@ pub(in crate::log) struct Lost {
 /// Version of the set of files that ketcd keeps in addition to Kafka's. Increase it when a new file must change together with another
 /// file: an earlier ketcd version that runs on the directory does not update the new file. 1: checksums of the log start offsets
 /// ([`crate::log::format::names::LOG_START_SUMS`]).
-const FORM: u32 = 1;
+const LAYOUT_VERSION: u32 = 1;
 
 /// The most incarnations in a run marker. Each start that ends before it registers adds one.
 const INCARNATIONS_MAX: usize = 16;
 
-/// Value of [`RunProof::io_errors`] for a run without I/O errors; with any other value data may be lost.
-pub(super) const NONE_SEEN: &str = "none seen";
-/// Value of [`RunProof::io_errors`] after data was lost, until a registration of the broker has reported the loss.
+/// Value of [`RunMarker::io_errors`] for a run without I/O errors; with any other value data may be lost.
+pub(super) const NO_IO_ERRORS: &str = "none seen";
+/// Value of [`RunMarker::io_errors`] after data was lost, until a registration of the broker has reported the loss.
 const NOT_REGISTERED: &str = "not registered since data was lost";
 
 /// The identity of a log directory.
@@ -152,7 +152,7 @@ pub(in crate::log) fn leave_clean_ends(volume: &Volume, ends: &LogEnds) -> io::R
     volume.write_atomically(CLEAN_SHUTDOWN, checkpoint::encode_clean_shutdown(ends.broker_epoch).as_bytes())
 }
 
-impl RunProof {
+impl RunMarker {
     /// The marker of this run on its machine: no error was seen, and nothing was lost.
     pub fn of_this_run(volume: &Volume, node_id: BrokerId) -> io::Result<Self> {
         Ok(Self {
@@ -160,18 +160,18 @@ impl RunProof {
             boot_id: host::boot_id()?,
             device_id: volume.device_id()?,
             directory_inode: volume.directory_inode()?,
-            io_errors: NONE_SEEN.to_owned(),
+            io_errors: NO_IO_ERRORS.to_owned(),
             incarnations: Vec::new(),
             directories: Vec::new(),
-            lost: Lost::default(),
-            form: FORM,
+            lost: PossibleLoss::default(),
+            form: LAYOUT_VERSION,
         })
     }
 
     /// Writes the run marker to the disk.
     pub fn write(&self, volume: &Volume) -> io::Result<()> {
         // A broker must start on a full disk: only it can delete records there. An incomplete file proves nothing.
-        volume.write_also_if_full(RUN_PROOF, &serde_json::to_vec(self)?)
+        volume.write_also_if_full(RUN_MARKER, &serde_json::to_vec(self)?)
     }
 }
 
@@ -186,12 +186,12 @@ pub(super) fn newest_incarnations(incarnations: &[Uuid]) -> Vec<Uuid> {
 pub(in crate::log) struct LastRun {
     /// The run lost no data, even if it did not stop cleanly.
     pub lost_nothing: bool,
-    /// [`RunProof::incarnations`]; valid only with `lost_nothing`.
+    /// [`RunMarker::incarnations`]; valid only with `lost_nothing`.
     pub incarnations: Vec<Uuid>,
-    /// [`RunProof::directories`]
+    /// [`RunMarker::directories`]
     pub directories: Vec<Uuid>,
-    /// [`RunProof::lost`]
-    pub lost: Lost,
+    /// [`RunMarker::lost`]
+    pub lost: PossibleLoss,
     /// An earlier ketcd version ran, which does not update all files of this version.
     pub was_earlier_version: bool,
 }
@@ -199,17 +199,17 @@ pub(in crate::log) struct LastRun {
 /// Reads the marker of the last run.
 pub(super) fn last_run(volume: &Volume, node_id: BrokerId) -> LastRun {
     let read = || -> io::Result<LastRun> {
-        let Some(bytes) = volume.read(RUN_PROOF)? else { return Ok(LastRun::default()) };
-        let proof: RunProof = serde_json::from_slice(&bytes)?;
-        let here = RunProof::of_this_run(volume, node_id)?;
+        let Some(bytes) = volume.read(RUN_MARKER)? else { return Ok(LastRun::default()) };
+        let proof: RunMarker = serde_json::from_slice(&bytes)?;
+        let here = RunMarker::of_this_run(volume, node_id)?;
         let is_here = (proof.node_id, &proof.boot_id, proof.device_id, proof.directory_inode)
             == (here.node_id, &here.boot_id, here.device_id, here.directory_inode);
         Ok(LastRun {
-            lost_nothing: is_here && proof.io_errors == NONE_SEEN,
+            lost_nothing: is_here && proof.io_errors == NO_IO_ERRORS,
             incarnations: proof.incarnations,
             directories: proof.directories,
             lost: proof.lost,
-            was_earlier_version: proof.form < FORM,
+            was_earlier_version: proof.form < LAYOUT_VERSION,
         })
     };
     read().unwrap_or_else(|error| {
@@ -219,12 +219,12 @@ pub(super) fn last_run(volume: &Volume, node_id: BrokerId) -> LastRun {
 }
 
 /// Invalidates the run marker after a loss of data: until a registration has reported the loss, no start may claim intact data (rule B2).
-pub(super) fn revoke_proof(
+pub(super) fn revoke_run_marker(
     volume: &Volume,
     node_id: BrokerId,
     directories: &[Uuid],
-    lost: Lost,
+    lost: PossibleLoss,
 ) -> io::Result<()> {
     let (io_errors, directories) = (NOT_REGISTERED.to_owned(), directories.to_vec());
-    RunProof { io_errors, directories, lost, ..RunProof::of_this_run(volume, node_id)? }.write(volume)
+    RunMarker { io_errors, directories, lost, ..RunMarker::of_this_run(volume, node_id)? }.write(volume)
 }

@@ -18,7 +18,7 @@ use crate::types::{BrokerId, Clock, Millis, Offset, TopicId, TopicPartition};
 
 use super::deleting::Removals;
 use super::hang::{Hang, Responsiveness};
-use super::identity::Lost;
+use super::identity::PossibleLoss;
 use super::offset_checkpoints::{Checkpoint, OffsetCheckpoints, Offsets};
 use super::open_logs::OpenLogs;
 use crate::log::background::io_threads::Storage;
@@ -59,7 +59,7 @@ pub struct ScrubOptions {
 
 /// A stray whose directory was renamed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::log) struct Renamed {
+pub(in crate::log) struct RenamedStray {
     /// The directory's name.
     pub name: String,
     pub topic_id: Option<TopicId>,
@@ -113,13 +113,13 @@ type OnChange = dyn Fn(Option<&str>) + Send + Sync;
 
 /// A log directory that is open and locked.
 #[derive(Debug)]
-pub(in crate::log) struct Home {
+pub(in crate::log) struct LogDir {
     pub volume: Arc<Volume>,
     /// The path as written in `log.dirs`.
     configured: PathBuf,
     pub directory_id: Uuid,
     /// What the logs may lack since the last run.
-    pub lost: Lost,
+    pub lost: PossibleLoss,
     /// Whether all logs that existed at the start are in use.
     pub has_opened_all: AtomicBool,
     /// Whether all of them are recovered.
@@ -153,7 +153,7 @@ pub(in crate::log) struct Home {
     on_change: Listener<OnChange>,
     pending_deletes: Mutex<Vec<PendingDelete>>,
     /// Directories of stray logs that were renamed because another topic uses their name.
-    pub renamed_strays: Mutex<Vec<Renamed>>,
+    pub renamed_strays: Mutex<Vec<RenamedStray>>,
     /// Logs whose files are to be removed.
     pub(super) removals: Mutex<Removals>,
     /// Logs with damaged records.
@@ -172,12 +172,12 @@ struct PendingDelete {
     paths: Vec<String>,
 }
 
-impl Home {
+impl LogDir {
     pub fn new(
         volume: Arc<Volume>,
         directory_lock: DirectoryLock,
         directory_id: Uuid,
-        lost: Lost,
+        lost: PossibleLoss,
         (configured, options): (&Path, &LogDirsOptions),
         checkpoints: OffsetCheckpoints,
     ) -> Arc<Self> {
@@ -247,7 +247,7 @@ impl Home {
         Unusable::Offline { directory: self.path(), reason: Arc::clone(reason) }
     }
 
-    /// As [`Home::fail`], but the directory stays online after an error that says nothing about the data: too many open files, no memory, or a
+    /// As [`LogDir::fail`], but the directory stays online after an error that says nothing about the data: too many open files, no memory, or a
     /// path that cannot be opened.
     pub fn fail_unless_temporary(&self, what: &str, error: io::Error) -> Unusable {
         if is_one_of(&error, &PROCESS_ERRORS) || is_one_of(&error, &PATH_ERRORS) {
@@ -282,7 +282,7 @@ impl Home {
         }
     }
 
-    /// Applies [`Home::write_error`] to an I/O error of the operation `what`.
+    /// Applies [`LogDir::write_error`] to an I/O error of the operation `what`.
     pub fn classify(&self, what: &str, error: FileError) -> Unusable {
         match error {
             FileError::Io(error) => self.write_error(what, error),
@@ -304,7 +304,7 @@ impl Home {
     }
 
     /// Fails while a call has been pending for too long. Costs one atomic load otherwise.
-    pub fn check_answers(&self) -> Result<(), Unusable> {
+    pub fn check_responsive(&self) -> Result<(), Unusable> {
         if self.responsiveness.is_slow() && self.responsiveness.hang().is_some_and(Hang::is_pending) {
             return Err(Unusable::Hangs { directory: self.path() });
         }
@@ -366,8 +366,8 @@ impl Home {
         Ok(())
     }
 
-    /// Checks the free space of the disk, for [`Home::is_full`]. Waits for the disk.
-    pub fn look_at_space(&self) {
+    /// Checks the free space of the disk, for [`LogDir::is_full`]. Waits for the disk.
+    pub fn update_space(&self) {
         // A disk that was full needs more: otherwise leaderships move with every small file that comes and goes. A small disk
         // must be able to have that much.
         let more =

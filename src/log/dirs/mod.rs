@@ -25,25 +25,25 @@ use uuid::Uuid;
 
 use crate::config::TopicConfig;
 use crate::sys::{Faults, host};
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, Clock, MaybeFuture, TopicId, TopicPartition, random};
 
-use self::deleting::{Fate, Names};
+use self::deleting::{Disposal, ReservedNames};
 use self::failing::FailingLog;
 use self::hang::Hang;
-use self::identity::NONE_SEEN;
-use self::log_dir::{Home, LogDirsOptions, LogOptions};
+use self::identity::NO_IO_ERRORS;
+use self::log_dir::{LogDir, LogDirsOptions, LogOptions};
 use self::on_disk::Found;
 use self::open_logs::open_logs_max;
 use self::start::{Locked, Opened};
 use self::strays::Stray;
-use super::background::housekeeping::{Housekeeper, Rounds};
+use super::background::housekeeping::{Housekeeper, HousekeepingState};
 use super::background::io_threads::{Storage, Work};
 use super::callbacks::Listener;
 use super::cleaner::threads::Cleaner;
 use super::error::OpenError;
 use super::moves::Moves;
-use super::partition_log::{Known, Log};
+use super::partition_log::{ClosedLogState, Log};
 use super::write::writer_queue::Closed;
 
 /// The log directories. Cheap to clone.
@@ -58,7 +58,7 @@ pub(super) struct LogDirsInner {
     pub clock: Clock,
     pub storage: Storage,
     pub options: LogOptions,
-    pub homes: Vec<Arc<Home>>,
+    pub log_dirs: Vec<Arc<LogDir>>,
     /// Directories that could not be opened, and why.
     broken: Vec<(PathBuf, String)>,
     pub logs: Mutex<HashMap<TopicPartition, Arc<Log>>>,
@@ -69,7 +69,7 @@ pub(super) struct LogDirsInner {
     /// Stray logs whose metadata was read already, by directory.
     pub seen_strays: Mutex<HashMap<PathBuf, Stray>>,
     /// Directory names of logs that are being deleted. Lock order: `logs`, `found`, this.
-    names: Arc<Names>,
+    names: Arc<ReservedNames>,
     was_clean: bool,
     data_may_be_lost: bool,
     /// Ids of the directories in use, and of those that could not be opened.
@@ -89,7 +89,7 @@ pub(super) struct LogDirsInner {
     pub failure_listener: Listener<dyn Fn() + Send + Sync>,
     pub housekeeper: Mutex<Option<Housekeeper>>,
     /// One entry for each log directory; locked during each round of its housekeeping.
-    pub rounds: Vec<Mutex<Rounds>>,
+    pub rounds: Vec<Mutex<HousekeepingState>>,
     pub cleaner: Cleaner,
     pub moves: Arc<Moves>,
 }
@@ -135,13 +135,13 @@ impl LogDirs {
             let added = opened.add(directory, &options);
             opened.usable(added)?;
         }
-        opened.moves.finish(&opened.homes, &mut opened.found);
-        if opened.homes.is_empty() {
+        opened.moves.finish(&opened.log_dirs, &mut opened.found);
+        if opened.log_dirs.is_empty() {
             let reason =
                 opened.broken.last().map_or_else(|| "none is configured".to_owned(), |(_, why)| why.clone());
             return Err(OpenError::NoDirectory { reason });
         }
-        let mut directories: Vec<Uuid> = opened.homes.iter().map(|home| home.directory_id).collect();
+        let mut directories: Vec<Uuid> = opened.log_dirs.iter().map(|log_dir| log_dir.directory_id).collect();
         opened.last_directories.retain(|id| !directories.contains(id));
         // A directory that cannot be opened may be one of them.
         let lacks_directory = !opened.last_directories.is_empty() && opened.broken.is_empty();
@@ -155,7 +155,7 @@ impl LogDirs {
         }
         let data_may_be_lost = opened.lost || !opened.broken.is_empty() || lacks_directory;
         tracing::info!(
-            directories = opened.homes.len(),
+            directories = opened.log_dirs.len(),
             logs = opened.found.len(),
             clean = !opened.unclean,
             // Without logs there is no sign of a loss: do not alarm the operator.
@@ -167,8 +167,8 @@ impl LogDirs {
             node_id: options.node_id,
             clock: options.clock,
             storage: options.storage,
-            rounds: opened.homes.iter().map(|_| Mutex::default()).collect(),
-            homes: opened.homes,
+            rounds: opened.log_dirs.iter().map(|_| Mutex::default()).collect(),
+            log_dirs: opened.log_dirs,
             broken: opened.broken,
             logs: Mutex::new(HashMap::new()),
             found: Mutex::new(opened.found),
@@ -195,10 +195,10 @@ impl LogDirs {
         shared.cleaner.start(&shared);
         let dirs = Self { shared };
         // After a loss, the run marker must wait for the registration that reports it (rule B2).
-        if !data_may_be_lost || seeded(Bug::B2ProofEarly) {
+        if !data_may_be_lost || mutated(Mutation::B2ProofEarly) {
             // Keeps the earlier incarnations: this process may end before it registers.
             let earlier = dirs.intact_incarnations();
-            dirs.prove(earlier.into_iter().chain([dirs.incarnation_id()]).collect())?;
+            dirs.write_run_markers(earlier.into_iter().chain([dirs.incarnation_id()]).collect())?;
         }
         Ok(dirs)
     }
@@ -217,21 +217,21 @@ impl LogDirs {
 
     /// To be called after the broker has registered with [`LogDirs::data_may_be_lost`]: writes the run markers that the next start needs.
     pub fn registered(&self) -> Result<(), OpenError> {
-        self.prove(vec![self.incarnation_id()])
+        self.write_run_markers(vec![self.incarnation_id()])
     }
 
     /// Writes to every directory that no data was lost since any of `incarnations`. Does nothing after an I/O error.
-    fn prove(&self, incarnations: Vec<Uuid>) -> Result<(), OpenError> {
+    fn write_run_markers(&self, incarnations: Vec<Uuid>) -> Result<(), OpenError> {
         let mut intact_incarnations = self.shared.intact_incarnations.lock();
-        if self.shared.homes.iter().any(|home| home.failure().is_some()) {
+        if self.shared.log_dirs.iter().any(|log_dir| log_dir.failure().is_some()) {
             return Ok(());
         }
         *intact_incarnations = incarnations;
         self.shared.is_proven.store(true, Ordering::Release);
-        for home in &self.shared.homes {
+        for log_dir in &self.shared.log_dirs {
             self.shared
-                .write_proof(home, NONE_SEEN, &intact_incarnations)
-                .map_err(|source| OpenError::Io { path: home.path(), source })?;
+                .write_run_marker(log_dir, NO_IO_ERRORS, &intact_incarnations)
+                .map_err(|source| OpenError::Io { path: log_dir.path(), source })?;
         }
         Ok(())
     }
@@ -251,29 +251,29 @@ impl LogDirs {
     pub fn offline(&self) -> Vec<Uuid> {
         let offline = self
             .shared
-            .homes
+            .log_dirs
             .iter()
-            .filter(|home| !home.takes_records() || home.responsiveness.is_near_limit());
-        offline.map(|home| home.directory_id).collect()
+            .filter(|log_dir| !log_dir.takes_records() || log_dir.responsiveness.is_near_limit());
+        offline.map(|log_dir| log_dir.directory_id).collect()
     }
 
     /// Sets the paths of the directories that get no new logs; `*` alone means all (`cordoned.log.dirs`, KIP-1066).
     pub fn cordon(&self, directories: &[String]) {
         let all = directories == ["*"];
-        for home in &self.shared.homes {
-            home.set_cordoned(all || directories.iter().any(|path| home.is_at(Path::new(path))));
+        for log_dir in &self.shared.log_dirs {
+            log_dir.set_cordoned(all || directories.iter().any(|path| log_dir.is_at(Path::new(path))));
         }
     }
 
     /// Ids of the directories that get no new logs.
     pub fn cordoned(&self) -> Vec<Uuid> {
-        let cordoned = self.shared.homes.iter().filter(|home| home.is_cordoned());
-        cordoned.map(|home| home.directory_id).collect()
+        let cordoned = self.shared.log_dirs.iter().filter(|log_dir| log_dir.is_cordoned());
+        cordoned.map(|log_dir| log_dir.directory_id).collect()
     }
 
     /// Whether this path is a configured directory, opened or not.
     pub fn has_directory(&self, path: &Path) -> bool {
-        self.shared.homes.iter().any(|home| home.is_at(path))
+        self.shared.log_dirs.iter().any(|log_dir| log_dir.is_at(path))
             || self.shared.broken.iter().any(|(broken, _)| broken == path)
     }
 
@@ -290,18 +290,21 @@ impl LogDirs {
 
     /// The directories and their space. Blocks on the disks, except those that are known to be slow.
     pub fn directories(&self) -> Vec<DirectoryInfo> {
-        let open = self.shared.homes.iter().map(|home| {
-            let space =
-                if home.responsiveness.is_slow() { Some(home.space()) } else { home.volume.space().ok() };
+        let open = self.shared.log_dirs.iter().map(|log_dir| {
+            let space = if log_dir.responsiveness.is_slow() {
+                Some(log_dir.space())
+            } else {
+                log_dir.volume.space().ok()
+            };
             DirectoryInfo {
-                id: Some(home.directory_id),
-                path: home.path(),
+                id: Some(log_dir.directory_id),
+                path: log_dir.path(),
                 total_bytes: space.map_or(0, |space| space.total_bytes),
                 usable_bytes: space.map_or(0, |space| space.usable_bytes),
-                failed: home.failure(),
-                full: home.is_full(),
-                unwritable: home.unwritable(),
-                hang: home.responsiveness.hang(),
+                failed: log_dir.failure(),
+                full: log_dir.is_full(),
+                unwritable: log_dir.unwritable(),
+                hang: log_dir.responsiveness.hang(),
             }
         });
         let broken = self.shared.broken.iter().map(|(path, why)| DirectoryInfo {
@@ -328,10 +331,10 @@ impl LogDirs {
             Some(open) if open.topic_id() == topic_id => {
                 return Err(OpenError::AlreadyOpen { partition: partition.to_string() });
             }
-            Some(other) => drop(self.take_away(
+            Some(other) => drop(self.close_and_remove(
                 &mut logs,
                 &other,
-                Fate::Stray(other.log_start_offset(), strays::NAME_IS_TAKEN),
+                Disposal::Stray(other.log_start_offset(), strays::NAME_IS_TAKEN),
             )),
             None => {}
         }
@@ -351,15 +354,15 @@ impl LogDirs {
             }
         }
         let preferred = self.shared.moves.take_preferred(partition);
-        let preferred = self.shared.homes.iter().find(|home| Some(home.directory_id) == preferred);
+        let preferred = self.shared.log_dirs.iter().find(|log_dir| Some(log_dir.directory_id) == preferred);
         let exists = mine.is_some();
-        let (home, known) = match (mine, preferred.filter(|home| home.takes_logs())) {
+        let (log_dir, known) = match (mine, preferred.filter(|log_dir| log_dir.takes_logs())) {
             (Some(mine), _) => mine,
-            (None, Some(preferred)) => (Arc::clone(preferred), Known::new_log()),
-            (None, None) => (self.least_loaded()?, Known::new_log()),
+            (None, Some(preferred)) => (Arc::clone(preferred), ClosedLogState::new_log()),
+            (None, None) => (self.least_loaded()?, ClosedLogState::new_log()),
         };
-        home.logs.fetch_add(1, Ordering::Relaxed);
-        let log = Log::new(home, partition.clone(), topic_id, config, known);
+        log_dir.logs.fetch_add(1, Ordering::Relaxed);
+        let log = Log::new(log_dir, partition.clone(), topic_id, config, known);
         self.shared.names.wait_for_name(&log);
         if let Some(preferred) = preferred.filter(|_| exists) {
             drop(self.shared.moves.ask(&log, preferred));
@@ -371,7 +374,7 @@ impl LogDirs {
     /// Creates the directory of a new log immediately, as Kafka does, if there are several log directories: if one is missing at a later
     /// start, the others show which logs were in it. With one directory, the first use of the log creates it.
     pub fn create_directory_of(&self, log: &Arc<Log>) {
-        let has_several = self.shared.homes.len() + self.shared.broken.len() > 1;
+        let has_several = self.shared.log_dirs.len() + self.shared.broken.len() > 1;
         if has_several && log.is_new() {
             // Runs on a storage thread. After a failure, the first use of the log tries again.
             drop(log.settled());
@@ -381,12 +384,12 @@ impl LogDirs {
     /// Marks the log of a partition that existed before the start as [`Unusable::EndMissing`], if its files were in a directory that was
     /// replaced or removed. Returns whether they were.
     pub fn misses_files(&self, log: &Log) -> bool {
-        (log.home().lost.logs || self.shared.lacks_directory) && log.misses_files()
+        (log.log_dir().lost.logs || self.shared.lacks_directory) && log.misses_files()
     }
 
     /// The directory that may have the log of a partition that existed before the start: it could not be opened, and no other directory has
     /// the log.
-    pub fn out_of_reach(&self, partition: &TopicPartition) -> Option<&Path> {
+    pub fn in_offline_dir(&self, partition: &TopicPartition) -> Option<&Path> {
         let (broken, _) = self.shared.broken.first()?;
         let is_here = self.shared.logs.lock().contains_key(partition)
             || self.shared.found.lock().contains_key(partition)
@@ -395,44 +398,44 @@ impl LogDirs {
     }
 
     /// To be called when the logs of all topics that existed at the start are open. Logs that are opened later are new.
-    pub fn all_known_are_open(&self) {
-        let is_new = |home: &&Arc<Home>| !home.has_opened_all.swap(true, Ordering::AcqRel);
-        if self.shared.homes.iter().filter(is_new).count() == 0 {
+    pub fn finish_loading(&self) {
+        let is_new = |log_dir: &&Arc<LogDir>| !log_dir.has_opened_all.swap(true, Ordering::AcqRel);
+        if self.shared.log_dirs.iter().filter(is_new).count() == 0 {
             return;
         }
         self.shared.missing.lock().clear();
-        self.shared.moves.remove_left();
+        self.shared.moves.remove_old_copies();
         // A broker that ends soon after its first start has lost nothing.
         let shared = Arc::clone(&self.shared);
         self.shared.storage.run(Work::Maintenance, move || {
-            for (home, rounds) in shared.homes.iter().zip(&shared.rounds) {
+            for (log_dir, rounds) in shared.log_dirs.iter().zip(&shared.rounds) {
                 let _between_rounds = rounds.lock();
-                shared.settle(home);
+                shared.settle(log_dir);
             }
         });
     }
 
-    fn least_loaded(&self) -> Result<Arc<Home>, OpenError> {
+    fn least_loaded(&self) -> Result<Arc<LogDir>, OpenError> {
         // If no directory takes records, the log fails at its first use. Another broker can then lead the partition.
-        let any = self.shared.homes.iter().any(|home| home.takes_records());
-        let usable = self.shared.homes.iter().filter(|home| home.takes_records() || !any);
-        let reason = || self.shared.homes.iter().find_map(|home| home.failure()).unwrap_or_default();
+        let any = self.shared.log_dirs.iter().any(|log_dir| log_dir.takes_records());
+        let usable = self.shared.log_dirs.iter().filter(|log_dir| log_dir.takes_records() || !any);
+        let reason = || self.shared.log_dirs.iter().find_map(|log_dir| log_dir.failure()).unwrap_or_default();
         usable
             // A replica that is assigned to this broker needs a directory even if all are cordoned.
-            .min_by_key(|home| (home.is_cordoned(), home.logs.load(Ordering::Relaxed)))
+            .min_by_key(|log_dir| (log_dir.is_cordoned(), log_dir.logs.load(Ordering::Relaxed)))
             .cloned()
             .ok_or_else(|| OpenError::NoDirectory { reason: reason() })
     }
 
     /// The logs that cannot be opened or written although their directory works. Reads memory only.
     pub fn failing(&self) -> Vec<FailingLog> {
-        let names = self.shared.homes.iter().flat_map(|home| home.failed_logs.lock().clone());
+        let names = self.shared.log_dirs.iter().flat_map(|log_dir| log_dir.failed_logs.lock().clone());
         names.collect::<BTreeSet<_>>().iter().filter_map(|name| self.log(name)?.failing()).collect()
     }
 
     /// Whether a call on one of the directories has been pending for some time: another one would probably wait too.
     pub fn is_any_slow(&self) -> bool {
-        self.shared.homes.iter().any(|home| home.responsiveness.is_slow())
+        self.shared.log_dirs.iter().any(|log_dir| log_dir.responsiveness.is_slow())
     }
 
     /// Waits until a disk begins to hang. Threads that wrote to it before that was noticed are blocked. Only one task may wait.
@@ -447,12 +450,12 @@ impl LogDirs {
 
     /// Runs one round of housekeeping with all work that may be due, for tests and tools. The housekeeping threads run one each second.
     pub fn housekeep(&self) {
-        let all = || self.shared.homes.iter().zip(&self.shared.rounds);
-        all().for_each(|(home, rounds)| rounds.lock().pass_moved_logs_on(home));
-        for (home, rounds) in all() {
+        let all = || self.shared.log_dirs.iter().zip(&self.shared.rounds);
+        all().for_each(|(log_dir, rounds)| rounds.lock().pass_moved_logs_on(log_dir));
+        for (log_dir, rounds) in all() {
             let mut rounds = rounds.lock();
             rounds.make_all_due();
-            rounds.next(&self.shared, home);
+            rounds.next(&self.shared, log_dir);
         }
     }
 
@@ -482,7 +485,7 @@ impl LogDirs {
 
     /// Fault injection for tests: the faults of the opened directory number `at`.
     pub fn faults(&self, at: usize) -> Option<&Faults> {
-        self.shared.homes.get(at).map(|home| home.volume.faults())
+        self.shared.log_dirs.get(at).map(|log_dir| log_dir.volume.faults())
     }
 }
 

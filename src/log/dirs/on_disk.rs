@@ -7,20 +7,20 @@ use crate::sys::Volume;
 use crate::types::{Offset, TopicId, TopicPartition};
 
 use super::LogDirs;
-use super::deleting::Fate;
-use super::log_dir::Home;
+use super::deleting::Disposal;
+use super::log_dir::LogDir;
 use super::offset_checkpoints::{Checkpoint, offset};
 use super::strays;
 use crate::log::format::checkpoint;
 use crate::log::format::clean_shutdown::LogEnd;
 use crate::log::format::names::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
-use crate::log::partition_log::Known;
+use crate::log::partition_log::ClosedLogState;
 use crate::log::write::writer_queue::Closed;
 
 /// A log on the disk that was not opened yet.
 #[derive(Debug, Clone)]
 pub(in crate::log) struct Found {
-    pub home: Arc<Home>,
+    pub log_dir: Arc<LogDir>,
     /// Its topic's id; `None` if `partition.metadata` is missing or damaged.
     pub topic_id: Option<TopicId>,
     /// Its exact end, after a clean shutdown.
@@ -32,7 +32,7 @@ impl Found {
     pub fn log_start(&self, partition: &TopicPartition) -> Offset {
         offset(match &self.end {
             Some(end) => end.log_start,
-            None => self.home.checkpoints.lock().get(Checkpoint::LogStart, partition),
+            None => self.log_dir.checkpoints.lock().get(Checkpoint::LogStart, partition),
         })
     }
 }
@@ -49,17 +49,17 @@ impl LogDirs {
         partition: &TopicPartition,
         topic_id: TopicId,
         found: Found,
-    ) -> Option<(Arc<Home>, Known)> {
+    ) -> Option<(Arc<LogDir>, ClosedLogState)> {
         if found.topic_id.is_some_and(|id| id != topic_id) {
-            let fate = Fate::Stray(found.log_start(partition), strays::NAME_IS_TAKEN);
+            let fate = Disposal::Stray(found.log_start(partition), strays::NAME_IS_TAKEN);
             // The new log waits for this removal, which also logs its errors.
             drop(self.remove_found(partition, &found, fate));
             return None;
         }
         let known = match found.end {
-            Some(end) => Known::clean(end),
+            Some(end) => ClosedLogState::clean(end),
             None => {
-                let checkpoints = found.home.checkpoints.lock();
+                let checkpoints = found.log_dir.checkpoints.lock();
                 let at = |kind: Checkpoint| checkpoints.get(kind, partition);
                 let (log_start, recovery_point) = (at(Checkpoint::LogStart), at(Checkpoint::RecoveryPoint));
                 let end = LogEnd {
@@ -68,10 +68,10 @@ impl LogDirs {
                     high_watermark: at(Checkpoint::HighWatermark),
                     ..LogEnd::of_new_log()
                 };
-                Known { closed: Closed::Unclean, recovery_point, end }
+                ClosedLogState { closed: Closed::Unclean, recovery_point, end }
             }
         };
-        Some((found.home, known))
+        Some((found.log_dir, known))
     }
 }
 

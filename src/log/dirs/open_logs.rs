@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 use crate::sys::host::Limits;
 
-use super::log_dir::Home;
+use super::log_dir::LogDir;
 use crate::log::partition_log::Log;
 
 /// The logs of a directory that have open files, in the order of the next check.
@@ -51,7 +51,7 @@ impl OpenLogs {
     }
 }
 
-impl Home {
+impl LogDir {
     /// Registers a log with open files, and closes others if there are too many.
     pub fn opened_log(&self, log: &Arc<Log>) {
         let surplus = {

@@ -36,12 +36,12 @@ impl LogDirs {
 
     /// Stores the name of the pod that the directories belong to.
     pub fn set_pod(&self, pod: &str) -> Result<(), OpenError> {
-        for home in &self.shared.homes {
-            let failed = |source| OpenError::Io { path: home.path().join(META_PROPERTIES), source };
-            let Some(meta) = meta_in(&home.path())? else { continue };
+        for log_dir in &self.shared.log_dirs {
+            let failed = |source| OpenError::Io { path: log_dir.path().join(META_PROPERTIES), source };
+            let Some(meta) = meta_in(&log_dir.path())? else { continue };
             if meta.pod.as_deref() != Some(pod) {
                 let meta = MetaProperties { pod: Some(pod.to_owned()), ..meta };
-                home.volume.write_atomically(META_PROPERTIES, meta.encode().as_bytes()).map_err(failed)?;
+                log_dir.volume.write_atomically(META_PROPERTIES, meta.encode().as_bytes()).map_err(failed)?;
             }
         }
         Ok(())
@@ -51,17 +51,17 @@ impl LogDirs {
     ///
     /// Errors: [`OpenError::Mismatch`] if a directory belongs to another cluster.
     pub fn set_cluster_id(&self, cluster_id: &str) -> Result<(), OpenError> {
-        for home in &self.shared.homes {
-            let identity = identity::identify(&home.volume, self.shared.node_id, Some(cluster_id))?;
-            let failed = |source| OpenError::Io { path: home.path().join(META_PROPERTIES), source };
-            identity.store(&home.volume).map_err(failed)?;
+        for log_dir in &self.shared.log_dirs {
+            let identity = identity::identify(&log_dir.volume, self.shared.node_id, Some(cluster_id))?;
+            let failed = |source| OpenError::Io { path: log_dir.path().join(META_PROPERTIES), source };
+            identity.store(&log_dir.volume).map_err(failed)?;
         }
         Ok(())
     }
 
     /// The stored id of the cluster, if there is one.
     pub fn cluster_id(&self) -> Option<String> {
-        self.shared.homes.iter().find_map(|home| meta_in(&home.path()).ok()??.cluster_id)
+        self.shared.log_dirs.iter().find_map(|log_dir| meta_in(&log_dir.path()).ok()??.cluster_id)
     }
 }
 

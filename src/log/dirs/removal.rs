@@ -15,8 +15,8 @@ use crate::sys::files::small_file::if_present;
 use crate::types::{MaybeFuture, Millis, TopicPartition, random};
 
 use super::LogDirs;
-use super::deleting::{Fate, Removal};
-use super::log_dir::Home;
+use super::deleting::{Disposal, Removal};
+use super::log_dir::LogDir;
 use super::offset_checkpoints::Checkpoint;
 use super::on_disk::Found;
 use super::strays;
@@ -30,20 +30,24 @@ impl LogDirs {
     /// Deletes a partition's log: its directory is renamed and removed after `file.delete.delay.ms`; readers keep their data. A
     /// new log can be opened under the same name immediately. Completes when the removal is on the disk.
     pub fn delete_log(&self, log: &Arc<Log>) -> MaybeFuture<Result<(), Unusable>> {
-        self.take_away(&mut self.shared.logs.lock(), log, Fate::Deleted(log.config().file_delete_delay_ms))
+        self.close_and_remove(
+            &mut self.shared.logs.lock(),
+            log,
+            Disposal::Deleted(log.config().file_delete_delay_ms),
+        )
     }
 
     /// Closes a log and removes its files.
-    pub(super) fn take_away(
+    pub(super) fn close_and_remove(
         &self,
         logs: &mut HashMap<TopicPartition, Arc<Log>>,
         log: &Arc<Log>,
-        fate: Fate,
+        fate: Disposal,
     ) -> MaybeFuture<Result<(), Unusable>> {
         let name = self.shared.names.take(log.partition());
         if logs.get(log.partition()).is_some_and(|open| Arc::ptr_eq(open, log)) {
             logs.remove(log.partition());
-            log.home().logs.fetch_sub(1, Ordering::Relaxed);
+            log.log_dir().logs.fetch_sub(1, Ordering::Relaxed);
         }
         let (done, step) = MaybeFuture::promise(|| Err(Unusable::Closed));
         log.enqueue(Work::Append, move |log, state| {
@@ -51,7 +55,7 @@ impl LogDirs {
             let was_new = matches!(state, WriterState::Closed(Closed::New))
                 && !log.directory_dirty.load(Ordering::Acquire);
             match state {
-                WriterState::Open(_) => log.home().closed_log(log),
+                WriterState::Open(_) => log.log_dir().closed_log(log),
                 WriterState::Moved(switch) => switch.discard(),
                 _ => {}
             }
@@ -65,7 +69,7 @@ impl LogDirs {
             if was_new {
                 removal.finish(Ok(()));
             } else {
-                log.home().remove(removal);
+                log.log_dir().remove(removal);
             }
         });
         step
@@ -73,14 +77,14 @@ impl LogDirs {
 
     /// Deletes the log of a partition that was found on the disk and never opened.
     pub fn delete_unopened(&self, partition: &TopicPartition) -> MaybeFuture<Result<(), Unusable>> {
-        self.remove_unopened(partition, |_| Fate::Deleted(0))
+        self.remove_unopened(partition, |_| Disposal::Deleted(0))
     }
 
     /// As [`LogDirs::delete_log`], but the log is synced and kept as a stray, for the reason `why`.
     pub fn keep_log(&self, log: &Arc<Log>, why: &'static str) -> MaybeFuture<Result<(), Unusable>> {
         // The log's queue runs this first. If it fails, a later use recovers the log.
         drop(log.close_files());
-        self.take_away(&mut self.shared.logs.lock(), log, Fate::Stray(log.log_start_offset(), why))
+        self.close_and_remove(&mut self.shared.logs.lock(), log, Disposal::Stray(log.log_start_offset(), why))
     }
 
     /// As [`LogDirs::keep_log`], for a log that was found on the disk and never opened.
@@ -89,13 +93,13 @@ impl LogDirs {
         partition: &TopicPartition,
         why: &'static str,
     ) -> MaybeFuture<Result<(), Unusable>> {
-        self.remove_unopened(partition, |found| Fate::Stray(found.log_start(partition), why))
+        self.remove_unopened(partition, |found| Disposal::Stray(found.log_start(partition), why))
     }
 
     fn remove_unopened(
         &self,
         partition: &TopicPartition,
-        fate: impl FnOnce(&Found) -> Fate,
+        fate: impl FnOnce(&Found) -> Disposal,
     ) -> MaybeFuture<Result<(), Unusable>> {
         // Held until the name is reserved: another thread may open the partition at the same time.
         let _logs = self.shared.logs.lock();
@@ -108,15 +112,15 @@ impl LogDirs {
         &self,
         partition: &TopicPartition,
         found: &Found,
-        fate: Fate,
+        fate: Disposal,
     ) -> MaybeFuture<Result<(), Unusable>> {
         let (done, step) = MaybeFuture::promise(|| Err(Unusable::Closed));
-        found.home.remove(Removal { name: self.shared.names.take(partition), fate, done });
+        found.log_dir.remove(Removal { name: self.shared.names.take(partition), fate, done });
         step
     }
 }
 
-impl Home {
+impl LogDir {
     /// Queues the removal of a closed log.
     fn remove(self: &Arc<Self>, removal: Removal) {
         self.removals.lock().queue.push(removal);
@@ -131,8 +135,8 @@ impl Home {
         }
         removals.running = true;
         drop(removals);
-        let home = Arc::clone(self);
-        self.storage.run(Work::Remove, move || home.run_removals());
+        let log_dir = Arc::clone(self);
+        self.storage.run(Work::Remove, move || log_dir.run_removals());
     }
 
     fn run_removals(&self) {
@@ -183,8 +187,8 @@ impl Home {
             .forget_kind(Checkpoint::HighWatermark, removals.iter().map(|removal| &removal.name.partition));
         for Removal { name, fate, .. } in removals {
             let renamed = match fate {
-                Fate::Deleted(delay_ms) => self.set_aside(&name.partition, *delay_ms),
-                Fate::Stray(log_start, why) => strays::keep(self, &name.partition, *log_start, why),
+                Disposal::Deleted(delay_ms) => self.set_aside(&name.partition, *delay_ms),
+                Disposal::Stray(log_start, why) => strays::keep(self, &name.partition, *log_start, why),
             };
             if_present(renamed)?;
             self.root_dirty.store(true, Ordering::Release);

@@ -12,8 +12,8 @@ use crate::sys::volume::Entry;
 use crate::sys::{DirectoryLock, Volume};
 use crate::types::TopicPartition;
 
-use super::identity::{self, Identity, Lost};
-use super::log_dir::{Home, LogDirsOptions, Renamed};
+use super::identity::{self, Identity, PossibleLoss};
+use super::log_dir::{LogDir, LogDirsOptions, RenamedStray};
 use super::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use super::on_disk::{Found, read_topic_id};
 use super::strays;
@@ -28,7 +28,7 @@ use crate::log::moves::Interrupted;
 /// The state that [`LogDirs::open`] collects from all directories.
 #[derive(Default)]
 pub(in crate::log) struct Opened {
-    pub homes: Vec<Arc<Home>>,
+    pub log_dirs: Vec<Arc<LogDir>>,
     pub broken: Vec<(PathBuf, String)>,
     pub found: HashMap<TopicPartition, Found>,
     pub missing: HashMap<TopicPartition, Found>,
@@ -103,45 +103,46 @@ impl Opened {
             None => last_run.incarnations,
             Some(others) => others.into_iter().filter(is_proven_here).collect(),
         });
-        let lost = Lost {
+        let lost = PossibleLoss {
             pages: (!intact && !identity.is_new) || last_run.lost.pages,
             logs: identity.is_new || last_run.lost.logs,
         };
         if identity.is_new || !intact {
-            identity::revoke_proof(&volume, options.node_id, &last_run.directories, lost).map_err(failed)?;
+            identity::revoke_run_marker(&volume, options.node_id, &last_run.directories, lost)
+                .map_err(failed)?;
             self.lost = true;
         }
         // ORDER: a start that ends before this finds the directory new again.
         identity.store(&volume).map_err(failed)?;
         self.unclean |= !clean;
         let checkpoints = OffsetCheckpoints::read(&volume).map_err(failed)?;
-        let storage = if self.homes.is_empty() {
+        let storage = if self.log_dirs.is_empty() {
             options.storage.clone()
         } else {
             options.storage.for_another_directory()
         };
         let own = LogDirsOptions { storage, ..options.clone() };
-        let home =
-            Home::new(Arc::clone(&volume), directory_lock, directory_id, lost, (&path, &own), checkpoints);
+        let log_dir =
+            LogDir::new(Arc::clone(&volume), directory_lock, directory_id, lost, (&path, &own), checkpoints);
         for entry in volume.list("").map_err(failed)?.unwrap_or_default() {
             if !entry.is_directory || is_outdated_export(&volume, &entry.name).map_err(failed)? {
                 continue;
             }
             if entry.name.ends_with(DELETE_DIRECTORY_SUFFIX) {
-                home.schedule_delete(vec![entry.name], 0);
+                log_dir.schedule_delete(vec![entry.name], 0);
             } else if entry.name.ends_with(STRAY_DIRECTORY_SUFFIX) {
-                home.renamed_strays.lock().push(Renamed::read(&volume, entry.name));
+                log_dir.renamed_strays.lock().push(RenamedStray::read(&volume, entry.name));
             } else if entry.name.ends_with(FUTURE_DIRECTORY_SUFFIX)
                 || entry.name.ends_with(MOVED_DIRECTORY_SUFFIX)
             {
-                self.moves.add(&home, entry.name);
+                self.moves.add(&log_dir, entry.name);
             } else if let Some(partition) = TopicPartition::from_directory_name(&entry.name) {
                 let end = ends.as_mut().and_then(|ends| ends.remove(&partition));
                 let topic_id = match &end {
                     Some(end) => Some(end.topic_id),
                     None => read_topic_id(&volume, &entry.name),
                 };
-                let found = Found { home: Arc::clone(&home), topic_id, end };
+                let found = Found { log_dir: Arc::clone(&log_dir), topic_id, end };
                 match self.found.remove(&partition) {
                     None => drop(self.found.insert(partition, found)),
                     Some(first) => {
@@ -153,18 +154,18 @@ impl Opened {
         }
         let left = ends.into_iter().flatten().filter(|(_, end)| end.log_end > 0);
         let missing = left.map(|(partition, end)| (partition, Some(end)));
-        let committed = home.checkpoints.lock().partitions_with(Checkpoint::HighWatermark);
+        let committed = log_dir.checkpoints.lock().partitions_with(Checkpoint::HighWatermark);
         for (partition, end) in missing.chain(committed.into_iter().map(|partition| (partition, None))) {
             if !self.found.contains_key(&partition) {
                 let topic_id = end.as_ref().map(|end| end.topic_id);
                 self.missing.entry(partition).or_insert_with(|| Found {
-                    home: Arc::clone(&home),
+                    log_dir: Arc::clone(&log_dir),
                     topic_id,
                     end,
                 });
             }
         }
-        self.homes.push(home);
+        self.log_dirs.push(log_dir);
         Ok(())
     }
 }
@@ -174,12 +175,13 @@ impl Opened {
 /// whether the second one is used.
 fn set_one_aside(partition: &TopicPartition, first: &Found, second: &Found) -> bool {
     let name = partition.to_string();
-    let extent = |found: &Found| strays::extent_on_disk(&found.home.volume, &name).ok();
+    let extent = |found: &Found| strays::extent_on_disk(&found.log_dir.volume, &name).ok();
     let uses_second = first.topic_id == second.topic_id && extent(second) > extent(first);
     let surplus = if uses_second { first } else { second };
-    if let Err(error) = strays::keep(&surplus.home, partition, surplus.log_start(partition), strays::TWO_LOGS)
+    if let Err(error) =
+        strays::keep(&surplus.log_dir, partition, surplus.log_start(partition), strays::TWO_LOGS)
     {
-        tracing::error!(%partition, directory = %surplus.home.path().display(), %error, "two log directories have a log of this partition: move this one away");
+        tracing::error!(%partition, directory = %surplus.log_dir.path().display(), %error, "two log directories have a log of this partition: move this one away");
     }
     uses_second
 }

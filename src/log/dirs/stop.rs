@@ -8,10 +8,10 @@ use futures_util::future::BoxFuture;
 use uuid::Uuid;
 
 use crate::types::BrokerEpoch;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 
-use super::identity::{self, Lost, NONE_SEEN, RunProof, newest_incarnations};
-use super::log_dir::Home;
+use super::identity::{self, NO_IO_ERRORS, PossibleLoss, RunMarker, newest_incarnations};
+use super::log_dir::LogDir;
 use super::{LogDirs, LogDirsInner};
 use crate::log::background::housekeeping::{Housekeeper, WRITTEN, checkpoint};
 use crate::log::background::io_threads::Work;
@@ -39,14 +39,14 @@ impl LogDirs {
         // The cleaner stops within milliseconds, and holds no lock that closing needs.
         self.shared.cleaner.request_stop();
         self.shared.moves.request_stop();
-        for home in &self.shared.homes {
-            home.stopped.store(true, Ordering::Release);
-            home.resume_removals();
-            if home.check_answers().is_err() {
-                tracing::warn!(directory = %home.path().display(), "the broker cannot stop before this disk responds");
+        for log_dir in &self.shared.log_dirs {
+            log_dir.stopped.store(true, Ordering::Release);
+            log_dir.resume_removals();
+            if log_dir.check_responsive().is_err() {
+                tracing::warn!(directory = %log_dir.path().display(), "the broker cannot stop before this disk responds");
             }
         }
-        if seeded(Bug::B1MarkerFirst) {
+        if mutated(Mutation::B1MarkerFirst) {
             self.shared.finish(&[], &[], -1); // what rule B1 forbids
         }
         let logs: Vec<Arc<Log>> = self.shared.logs.lock().drain().map(|(_, log)| log).collect();
@@ -83,16 +83,16 @@ impl LogDirsInner {
     /// As [`LogDirsInner::end_threads`], and prevents later writes.
     pub fn stop_threads(&self) {
         self.end_threads();
-        for home in &self.homes {
-            home.stopped.store(true, Ordering::Release);
+        for log_dir in &self.log_dirs {
+            log_dir.stopped.store(true, Ordering::Release);
         }
     }
 
     /// Starts to record I/O errors in every directory that is still writable (rule B2).
     pub fn record_failures(self: &Arc<Self>) {
-        for home in &self.homes {
-            let (shared, storage) = (Arc::downgrade(self), home.storage.clone());
-            home.when_changed(move |failure| {
+        for log_dir in &self.log_dirs {
+            let (shared, storage) = (Arc::downgrade(self), log_dir.storage.clone());
+            log_dir.when_changed(move |failure| {
                 if let Some(shared) = shared.upgrade() {
                     shared.health_changed.notify_one();
                 }
@@ -110,9 +110,9 @@ impl LogDirsInner {
 
     fn record_failure(&self, reason: &str) {
         let intact_incarnations = self.intact_incarnations.lock();
-        for home in &self.homes {
-            if let Err(error) = self.write_proof(home, reason, &intact_incarnations) {
-                tracing::error!(directory = %home.path().display(), %error, "an I/O error cannot be recorded");
+        for log_dir in &self.log_dirs {
+            if let Err(error) = self.write_run_marker(log_dir, reason, &intact_incarnations) {
+                tracing::error!(directory = %log_dir.path().display(), %error, "an I/O error cannot be recorded");
             }
         }
         drop(intact_incarnations);
@@ -122,80 +122,87 @@ impl LogDirsInner {
     }
 
     /// Writes the marker of this run to a directory.
-    pub fn write_proof(&self, home: &Home, io_errors: &str, incarnations: &[Uuid]) -> io::Result<()> {
-        let lost = if home.is_settled.load(Ordering::Acquire) {
-            Lost::default()
+    pub fn write_run_marker(
+        &self,
+        log_dir: &LogDir,
+        io_errors: &str,
+        incarnations: &[Uuid],
+    ) -> io::Result<()> {
+        let lost = if log_dir.is_settled.load(Ordering::Acquire) {
+            PossibleLoss::default()
         } else {
-            Lost { logs: home.lost.logs || self.lacks_directory, ..home.lost }
+            PossibleLoss { logs: log_dir.lost.logs || self.lacks_directory, ..log_dir.lost }
         };
-        let proof = RunProof {
+        let proof = RunMarker {
             io_errors: io_errors.to_owned(),
             incarnations: newest_incarnations(incarnations),
             directories: self.directories.clone(),
             lost,
-            ..RunProof::of_this_run(&home.volume, self.node_id)?
+            ..RunMarker::of_this_run(&log_dir.volume, self.node_id)?
         };
-        proof.write(&home.volume)
+        proof.write(&log_dir.volume)
     }
 
     /// Clears the possible loss that the start found in a directory, once all of its logs are recovered.
-    pub fn settle(&self, home: &Arc<Home>) {
-        if !home.has_opened_all.load(Ordering::Acquire) || home.is_settled.load(Ordering::Acquire) {
+    pub fn settle(&self, log_dir: &Arc<LogDir>) {
+        if !log_dir.has_opened_all.load(Ordering::Acquire) || log_dir.is_settled.load(Ordering::Acquire) {
             return;
         }
         let is_settled =
-            self.logs.lock().values().filter(|log| log.is_in(home)).all(|log| log.is_recovered());
-        home.is_settled.store(is_settled, Ordering::Release);
+            self.logs.lock().values().filter(|log| log.is_in(log_dir)).all(|log| log.is_recovered());
+        log_dir.is_settled.store(is_settled, Ordering::Release);
         if is_settled {
-            self.prove_recovery(home);
+            self.record_recovery(log_dir);
         }
     }
 
-    fn prove_recovery(&self, home: &Home) {
+    fn record_recovery(&self, log_dir: &LogDir) {
         let intact_incarnations = self.intact_incarnations.lock();
         // Without a registration, or after an I/O error, the next start must find the loss.
-        let may_prove =
-            self.is_proven.load(Ordering::Acquire) && self.homes.iter().all(|home| home.failure().is_none());
+        let may_prove = self.is_proven.load(Ordering::Acquire)
+            && self.log_dirs.iter().all(|log_dir| log_dir.failure().is_none());
         if may_prove
-            && (home.lost != Lost::default() || self.lacks_directory)
-            && let Err(error) = self.write_proof(home, NONE_SEEN, &intact_incarnations)
+            && (log_dir.lost != PossibleLoss::default() || self.lacks_directory)
+            && let Err(error) = self.write_run_marker(log_dir, NO_IO_ERRORS, &intact_incarnations)
         {
-            tracing::warn!(directory = %home.path().display(), %error, "the run marker cannot be written");
+            tracing::warn!(directory = %log_dir.path().display(), %error, "the run marker cannot be written");
         }
     }
 
     /// The last step of a clean shutdown: writes checkpoints, ends and marker, then releases the lock.
     fn finish(&self, logs: &[Arc<Log>], ends: &[Result<Option<LogEnd>, Unusable>], broker_epoch: i64) {
         let found = std::mem::take(&mut *self.found.lock());
-        if let Some(reason) = self.homes.iter().find_map(|home| home.failure()) {
+        if let Some(reason) = self.log_dirs.iter().find_map(|log_dir| log_dir.failure()) {
             self.record_failure(&reason);
         }
-        for home in &self.homes {
-            let mine = || logs.iter().zip(ends).filter(|(log, _)| log.is_in(home));
-            let untouched =
-                found.values().filter(|log| Arc::ptr_eq(&log.home, home)).filter_map(|log| log.end.clone());
+        for log_dir in &self.log_dirs {
+            let mine = || logs.iter().zip(ends).filter(|(log, _)| log.is_in(log_dir));
+            let untouched = found
+                .values()
+                .filter(|log| Arc::ptr_eq(&log.log_dir, log_dir))
+                .filter_map(|log| log.end.clone());
             let ends = LogEnds {
-                directory_id: crate::types::ids::encode_uuid(home.directory_id),
+                directory_id: crate::types::ids::encode_uuid(log_dir.directory_id),
                 broker_epoch,
                 logs: mine()
                     .filter_map(|(_, end)| end.as_ref().ok().cloned().flatten())
                     .chain(untouched)
                     .collect(),
             };
-            let is_clean = mine().all(|(_, end)| end.is_ok()) && home.check().is_ok();
-            if checkpoint(home, mine().map(|(log, _)| log), &WRITTEN) {
-                home.delete_due_files(i64::MAX);
+            let is_clean = mine().all(|(_, end)| end.is_ok()) && log_dir.check().is_ok();
+            if checkpoint(log_dir, mine().map(|(log, _)| log), &WRITTEN) {
+                log_dir.delete_due_files(i64::MAX);
             }
             // The disk may have been full before.
-            checkpoint(home, mine().map(|(log, _)| log), &WRITTEN);
+            checkpoint(log_dir, mine().map(|(log, _)| log), &WRITTEN);
             if is_clean {
-                if let Err(error) = identity::leave_clean_ends(&home.volume, &ends) {
-                    tracing::error!(directory = %home.path().display(), %error, "the clean shutdown marker cannot be written");
+                if let Err(error) = identity::leave_clean_ends(&log_dir.volume, &ends) {
+                    tracing::error!(directory = %log_dir.path().display(), %error, "the clean shutdown marker cannot be written");
                 }
             } else {
-                tracing::error!(directory = %home.path().display(), "log directory was not closed cleanly: no clean shutdown marker");
+                tracing::error!(directory = %log_dir.path().display(), "log directory was not closed cleanly: no clean shutdown marker");
             }
-            home.unlock();
+            log_dir.unlock();
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::sys::Volume;
 use crate::types::{LeaderEpoch, MaybeFuture, Offset, TopicId, TopicPartition, random};
 
 use super::LogDirs;
-use super::log_dir::{Home, Renamed};
+use super::log_dir::{LogDir, RenamedStray};
 use super::offset_checkpoints::{Checkpoint, offset};
 use super::on_disk::{Found, read_epochs, read_topic_id};
 use crate::log::error::{FileError, OpenError, Unusable};
@@ -24,7 +24,7 @@ use crate::log::format::names::{
     aside_directory_name, index_of_stray, partition_of_stray,
 };
 use crate::log::partition_log::Log;
-use crate::log::producers::transactions::Undecided;
+use crate::log::producers::transactions::OngoingTransactions;
 use crate::log::recovery::listing::Listing;
 use crate::log::recovery::open::create;
 use crate::log::segment::scan::{ScanOptions, map_segment, scan};
@@ -56,7 +56,7 @@ pub struct Stray {
     pub size_bytes: u64,
 }
 
-impl Renamed {
+impl RenamedStray {
     /// Reads the topic id from the disk.
     pub fn read(volume: &Volume, name: String) -> Self {
         Self { topic_id: read_topic_id(volume, &name), name }
@@ -79,31 +79,31 @@ impl LogDirs {
         unused: &[TopicPartition],
         is_known: impl Fn(&TopicPartition, Option<TopicId>) -> bool,
     ) -> Vec<Stray> {
-        let renamed = self.shared.homes.iter().flat_map(|home| {
-            let names = home.renamed_strays.lock().clone();
-            names.into_iter().map(move |stray| (home, stray.name, None))
+        let renamed = self.shared.log_dirs.iter().flat_map(|log_dir| {
+            let names = log_dir.renamed_strays.lock().clone();
+            names.into_iter().map(move |stray| (log_dir, stray.name, None))
         });
         // Logs stay open when their topic disappears from etcd.
         let open: Vec<_> = unused
             .iter()
             .filter_map(|partition| self.log(partition))
             .filter(|log| !is_known(log.partition(), Some(log.topic_id())))
-            .map(|log| (log.partition().clone(), Arc::clone(&log.home())))
+            .map(|log| (log.partition().clone(), Arc::clone(&log.log_dir())))
             .collect();
         let open =
-            open.iter().map(|(partition, home)| (home, partition.to_string(), Some(partition.clone())));
+            open.iter().map(|(partition, log_dir)| (log_dir, partition.to_string(), Some(partition.clone())));
         let found = self.shared.found.lock().clone();
         let in_place = found
             .iter()
-            .map(|(partition, found)| (&found.home, partition.to_string(), Some(partition.clone())));
+            .map(|(partition, found)| (&found.log_dir, partition.to_string(), Some(partition.clone())));
         let mut seen = self.shared.seen_strays.lock();
         let mut strays = Vec::new();
-        for (home, name, in_place) in renamed.chain(in_place).chain(open) {
-            let stray = seen.entry(home.path().join(&name)).or_insert_with(|| describe(home, &name));
+        for (log_dir, name, in_place) in renamed.chain(in_place).chain(open) {
+            let stray = seen.entry(log_dir.path().join(&name)).or_insert_with(|| describe(log_dir, &name));
             let is_stray = match in_place {
                 Some(partition) => !is_known(&partition, stray.topic_id),
                 // An operator may have removed it.
-                None => home.volume.file_size(&name).is_ok_and(|size| size.is_some()),
+                None => log_dir.volume.file_size(&name).is_ok_and(|size| size.is_some()),
             };
             if is_stray {
                 strays.push(stray.clone());
@@ -115,10 +115,10 @@ impl LogDirs {
 
     /// Whether a renamed stray has a topic id for which `is_meant` returns true. Reads memory only.
     pub fn has_renamed_stray(&self, is_meant: impl Fn(TopicId) -> bool) -> bool {
-        let has = |home: &Arc<Home>| {
-            home.renamed_strays.lock().iter().any(|stray| stray.topic_id.is_some_and(&is_meant))
+        let has = |log_dir: &Arc<LogDir>| {
+            log_dir.renamed_strays.lock().iter().any(|stray| stray.topic_id.is_some_and(&is_meant))
         };
-        self.shared.homes.iter().any(has)
+        self.shared.log_dirs.iter().any(has)
     }
 
     /// The open log of a stray, if the log was opened before its topic disappeared from etcd.
@@ -134,9 +134,13 @@ impl LogDirs {
             return Ok(Extent { leader_epoch, end: log.log_end_offset() });
         }
         let name = stray.directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let home =
-            self.shared.homes.iter().find(|home| stray.directory.parent() == Some(home.path().as_path()));
-        home.map_or(Err(std::io::ErrorKind::NotFound.into()), |home| extent_on_disk(&home.volume, name))
+        let log_dir = self
+            .shared
+            .log_dirs
+            .iter()
+            .find(|log_dir| stray.directory.parent() == Some(log_dir.path().as_path()));
+        log_dir
+            .map_or(Err(std::io::ErrorKind::NotFound.into()), |log_dir| extent_on_disk(&log_dir.volume, name))
     }
 
     /// Renames the stray with this topic id and partition number to `partition`. Waits for the disk.
@@ -146,30 +150,32 @@ impl LogDirs {
         topic_id: TopicId,
     ) -> Result<Option<Found>, OpenError> {
         self.set_aside_under_other_name(partition, topic_id)?;
-        for home in &self.shared.homes {
-            let is_it = |stray: &&Renamed| {
+        for log_dir in &self.shared.log_dirs {
+            let is_it = |stray: &&RenamedStray| {
                 stray.topic_id == Some(topic_id) && index_of_stray(&stray.name) == Some(partition.partition)
             };
-            let Some(Renamed { name, .. }) = home.renamed_strays.lock().iter().find(is_it).cloned() else {
+            let Some(RenamedStray { name, .. }) = log_dir.renamed_strays.lock().iter().find(is_it).cloned()
+            else {
                 continue;
             };
-            let failed = |source| OpenError::Io { path: home.path().join(&name), source };
-            let start = home.volume.read(&format!("{name}/{LOG_START_CHECKPOINT}")).map_err(failed)?;
+            let failed = |source| OpenError::Io { path: log_dir.path().join(&name), source };
+            let start = log_dir.volume.read(&format!("{name}/{LOG_START_CHECKPOINT}")).map_err(failed)?;
             // The checkpoint has one entry, under the log's old name.
             let start = start.and_then(|bytes| checkpoint::decode_offsets(&bytes)?.into_values().next());
             // ORDER: store the start offset before the rename: a crash must not restore deleted records.
-            home.forget([partition].into_iter()).map_err(failed)?;
-            home.checkpoints
+            log_dir.forget([partition].into_iter()).map_err(failed)?;
+            log_dir
+                .checkpoints
                 .lock()
-                .change(Checkpoint::LogStart, &home.volume, |offsets| {
+                .change(Checkpoint::LogStart, &log_dir.volume, |offsets| {
                     offsets.extend(start.map(|start| (partition.clone(), start)));
                 })
                 .map_err(failed)?;
-            home.volume.rename(&name, &partition.to_string()).map_err(failed)?;
-            home.renamed_strays.lock().retain(|other| other.name != name);
-            home.root_dirty.store(true, Ordering::Release);
+            log_dir.volume.rename(&name, &partition.to_string()).map_err(failed)?;
+            log_dir.renamed_strays.lock().retain(|other| other.name != name);
+            log_dir.root_dirty.store(true, Ordering::Release);
             tracing::info!(%partition, %topic_id, stray = name, "the topic of a stray log is in etcd again; the log is no longer a stray");
-            return Ok(Some(Found { home: Arc::clone(home), topic_id: Some(topic_id), end: None }));
+            return Ok(Some(Found { log_dir: Arc::clone(log_dir), topic_id: Some(topic_id), end: None }));
         }
         Ok(None)
     }
@@ -186,8 +192,8 @@ impl LogDirs {
         let stray =
             self.shared.found.lock().iter().find(is_it).map(|(name, found)| (name.clone(), found.clone()));
         let Some((name, found)) = stray else { return Ok(()) };
-        keep(&found.home, &name, found.log_start(&name), NAME_IS_TAKEN)
-            .map_err(|source| OpenError::Io { path: found.home.path().join(name.to_string()), source })?;
+        keep(&found.log_dir, &name, found.log_start(&name), NAME_IS_TAKEN)
+            .map_err(|source| OpenError::Io { path: found.log_dir.path().join(name.to_string()), source })?;
         self.shared.found.lock().remove(&name);
         Ok(())
     }
@@ -195,12 +201,12 @@ impl LogDirs {
     /// Gives a renamed stray the id of its topic's strays, so that it is never taken back. Waits for the disk.
     pub fn separate_from_topic(&self, stray: &Stray) -> std::io::Result<()> {
         let Some(id) = stray.topic_id.map(TopicId::of_strays) else { return Ok(()) };
-        for home in &self.shared.homes {
-            let mut strays = home.renamed_strays.lock();
+        for log_dir in &self.shared.log_dirs {
+            let mut strays = log_dir.renamed_strays.lock();
             if let Some(renamed) =
-                strays.iter_mut().find(|one| home.path().join(&one.name) == stray.directory)
+                strays.iter_mut().find(|one| log_dir.path().join(&one.name) == stray.directory)
             {
-                write_topic_id(&home.volume, &renamed.name, id)?;
+                write_topic_id(&log_dir.volume, &renamed.name, id)?;
                 renamed.topic_id = Some(id);
             }
         }
@@ -219,15 +225,16 @@ impl LogDirs {
         is_meant: impl Fn(PathBuf, Option<TopicId>) -> bool,
     ) -> Vec<(i32, MaybeFuture<Result<(), Unusable>>)> {
         let mut deletions = Vec::new();
-        for home in &self.shared.homes {
-            let strays = std::mem::take(&mut *home.renamed_strays.lock());
-            let (gone, kept): (Vec<_>, Vec<_>) =
-                strays.into_iter().partition(|stray| is_meant(home.path().join(&stray.name), stray.topic_id));
-            home.renamed_strays.lock().extend(kept);
+        for log_dir in &self.shared.log_dirs {
+            let strays = std::mem::take(&mut *log_dir.renamed_strays.lock());
+            let (gone, kept): (Vec<_>, Vec<_>) = strays
+                .into_iter()
+                .partition(|stray| is_meant(log_dir.path().join(&stray.name), stray.topic_id));
+            log_dir.renamed_strays.lock().extend(kept);
             for stray in gone {
                 let index = index_of_stray(&stray.name).unwrap_or_default();
-                let here = Arc::clone(home);
-                let deletion = home.storage.call(Work::Maintenance, move || here.delete_stray(stray));
+                let here = Arc::clone(log_dir);
+                let deletion = log_dir.storage.call(Work::Maintenance, move || here.delete_stray(stray));
                 deletions.push((index, deletion.map(|done| done.unwrap_or(Err(Unusable::Closed)))));
             }
         }
@@ -239,7 +246,9 @@ impl Log {
     /// As [`Log::restart_at`], but keeps the old log as a stray: the leader was elected without its committed records, and this may be their
     /// last copy. An operator can make a topic of it.
     pub fn set_aside(self: &Arc<Self>, at: Offset) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(move |log, state| log.rewrite(state, KEEP, |writer| log.begin_beside_stray(writer, at)))
+        self.submit(move |log, state| {
+            log.rewrite(state, KEEP, |writer| log.restart_keeping_stray(writer, at))
+        })
     }
 
     /// Truncates the log to `end`, for a follower whose log diverges from its leader's. If compaction removed records because of newer ones that
@@ -248,37 +257,37 @@ impl Log {
     pub fn truncate_diverged(self: &Arc<Self>, end: Offset) -> MaybeFuture<Result<(), Unusable>> {
         self.submit(
             move |log, state| {
-                let cleaned = log.home().checkpoints.lock().find(Checkpoint::Cleaner, log.partition());
+                let cleaned = log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition());
                 if cleaned.is_none_or(|cleaned| cleaned <= end.get()) {
                     return log.truncate(state, end);
                 }
                 tracing::warn!(partition = %log.partition(), %end, cleaned, "the log was compacted beyond the end of the truncation: it is copied from the leader again");
                 let begin = end.min(log.log_start_offset());
-                log.rewrite(state, KEEP, |writer| log.begin_beside_stray(writer, begin))
+                log.rewrite(state, KEEP, |writer| log.restart_keeping_stray(writer, begin))
             },
         )
     }
 
-    fn begin_beside_stray(self: &Arc<Self>, writer: &mut Writer, at: Offset) -> Result<(), FileError> {
-        let home = self.home();
+    fn restart_keeping_stray(self: &Arc<Self>, writer: &mut Writer, at: Offset) -> Result<(), FileError> {
+        let log_dir = self.log_dir();
         // It may be the last copy: all of it must be on the disk.
         self.finish_files(writer)?;
         let _no_sync = self.syncing.lock();
         self.write_epochs()?;
         // The copies of all partitions have the same id, so that they can be adopted together.
-        write_topic_id(&home.volume, &self.directory(), self.topic_id().of_strays())?;
-        if let Err(error) = keep(&home, self.partition(), self.log_start_offset(), LEADER_LACKS_RECORDS) {
+        write_topic_id(&log_dir.volume, &self.directory(), self.topic_id().of_strays())?;
+        if let Err(error) = keep(&log_dir, self.partition(), self.log_start_offset(), LEADER_LACKS_RECORDS) {
             // If this fails too, the next start takes the log for a stray.
-            let _ = write_topic_id(&home.volume, &self.directory(), self.topic_id());
+            let _ = write_topic_id(&log_dir.volume, &self.directory(), self.topic_id());
             return Err(error.into());
         }
         // ORDER: the old log is safe before its offsets are forgotten: until then, the next attempt must find them committed.
-        home.store_offset(Checkpoint::RecoveryPoint, self.partition(), Offset::ZERO)?;
+        log_dir.store_offset(Checkpoint::RecoveryPoint, self.partition(), Offset::ZERO)?;
         self.limit_checkpoints(at.get())?;
         self.lower_known_end(0, at.get());
-        home.store_offset(Checkpoint::LogStart, self.partition(), at)?;
+        log_dir.store_offset(Checkpoint::LogStart, self.partition(), at)?;
         *writer = create(self, at.get())?;
-        self.set_undecided(Undecided::default());
+        self.set_undecided(OngoingTransactions::default());
         self.set_segments(Some(vec![Arc::clone(&writer.segment)]));
         self.change_epochs(Epochs::clear);
         self.size_bytes.store(0, Ordering::Relaxed);
@@ -291,8 +300,8 @@ fn write_topic_id(volume: &Volume, directory: &str, id: TopicId) -> std::io::Res
     volume.write_atomically(&path, checkpoint::encode_partition_metadata(id).as_bytes())
 }
 
-impl Home {
-    fn delete_stray(&self, stray: Renamed) -> Result<(), Unusable> {
+impl LogDir {
+    fn delete_stray(&self, stray: RenamedStray) -> Result<(), Unusable> {
         let kept = stray.name.strip_suffix(STRAY_DIRECTORY_SUFFIX).unwrap_or(&stray.name);
         let aside = format!("{kept}{DELETE_DIRECTORY_SUFFIX}");
         let failed = |error| self.write_error("deletion of a stray log", error);
@@ -309,19 +318,19 @@ impl Home {
 /// Renames a partition's directory so that another log can use the name, and logs `why`. The old log is kept, with its start offset in the
 /// directory. The rename is not synced.
 pub(in crate::log) fn keep(
-    home: &Home,
+    log_dir: &LogDir,
     partition: &TopicPartition,
     log_start: Offset,
     why: &str,
 ) -> std::io::Result<()> {
     let name = aside_directory_name(partition, &random::uuid().simple().to_string(), STRAY_DIRECTORY_SUFFIX);
     let start = checkpoint::encode_offsets([(partition, log_start.get())].into_iter());
-    home.volume.write_atomically(&format!("{partition}/{LOG_START_CHECKPOINT}"), start.as_bytes())?;
-    home.volume.rename(&partition.to_string(), &name)?;
+    log_dir.volume.write_atomically(&format!("{partition}/{LOG_START_CHECKPOINT}"), start.as_bytes())?;
+    log_dir.volume.rename(&partition.to_string(), &name)?;
     if why != MAY_COME_BACK {
         tracing::warn!(%partition, stray = name, "a log is kept as a stray: {why}");
     }
-    home.renamed_strays.lock().push(Renamed::read(&home.volume, name));
+    log_dir.renamed_strays.lock().push(RenamedStray::read(&log_dir.volume, name));
     Ok(())
 }
 
@@ -338,14 +347,14 @@ pub(in crate::log) fn extent_on_disk(volume: &Arc<Volume>, directory: &str) -> s
     Ok(extent)
 }
 
-fn describe(home: &Home, name: &str) -> Stray {
+fn describe(log_dir: &LogDir, name: &str) -> Stray {
     let partition = partition_of_stray(name).or_else(|| TopicPartition::from_directory_name(name));
     Stray {
         index: partition.as_ref().map(|partition| partition.partition).or_else(|| index_of_stray(name)),
         partition,
-        topic_id: read_topic_id(&home.volume, name),
-        directory: home.path().join(name),
-        size_bytes: size_of_files(&home.volume, name),
+        topic_id: read_topic_id(&log_dir.volume, name),
+        directory: log_dir.path().join(name),
+        size_bytes: size_of_files(&log_dir.volume, name),
     }
 }
 

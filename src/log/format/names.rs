@@ -41,7 +41,7 @@ pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// ketcd only: exact ends of all logs after a clean shutdown.
 pub const ENDS_CHECKPOINT: &str = "ketcd-log-ends";
 /// ketcd only: machine and boot of the last run, and whether it had I/O errors.
-pub const RUN_PROOF: &str = "ketcd-run";
+pub const RUN_MARKER: &str = "ketcd-run";
 /// ketcd only: checksums of [`LOG_START_CHECKPOINT`], for which Kafka's format has no field.
 pub const LOG_START_SUMS: &str = "ketcd-log-start-crc";
 /// ketcd only: progress of the scrub of sealed segments.

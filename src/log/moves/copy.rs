@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use crate::log::dirs::log_dir::Home;
+use crate::log::dirs::log_dir::LogDir;
 use crate::log::dirs::on_disk::write_epochs;
 use crate::log::error::Unusable;
 use crate::log::format::checkpoint;
@@ -22,7 +22,7 @@ use crate::types::random;
 use super::Stopped;
 
 /// Bytes copied at a time.
-pub const STRETCH_BYTES: usize = 1 << 20;
+pub const CHUNK_BYTES: usize = 1 << 20;
 
 /// The files of a segment other than its records.
 const SIDE_FILES: [SegmentFile; 4] =
@@ -31,7 +31,7 @@ const SIDE_FILES: [SegmentFile; 4] =
 /// A copy of a log. Its directory stays when this is dropped.
 #[derive(Debug)]
 pub struct Copy {
-    pub to: Arc<Home>,
+    pub to: Arc<LogDir>,
     pub directory: String,
     /// The copied segments by base offset.
     segments: BTreeMap<i64, Copied>,
@@ -50,7 +50,7 @@ struct Copied {
 
 impl Copy {
     /// Creates the directory: from now on the move resumes after a restart. Waits for the disk.
-    pub fn begin(log: &Log, to: &Arc<Home>) -> Result<Self, Unusable> {
+    pub fn begin(log: &Log, to: &Arc<LogDir>) -> Result<Self, Unusable> {
         to.check()?;
         let unique = random::uuid().simple().to_string();
         let directory = aside_directory_name(log.partition(), &unique, FUTURE_DIRECTORY_SUFFIX);
@@ -165,13 +165,14 @@ impl Copy {
         };
         if *position < end {
             self.to.check_space(u64::from(end - *position))?;
-            let source = open_source(log, segment).map_err(|error| log.home().write_error("read", error))?;
+            let source =
+                open_source(log, segment).map_err(|error| log.log_dir().write_error("read", error))?;
             while *position < end {
-                let count = usize::try_from(end - *position).unwrap_or(usize::MAX).min(STRETCH_BYTES);
+                let count = usize::try_from(end - *position).unwrap_or(usize::MAX).min(CHUNK_BYTES);
                 self.buffer.resize(count, 0);
                 source
                     .read_exact_at(&mut self.buffer, u64::from(*position))
-                    .map_err(|error| log.home().write_error("read", error))?;
+                    .map_err(|error| log.log_dir().write_error("read", error))?;
                 file.write_at(&self.buffer, u64::from(*position))
                     .map_err(|error| self.to.write_error("copy of a log", error))?;
                 *position = position.saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
@@ -191,7 +192,7 @@ impl Copy {
             self.copy_file(log, kind, base)?;
         }
         let path = SegmentFile::Log.path(&log.directory(), base);
-        let modified_ms = log.home().volume.modified_ms(&path).ok().flatten();
+        let modified_ms = log.log_dir().volume.modified_ms(&path).ok().flatten();
         if let Some(copied) = self.segments.get_mut(&base)
             && let (Some(file), Some(modified_ms)) = (copied.file.take(), modified_ms)
         {
@@ -203,8 +204,10 @@ impl Copy {
 
     /// Copies a small file that can be rebuilt, if it exists.
     fn copy_file(&self, log: &Log, kind: SegmentFile, at: i64) -> Result<(), Stopped> {
-        let read = log.home().volume.read(&kind.path(&log.directory(), at));
-        let Some(bytes) = read.map_err(|error| log.home().write_error("read", error))? else { return Ok(()) };
+        let read = log.log_dir().volume.read(&kind.path(&log.directory(), at));
+        let Some(bytes) = read.map_err(|error| log.log_dir().write_error("read", error))? else {
+            return Ok(());
+        };
         let path = kind.path(&self.directory, at);
         let written = self.to.volume.write_rebuildable(&path, &bytes);
         written.map_err(|error| self.to.write_error("copy of a log", error))?;
@@ -212,7 +215,7 @@ impl Copy {
     }
 }
 
-impl Home {
+impl LogDir {
     /// Schedules the deletion of a copy's directory. Renames it immediately, because a restart would resume the move.
     pub fn remove_copy(&self, name: &str) {
         let unique = name.strip_suffix(FUTURE_DIRECTORY_SUFFIX).unwrap_or(name);
@@ -231,7 +234,7 @@ fn open_source(log: &Log, segment: &Segment) -> io::Result<Arc<DataFile>> {
         return Err(ErrorKind::NotFound.into());
     }
     let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
-    segment.file().map_or_else(|| log.home().volume.open_file(&path).map(Arc::new), Ok)
+    segment.file().map_or_else(|| log.log_dir().volume.open_file(&path).map(Arc::new), Ok)
 }
 
 #[cfg(test)]
@@ -247,7 +250,7 @@ mod tests {
         let log = fixture.log(config());
         data(&log, 5, 0, &[("k", Some("aborted"))]);
         marker(&log, 5, false);
-        let mut copy = Copy::begin(&log, &log.home.load_full()).unwrap();
+        let mut copy = Copy::begin(&log, &log.log_dir.load_full()).unwrap();
         let mut catch_up = |log: &Log| copy.catch_up(log, false, |_, _| Ok(())).unwrap();
         let active = Arc::clone(log.segments().unwrap().last().unwrap());
         // A roll that fails when it writes the index files.

@@ -27,7 +27,7 @@ use uuid::Uuid;
 use crate::types::{MaybeFuture, TopicPartition};
 
 use super::dirs::LogDirs;
-use super::dirs::log_dir::Home;
+use super::dirs::log_dir::LogDir;
 use super::error::Unusable;
 use super::partition_log::Log;
 
@@ -90,9 +90,9 @@ impl From<Unusable> for Stopped {
 #[derive(Debug)]
 pub(super) struct Move {
     log: Arc<Log>,
-    to: Arc<Home>,
+    to: Arc<LogDir>,
     phase: Mutex<Phase>,
-    beginning: Mutex<Beginning>,
+    beginning: Mutex<MoveStart>,
     copied_bytes: AtomicU64,
     /// End offset of the copy.
     copied_end: AtomicI64,
@@ -100,7 +100,7 @@ pub(super) struct Move {
 
 /// The start of a move. It does not run on the copying thread, which may be busy for a long time.
 #[derive(Debug)]
-enum Beginning {
+enum MoveStart {
     Asked,
     Begun(Copy),
     /// The moving thread has taken the copy.
@@ -116,12 +116,12 @@ enum Phase {
 }
 
 impl Move {
-    fn new(log: &Arc<Log>, to: &Arc<Home>) -> Self {
+    fn new(log: &Arc<Log>, to: &Arc<LogDir>) -> Self {
         Self {
             log: Arc::clone(log),
             to: Arc::clone(to),
             phase: Mutex::new(Phase::Copying),
-            beginning: Mutex::new(Beginning::Asked),
+            beginning: Mutex::new(MoveStart::Asked),
             copied_bytes: AtomicU64::new(0),
             copied_end: AtomicI64::new(log.log_start_offset().get()),
         }
@@ -130,17 +130,17 @@ impl Move {
     /// Creates the copy's directory on disk, so that the move resumes after a restart. Only the first call has an effect.
     fn begin(&self) -> Result<(), Unusable> {
         let mut beginning = self.beginning.lock();
-        if matches!(*beginning, Beginning::Asked) {
-            *beginning = Beginning::Begun(Copy::begin(&self.log, &self.to)?);
+        if matches!(*beginning, MoveStart::Asked) {
+            *beginning = MoveStart::Begun(Copy::begin(&self.log, &self.to)?);
         }
         Ok(())
     }
 
     /// Takes the copy; `None` if it was taken before.
     fn take_copy(&self) -> Option<Copy> {
-        match std::mem::replace(&mut *self.beginning.lock(), Beginning::Over) {
-            Beginning::Begun(copy) => Some(copy),
-            Beginning::Asked | Beginning::Over => None,
+        match std::mem::replace(&mut *self.beginning.lock(), MoveStart::Over) {
+            MoveStart::Begun(copy) => Some(copy),
+            MoveStart::Asked | MoveStart::Over => None,
         }
     }
 
@@ -179,12 +179,12 @@ impl Move {
 
 impl Log {
     /// The log directory of the log. It changes only while the log's writer, `syncing` and `swapping` are held.
-    pub(super) fn home(&self) -> arc_swap::Guard<Arc<Home>> {
-        self.home.load()
+    pub(super) fn log_dir(&self) -> arc_swap::Guard<Arc<LogDir>> {
+        self.log_dir.load()
     }
 
-    pub(super) fn is_in(&self, home: &Arc<Home>) -> bool {
-        Arc::ptr_eq(&self.home.load(), home)
+    pub(super) fn is_in(&self, log_dir: &Arc<LogDir>) -> bool {
+        Arc::ptr_eq(&self.log_dir.load(), log_dir)
     }
 }
 
@@ -197,13 +197,13 @@ impl LogDirs {
         partition: &TopicPartition,
         directory: &Path,
     ) -> Result<MaybeFuture<()>, MoveError> {
-        let to = self.shared.homes.iter().find(|home| home.is_at(directory));
+        let to = self.shared.log_dirs.iter().find(|log_dir| log_dir.is_at(directory));
         let Some(to) = to else {
             let path = directory.to_owned();
             let is_broken = self.has_directory(directory);
             return Err(if is_broken { MoveError::Offline(path) } else { MoveError::UnknownDirectory(path) });
         };
-        if to.check().and(to.check_answers()).is_err() {
+        if to.check().and(to.check_responsive()).is_err() {
             return Err(MoveError::Offline(to.path()));
         }
         if to.is_cordoned() {
@@ -214,8 +214,8 @@ impl LogDirs {
             self.shared.moves.prefer(partition, to.directory_id);
             return Err(MoveError::NoLog);
         };
-        if log.home().check().and(log.check_answers()).is_err() {
-            return Err(MoveError::Offline(log.home().path()));
+        if log.log_dir().check().and(log.check_responsive()).is_err() {
+            return Err(MoveError::Offline(log.log_dir().path()));
         }
         Ok(self.shared.moves.ask(log, to))
     }

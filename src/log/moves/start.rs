@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::log::dirs::log_dir::Home;
-use crate::log::dirs::log_dir::Renamed;
+use crate::log::dirs::log_dir::LogDir;
+use crate::log::dirs::log_dir::RenamedStray;
 use crate::log::dirs::offset_checkpoints::offset;
 use crate::log::dirs::on_disk::{Found, read_topic_id};
 use crate::log::dirs::strays::{Extent, extent_on_disk};
@@ -25,32 +25,32 @@ pub struct Interrupted {
     /// Logs with an incomplete copy, and the ids of their target directories.
     begun: Vec<(TopicPartition, Uuid)>,
     /// The directories of the incomplete copies.
-    copies: Vec<(Arc<Home>, String)>,
+    copies: Vec<(Arc<LogDir>, String)>,
     /// Complete copies.
     unfinished: Vec<Unfinished>,
 }
 
 impl Interrupted {
     /// Adds a directory that belongs to a move.
-    pub fn add(&mut self, home: &Arc<Home>, name: String) {
+    pub fn add(&mut self, log_dir: &Arc<LogDir>, name: String) {
         if name.ends_with(MOVED_DIRECTORY_SUFFIX) {
-            self.unfinished.push(Unfinished { name, home: Arc::clone(home) });
+            self.unfinished.push(Unfinished { name, log_dir: Arc::clone(log_dir) });
             return;
         }
         let partition = partition_of(&name, FUTURE_DIRECTORY_SUFFIX);
-        self.begun.extend(partition.map(|partition| (partition, home.directory_id)));
-        self.copies.push((Arc::clone(home), name));
+        self.begun.extend(partition.map(|partition| (partition, log_dir.directory_id)));
+        self.copies.push((Arc::clone(log_dir), name));
     }
 
     /// Replaces logs with their complete copies. After an I/O error the next start tries again.
-    pub fn finish(&mut self, homes: &[Arc<Home>], found: &mut HashMap<TopicPartition, Found>) {
+    pub fn finish(&mut self, log_dirs: &[Arc<LogDir>], found: &mut HashMap<TopicPartition, Found>) {
         for copy in self.unfinished.drain(..) {
-            let directory = copy.home.path().join(&copy.name);
-            match finish(&copy, homes) {
+            let directory = copy.log_dir.path().join(&copy.name);
+            match finish(&copy, log_dirs) {
                 Ok(Some(partition)) => {
-                    tracing::info!(%partition, directory = %copy.home.path().display(), "the interrupted move of a log is complete");
-                    let topic_id = read_topic_id(&copy.home.volume, &partition.to_string());
-                    found.insert(partition, Found { home: copy.home, topic_id, end: None });
+                    tracing::info!(%partition, directory = %copy.log_dir.path().display(), "the interrupted move of a log is complete");
+                    let topic_id = read_topic_id(&copy.log_dir.volume, &partition.to_string());
+                    found.insert(partition, Found { log_dir: copy.log_dir, topic_id, end: None });
                 }
                 Ok(None) => {
                     tracing::error!(directory = %directory.display(), "the copy of a log is older than the log, or its partition is unknown: the copy is not used");
@@ -73,22 +73,22 @@ impl Interrupted {
 }
 
 /// Completes one move. Returns the partition, or `None` if the copy must not replace the log.
-fn finish(copy: &Unfinished, homes: &[Arc<Home>]) -> io::Result<Option<TopicPartition>> {
+fn finish(copy: &Unfinished, log_dirs: &[Arc<LogDir>]) -> io::Result<Option<TopicPartition>> {
     let Some((partition, moved)) = copy.note()? else { return Ok(None) };
     let mut olds = Vec::new();
-    for home in homes {
-        if home.volume.file_size(&partition.to_string())?.is_some() {
-            let refused = home.volume.read(&format!("{partition}/{REFUSED_COPY}"))?;
+    for log_dir in log_dirs {
+        if log_dir.volume.file_size(&partition.to_string())?.is_some() {
+            let refused = log_dir.volume.read(&format!("{partition}/{REFUSED_COPY}"))?;
             if refused.is_some_and(|name| name == copy.name.as_bytes()) {
                 // The log had all records of the copy, and has been written since.
-                copy.home.remove_copy(&copy.name);
+                copy.log_dir.remove_copy(&copy.name);
                 return Ok(None);
             }
-            if is_newer(home, &partition, copy, &moved)? {
+            if is_newer(log_dir, &partition, copy, &moved)? {
                 keep_as_stray(copy)?;
                 return Ok(None);
             }
-            olds.push(Arc::clone(home));
+            olds.push(Arc::clone(log_dir));
         }
     }
     copy.finish(&partition, &moved, &olds)?;
@@ -97,23 +97,23 @@ fn finish(copy: &Unfinished, homes: &[Arc<Home>]) -> io::Result<Option<TopicPart
 
 /// Whether the log in this directory was used after the copy was made: the disk with the copy was missing at an earlier start.
 fn is_newer(
-    home: &Home,
+    log_dir: &LogDir,
     partition: &TopicPartition,
     copy: &Unfinished,
     moved: &MovedLog,
 ) -> io::Result<bool> {
     let name = partition.to_string();
-    if read_topic_id(&home.volume, &name) != read_topic_id(&copy.home.volume, &copy.name) {
+    if read_topic_id(&log_dir.volume, &name) != read_topic_id(&copy.log_dir.volume, &copy.name) {
         return Ok(true);
     }
     let copied = Extent { leader_epoch: LeaderEpoch(moved.leader_epoch), end: offset(moved.log_end) };
-    Ok(extent_on_disk(&home.volume, &name)? > copied)
+    Ok(extent_on_disk(&log_dir.volume, &name)? > copied)
 }
 
 fn keep_as_stray(copy: &Unfinished) -> io::Result<()> {
     let kept = copy.name.strip_suffix(MOVED_DIRECTORY_SUFFIX).unwrap_or(&copy.name);
     let stray = format!("{kept}{STRAY_DIRECTORY_SUFFIX}");
-    copy.home.volume.rename(&copy.name, &stray)?;
-    copy.home.renamed_strays.lock().push(Renamed::read(&copy.home.volume, stray));
+    copy.log_dir.volume.rename(&copy.name, &stray)?;
+    copy.log_dir.renamed_strays.lock().push(RenamedStray::read(&copy.log_dir.volume, stray));
     Ok(())
 }

@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 
-use crate::log::dirs::log_dir::Home;
+use crate::log::dirs::log_dir::LogDir;
 use crate::log::dirs::offset_checkpoints::Checkpoint;
 use crate::log::error::Unusable;
 use crate::log::format::names::{FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, MOVED_LOG, REFUSED_COPY};
@@ -61,7 +61,7 @@ impl MovedLog {
             log_end: log.log_end_offset().get(),
             log_start: log.log_start_offset().get(),
             high_watermark: log.high_watermark().get(),
-            cleaned: log.home().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()),
+            cleaned: log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()),
         }
     }
 
@@ -78,7 +78,7 @@ impl MovedLog {
 /// A log after step 2 of the switch: its next use carries out the other steps. An error may be temporary, for example a full disk.
 #[derive(Debug)]
 pub struct Switch {
-    to: Arc<Home>,
+    to: Arc<LogDir>,
     /// Name of the copy's directory in `to`.
     directory: String,
     /// How to open the log in its new directory.
@@ -105,7 +105,7 @@ pub fn switch(log: &Arc<Log>, state: &mut WriterState, copy: &mut Copy, one: &Mo
     }
     log.segments().iter().flat_map(|all| all.iter()).for_each(|segment| segment.set_replaced());
     log.set_segments(None);
-    log.home().closed_log(log);
+    log.log_dir().closed_log(log);
     let (to, directory) = (Arc::clone(&copy.to), copy.directory.clone());
     *state = WriterState::Moved(Box::new(Switch { to, directory, closed }));
     log.writer(state)?;
@@ -139,7 +139,7 @@ fn moved_name(future: &str) -> String {
 impl Switch {
     /// Steps 3 to 5. Returns how to open the log: in its old directory if the new one has failed. After an error the call may be repeated;
     /// otherwise the next start finishes the steps.
-    pub fn take_place(&self, log: &Arc<Log>) -> Result<Closed, Unusable> {
+    pub fn finish_switch(&self, log: &Arc<Log>) -> Result<Closed, Unusable> {
         match self.to.check().and_then(|()| self.replace(log)) {
             Err(error) if self.to.check().is_err() && self.refuse_copy(log)? => {
                 tracing::warn!(partition = %log.partition(), %error, "the target of a move failed: the log stays where it is");
@@ -151,19 +151,19 @@ impl Switch {
 
     /// Lets the log continue in its old directory, if that still has its name.
     fn refuse_copy(&self, log: &Log) -> Result<bool, Unusable> {
-        let home = log.home();
-        let failed = |error| home.write_error("move of a log", error);
-        if home.volume.file_size(&log.directory()).map_err(failed)?.is_none() {
+        let log_dir = log.log_dir();
+        let failed = |error| log_dir.write_error("move of a log", error);
+        if log_dir.volume.file_size(&log.directory()).map_err(failed)?.is_none() {
             return Ok(false);
         }
         // ORDER: before the first new record. When the disk works again, a start finds a complete copy, which is outdated.
         let path = format!("{}/{REFUSED_COPY}", log.directory());
-        home.volume.write_atomically(&path, self.directory.as_bytes()).map_err(failed)?;
+        log_dir.volume.write_atomically(&path, self.directory.as_bytes()).map_err(failed)?;
         Ok(true)
     }
 
     fn replace(&self, log: &Arc<Log>) -> Result<(), Unusable> {
-        let (from, to) = (log.home.load_full(), &self.to);
+        let (from, to) = (log.log_dir.load_full(), &self.to);
         let failed = |error| to.write_error("move of a log", error);
         // ORDER: the rename of the copy is synced before anything of the old log is removed.
         to.volume.sync_directory("").map_err(failed)?;
@@ -172,10 +172,10 @@ impl Switch {
             // The locks keep other threads from syncing the old files instead of the new ones, and from opening a file whose name changes.
             let _no_sync = log.syncing.lock();
             let _alone = log.swapping.write();
-            from.give_way(log.partition(), log.config_ref().file_delete_delay_ms)
+            from.rename_for_deletion(log.partition(), log.config_ref().file_delete_delay_ms)
                 .map_err(|error| from.write_error("move of a log", error))?;
             to.volume.rename(&self.directory, &log.directory()).map_err(failed)?;
-            log.home.swap(Arc::clone(to)).logs.fetch_sub(1, Ordering::Relaxed);
+            log.log_dir.swap(Arc::clone(to)).logs.fetch_sub(1, Ordering::Relaxed);
             to.logs.fetch_add(1, Ordering::Relaxed);
         }
         log.activate();
@@ -197,7 +197,7 @@ impl Switch {
     }
 }
 
-impl Home {
+impl LogDir {
     /// Writes the offsets in `moved` to the checkpoints of this log directory.
     fn take_over(&self, partition: &TopicPartition, moved: &MovedLog) -> io::Result<()> {
         let mut checkpoints = self.checkpoints.lock();
@@ -213,7 +213,7 @@ impl Home {
     }
 
     /// Renames a partition's directory, which is deleted after `delay_ms`. Idempotent.
-    fn give_way(&self, partition: &TopicPartition, delay_ms: Millis) -> io::Result<()> {
+    fn rename_for_deletion(&self, partition: &TopicPartition, delay_ms: Millis) -> io::Result<()> {
         if_present(self.set_aside(partition, delay_ms))?;
         // ORDER: the rename is synced before another directory gets the name.
         self.volume.sync_directory("")
@@ -233,29 +233,34 @@ pub struct Unfinished {
     /// Name of its directory.
     pub name: String,
     /// Where it is.
-    pub home: Arc<Home>,
+    pub log_dir: Arc<LogDir>,
 }
 
 impl Unfinished {
     /// The copy's note. `None` if it is missing or unreadable, which no crash causes.
     pub fn note(&self) -> io::Result<Option<(TopicPartition, MovedLog)>> {
-        let read = self.home.volume.read(&format!("{}/{MOVED_LOG}", self.name))?;
+        let read = self.log_dir.volume.read(&format!("{}/{MOVED_LOG}", self.name))?;
         let moved: Option<MovedLog> = read.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         Ok(moved.and_then(|moved| Some((TopicPartition::from_directory_name(&moved.partition)?, moved))))
     }
 
     /// Carries out steps 3 to 5. `olds`: the log directories that have a directory with the partition's name.
-    pub fn finish(&self, partition: &TopicPartition, moved: &MovedLog, olds: &[Arc<Home>]) -> io::Result<()> {
-        self.home.take_over(partition, moved)?;
+    pub fn finish(
+        &self,
+        partition: &TopicPartition,
+        moved: &MovedLog,
+        olds: &[Arc<LogDir>],
+    ) -> io::Result<()> {
+        self.log_dir.take_over(partition, moved)?;
         for old in olds {
-            old.give_way(partition, 0)?;
+            old.rename_for_deletion(partition, 0)?;
         }
-        self.home.volume.rename(&self.name, &partition.to_string())?;
-        self.home.volume.sync_directory("")?;
+        self.log_dir.volume.rename(&self.name, &partition.to_string())?;
+        self.log_dir.volume.sync_directory("")?;
         for old in olds {
             old.forget([partition].into_iter())?;
         }
-        self.home.forget_note(partition);
+        self.log_dir.forget_note(partition);
         Ok(())
     }
 }

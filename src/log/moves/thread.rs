@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::log::background::io_threads::{Work, join};
 use crate::log::background::stop_signal::Stop;
-use crate::log::dirs::log_dir::Home;
+use crate::log::dirs::log_dir::LogDir;
 use crate::log::partition_log::Log;
 use crate::log::write::writer_queue::WriterState;
 use crate::types::throttle::SharedThrottle;
@@ -31,7 +31,7 @@ pub struct Moves {
     pub throttle: SharedThrottle,
     stop: Stop,
     /// Incomplete copies of an earlier run.
-    left: Mutex<Vec<(Arc<Home>, String)>>,
+    left: Mutex<Vec<(Arc<LogDir>, String)>>,
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ const PREFERRED_MAX: usize = 100_000;
 
 impl Moves {
     /// Creates the state after a start that found the incomplete copies `left`.
-    pub fn after(left: Vec<(Arc<Home>, String)>) -> Self {
+    pub fn after(left: Vec<(Arc<LogDir>, String)>) -> Self {
         Self {
             requested: Mutex::default(),
             throttle: SharedThrottle::default(),
@@ -60,10 +60,10 @@ impl Moves {
     }
 
     /// Removes incomplete copies of an earlier run. The logs are open, so moves that continue have a new copy or get one before this.
-    pub fn remove_left(&self) {
-        for (home, name) in self.left.lock().drain(..) {
-            let storage = home.storage.clone();
-            storage.run(Work::Maintenance, move || home.remove_copy(&name));
+    pub fn remove_old_copies(&self) {
+        for (log_dir, name) in self.left.lock().drain(..) {
+            let storage = log_dir.storage.clone();
+            storage.run(Work::Maintenance, move || log_dir.remove_copy(&name));
         }
     }
 
@@ -81,7 +81,7 @@ impl Moves {
     }
 
     /// Moves `log` to `to`; replaces an earlier request. The future completes when the move would continue after a restart.
-    pub fn ask(self: &Arc<Self>, log: &Arc<Log>, to: &Arc<Home>) -> MaybeFuture<()> {
+    pub fn ask(self: &Arc<Self>, log: &Arc<Log>, to: &Arc<LogDir>) -> MaybeFuture<()> {
         let mut requested = self.requested.lock();
         let known = requested.moves.get(log.partition()).filter(|one| Arc::ptr_eq(&one.log, log)).cloned();
         if known.as_ref().is_some_and(|one| Arc::ptr_eq(&one.to, to)) {
@@ -89,7 +89,7 @@ impl Moves {
         }
         // A move that is already switching to its copy cannot be cancelled: the next move begins at its target.
         let goes_to = known.filter(|one| !one.cancel()).map(|one| Arc::clone(&one.to));
-        let (before, begun) = if Arc::ptr_eq(to, &goes_to.unwrap_or_else(|| log.home.load_full())) {
+        let (before, begun) = if Arc::ptr_eq(to, &goes_to.unwrap_or_else(|| log.log_dir.load_full())) {
             (requested.moves.remove(log.partition()), MaybeFuture::Ready(()))
         } else {
             let one = Arc::new(Move::new(log, to));
@@ -156,8 +156,8 @@ impl Moves {
     }
 
     fn carry_out(&self, one: &Arc<Move>) {
-        let started = one.log.home().clock.elapsed();
-        let (partition, from, to) = (one.log.partition(), one.log.home().path(), one.to.path());
+        let started = one.log.log_dir().clock.elapsed();
+        let (partition, from, to) = (one.log.partition(), one.log.log_dir().path(), one.to.path());
         tracing::info!(%partition, from = %from.display(), to = %to.display(), "log is being moved");
         match self.copy(one) {
             Ok(()) => {
@@ -234,7 +234,7 @@ impl Moves {
             copy.catch_up(&one.log, false, |end, bytes| {
                 one.copied_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
                 one.copied_end.store(end, Ordering::Relaxed);
-                self.wait_for_turn(one, bytes)
+                self.wait_for_rate(one, bytes)
             })?;
             let segments = one.log.segments().ok_or(Stopped::Changed)?;
             if copy.missing_bytes(&segments) <= REST_BYTES_MAX / 2 {
@@ -244,7 +244,7 @@ impl Moves {
     }
 
     /// Counts `bytes` as copied, and waits as long as the rate requires.
-    fn wait_for_turn(&self, one: &Move, mut bytes: usize) -> Result<(), Stopped> {
+    fn wait_for_rate(&self, one: &Move, mut bytes: usize) -> Result<(), Stopped> {
         // A log that is being moved is not idle.
         one.log.touch();
         loop {

@@ -11,7 +11,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use crate::protocol::records::batch::BatchHeader;
 use crate::protocol::records::marker::EndMarker;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, Millis, Offset, Producer, ProducerEpoch, ProducerId};
 
 use self::transactions::Change;
@@ -139,9 +139,9 @@ impl Producers {
         match options.origin {
             Origin::Client if header.has_producer_id() => {
                 let repeated = self.check(header, options.begins_at)?;
-                if repeated.is_none() && header.is_transactional() && !seeded(Bug::T2Unverified) {
+                if repeated.is_none() && header.is_transactional() && !mutated(Mutation::T2Unverified) {
                     let needed = self.verification_guard(header.producer(), epoch);
-                    let is_verified = if seeded(Bug::T2OldGuard) {
+                    let is_verified = if mutated(Mutation::T2OldGuard) {
                         options.verified.is_some()
                     } else {
                         needed == options.verified
@@ -228,7 +228,7 @@ impl Producers {
         has_new_epoch: bool,
     ) -> Result<(), AppendError> {
         let Some(state) = self.entries.get(&header.producer_id) else { return Ok(()) };
-        if marker.coordinator_epoch < state.coordinator_epoch && !seeded(Bug::T6AnyCoordinator) {
+        if marker.coordinator_epoch < state.coordinator_epoch && !mutated(Mutation::T6AnyCoordinator) {
             return Err(AppendError::CoordinatorFenced {
                 current: LeaderEpoch(state.coordinator_epoch),
                 got: LeaderEpoch(marker.coordinator_epoch),
@@ -237,7 +237,7 @@ impl Producers {
         let is_late = has_new_epoch
             && state.transaction_start.is_some()
             && header.producer_epoch == state.epoch
-            && !seeded(Bug::T7EndsNext);
+            && !mutated(Mutation::T7EndsNext);
         if header.producer_epoch < state.epoch || is_late {
             return Err(AppendError::InvalidProducerEpoch {
                 producer: ProducerId(header.producer_id),
@@ -303,7 +303,7 @@ impl Producers {
         marker: Option<EndMarker>,
         now: Millis,
     ) -> Option<Change> {
-        if seeded(Bug::T10NotRebuilt) { None } else { self.record(header, marker, now) }
+        if mutated(Mutation::T10NotRebuilt) { None } else { self.record(header, marker, now) }
     }
 
     /// Adds a producer from a snapshot, or the next batch of an existing one.

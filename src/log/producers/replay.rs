@@ -12,7 +12,7 @@ use crate::protocol::records::marker::EndMarker;
 use crate::types::Millis;
 
 use super::Producers;
-use super::transactions::{self, AbortedTransaction, Undecided};
+use super::transactions::{self, AbortedTransaction, OngoingTransactions};
 use crate::log::format::names::SegmentFile;
 use crate::log::format::producer_snapshot;
 use crate::log::partition_log::Log;
@@ -24,14 +24,14 @@ use crate::log::write::writer::{Writer, write_aborted};
 /// The state at an offset of the log, while batches are read.
 struct Replay {
     producers: Producers,
-    undecided: Undecided,
+    undecided: OngoingTransactions,
     now: Millis,
 }
 
 impl Replay {
     fn new(log: &Log, producers: Producers) -> Self {
         let open = producers.iter().filter_map(|(_, state)| state.transaction_start);
-        Self { undecided: Undecided::new(open), producers, now: log.home().clock.now_ms() }
+        Self { undecided: OngoingTransactions::new(open), producers, now: log.log_dir().clock.now_ms() }
     }
 
     /// The aborted transactions of `segment`: before the snapshot at `from` those in the index file, after it those in the batches. The
@@ -57,7 +57,7 @@ impl Replay {
             return Ok(aborted);
         }
         let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
-        let map = log.home().volume.open_file(&path)?.map(segment.size_bytes() as usize)?;
+        let map = log.log_dir().volume.open_file(&path)?.map(segment.size_bytes() as usize)?;
         scan(&map, ScanOptions::known(segment.base_offset()), |header, batch| {
             if header.base_offset >= from {
                 let body = batch.get(BATCH_HEADER_BYTES..).filter(|_| header.is_control());
@@ -122,7 +122,7 @@ fn load(
 
 /// Reads the newest valid snapshot up to `end` and its offset. Removes those that are no longer needed.
 fn load_snapshot(log: &Log, listing: &Listing, end: i64) -> io::Result<(i64, Producers)> {
-    let volume = &log.home().volume;
+    let volume = &log.log_dir().volume;
     let mut loaded = None;
     for at in listing.snapshots.iter().copied().rev() {
         let path = SegmentFile::Snapshot.path(&log.directory(), at);
@@ -149,7 +149,7 @@ pub(in crate::log) fn load_aborted(log: &Log, segment: &Segment) -> io::Result<(
         Err(error) if error.kind() == ErrorKind::InvalidData => {
             tracing::warn!(partition = %log.partition(), %error, "the index of aborted transactions is rebuilt");
             let path = SegmentFile::Snapshot.path(&log.directory(), segment.base_offset());
-            let bytes = log.home().volume.read(&path)?.unwrap_or_default();
+            let bytes = log.log_dir().volume.read(&path)?.unwrap_or_default();
             let mut replay = Replay::new(log, producer_snapshot::decode(&bytes).ok_or(error)?);
             replay.read(log, segment, segment.base_offset())?
         }
@@ -161,15 +161,15 @@ pub(in crate::log) fn load_aborted(log: &Log, segment: &Segment) -> io::Result<(
 
 fn read_aborted(log: &Log, segment: &Segment) -> io::Result<Vec<AbortedTransaction>> {
     let path = SegmentFile::TxnIndex.path(&log.directory(), segment.base_offset());
-    let bytes = log.home().volume.read(&path)?.unwrap_or_default();
+    let bytes = log.log_dir().volume.read(&path)?.unwrap_or_default();
     transactions::decode_index(&bytes, segment.base_offset(), segment.end_offset())
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("{path} is damaged")))
 }
 
 /// Removes all producer snapshots, when a log restarts empty.
 pub(in crate::log) fn remove_snapshots(log: &Log) -> io::Result<()> {
-    for at in Listing::read(&log.home().volume, &log.directory())?.unwrap_or_default().snapshots {
-        log.home().volume.remove_file(&SegmentFile::Snapshot.path(&log.directory(), at))?;
+    for at in Listing::read(&log.log_dir().volume, &log.directory())?.unwrap_or_default().snapshots {
+        log.log_dir().volume.remove_file(&SegmentFile::Snapshot.path(&log.directory(), at))?;
     }
     Ok(())
 }

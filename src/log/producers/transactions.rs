@@ -81,14 +81,14 @@ pub(in crate::log) fn decode_index(
 
 /// The transactions that limit the last stable offset.
 #[derive(Debug, Default)]
-pub(in crate::log) struct Undecided {
+pub(in crate::log) struct OngoingTransactions {
     /// First offsets of the open ones.
     open: BTreeSet<i64>,
     /// First and last offsets of those whose marker may not be committed yet.
     ended: Vec<(i64, i64)>,
 }
 
-impl Undecided {
+impl OngoingTransactions {
     /// Open transactions that begin at these offsets.
     pub fn new(first_offsets: impl IntoIterator<Item = i64>) -> Self {
         Self { open: first_offsets.into_iter().collect(), ended: Vec::new() }
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn transaction_is_undecided_until_its_marker_is_committed() {
-        let mut undecided = Undecided::default();
+        let mut undecided = OngoingTransactions::default();
         undecided.apply(Change::Began(5));
         undecided.apply(Change::Began(8));
         let end = |producer_id, first_offset, last_offset, commits| Change::Ended {

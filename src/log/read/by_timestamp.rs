@@ -165,7 +165,7 @@ impl Log {
         from: i64,
     ) -> Result<Option<FoundOffset>, ReadError> {
         map.populate(position as usize..next_position(position, header) as usize)
-            .map_err(|error| self.home().fail_unless_temporary("read", error))?;
+            .map_err(|error| self.log_dir().fail_unless_temporary("read", error))?;
         let Some((header, bytes)) = segment.batch_at(map, position) else { return Ok(None) };
         let found = |timestamp: Millis, at: i64| FoundOffset {
             timestamp,

@@ -20,7 +20,7 @@ use super::partition_log::Log;
 use super::producers::replay::load_aborted;
 use super::segment::scan::next_position;
 use super::segment::verified_ranges::Damage;
-use super::segment::{Need, Segment};
+use super::segment::{BlockingIo, Segment};
 
 /// Attempts of a read that must first open segments or load pages.
 const ATTEMPTS: usize = 64;
@@ -81,13 +81,13 @@ impl Log {
     ) -> MaybeFuture<Result<Read, ReadError>> {
         match self.read_now(from.get(), &options) {
             Ok(read) => MaybeFuture::Ready(Ok(read)),
-            Err(Need::Failed(error)) => MaybeFuture::Ready(Err(error)),
+            Err(BlockingIo::Failed(error)) => MaybeFuture::Ready(Err(error)),
             Err(_) => self.when_open(Work::Read, move |log| log.retry(|| log.read_now(from.get(), &options))),
         }
     }
 
     /// Repeats `step` until it has all that it needs. Waits for the disk.
-    pub(super) fn retry<T>(&self, mut step: impl FnMut() -> Result<T, Need>) -> Result<T, ReadError> {
+    pub(super) fn retry<T>(&self, mut step: impl FnMut() -> Result<T, BlockingIo>) -> Result<T, ReadError> {
         for _ in 0..ATTEMPTS {
             match step() {
                 Ok(value) => return Ok(value),
@@ -99,11 +99,11 @@ impl Log {
     }
 
     /// Does what a read needs before its next attempt. Blocks on the disk.
-    pub(super) fn satisfy(&self, need: Need) -> Result<(), ReadError> {
+    pub(super) fn satisfy(&self, need: BlockingIo) -> Result<(), ReadError> {
         match need {
-            Need::Failed(error) => Err(error),
-            Need::Open => Err(self.why_closed().into()),
-            Need::Segment(segment) => match self.open_segment(&segment) {
+            BlockingIo::Failed(error) => Err(error),
+            BlockingIo::Open => Err(self.why_closed().into()),
+            BlockingIo::Segment(segment) => match self.open_segment(&segment) {
                 Ok(()) => Ok(()),
                 // Deleted meanwhile: the next attempt sees the new list.
                 Err(error) if error.kind() == ErrorKind::NotFound && !self.has_segment(&segment) => Ok(()),
@@ -111,22 +111,22 @@ impl Log {
                     let (offset, reason) = (segment.base_offset(), error.to_string().into());
                     Err(self.mark_damaged(&segment, Damage { position: 0, offset, reason }))
                 }
-                Err(error) => Err(self.home().write_error("open of a segment", error).into()),
+                Err(error) => Err(self.log_dir().write_error("open of a segment", error).into()),
             },
-            Need::Check(segment, range) => match self.check(&segment, range) {
+            BlockingIo::Check(segment, range) => match self.check(&segment, range) {
                 // The segment keeps the position of the damage: the next attempt reads up to it.
                 Err(ReadError::Damaged { .. }) => Ok(()),
                 checked => checked,
             },
-            Need::Pages(segment, range) => {
+            BlockingIo::Pages(segment, range) => {
                 let map = match segment.map(range.end, range.end) {
                     Ok(map) => map,
                     Err(_) => return Ok(()),
                 };
-                let home = self.home();
-                let _call = home.volume.pending().begin("read");
+                let log_dir = self.log_dir();
+                let _call = log_dir.volume.pending().begin("read");
                 map.populate(range.start as usize..range.end as usize)
-                    .map_err(|error| home.fail_unless_temporary("read", error).into())
+                    .map_err(|error| log_dir.fail_unless_temporary("read", error).into())
             }
         }
     }
@@ -140,7 +140,7 @@ impl Log {
             return Err(ErrorKind::NotFound.into());
         }
         let directory = self.directory();
-        let volume = &self.home().volume;
+        let volume = &self.log_dir().volume;
         let (end_offset, end_position) = segment.tail();
         let base = segment.base_offset();
         let file = volume.open_file(&SegmentFile::Log.path(&directory, base))?;
@@ -174,7 +174,7 @@ impl Log {
             load_aborted(self, segment)?;
         }
         segment.set_opened(map, index);
-        self.home().opened_sealed(segment);
+        self.log_dir().opened_sealed(segment);
         Ok(())
     }
 
@@ -185,7 +185,7 @@ impl Log {
         end_offset: i64,
         end_position: u32,
     ) -> std::io::Result<Option<Vec<OffsetEntry>>> {
-        let bytes = self.home().volume.read(&SegmentFile::Index.path(&self.directory(), base))?;
+        let bytes = self.log_dir().volume.read(&SegmentFile::Index.path(&self.directory(), base))?;
         let relative_end = u32::try_from(end_offset - base).unwrap_or(u32::MAX);
         let entries = OffsetIndex::decode(&bytes.unwrap_or_default(), end_position, relative_end);
         // An empty index of a segment larger than two index intervals was lost.
@@ -200,7 +200,7 @@ impl Log {
         end_offset: i64,
         end_position: u32,
     ) -> std::io::Result<Option<Vec<TimeEntry>>> {
-        let bytes = self.home().volume.read(&SegmentFile::TimeIndex.path(&self.directory(), base))?;
+        let bytes = self.log_dir().volume.read(&SegmentFile::TimeIndex.path(&self.directory(), base))?;
         let relative_end = u32::try_from(end_offset - base).unwrap_or(u32::MAX);
         let times = decode_times(&bytes.unwrap_or_default(), relative_end);
         Ok(times.filter(|times| !times.is_empty() || end_position == 0))
@@ -210,21 +210,25 @@ impl Log {
         self.segments_ref().as_ref().is_some_and(|all| all.iter().any(|one| Arc::ptr_eq(one, segment)))
     }
 
-    fn read_now(&self, from: i64, options: &ReadOptions) -> Result<Read, Need> {
-        self.home_in_use().map_err(|error| Need::Failed(error.into()))?;
+    fn read_now(&self, from: i64, options: &ReadOptions) -> Result<Read, BlockingIo> {
+        self.dir_for_read().map_err(|error| BlockingIo::Failed(error.into()))?;
         if !self.is_recovered() {
-            return Err(Need::Open);
+            return Err(BlockingIo::Open);
         }
         let (start, log_end) = (self.log_start_offset(), self.log_end_offset());
         if from < start.get() || from > log_end.get() {
-            return Err(Need::Failed(ReadError::OffsetOutOfRange { offset: from, start, end: log_end }));
+            return Err(BlockingIo::Failed(ReadError::OffsetOutOfRange {
+                offset: from,
+                start,
+                end: log_end,
+            }));
         }
         let end = options.end.get().min(log_end.get());
         if from >= end {
             return Ok(Read { cursor: options.cursor, ..Read::default() });
         }
         let segments = self.segments_ref();
-        let segments = segments.as_ref().ok_or(Need::Open)?;
+        let segments = segments.as_ref().ok_or(BlockingIo::Open)?;
         let (mut at, mut position) = match options.cursor {
             Some(cursor) if cursor.offset == from => {
                 let found = segments.binary_search_by_key(&cursor.segment, |segment| segment.base_offset());
@@ -237,7 +241,7 @@ impl Log {
         while let Some(segment) = segments.get(at) {
             let is_last = at + 1 == segments.len();
             match self.read_segment(segment, position, from, end, options, &mut read) {
-                Ok(Rest::More) if !is_last => {
+                Ok(ReadOn::More) if !is_last => {
                     at += 1;
                     position = Some(0);
                 }
@@ -245,8 +249,8 @@ impl Log {
                 // Return the batches that are available instead of waiting for more.
                 Err(_) if read.size_bytes > 0 => break,
                 // A batch header is unreadable: check the whole segment once.
-                Err(Need::Failed(ReadError::Damaged { .. })) if segment.damage().is_none() => {
-                    return Err(Need::Check(Arc::clone(segment), 0..segment.size_bytes()));
+                Err(BlockingIo::Failed(ReadError::Damaged { .. })) if segment.damage().is_none() => {
+                    return Err(BlockingIo::Check(Arc::clone(segment), 0..segment.size_bytes()));
                 }
                 Err(need) => return Err(need),
             }
@@ -263,16 +267,16 @@ impl Log {
         end: i64,
         options: &ReadOptions,
         read: &mut Read,
-    ) -> Result<Rest, Need> {
+    ) -> Result<ReadOn, BlockingIo> {
         let (end_offset, end_position) = segment.tail();
         let damage = segment.damage();
         if let Some(damage) = damage
             && position.map_or(from >= damage.offset, |position| position >= damage.position)
         {
-            return Err(Need::Failed(damage.error(segment)));
+            return Err(BlockingIo::Failed(damage.error(segment)));
         }
         if end_position == 0 {
-            return Ok(Rest::More);
+            return Ok(ReadOn::More);
         }
         let map = segment.map(end_position, self.config_ref().segment_bytes)?;
         let position = match position {
@@ -300,11 +304,11 @@ impl Log {
         if cut > position {
             segment.probe(&map, position..cut)?;
             if !segment.is_checked(&(position..cut)) {
-                return Err(Need::Check(Arc::clone(segment), position..cut));
+                return Err(BlockingIo::Check(Arc::clone(segment), position..cut));
             }
             let chunk = map
                 .slice(position as usize..cut as usize)
-                .ok_or_else(|| Need::Segment(Arc::clone(segment)))?;
+                .ok_or_else(|| BlockingIo::Segment(Arc::clone(segment)))?;
             read.size_bytes += chunk.len();
             read.chunks.push(chunk);
             read.cursor = next_offset.map(|offset| ReadCursor {
@@ -318,12 +322,12 @@ impl Log {
             && cut == end_position
             && end > end_offset
             && read.size_bytes < options.max_bytes;
-        Ok(if wants_more { Rest::More } else { Rest::Done })
+        Ok(if wants_more { ReadOn::More } else { ReadOn::Done })
     }
 }
 
 /// Whether the read continues in the next segment.
-enum Rest {
+enum ReadOn {
     More,
     Done,
 }

@@ -9,15 +9,15 @@ use crate::log::background::io_threads::Work;
 use crate::log::dirs::offset_checkpoints::offset;
 use crate::log::error::ReadError;
 use crate::log::partition_log::Log;
-use crate::log::producers::transactions::{self, AbortedTransaction, Change, Undecided};
-use crate::log::segment::{Need, Segment};
+use crate::log::producers::transactions::{self, AbortedTransaction, Change, OngoingTransactions};
+use crate::log::segment::{BlockingIo, Segment};
 
 /// Committed transactions are removed from the list of ended ones when it is longer than this.
 const ENDED_MAX: usize = 64;
 
-/// A list of segments; see [`Log::segments_seen`].
+/// A list of segments; see [`Log::segments_version`].
 #[derive(Debug)]
-pub struct SegmentsSeen(Option<Arc<Vec<Arc<Segment>>>>);
+pub struct SegmentListVersion(Option<Arc<Vec<Arc<Segment>>>>);
 
 impl Log {
     /// End of the records that `read_committed` consumers may read: the high watermark, or the first offset of the first transaction
@@ -50,7 +50,7 @@ impl Log {
     }
 
     /// Replaces the undecided transactions, when the log is opened or truncated.
-    pub(in crate::log) fn set_undecided(&self, transactions: Undecided) {
+    pub(in crate::log) fn set_undecided(&self, transactions: OngoingTransactions) {
         let mut undecided = self.undecided.lock();
         *undecided = transactions;
         let first = undecided.first(self.high_watermark().get());
@@ -63,14 +63,14 @@ impl Log {
     }
 
     /// The present list of segments, to find out with [`Log::has_segments`] whether it has changed since.
-    pub fn segments_seen(&self) -> SegmentsSeen {
-        SegmentsSeen(self.segments())
+    pub fn segments_version(&self) -> SegmentListVersion {
+        SegmentListVersion(self.segments())
     }
 
     /// Whether the log still has the list of segments `seen`.
-    pub fn has_segments(&self, seen: &SegmentsSeen) -> bool {
+    pub fn has_segments(&self, seen: &SegmentListVersion) -> bool {
         match (seen, self.segments_ref().as_ref()) {
-            (SegmentsSeen(Some(seen)), Some(now)) => Arc::ptr_eq(seen, now),
+            (SegmentListVersion(Some(seen)), Some(now)) => Arc::ptr_eq(seen, now),
             _ => false,
         }
     }
@@ -92,14 +92,14 @@ impl Log {
         }
     }
 
-    fn aborted_now(&self, from: i64, to: i64) -> Result<Vec<AbortedTransaction>, Need> {
+    fn aborted_now(&self, from: i64, to: i64) -> Result<Vec<AbortedTransaction>, BlockingIo> {
         let segments = self.segments_ref();
-        let segments = segments.as_ref().ok_or(Need::Open)?;
+        let segments = segments.as_ref().ok_or(BlockingIo::Open)?;
         let first = segments.partition_point(|segment| segment.end_offset() <= from);
         let mut found = Vec::new();
         for segment in segments.iter().skip(first) {
             let is_complete = segment.with_aborted(|all| transactions::select(all, from, to, &mut found));
-            if is_complete.ok_or_else(|| Need::Segment(Arc::clone(segment)))? {
+            if is_complete.ok_or_else(|| BlockingIo::Segment(Arc::clone(segment)))? {
                 break;
             }
         }

@@ -40,7 +40,7 @@ impl Log {
         }
         self.note_first_timestamp();
         self.set_segments(None);
-        self.home().closed_log(self);
+        self.log_dir().closed_log(self);
         let end = self.clean_end(&closed);
         *state = WriterState::Closed(closed);
         Ok(end)
@@ -48,8 +48,8 @@ impl Log {
 
     /// Syncs everything that opening the log again needs. The active segment takes no more records.
     pub(in crate::log) fn finish_files(&self, writer: &mut Writer) -> Result<(), Unusable> {
-        self.home().check()?;
-        let failed = |error| self.home().write_error("close", error);
+        self.log_dir().check()?;
+        let failed = |error| self.log_dir().write_error("close", error);
         writer.finish_segment(self).map_err(failed)?;
         writer.write_snapshot(self).map_err(failed)?;
         self.directory_dirty.store(true, Ordering::Release);
@@ -66,7 +66,7 @@ impl Log {
         change: impl FnOnce(&mut Writer) -> Result<(), FileError>,
     ) -> Result<(), Unusable> {
         change(self.writer(state)?).map_err(|error| {
-            let error = self.home().classify(what, error);
+            let error = self.log_dir().classify(what, error);
             self.reopen_unfinished(state);
             error
         })
@@ -84,7 +84,7 @@ impl Log {
         if let WriterState::Open(writer) = state {
             writer.segment.end_extensions();
             self.set_segments(None);
-            self.home().closed_log(self);
+            self.log_dir().closed_log(self);
             *state = WriterState::Closed(Closed::Unfinished);
         }
     }
@@ -94,7 +94,7 @@ impl Log {
         if !self.epochs_dirty.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
-        match on_disk::write_epochs(&self.home().volume, &self.directory(), &self.epoch_entries()) {
+        match on_disk::write_epochs(&self.log_dir().volume, &self.directory(), &self.epoch_entries()) {
             // The log has no directory yet.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 self.epochs_dirty.store(true, Ordering::Release);
@@ -102,7 +102,7 @@ impl Log {
             }
             Err(error) => {
                 self.epochs_dirty.store(true, Ordering::Release);
-                Err(self.home().write_error("leader epoch checkpoint", error))
+                Err(self.log_dir().write_error("leader epoch checkpoint", error))
             }
             Ok(()) => Ok(()),
         }

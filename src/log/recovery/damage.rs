@@ -18,7 +18,7 @@ use crate::log::dirs::offset_checkpoints::offset;
 use crate::log::error::{AppendError, Unusable};
 use crate::log::format::names::SegmentFile;
 use crate::log::partition_log::Log;
-use crate::log::segment::scan::{Scan, bring_in};
+use crate::log::segment::scan::{Scan, read_ahead};
 use crate::log::write::writer_queue::{Closed, WriterState};
 
 /// Position of the magic byte in a batch.
@@ -157,7 +157,7 @@ impl Log {
         let was_synced = found.end.offset < self.recovery_point().get();
         // A power failure may lose any page that was not synced. A process that dies loses none, so a bad batch that is not the last one
         // was damaged later.
-        let is_damage = was_synced || (found.stopped_by.is_some() && !self.home().lost.pages);
+        let is_damage = was_synced || (found.stopped_by.is_some() && !self.log_dir().lost.pages);
         if is_damage && (has_batches_after(map, found)? || self.has_batches(later)?) {
             return Ok(Err(Unusable::Corrupt {
                 segment: offset(base),
@@ -167,7 +167,7 @@ impl Log {
         }
         let end = offset(found.end.offset);
         if found.stopped_by.is_some()
-            && !self.home().lost.pages
+            && !self.log_dir().lost.pages
             && let Some(known) = end_of_complete_batch(map, found)
         {
             return Ok(Err(Unusable::EndMissing { end, known: offset(known) }));
@@ -177,7 +177,7 @@ impl Log {
 
     fn has_batches(&self, bases: &[i64]) -> std::io::Result<bool> {
         for base in bases {
-            let file = self.home().volume.open_file(&SegmentFile::Log.path(&self.directory(), *base))?;
+            let file = self.log_dir().volume.open_file(&SegmentFile::Log.path(&self.directory(), *base))?;
             let mut head = [0; BATCH_HEADER_BYTES];
             let is_long = file.size()? >= head.len() as u64;
             if is_long {
@@ -218,7 +218,7 @@ pub(super) fn next_good_batch(
 ) -> std::io::Result<Option<(usize, BatchHeader)>> {
     let mut present = 0;
     while at + BATCH_HEADER_BYTES <= map.len() {
-        present = bring_in(map, present, at + BATCH_HEADER_BYTES)?;
+        present = read_ahead(map, present, at + BATCH_HEADER_BYTES)?;
         // Most bytes are zeros: a batch can only begin where the magic byte is right.
         let magics = map.get(at + MAGIC_AT..present).unwrap_or_default();
         let Some(next) = magics.iter().position(|byte| *byte == MAGIC.cast_unsigned()) else {
@@ -244,14 +244,14 @@ pub(super) fn good_batch(
     at: usize,
     least: i64,
 ) -> std::io::Result<Option<BatchHeader>> {
-    *present = bring_in(map, *present, (at + BATCH_HEADER_BYTES).min(map.len()))?;
+    *present = read_ahead(map, *present, (at + BATCH_HEADER_BYTES).min(map.len()))?;
     let head = map.get(at..at + BATCH_HEADER_BYTES).unwrap_or_default();
     let Ok(header) = BatchHeader::parse(head) else { return Ok(None) };
     let whole = at..at + header.size_bytes();
     if header.base_offset < least || whole.end > map.len() {
         return Ok(None);
     }
-    *present = bring_in(map, *present, whole.end)?;
+    *present = read_ahead(map, *present, whole.end)?;
     Ok(header.verify_crc(map.get(whole).unwrap_or_default()).is_ok().then_some(header))
 }
 

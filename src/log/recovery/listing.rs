@@ -51,7 +51,7 @@ impl Listing {
 
     /// The first `count` segments, closed. Each ends where the next begins.
     pub fn sealed_before(&self, log: &Log, count: usize) -> std::io::Result<Vec<Arc<Segment>>> {
-        let (directory, volume) = (log.directory(), &log.home().volume);
+        let (directory, volume) = (log.directory(), &log.log_dir().volume);
         let ends = self.bases.iter().skip(1);
         let mut segments = Vec::with_capacity(count + 1);
         for (base, end) in self.bases.iter().zip(ends).take(count) {
@@ -68,10 +68,10 @@ impl Listing {
 /// reflinks, an adopted log has the same files as the old directory ([`crate::log::adopt`]). If a broker uses that directory again, it appends to
 /// the last one of them.
 pub(super) fn remove_foreign_batches(log: &Log, base: i64, end: i64) -> io::Result<()> {
-    let (directory, volume) = (log.directory(), &log.home().volume);
+    let (directory, volume) = (log.directory(), &log.log_dir().volume);
     let path = SegmentFile::Log.path(&directory, base);
     let is_last_shared =
-        volume.is_shared(&path)? && !volume.is_shared(&SegmentFile::Log.path(&directory, end))?;
+        volume.is_hard_linked(&path)? && !volume.is_hard_linked(&SegmentFile::Log.path(&directory, end))?;
     if !is_last_shared {
         return Ok(());
     }

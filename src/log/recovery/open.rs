@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::sys::DataFile;
 use crate::sys::volume::is_full;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, Offset};
 
 use super::listing::{Listing, remove_foreign_batches};
@@ -38,7 +38,7 @@ pub(in crate::log) fn open(
 ) -> Result<Writer, Unusable> {
     let opened = open_files(log, closed, accepts_damage);
     let Opened { writer, mut segments } =
-        opened.map_err(|error| log.home().classify("open of a log", error))?;
+        opened.map_err(|error| log.log_dir().classify("open of a log", error))?;
     segments.push(Arc::clone(&writer.segment));
     let size = segments.iter().map(|segment| u64::from(segment.size_bytes())).sum();
     log.size_bytes.store(size, Ordering::Relaxed);
@@ -50,13 +50,13 @@ pub(in crate::log) fn open(
 
 fn open_files(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<Opened, FileError> {
     if matches!(closed, Closed::New) {
-        let listing = Listing::read(&log.home().volume, &log.directory())?;
+        let listing = Listing::read(&log.log_dir().volume, &log.directory())?;
         if listing.is_some_and(|listing| !listing.bases.is_empty()) {
             // No known case leads here, but a new log must never write over another one.
-            strays::keep(&log.home(), log.partition(), Offset::ZERO, strays::NAME_IS_TAKEN)?;
+            strays::keep(&log.log_dir(), log.partition(), Offset::ZERO, strays::NAME_IS_TAKEN)?;
         }
         // A crash may have left offsets of a deleted log with the same name.
-        log.home().forget([log.partition()].into_iter())?;
+        log.log_dir().forget([log.partition()].into_iter())?;
         return Ok(Opened { writer: create(log, 0)?, segments: Vec::new() });
     }
     swap::settle(log)?;
@@ -77,8 +77,8 @@ struct Opened {
 
 /// Creates an empty log that begins at `base_offset`, in a new directory, and returns its writer.
 pub(in crate::log) fn create(log: &Log, base_offset: i64) -> Result<Writer, FileError> {
-    log.home().volume.create_directory(&log.directory())?;
-    log.home().root_dirty.store(true, Ordering::Release);
+    log.log_dir().volume.create_directory(&log.directory())?;
+    log.log_dir().root_dirty.store(true, Ordering::Release);
     log.directory_dirty.store(true, Ordering::Release);
     write_topic_id(log)?;
     let writer = create_segment(log, base_offset)?;
@@ -89,13 +89,13 @@ pub(in crate::log) fn create(log: &Log, base_offset: i64) -> Result<Writer, File
 fn write_topic_id(log: &Log) -> std::io::Result<()> {
     let metadata = checkpoint::encode_partition_metadata(log.topic_id());
     let path = format!("{}/{PARTITION_METADATA}", log.directory());
-    log.home().volume.write_rebuildable(&path, metadata.as_bytes())
+    log.log_dir().volume.write_rebuildable(&path, metadata.as_bytes())
 }
 
 /// Creates a new, empty active segment and returns its writer.
 pub(in crate::log) fn create_segment(log: &Log, base_offset: i64) -> std::io::Result<Writer> {
     let path = SegmentFile::Log.path(&log.directory(), base_offset);
-    let file = log.home().volume.create_file(&path)?;
+    let file = log.log_dir().volume.create_file(&path)?;
     log.directory_dirty.store(true, Ordering::Release);
     Ok(writer_after(log, Arc::new(file), Scan::of_empty(base_offset), 0))
 }
@@ -110,7 +110,7 @@ pub(in crate::log) fn writer_after(log: &Log, file: Arc<DataFile>, found: Scan, 
         file,
         end,
         producers: Producers::default(),
-        created_ms: log.home().clock.now_ms(),
+        created_ms: log.log_dir().clock.now_ms(),
         jitter_ms: jitter_ms(&log.config()),
     }
 }
@@ -118,7 +118,7 @@ pub(in crate::log) fn writer_after(log: &Log, file: Arc<DataFile>, found: Scan, 
 /// Opens a log after a clean close. `None` if its files have changed since.
 fn open_clean(log: &Arc<Log>, active_base: i64, position: u32) -> std::io::Result<Option<Opened>> {
     let directory = log.directory();
-    let volume = &log.home().volume;
+    let volume = &log.log_dir().volume;
     let Some(listing) = Listing::read(volume, &directory)? else { return Ok(None) };
     if listing.bases.last() != Some(&active_base) {
         return Ok(None);
@@ -172,28 +172,28 @@ fn open_clean(log: &Arc<Log>, active_base: i64, position: u32) -> std::io::Resul
 /// Recovers a log after an unclean stop: keeps everything up to the first bad batch after the recovery point. `has_readers`: readers may
 /// hold the bytes after the new end, so that the last file must not become shorter.
 fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Opened, FileError> {
-    let accepts_damage = accepts_damage || seeded(Bug::S9CutAndGoOn);
+    let accepts_damage = accepts_damage || mutated(Mutation::S9CutAndGoOn);
     let start = log.log_start_offset().get();
-    let listing = Listing::read(&log.home().volume, &log.directory())?;
+    let listing = Listing::read(&log.log_dir().volume, &log.directory())?;
     if !accepts_damage && listing.as_ref().is_none_or(|listing| listing.bases.is_empty()) {
         log.check_end(start)?;
     }
     let Some(mut listing) = listing else {
-        log.home().store_offset(Checkpoint::RecoveryPoint, log.partition(), offset(start))?;
+        log.log_dir().store_offset(Checkpoint::RecoveryPoint, log.partition(), offset(start))?;
         log.limit_checkpoints(start)?;
         return Ok(Opened { writer: create(log, start)?, segments: Vec::new() });
     };
     raise_start_past_deleted(log, &listing)?;
     let start = log.log_start_offset().get();
     for name in &listing.left_behind {
-        log.home().volume.remove_file(&format!("{}/{name}", log.directory()))?;
+        log.log_dir().volume.remove_file(&format!("{}/{name}", log.directory()))?;
     }
     if listing.bases.is_empty() {
         forget_epochs(log)?;
         log.limit_checkpoints(start)?;
         return Ok(Opened { writer: create(log, start)?, segments: Vec::new() });
     }
-    if read_topic_id(&log.home().volume, &log.directory()).is_none() {
+    if read_topic_id(&log.log_dir().volume, &log.directory()).is_none() {
         // It is not synced when it is written.
         write_topic_id(log)?;
     }
@@ -213,7 +213,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     let first_base =
         recovered.segments.first().map_or(recovered.writer.segment.base_offset(), |s| s.base_offset());
     // If the start offset is certain, segments missing after it were lost.
-    let is_certain = log.home().checkpoints.lock().log_starts_are_certain();
+    let is_certain = log.log_dir().checkpoints.lock().log_starts_are_certain();
     let start = if is_certain { start } else { start.max(first_base) };
     log.change_epochs(|epochs| {
         let cut = epochs.truncate_from_end(end);
@@ -221,7 +221,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     });
     let recovery_point = log.recovery_point().get().min(end);
     if log.recovery_point().get() > end {
-        log.home().store_offset(Checkpoint::RecoveryPoint, log.partition(), offset(recovery_point))?;
+        log.log_dir().store_offset(Checkpoint::RecoveryPoint, log.partition(), offset(recovery_point))?;
     }
     if log.high_watermark().get() > end {
         // After another crash, new records at these offsets must not count as committed.
@@ -241,7 +241,7 @@ fn raise_start_past_deleted(log: &Log, listing: &Listing) -> Result<(), Unusable
     let deleted = listing.left_behind.iter().filter_map(|name| name.strip_suffix(DELETED_SUFFIX));
     let mut bases = deleted.filter_map(|name| SegmentFile::Log.base_offset(name));
     if log.log_start_offset().get() < first && bases.any(|base| base < first) {
-        log.home().store_offset(Checkpoint::LogStart, log.partition(), offset(first))?;
+        log.log_dir().store_offset(Checkpoint::LogStart, log.partition(), offset(first))?;
         log.set_log_start(first);
     }
     Ok(())
@@ -254,7 +254,7 @@ fn recover_segments(
     has_readers: bool,
 ) -> Result<Opened, FileError> {
     let directory = log.directory();
-    let volume = &log.home().volume;
+    let volume = &log.log_dir().volume;
     let recovery_point = log.recovery_point().get();
     let config = log.config();
     let epochs = read_epochs(volume, &directory)?;
@@ -316,7 +316,7 @@ fn recover_segments(
         if let Some(next) = continued {
             // The next sync covers only files that are open, and then counts everything as synced.
             if next > recovery_point {
-                file.sync().map_err(|error| log.home().fail("sync", &error))?;
+                file.sync().map_err(|error| log.log_dir().fail("sync", &error))?;
             }
             found.finish_times();
             write_found_indexes(log, base, &found)?;
@@ -349,9 +349,9 @@ fn length_of(size: u64) -> u32 {
 fn write_found_indexes(log: &Log, base: i64, found: &Scan) -> std::io::Result<()> {
     let directory = log.directory();
     let offsets = OffsetIndex::Memory(found.index.clone()).encode();
-    log.home().volume.write_unless_full(&SegmentFile::Index.path(&directory, base), &offsets)?;
+    log.log_dir().volume.write_unless_full(&SegmentFile::Index.path(&directory, base), &offsets)?;
     let times = index::encode_times(&found.times);
-    log.home().volume.write_unless_full(&SegmentFile::TimeIndex.path(&directory, base), &times)
+    log.log_dir().volume.write_unless_full(&SegmentFile::TimeIndex.path(&directory, base), &times)
 }
 
 /// Renames the files of a segment and schedules their deletion. Skips missing files.
@@ -366,23 +366,23 @@ pub(in crate::log) fn remove_files(log: &Log, base: i64, kinds: &[SegmentFile]) 
     for kind in kinds {
         let path = kind.path(&directory, base);
         let deleted = format!("{path}{DELETED_SUFFIX}");
-        match log.home().volume.rename(&path, &deleted) {
+        match log.log_dir().volume.rename(&path, &deleted) {
             Ok(()) => files.push(deleted),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             // The directory needs a block for the longer name, and only the deletion can free one.
-            Err(error) if is_full(&error) => log.home().volume.remove_file(&path)?,
+            Err(error) if is_full(&error) => log.log_dir().volume.remove_file(&path)?,
             Err(error) => return Err(error),
         }
     }
     log.directory_dirty.store(true, Ordering::Release);
-    log.home().schedule_delete(files, log.config_ref().file_delete_delay_ms);
+    log.log_dir().schedule_delete(files, log.config_ref().file_delete_delay_ms);
     Ok(())
 }
 
 /// Empties the epoch checkpoint on the disk: the segments are gone, or recovery reads the epochs from their batches.
 pub(in crate::log) fn forget_epochs(log: &Log) -> std::io::Result<()> {
     log.epochs_dirty.store(true, Ordering::Release);
-    write_epochs(&log.home().volume, &log.directory(), &[])
+    write_epochs(&log.log_dir().volume, &log.directory(), &[])
 }
 
 /// The offset of a log's first segment.

@@ -91,7 +91,7 @@ fn holes_of(
 
 /// Rewrites the segments with `holes`, with empty batches in their place. The old files are kept with the suffix `.damaged`; the
 /// broker rebuilds the indexes. After a crash each segment is old or new, and the call may be repeated.
-pub fn mend(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io::Result<()> {
+pub fn repair_holes(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io::Result<()> {
     for of_segment in holes.chunk_by(|one, other| one.segment == other.segment) {
         let Some(first) = of_segment.first() else { continue };
         let base = first.segment.get();
@@ -119,7 +119,7 @@ pub fn mend(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io::Result
             volume.remove_file(&kind.path(partition, base))?;
         }
         let damaged = free_name(volume, format!("{path}{DAMAGED_SUFFIX}"))?;
-        volume.share_file(&volume.root().join(&path), &damaged)?;
+        volume.link_or_copy(&volume.root().join(&path), &damaged)?;
         volume.open_file(&damaged)?.sync()?;
         // ORDER: both files are synced before the new one gets the segment's name. The name always has a file: without one, the next call
         // would not find the segment.

@@ -17,7 +17,7 @@ use crate::log::error::ReadError;
 use crate::log::format::names::SCRUB_PROGRESS;
 use crate::log::partition_log::Log;
 use crate::log::segment::scan::next_position;
-use crate::log::segment::{Need, Segment};
+use crate::log::segment::{BlockingIo, Segment};
 
 /// Bytes checked at a time.
 const STRIDE_BYTES: u32 = 1 << 20;
@@ -69,7 +69,7 @@ pub(in crate::log) fn serve(shared: &Weak<LogDirsInner>, stop: &Stop) {
         drop(all);
         let mut moved = |bytes: u32| {
             let rate = options.bytes_per_second as f64;
-            let wait = throttle.add(f64::from(bytes), rate, log.home().clock.elapsed());
+            let wait = throttle.add(f64::from(bytes), rate, log.log_dir().clock.elapsed());
             !stop.wait(wait)
         };
         if !scrub(&log, stop, &mut moved) {
@@ -136,21 +136,21 @@ fn check_stride(log: &Log, segment: &Arc<Segment>, from: u32) -> Result<u32, Rea
         Err(ReadError::Damaged { .. }) => end_position,
         Err(error) => return Err(error),
     };
-    log.satisfy(Need::Check(Arc::clone(segment), from..end))?;
+    log.satisfy(BlockingIo::Check(Arc::clone(segment), from..end))?;
     Ok(end)
 }
 
 fn read_progress(shared: &LogDirsInner) -> Progress {
-    let read = shared.homes.first().and_then(|home| home.volume.read(SCRUB_PROGRESS).ok()?);
+    let read = shared.log_dirs.first().and_then(|log_dir| log_dir.volume.read(SCRUB_PROGRESS).ok()?);
     // Without the file a pass begins now.
     read.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }
 
 fn write_progress(shared: &LogDirsInner, progress: &Progress) {
-    let Some(home) = shared.homes.first().filter(|home| home.check().is_ok()) else { return };
+    let Some(log_dir) = shared.log_dirs.first().filter(|log_dir| log_dir.check().is_ok()) else { return };
     let written = serde_json::to_vec(progress)
         .map_err(std::io::Error::from)
-        .and_then(|bytes| home.volume.write_rebuildable(SCRUB_PROGRESS, &bytes));
+        .and_then(|bytes| log_dir.volume.write_rebuildable(SCRUB_PROGRESS, &bytes));
     if let Err(error) = written {
         tracing::debug!(%error, "cannot write the progress of the scrub");
     }

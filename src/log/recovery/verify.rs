@@ -50,9 +50,9 @@ impl LogDirs {
     /// The logs that have damaged records now. Reads no file.
     pub fn damaged(&self) -> Vec<DamagedLog> {
         let mut damaged = Vec::new();
-        for home in &self.shared.homes {
-            home.damaged.lock().retain(|partition| {
-                let log = self.log(partition).filter(|log| log.is_in(home));
+        for log_dir in &self.shared.log_dirs {
+            log_dir.damaged.lock().retain(|partition| {
+                let log = self.log(partition).filter(|log| log.is_in(log_dir));
                 let found = log.and_then(|log| log.damaged_records());
                 damaged.extend(found.clone());
                 found.is_some()
@@ -117,7 +117,7 @@ impl Log {
             interval_bytes: self.config_ref().index_interval_bytes,
             ..ScanOptions::known(segment.base_offset())
         };
-        let failed = |error| self.home().fail_unless_temporary("read", error);
+        let failed = |error| self.log_dir().fail_unless_temporary("read", error);
         if range != (0..end_position) && is_sound(&map, &range, options).map_err(failed)? {
             segment.note_checked(range);
             return Ok(());
@@ -150,7 +150,7 @@ impl Log {
         let (from, until) = (damage.offset, segment.end_offset());
         if segment.set_damage(damage) {
             tracing::error!(partition = %self.partition(), from, until, %error, "records are damaged and not served");
-            self.home().damaged.lock().insert(self.partition().clone());
+            self.log_dir().damaged.lock().insert(self.partition().clone());
         }
         error
     }
@@ -180,7 +180,7 @@ impl Log {
     /// Whether offsets may be missing, because the log is or was compacted. May wait for the disk.
     pub(super) fn may_have_gaps(&self) -> bool {
         self.config_ref().cleanup_compact
-            || self.home().checkpoints.lock().find(Checkpoint::Cleaner, self.partition()).is_some()
+            || self.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, self.partition()).is_some()
     }
 }
 

@@ -69,7 +69,7 @@ pub(super) struct Segment {
 
 /// Work for a storage thread that a reader has to wait for.
 #[derive(Debug)]
-pub(super) enum Need {
+pub(super) enum BlockingIo {
     /// The log's files must be opened.
     Open,
     /// The segment must be opened.
@@ -282,8 +282,8 @@ impl Segment {
 
     /// The map, at least `length` bytes long.
     ///
-    /// Errors: [`Need::Segment`] if the segment is closed; [`Need::Failed`] if it cannot be mapped.
-    pub fn map(self: &Arc<Self>, length: u32, capacity: u32) -> Result<Arc<Map>, Need> {
+    /// Errors: [`BlockingIo::Segment`] if the segment is closed; [`BlockingIo::Failed`] if it cannot be mapped.
+    pub fn map(self: &Arc<Self>, length: u32, capacity: u32) -> Result<Arc<Map>, BlockingIo> {
         if !self.used.load(Ordering::Relaxed) {
             self.used.store(true, Ordering::Relaxed);
         }
@@ -292,10 +292,10 @@ impl Segment {
         {
             return Ok(map);
         }
-        let file = self.file().ok_or_else(|| Need::Segment(Arc::clone(self)))?;
+        let file = self.file().ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
         let map = file
             .map(capacity.max(length) as usize)
-            .map_err(|error| Need::Failed(ReadError::Unusable(Unusable::Io(Arc::new(error)))))?;
+            .map_err(|error| BlockingIo::Failed(ReadError::Unusable(Unusable::Io(Arc::new(error)))))?;
         let map = Arc::new(map);
         self.map.store(Some(Arc::clone(&map)));
         Ok(map)
@@ -314,16 +314,16 @@ impl Segment {
             && position.saturating_add(HOT_BYTES) >= self.size_bytes()
     }
 
-    /// Returns [`Need::Pages`] if `range` is not in memory.
-    pub fn probe(self: &Arc<Self>, map: &Map, range: std::ops::Range<u32>) -> Result<(), Need> {
+    /// Returns [`BlockingIo::Pages`] if `range` is not in memory.
+    pub fn probe(self: &Arc<Self>, map: &Map, range: std::ops::Range<u32>) -> Result<(), BlockingIo> {
         if self.is_hot(range.start) || map.is_resident(range.start as usize..range.end as usize) {
             return Ok(());
         }
-        Err(Need::Pages(Arc::clone(self), range))
+        Err(BlockingIo::Pages(Arc::clone(self), range))
     }
 
     /// The position of the batch with `offset`, or the end of the segment if all batches end before it.
-    pub fn position_of(self: &Arc<Self>, map: &Map, offset: i64) -> Result<u32, Need> {
+    pub fn position_of(self: &Arc<Self>, map: &Map, offset: i64) -> Result<u32, BlockingIo> {
         let (end_offset, end_position) = self.tail();
         if offset >= end_offset {
             return Ok(end_position);
@@ -332,14 +332,14 @@ impl Segment {
     }
 
     /// The position from the index where a search for `offset` begins.
-    fn floor(self: &Arc<Self>, offset: i64) -> Result<u32, Need> {
+    fn floor(self: &Arc<Self>, offset: i64) -> Result<u32, BlockingIo> {
         let relative = u32::try_from((offset - self.base_offset).max(0)).unwrap_or(u32::MAX);
         let floor = self.with_index(|index| index.floor_by_offset(relative));
-        Ok(floor.ok_or_else(|| Need::Segment(Arc::clone(self)))?.map_or(0, |entry| entry.position))
+        Ok(floor.ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?.map_or(0, |entry| entry.position))
     }
 
     /// The first batch at or after `position` that ends at or after `offset`.
-    fn walk(self: &Arc<Self>, map: &Map, mut position: u32, offset: i64) -> Result<u32, Need> {
+    fn walk(self: &Arc<Self>, map: &Map, mut position: u32, offset: i64) -> Result<u32, BlockingIo> {
         let end_position = self.size_bytes();
         while position < end_position {
             let header = self.header_at(map, position, end_position)?;
@@ -354,7 +354,12 @@ impl Segment {
     /// The position of the batch with `offset`, which must be in the segment. If index and headers do not lead to that batch, they
     /// are checked first: base offsets have no checksum, and a wrong one could hide a batch. With `is_compacted` the batch may be
     /// missing; then this returns the next one.
-    pub fn position_with(self: &Arc<Self>, map: &Map, offset: i64, is_compacted: bool) -> Result<u32, Need> {
+    pub fn position_with(
+        self: &Arc<Self>,
+        map: &Map,
+        offset: i64,
+        is_compacted: bool,
+    ) -> Result<u32, BlockingIo> {
         let floor = self.floor(offset)?;
         let position = self.walk(map, floor, offset)?;
         let (end_offset, end_position) = self.tail();
@@ -372,7 +377,7 @@ impl Segment {
             self.is_checked(&(0..end_position))
         };
         match (is_certain, is_sealed) {
-            (false, _) => Err(Need::Check(Arc::clone(self), 0..end_position)),
+            (false, _) => Err(BlockingIo::Check(Arc::clone(self), 0..end_position)),
             (true, true) => Ok(position),
             // The index may have been loaded from a file.
             (true, false) => self.walk(map, 0, offset),
@@ -385,11 +390,11 @@ impl Segment {
         map: &Map,
         from: u32,
         limit: u32,
-    ) -> Result<(u32, Option<i64>), Need> {
+    ) -> Result<(u32, Option<i64>), BlockingIo> {
         let (_, end_position) = self.tail();
         let floor = self
             .with_index(|index| index.floor_by_position(limit))
-            .ok_or_else(|| Need::Segment(Arc::clone(self)))?;
+            .ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
         let mut position = floor.map_or(0, |entry| entry.position).max(from);
         let mut next_offset = None;
         while position < end_position {
@@ -410,14 +415,14 @@ impl Segment {
         map: &Map,
         position: u32,
         end_position: u32,
-    ) -> Result<BatchHeader, Need> {
+    ) -> Result<BatchHeader, BlockingIo> {
         let end = position.saturating_add(61).min(end_position);
         if !self.is_hot(position) {
             self.probe(map, position..end)?;
         }
         let bytes = map.get(position as usize..end as usize).unwrap_or_default();
         let damaged = |reason: String| {
-            Need::Failed(ReadError::Damaged {
+            BlockingIo::Failed(ReadError::Damaged {
                 segment: Offset::new(self.base_offset).unwrap_or_default(),
                 position,
                 reason: reason.into(),

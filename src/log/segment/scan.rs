@@ -152,7 +152,7 @@ pub(in crate::log) fn scan_from(
     loop {
         let start = found.end.position as usize;
         let rest = map.len().saturating_sub(start);
-        present = bring_in(map, present, start + rest.min(61))?;
+        present = read_ahead(map, present, start + rest.min(61))?;
         let head = map.get(start..start + rest.min(61)).unwrap_or_default();
         // Zeros are space for later records: the log ends here (rule S7).
         if head.iter().all(|byte| *byte == 0) {
@@ -169,13 +169,13 @@ pub(in crate::log) fn scan_from(
             return Ok(stopped(found, reason));
         }
         if header.next_offset() > options.verify_from {
-            present = bring_in(map, present, whole)?;
+            present = read_ahead(map, present, whole)?;
             if let Err(error) = header.verify_crc(map.get(start..whole).unwrap_or_default()) {
                 return Ok(stopped(found, error.to_string()));
             }
         }
         if header.is_control() {
-            present = bring_in(map, present, whole)?;
+            present = read_ahead(map, present, whole)?;
         }
         found.add(&header, options.interval_bytes);
         each(&header, map.get(start..whole).unwrap_or_default());
@@ -264,7 +264,7 @@ fn continues(found: &Scan, header: &BatchHeader, options: ScanOptions) -> Result
 }
 
 /// Reads the bytes up to `needed` into memory, with read-ahead; returns the end of the loaded bytes.
-pub(in crate::log) fn bring_in(map: &Map, present: usize, needed: usize) -> std::io::Result<usize> {
+pub(in crate::log) fn read_ahead(map: &Map, present: usize, needed: usize) -> std::io::Result<usize> {
     if needed <= present {
         return Ok(present);
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// The most ranges per segment. With more readers at different positions, some ranges are checked again.
-const MOST: usize = 16;
+const RANGES_MAX: usize = 16;
 
 /// The first damage of a segment.
 #[derive(Debug, Clone)]
@@ -31,7 +31,7 @@ impl CheckedRanges {
             }
             !touches
         });
-        if self.0.len() == MOST {
+        if self.0.len() == RANGES_MAX {
             self.0.remove(0);
         }
         self.0.push(range);
@@ -63,7 +63,7 @@ mod tests {
             let range = at * 100..at * 100 + 99 - at % 90;
             checked.add(range.clone());
             assert!(checked.contains(&range));
-            assert!(checked.0.len() <= MOST);
+            assert!(checked.0.len() <= RANGES_MAX);
         }
     }
 }

@@ -303,7 +303,7 @@ fn log_start_offsets_that_earlier_version_wrote_without_checksums_are_used() {
         }
         log.update_high_watermark(at(3));
         log.delete_records_before(at(1)).wait_blocking().unwrap();
-        fixture.dirs().all_known_are_open();
+        fixture.dirs().finish_loading();
         fixture.dirs().housekeep();
         drop(log);
         fixture.crash();
@@ -338,8 +338,8 @@ fn log_is_out_of_reach_while_its_directory_cannot_be_used() {
     std::fs::write(&broken, b"a file").unwrap();
     fixture.others.push(broken.clone());
     fixture.open();
-    assert_eq!(fixture.dirs().out_of_reach(&partition_of("here", 0)), None);
-    assert_eq!(fixture.dirs().out_of_reach(&partition_of("elsewhere", 0)), Some(broken.as_path()));
+    assert_eq!(fixture.dirs().in_offline_dir(&partition_of("here", 0)), None);
+    assert_eq!(fixture.dirs().in_offline_dir(&partition_of("elsewhere", 0)), Some(broken.as_path()));
 }
 
 #[test]

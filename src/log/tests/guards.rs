@@ -7,11 +7,11 @@ use futures_util::FutureExt as _;
 
 use super::support::*;
 use crate::log::background::io_threads::Work;
-use crate::log::format::names::{CLEAN_SHUTDOWN, RUN_PROOF};
+use crate::log::format::names::{CLEAN_SHUTDOWN, RUN_MARKER};
 use crate::log::{AppendError, AppendOptions, Storage, Unusable};
 use crate::protocol::records::BatchBuilder;
 use crate::types::LeaderEpoch;
-use crate::types::mutation::{Bug, guarded};
+use crate::types::mutation::{Mutation, guarded};
 
 /// Waits until the two threads of a fixture for `work` have done their queued jobs. Other work may stay blocked.
 fn finish_queued(storage: &Storage, work: Work) {
@@ -26,7 +26,7 @@ fn finish_queued(storage: &Storage, work: Work) {
 
 #[test]
 fn follower_appends_no_batch_whose_epoch_is_below_its_log_or_above_its_leader() {
-    guarded(&[Bug::F5Blind], || {
+    guarded(&[Mutation::F5Blind], || {
         let fixture = Fixture::new();
         let log = fixture.log(config());
         let copy = |offset, epoch| {
@@ -44,7 +44,7 @@ fn follower_appends_no_batch_whose_epoch_is_below_its_log_or_above_its_leader() 
 
 #[test]
 fn clean_shutdown_marker_is_not_written_before_the_logs_are_closed() {
-    guarded(&[Bug::B1MarkerFirst], || {
+    guarded(&[Mutation::B1MarkerFirst], || {
         let fixture = Fixture::new();
         append_ok(&fixture.log(config()), batch(NOW, &[b"not synced"]));
         fixture.storage.settle();
@@ -63,12 +63,12 @@ fn clean_shutdown_marker_is_not_written_before_the_logs_are_closed() {
 
 #[test]
 fn loss_of_data_is_reported_by_every_start_until_one_has_registered() {
-    guarded(&[Bug::B2ProofEarly], || {
+    guarded(&[Mutation::B2ProofEarly], || {
         let mut fixture = Fixture::new();
         fixture.dirs().registered().unwrap();
         fixture.crash();
         // The machine restarts.
-        let proof = fixture.path().join(RUN_PROOF);
+        let proof = fixture.path().join(RUN_MARKER);
         let text = fs::read_to_string(&proof).unwrap();
         fs::write(&proof, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
         assert!(fixture.open().data_may_be_lost());
@@ -82,7 +82,7 @@ fn loss_of_data_is_reported_by_every_start_until_one_has_registered() {
 
 #[test]
 fn recovery_does_not_truncate_damaged_committed_records() {
-    guarded(&[Bug::S9CutAndGoOn], || {
+    guarded(&[Mutation::S9CutAndGoOn], || {
         let mut fixture = Fixture::new();
         fixture.dirs().registered().unwrap();
         let log = fixture.log(config());
@@ -107,7 +107,7 @@ fn recovery_does_not_truncate_damaged_committed_records() {
 
 #[test]
 fn deletion_of_a_log_does_not_remove_records_of_the_next_log_of_its_name() {
-    guarded(&[Bug::S10NameTooEarly], || {
+    guarded(&[Mutation::S10NameTooEarly], || {
         let mut fixture = Fixture::new();
         let old = fixture.log(config());
         append_ok(&old, batch(NOW, &[b"old"]));

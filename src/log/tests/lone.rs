@@ -1,7 +1,7 @@
 //! The producers and transactions of a log, without its files.
 
 use crate::log::producers::Producers;
-use crate::log::producers::transactions::{self, AbortedTransaction, Change, Undecided};
+use crate::log::producers::transactions::{self, AbortedTransaction, Change, OngoingTransactions};
 use crate::log::{AppendError, AppendOptions, VerificationGuard};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::protocol::records::marker::EndMarker;
@@ -20,7 +20,7 @@ pub struct Stored {
 pub struct LoneLog {
     pub batches: Vec<Stored>,
     pub producers: Producers,
-    undecided: Undecided,
+    undecided: OngoingTransactions,
     aborted: Vec<AbortedTransaction>,
 }
 

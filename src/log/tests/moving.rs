@@ -35,7 +35,7 @@ impl Disks {
     fn log(&self) -> Arc<Log> {
         let log = self.0.log(small_segments());
         log.ready().wait_blocking().unwrap();
-        self.dirs().all_known_are_open();
+        self.dirs().finish_loading();
         log
     }
 
@@ -77,7 +77,7 @@ impl Disks {
     }
 
     /// The log directory that contains `t-0`. Panics if there are two, or if files of a move are left.
-    fn home(&self) -> usize {
+    fn log_dir(&self) -> usize {
         self.0.storage.settle();
         let names = self.directories();
         let kept: Vec<_> = names.iter().filter(|(_, name)| !name.ends_with("-delete")).collect();
@@ -128,7 +128,7 @@ fn move_preserves_log_and_producer_state() {
     let (before, first) = (state(&log), log.directory_id());
     disks.move_to(1);
     disks.wait();
-    assert_eq!((state(&log), disks.home()), (before, 1));
+    assert_eq!((state(&log), disks.log_dir()), (before, 1));
     assert_ne!(log.directory_id(), first);
     // The producer state moved too: a repeated batch is a duplicate, the next one is appended.
     assert!(append_ok(&log, idempotent(7, 0, 4, 1)).duplicate);
@@ -139,7 +139,7 @@ fn move_preserves_log_and_producer_state() {
     disks.dirs().housekeep();
     disks.open_again();
     let log = disks.log();
-    assert_eq!((state(&log), disks.home()), (before, 1));
+    assert_eq!((state(&log), disks.log_dir()), (before, 1));
     let checkpoint = fs::read_to_string(disks.path(0).join("replication-offset-checkpoint")).unwrap();
     assert!(!checkpoint.contains("t 0"), "{checkpoint}");
     // And back.
@@ -149,7 +149,7 @@ fn move_preserves_log_and_producer_state() {
     disks.0.close();
     disks.0.open();
     let log = disks.log();
-    assert_eq!((disks.home(), values(&log).len(), log.log_start_offset()), (0, 5, at(1)));
+    assert_eq!((disks.log_dir(), values(&log).len(), log.log_start_offset()), (0, 5, at(1)));
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn disk_failure_at_any_step_of_a_move_leaves_one_complete_log() {
             disks.wait();
             disks.dirs().housekeep();
             let case = format!("disk {failing} fails after {steps} steps");
-            disks.home();
+            disks.log_dir();
             assert_eq!(
                 (log.log_start_offset(), log.log_end_offset()),
                 (at(1), at(5 + i64::from(more))),
@@ -258,7 +258,7 @@ fn moving_a_log_to_its_current_directory_cancels_the_move() {
     disks.move_to(0);
     disks.wait();
     disks.dirs().housekeep();
-    assert_eq!((disks.home(), values(&log).len()), (0, 4));
+    assert_eq!((disks.log_dir(), values(&log).len()), (0, 4));
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn interrupted_move_resumes_after_restart() {
     let log = disks.log();
     disks.wait();
     disks.dirs().housekeep();
-    assert_eq!((disks.home(), values(&log).len()), (1, 4));
+    assert_eq!((disks.log_dir(), values(&log).len()), (1, 4));
 }
 
 #[test]
@@ -318,7 +318,7 @@ fn cordoned_directory_gets_no_logs_but_its_logs_can_move_away() {
     for number in 0..3 {
         append_ok(&disks.0.log_of("new", number, config()), batch(NOW, &[b"v"]));
     }
-    assert!(disks.directories().iter().all(|(home, _)| *home == 0), "{:?}", disks.directories());
+    assert!(disks.directories().iter().all(|(log_dir, _)| *log_dir == 0), "{:?}", disks.directories());
     disks.dirs().cordon(&[path(0)]);
     assert_eq!(disks.dirs().cordoned(), [log.directory_id()]);
     disks.move_to(1);

@@ -129,10 +129,10 @@ impl Fixture {
     pub fn crash(&mut self) {
         let dirs = self.dirs.take().unwrap();
         dirs.shared.stop_threads();
-        for home in &dirs.shared.homes {
+        for log_dir in &dirs.shared.log_dirs {
             // Wait for running jobs: with a real crash they would end too.
-            home.storage.settle();
-            home.unlock();
+            log_dir.storage.settle();
+            log_dir.unlock();
         }
     }
 

@@ -203,7 +203,7 @@ fn open_transaction_limits_reads_after_a_version_without_transactions_ran() {
     append_ok(&log, batch(NOW, &[b"plain"]));
     data(&log, 5, 0, &[("k", Some("open"))]);
     commit_all(&log);
-    fixture.dirs().all_known_are_open();
+    fixture.dirs().finish_loading();
     fixture.dirs().housekeep();
     let directory_id = log.directory_id();
     drop(log);

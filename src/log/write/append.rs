@@ -8,7 +8,7 @@ use crate::protocol::records::batch::ProducedBatch;
 use crate::sys::host::writes_wait_for_disk;
 use crate::types::{LeaderEpoch, MaybeFuture, Millis, Producer};
 
-use super::validate::{self, AppendOptions, Checked, Origin, VerificationGuard};
+use super::validate::{self, AppendOptions, Origin, ValidatedBatch, VerificationGuard};
 use super::writer::{AppendInfo, Outcome, Writer};
 use super::writer_queue::WriterState;
 use crate::log::background::io_threads::Work;
@@ -57,8 +57,8 @@ impl Log {
         options: AppendOptions,
         lock: impl Sized,
     ) -> MaybeFuture<AppendResult> {
-        let home = match self.home_to_write() {
-            Ok(home) => home,
+        let log_dir = match self.dir_for_append() {
+            Ok(log_dir) => log_dir,
             Err(error) => return MaybeFuture::Ready(Err(error.into())),
         };
         let header = match validate::read_header(&batch) {
@@ -67,7 +67,7 @@ impl Log {
         };
         let records = batch.bytes;
         let config = self.config_ref();
-        let now = home.clock.now_ms();
+        let now = log_dir.clock.now_ms();
         let origin = options.origin;
         let quick = if validate::is_heavy(&header, &config) {
             None
@@ -86,19 +86,19 @@ impl Log {
                     let config = log.config();
                     let plain_bytes_max = validate::plain_bytes_max(&config);
                     let mut batch = validate::check(&records, header, &config, origin, now, plain_bytes_max)?;
-                    log.append_slowly(state, &mut batch, leader_epoch, options, now)
+                    log.append_blocking(state, &mut batch, leader_epoch, options, now)
                 });
                 return self.durable(step, &config);
             }
         };
-        let slowly = move |mut batch: Checked| {
+        let slowly = move |mut batch: ValidatedBatch| {
             move |log: &Arc<Self>, state: &mut WriterState| {
-                log.append_slowly(state, &mut batch, leader_epoch, options, now)
+                log.append_blocking(state, &mut batch, leader_epoch, options, now)
             }
         };
         // Coordinators append under their locks, and on the thread that hands leaderships over: neither may block on a disk that hangs.
         let is_of_client = matches!(origin, Origin::Client);
-        let Some(mut quick) = is_of_client.then(|| self.quick_writer()).flatten() else {
+        let Some(mut quick) = is_of_client.then(|| self.try_take_writer()).flatten() else {
             return self.durable(self.submit(slowly(batch)), &config);
         };
         drop(lock);
@@ -113,7 +113,7 @@ impl Log {
         };
         drop(quick);
         if let Some(extend) = extension {
-            home.storage.run(Work::Extend, extend);
+            log_dir.storage.run(Work::Extend, extend);
         }
         self.durable(MaybeFuture::Ready(result), &config)
     }
@@ -125,7 +125,7 @@ impl Log {
         producer: Producer,
         epoch: LeaderEpoch,
     ) -> MaybeFuture<Result<Option<VerificationGuard>, Unusable>> {
-        if let Err(hangs) = self.check_answers() {
+        if let Err(hangs) = self.check_responsive() {
             return MaybeFuture::Ready(Err(hangs));
         }
         let needed = move |writer: &mut Writer| writer.producers.verification_guard(producer, epoch);
@@ -136,10 +136,10 @@ impl Log {
     }
 
     /// Appends on a thread that may wait for the disk.
-    fn append_slowly(
+    fn append_blocking(
         self: &Arc<Self>,
         state: &mut WriterState,
-        batch: &mut Checked,
+        batch: &mut ValidatedBatch,
         epoch: LeaderEpoch,
         options: AppendOptions,
         now: Millis,
@@ -197,14 +197,14 @@ impl Log {
 
     /// Keeps the log's writes off the threads that serve connections for a while: Linux delays them, or soon will.
     pub(in crate::log) fn note_delayed_writes(&self) {
-        let until = self.home().clock.elapsed_ms().saturating_add(AFTER_DELAY_MS);
+        let until = self.log_dir().clock.elapsed_ms().saturating_add(AFTER_DELAY_MS);
         self.delayed_until_ms.store(until, Ordering::Relaxed);
     }
 
     /// Whether a write was delayed a short time ago.
     pub(super) fn are_writes_delayed(&self) -> bool {
         let until = self.delayed_until_ms.load(Ordering::Relaxed);
-        until > 0 && self.home().clock.elapsed_ms() < until
+        until > 0 && self.log_dir().clock.elapsed_ms() < until
     }
 
     /// Whether an append must wait for a sync now (`UnifiedLog.append`). This stays so until the sync is done: a repeated batch waits too.
@@ -222,12 +222,12 @@ fn extension(log: &Arc<Log>, writer: &Writer, config: &TopicConfig) -> impl FnOn
         (Arc::clone(&writer.segment), writer.end.position, config.segment_bytes);
     let (log, preallocate) = (Arc::clone(log), config.preallocate);
     move || {
-        let home = log.home();
+        let log_dir = log.log_dir();
         if position > LARGE_BYTES && writes_wait_for_disk() {
             log.note_delayed_writes();
         }
         // A full disk is reported by the append that needs the space, not here.
-        let free = home.check_space(u64::from(step(position))).unwrap_or_default();
+        let free = log_dir.check_space(u64::from(step(position))).unwrap_or_default();
         let capacity = if free > 0 { capacity } else { position };
         let reserves = preallocate || free < SHORT_OF_SPACE_BYTES;
         if let Err(error) = segment.extend(position, 0, capacity, reserves) {

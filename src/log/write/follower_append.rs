@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::config::TopicConfig;
 use crate::protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
 
 use super::writer::Writer;
@@ -43,13 +43,13 @@ impl Log {
         current_epoch: LeaderEpoch,
         lock: impl Sized,
     ) -> MaybeFuture<Result<(), AppendError>> {
-        let now = match self.home_to_write() {
-            Ok(home) => home.clock.now_ms(),
+        let now = match self.dir_for_append() {
+            Ok(log_dir) => log_dir.clock.now_ms(),
             Err(error) => return MaybeFuture::Ready(Err(error.into())),
         };
         let mut incoming = Incoming::of(&records, current_epoch);
         let config = self.config_ref();
-        let Some(mut quick) = self.quick_writer() else {
+        let Some(mut quick) = self.try_take_writer() else {
             return self.durable(self.submit(move |log, state| incoming.write_all(log, state, now)), &config);
         };
         drop(lock);
@@ -73,7 +73,7 @@ impl Log {
         records: Bytes,
         epoch: LeaderEpoch,
     ) -> Result<(), AppendError> {
-        Incoming::of(&records, epoch).write_all(self, state, self.home().clock.now_ms())
+        Incoming::of(&records, epoch).write_all(self, state, self.log_dir().clock.now_ms())
     }
 
     /// Raises the log start offset to `to`, at most to the high watermark, because the leader's log begins there (F8). Whole segments are
@@ -167,7 +167,7 @@ impl Incoming {
     fn check_epoch(&self, log: &Log, header: &BatchHeader) -> Result<(), AppendError> {
         let got = LeaderEpoch(header.partition_leader_epoch);
         let latest = log.latest_epoch().unwrap_or(LeaderEpoch(-1));
-        if (got < latest || got > self.current_epoch) && !seeded(Bug::F5Blind) {
+        if (got < latest || got > self.current_epoch) && !mutated(Mutation::F5Blind) {
             return Err(AppendError::StaleLeaderEpoch { latest, got });
         }
         Ok(())
@@ -210,8 +210,8 @@ fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -
 
 /// Stores on disk that this log may have gaps, as the cleaner does. Otherwise recovery would treat a gap as damage.
 fn note_gap(log: &Log) -> Result<(), AppendError> {
-    if log.home().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()).is_none() {
-        log.home().store(Checkpoint::Cleaner, |offsets| {
+    if log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()).is_none() {
+        log.log_dir().store(Checkpoint::Cleaner, |offsets| {
             offsets.entry(log.partition().clone()).or_insert(log.log_start_offset().get());
         })?;
     }

@@ -36,7 +36,7 @@ impl Log {
 
     /// Whether bytes have waited for their sync for `flush_ms` or longer (`flush.ms`). Counts from the first call that found them.
     pub(in crate::log) fn unsynced_for(&self, flush_ms: Millis) -> bool {
-        let now = self.home().clock.elapsed_ms();
+        let now = self.log_dir().clock.elapsed_ms();
         let mut queue = self.sync.lock();
         let since = *queue.unsynced_since_ms.get_or_insert(now);
         let is_due = now.saturating_sub(since) >= flush_ms;
@@ -56,7 +56,7 @@ impl Log {
         queue.running = true;
         drop(queue);
         let log = Arc::clone(self);
-        self.home().storage.run(Work::Sync, move || log.serve_syncs());
+        self.log_dir().storage.run(Work::Sync, move || log.serve_syncs());
     }
 
     fn serve_syncs(self: Arc<Self>) {
@@ -80,8 +80,8 @@ impl Log {
         let is_synced = self.is_recovered() && self.recovery_point() >= self.log_end_offset();
         !is_synced
             || self.removed.load(Ordering::Acquire)
-            || self.home().check().is_err()
-            || self.home().root_dirty.load(Ordering::Acquire)
+            || self.log_dir().check().is_err()
+            || self.log_dir().root_dirty.load(Ordering::Acquire)
             || self.directory_dirty.load(Ordering::Acquire)
             || self.epochs_dirty.load(Ordering::Acquire)
     }
@@ -96,7 +96,7 @@ impl Log {
         if self.removed.load(Ordering::Acquire) || is_unfinished {
             return Err(Unusable::Closed);
         }
-        self.home().check()?;
+        self.log_dir().check()?;
         // ORDER: read the bytes before the end, and the end before the sync: all of these records lie below it, and the sync covers them.
         let unsynced_bytes = self.unsynced_bytes.swap(0, Ordering::AcqRel);
         let end = self.log_end_offset();
@@ -113,9 +113,10 @@ impl Log {
     }
 
     fn sync_all(&self) -> Result<(), Unusable> {
-        self.sync_files().map_err(|error| self.home().fail("sync", &error))?;
+        self.sync_files().map_err(|error| self.log_dir().fail("sync", &error))?;
         // ORDER: sync file contents before file names (rule S10).
-        self.sync_names().map_err(|error| self.home().fail_unless_temporary("sync of a directory", error))?;
+        self.sync_names()
+            .map_err(|error| self.log_dir().fail_unless_temporary("sync of a directory", error))?;
         // ORDER: recovery looks for epochs only in batches above the recovery point.
         self.write_epochs()
     }
@@ -131,7 +132,7 @@ impl Log {
             file.sync()?;
             if number < last {
                 segment.close_file();
-                self.home().opened_sealed(segment);
+                self.log_dir().opened_sealed(segment);
             }
         }
         Ok(())
@@ -139,9 +140,9 @@ impl Log {
 
     fn sync_names(&self) -> std::io::Result<()> {
         if self.directory_dirty.swap(false, Ordering::AcqRel) {
-            let synced = self.home().volume.sync_directory(&self.directory());
+            let synced = self.log_dir().volume.sync_directory(&self.directory());
             synced.inspect_err(|_| self.directory_dirty.store(true, Ordering::Release))?;
         }
-        self.home().sync_root()
+        self.log_dir().sync_root()
     }
 }

@@ -13,7 +13,7 @@ use crate::log::format::leader_epochs::Epochs;
 use crate::log::format::names::SegmentFile;
 use crate::log::partition_log::Log;
 use crate::log::producers::replay::{load_producers, remove_snapshots};
-use crate::log::producers::transactions::Undecided;
+use crate::log::producers::transactions::OngoingTransactions;
 use crate::log::recovery::listing::Listing;
 use crate::log::recovery::open::{create_segment, first_offset, forget_epochs, remove_segment, writer_after};
 use crate::log::segment::Segment;
@@ -57,12 +57,12 @@ impl Log {
         let certain = recovery_point.min(cut.target.base_offset());
         // ORDER: housekeeping writes the offsets in memory to the disk at any time.
         self.lower_known_end(certain, new_end);
-        self.home().store_offset(Checkpoint::RecoveryPoint, self.partition(), offset(certain))?;
+        self.log_dir().store_offset(Checkpoint::RecoveryPoint, self.partition(), offset(certain))?;
         // New records after the cut are neither cleaned nor committed: after a crash the checkpoints must not cover them.
         self.limit_checkpoints(new_end)?;
         let last = self.cut(writer, &cut)?;
         let sync =
-            |writer: &Writer| writer.file.sync().map_err(|error| self.home().fail("truncation", &error));
+            |writer: &Writer| writer.file.sync().map_err(|error| self.log_dir().fail("truncation", &error));
         sync(writer)?;
         if last < new_end {
             // Compaction left no record just before the cut: an empty segment at `new_end` preserves the log's end.
@@ -101,10 +101,10 @@ impl Log {
         let first = self.segments().map_or(Offset::ZERO, |all| first_offset(&all));
         let recovery_point = self.recovery_point().min(first).min(at);
         self.lower_known_end(recovery_point.get(), at.get());
-        self.home().store_offset(Checkpoint::RecoveryPoint, self.partition(), recovery_point)?;
+        self.log_dir().store_offset(Checkpoint::RecoveryPoint, self.partition(), recovery_point)?;
         self.limit_checkpoints(at.get())?;
         forget_epochs(self)?;
-        self.home().store_offset(Checkpoint::LogStart, self.partition(), at)?;
+        self.log_dir().store_offset(Checkpoint::LogStart, self.partition(), at)?;
         self.set_log_start(at.get());
         self.replace_segments(writer, at.get())?;
         self.change_epochs(Epochs::clear);
@@ -117,7 +117,7 @@ impl Log {
     /// Lowers the log's cleaner and high-watermark checkpoints to at most `end`, on the disk.
     pub(in crate::log) fn limit_checkpoints(&self, end: i64) -> Result<(), Unusable> {
         for kind in [Checkpoint::Cleaner, Checkpoint::HighWatermark] {
-            self.home().store(kind, |offsets| {
+            self.log_dir().store(kind, |offsets| {
                 if let Some(known) = offsets.get_mut(self.partition()) {
                     *known = end.min(*known);
                 }
@@ -132,7 +132,7 @@ impl Log {
         self.rewrite(state, "truncation", |writer| {
             let _no_sync = self.syncing.lock();
             // ORDER: first the recovery point: the new segment ends before the old one.
-            self.home().store_offset(Checkpoint::RecoveryPoint, self.partition(), offset(base))?;
+            self.log_dir().store_offset(Checkpoint::RecoveryPoint, self.partition(), offset(base))?;
             self.recovery_point.fetch_min(base, std::sync::atomic::Ordering::AcqRel);
             self.replace_segments(writer, base)
         })
@@ -163,7 +163,7 @@ impl Log {
         }
         remove_snapshots(self)?;
         *writer = create_segment(self, at)?;
-        self.set_undecided(Undecided::default());
+        self.set_undecided(OngoingTransactions::default());
         self.set_segments(Some(vec![Arc::clone(&writer.segment)]));
         Ok(())
     }
@@ -187,9 +187,9 @@ impl Log {
     }
 
     /// Truncates the segments. Returns the end offset of the last remaining batch.
-    fn cut(self: &Arc<Self>, writer: &mut Writer, cut: &Cut) -> std::io::Result<i64> {
+    fn cut(self: &Arc<Self>, writer: &mut Writer, cut: &TruncationPoint) -> std::io::Result<i64> {
         let Some(segments) = self.segments() else { return Ok(cut.end_offset) };
-        let Cut { at, ref target, position, .. } = *cut;
+        let TruncationPoint { at, ref target, position, .. } = *cut;
         // ORDER: an extension may be queued for the old segment. It must not change the file of the new one.
         target.end_extensions();
         let old_end = u64::from(target.size_bytes());
@@ -203,7 +203,7 @@ impl Log {
         let (file, end) = match target.file() {
             Some(file) => (file, old_end),
             None => {
-                let file = Arc::new(self.home().volume.open_to_change(&path)?);
+                let file = Arc::new(self.log_dir().volume.open_to_change(&path)?);
                 // If the log was adopted, the old broker may have appended to the file.
                 let end = file.size()?.max(old_end);
                 (file, end)
@@ -218,7 +218,7 @@ impl Log {
         let file_bytes = u32::try_from(file.size()?).unwrap_or(u32::MAX);
         *writer = writer_after(self, file, found, file_bytes);
         let sealed: Vec<_> = segments.iter().take(at).cloned().collect();
-        let listing = Listing::read(&self.home().volume, &self.directory())?.unwrap_or_default();
+        let listing = Listing::read(&self.log_dir().volume, &self.directory())?.unwrap_or_default();
         writer.producers = load_producers(self, &listing, &sealed, writer)?;
         let mut all = sealed;
         all.push(Arc::clone(&writer.segment));
@@ -227,7 +227,7 @@ impl Log {
     }
 
     /// Finds where the batch with offset `end` begins; `None` if the log has no segments.
-    fn find_cut(&self, end: i64) -> std::io::Result<Option<Cut>> {
+    fn find_cut(&self, end: i64) -> std::io::Result<Option<TruncationPoint>> {
         let Some(segments) = self.segments() else { return Ok(None) };
         // The future active segment: the last one that begins before the cut, or the first.
         let at = segments.partition_point(|segment| segment.base_offset() < end).saturating_sub(1);
@@ -243,7 +243,7 @@ impl Log {
             Ok((position, target.header_at(&map, position, end_position)?.base_offset.min(end)))
         });
         let (position, end_offset) = found.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
-        Ok(Some(Cut { at, target, position, end_offset }))
+        Ok(Some(TruncationPoint { at, target, position, end_offset }))
     }
 
     fn recount(&self) {
@@ -253,7 +253,7 @@ impl Log {
 }
 
 /// The position of a truncation.
-struct Cut {
+struct TruncationPoint {
     /// Index of the segment that will be the last.
     at: usize,
     target: Arc<Segment>,

@@ -69,7 +69,7 @@ pub struct AppendOptions {
 
 /// A validated batch. Its header has no offsets and no leader epoch yet.
 #[derive(Debug, Clone)]
-pub(in crate::log) struct Checked {
+pub(in crate::log) struct ValidatedBatch {
     /// The header to be stored, without base offset and leader epoch.
     pub header: BatchHeader,
     /// The whole batch; its first 61 bytes are replaced by `header`.
@@ -78,7 +78,7 @@ pub(in crate::log) struct Checked {
     pub log_append_time: Option<Millis>,
 }
 
-impl Checked {
+impl ValidatedBatch {
     /// The bytes after the header.
     pub fn body(&self) -> &[u8] {
         self.batch.get(BATCH_HEADER_BYTES..).unwrap_or_default()
@@ -142,13 +142,13 @@ pub(in crate::log) fn check(
     origin: Origin,
     now: Millis,
     plain_bytes_max: usize,
-) -> Result<Checked, AppendError> {
+) -> Result<ValidatedBatch, AppendError> {
     check_size(header.size_bytes(), config, origin)?;
     header.verify_crc(records).map_err(AppendError::Corrupt)?;
     check_fields(&header, origin)?;
     let codec = header.codec().ok_or_else(|| bad_compression("the codec is unknown"))?;
     let body = records.get(BATCH_HEADER_BYTES..).unwrap_or_default();
-    let mut checked = Checked { header, batch: records.clone(), log_append_time: None };
+    let mut checked = ValidatedBatch { header, batch: records.clone(), log_append_time: None };
     let mut max_timestamp = header.max_timestamp;
     if checks_records(&header, codec, config) {
         with_plain(codec, body, plain_bytes_max, |plain| {
@@ -310,7 +310,7 @@ fn is_in_bounds(timestamp: Millis, config: &TopicConfig, now: Millis) -> bool {
 }
 
 /// Writes the timestamps of the stored batch.
-fn stamp(checked: &mut Checked, max_timestamp: Millis, config: &TopicConfig, now: Millis) {
+fn stamp(checked: &mut ValidatedBatch, max_timestamp: Millis, config: &TopicConfig, now: Millis) {
     let header = &mut checked.header;
     let (timestamp, log_append_time) =
         if config.log_append_time { (now, true) } else { (max_timestamp, false) };
@@ -334,7 +334,7 @@ fn target_codec(header: &BatchHeader, source: Codec, config: &TopicConfig) -> Co
 }
 
 /// Compresses the records into a batch with another codec.
-fn recompress(header: &BatchHeader, plain: &[u8], target: Codec, config: &TopicConfig) -> Checked {
+fn recompress(header: &BatchHeader, plain: &[u8], target: Codec, config: &TopicConfig) -> ValidatedBatch {
     let level = match target {
         Codec::Gzip => Some(config.compression_gzip_level),
         Codec::Lz4 => Some(config.compression_lz4_level),
@@ -345,7 +345,7 @@ fn recompress(header: &BatchHeader, plain: &[u8], target: Codec, config: &TopicC
     let mut header = *header;
     header.attributes = (header.attributes & !ATTRIBUTE_CODEC) | i16::from(target.id());
     let batch = header.write(&body).into();
-    Checked { header, batch, log_append_time: None }
+    ValidatedBatch { header, batch, log_append_time: None }
 }
 
 const fn invalid(reason: &'static str) -> AppendError {

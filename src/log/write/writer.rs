@@ -12,7 +12,7 @@ use crate::protocol::records::marker::EndMarker;
 use crate::sys::DataFile;
 use crate::types::{LeaderEpoch, Millis, Offset, random};
 
-use super::validate::{AppendOptions, Checked};
+use super::validate::{AppendOptions, ValidatedBatch};
 use super::writer_queue::Closed;
 use crate::log::dirs::failing::Attempt;
 use crate::log::dirs::log_dir::SHORT_OF_SPACE_BYTES;
@@ -75,7 +75,7 @@ impl Writer {
     pub fn append(
         &mut self,
         log: &Log,
-        batch: &mut Checked,
+        batch: &mut ValidatedBatch,
         epoch: LeaderEpoch,
         options: AppendOptions,
         now: Millis,
@@ -115,7 +115,7 @@ impl Writer {
     /// Whether a write would probably wait for the disk: the file is being extended, which locks it, or Linux delays writes, or
     /// other calls have waited for some time.
     pub fn may_wait(&self, log: &Log) -> bool {
-        self.segment.is_extending() || log.are_writes_delayed() || log.home().responsiveness.is_slow()
+        self.segment.is_extending() || log.are_writes_delayed() || log.log_dir().responsiveness.is_slow()
     }
 
     /// Writes a batch whose header has its final offsets, and publishes it.
@@ -138,7 +138,7 @@ impl Writer {
             self.write_large(log, head, body, position)
         };
         if let Err(error) = written {
-            let error = log.home().write_error("append", error);
+            let error = log.log_dir().write_error("append", error);
             if !matches!(error, Unusable::Offline { .. }) {
                 // Recovery must not find a part of the batch behind later ones. What was written has its space, so the zeros need none (rule S1).
                 let _ = self.file.write_zeros(position, size as u64);
@@ -152,10 +152,10 @@ impl Writer {
     }
 
     fn write_large(&self, log: &Log, head: &[u8], body: &[u8], position: u64) -> std::io::Result<()> {
-        let home = log.home();
-        let start = home.clock.elapsed();
+        let log_dir = log.log_dir();
+        let start = log_dir.clock.elapsed();
         self.file.write_both_at(head, body, position)?;
-        let end = home.clock.elapsed();
+        let end = log_dir.clock.elapsed();
         if end.saturating_sub(start) > QUICK_WRITE_MAX {
             log.note_delayed_writes();
         }
@@ -169,7 +169,7 @@ impl Writer {
             log.assign_epoch(epoch, header.base_offset);
         }
         if header.has_producer_id()
-            && let Some(change) = self.producers.record(header, marker, log.home().clock.now_ms())
+            && let Some(change) = self.producers.record(header, marker, log.log_dir().clock.now_ms())
             && let Some(aborted) = log.change_transactions(change)
         {
             self.segment.add_aborted(aborted);
@@ -224,13 +224,13 @@ impl Writer {
         config: &TopicConfig,
     ) -> Result<(), Unusable> {
         if self.should_roll(header, size, now, config) {
-            log.home().check_space(0)?;
+            log.log_dir().check_space(0)?;
             self.roll(log, config)?;
         }
         let position = self.end.position;
         let need = u32::try_from(size).unwrap_or(u32::MAX);
         if position.saturating_add(need) > self.segment.file_bytes() {
-            let free = log.home().check_space(u64::from(need))?;
+            let free = log.log_dir().check_space(u64::from(need))?;
             // Extend the file by more than needed only if that leaves the disk's reserve free.
             let ahead = if config.preallocate { config.segment_bytes } else { step(position) };
             let least = position.saturating_add(need);
@@ -240,7 +240,7 @@ impl Writer {
             let reserves = config.preallocate || free < SHORT_OF_SPACE_BYTES;
             self.segment
                 .extend(position, need, capacity, reserves)
-                .map_err(|error| log.home().write_error("extension of a segment", error))?;
+                .map_err(|error| log.log_dir().write_error("extension of a segment", error))?;
         }
         Ok(())
     }
@@ -251,26 +251,26 @@ impl Writer {
         if self.end.position == 0 {
             return Ok(());
         }
-        let error = |error| log.home().write_error("roll", error);
+        let error = |error| log.log_dir().write_error("roll", error);
         let base = self.end.offset;
         let path = SegmentFile::Log.path(&log.directory(), base);
-        let file = Arc::new(log.home().volume.create_file(&path).map_err(error)?);
+        let file = Arc::new(log.log_dir().volume.create_file(&path).map_err(error)?);
         let next = Arc::new(Segment::active(Arc::clone(&file), &SegmentEnd::of_empty(base), 0));
         if let Err(full) = next.extend(0, 1, config.segment_bytes, config.preallocate) {
             // If this fails, recovery finds an empty segment, which does no harm.
-            let _ = log.home().volume.remove_file(&path);
+            let _ = log.log_dir().volume.remove_file(&path);
             return Err(error(full));
         }
         // ORDER: the new file exists before the old one gets its final size, so that an unfinished roll is an empty last segment.
         if let Err(failed) = self.finish_segment(log).and_then(|()| self.write_snapshot(log)) {
             self.segment.unseal();
-            let _ = log.home().volume.remove_file(&path);
+            let _ = log.log_dir().volume.remove_file(&path);
             return Err(error(failed));
         }
         self.segment = next;
         self.file = file;
         self.end = SegmentEnd::of_empty(base);
-        self.created_ms = log.home().clock.now_ms();
+        self.created_ms = log.log_dir().clock.now_ms();
         self.jitter_ms = jitter_ms(config);
         log.push_segment(Arc::clone(&self.segment));
         log.sync_soon();
@@ -294,15 +294,17 @@ impl Writer {
     /// Writes the snapshot of the producers at the log's end. After a torn write the checksum fails and the snapshot is rebuilt.
     pub fn write_snapshot(&self, log: &Log) -> std::io::Result<()> {
         let path = SegmentFile::Snapshot.path(&log.directory(), self.end.offset);
-        let home = log.home();
-        home.volume.write_unless_full(&path, &producer_snapshot::encode(&self.producers, home.clock.now_ms()))
+        let log_dir = log.log_dir();
+        log_dir
+            .volume
+            .write_unless_full(&path, &producer_snapshot::encode(&self.producers, log_dir.clock.now_ms()))
     }
 }
 
 /// Writes the index files of a segment whose indexes are in memory.
 pub(super) fn write_indexes(log: &Log, segment: &Segment) -> std::io::Result<()> {
     let directory = log.directory();
-    let volume = &log.home().volume;
+    let volume = &log.log_dir().volume;
     if let Some(bytes) = segment.with_index(crate::log::format::index::OffsetIndex::encode) {
         volume.write_unless_full(&SegmentFile::Index.path(&directory, segment.base_offset()), &bytes)?;
     }
@@ -316,8 +318,8 @@ pub(in crate::log) fn write_aborted(log: &Log, segment: &Segment) -> std::io::Re
     let path = SegmentFile::TxnIndex.path(&log.directory(), segment.base_offset());
     match segment.with_aborted(transactions::encode_index) {
         // ORDER: it is on the disk before the producer snapshot at the segment's end.
-        Some(bytes) if !bytes.is_empty() => log.home().volume.write_atomically(&path, &bytes),
-        Some(_) => log.home().volume.remove_file(&path),
+        Some(bytes) if !bytes.is_empty() => log.log_dir().volume.write_atomically(&path, &bytes),
+        Some(_) => log.log_dir().volume.remove_file(&path),
         None => Ok(()),
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! It holds the [`Writer`] of an open log. Operations that may wait for a disk are queued: a storage thread takes the writer out until the
 //! queue is empty. All changes of the log therefore happen in the order of the calls. A write into the page cache takes the
-//! writer out too ([`QuickWriter`]): on a frozen file system it never returns, and must not keep a lock that other threads wait for.
+//! writer out too ([`WriterGuard`]): on a frozen file system it never returns, and must not keep a lock that other threads wait for.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,7 +23,7 @@ use crate::log::recovery::open;
 use crate::types::MaybeFuture;
 
 /// How often a blocked thread checks whether it should give up.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Work on a log that may wait for a disk.
 type Job = Box<dyn FnOnce(&Arc<Log>, &mut WriterState) + Send + 'static>;
@@ -37,19 +37,19 @@ fn job_with_result<T: Send + 'static, E: From<Unusable> + Send + 'static>(
 }
 
 /// The state of a log's writer, and the queued jobs.
-pub(in crate::log) struct Slot {
+pub(in crate::log) struct WriterQueue {
     pub state: WriterState,
     /// Bound: requests in flight for this partition, which the server's memory budget bounds.
     waiting: VecDeque<(Work, Job)>,
 }
 
-impl Slot {
+impl WriterQueue {
     pub const fn new(closed: Closed) -> Self {
         Self { state: WriterState::Closed(closed), waiting: VecDeque::new() }
     }
 }
 
-impl std::fmt::Debug for Slot {
+impl std::fmt::Debug for WriterQueue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Slot").field("waiting", &self.waiting.len()).finish_non_exhaustive()
     }
@@ -88,14 +88,14 @@ pub(in crate::log) enum Closed {
 }
 
 /// The writer, on a thread that serves connections. Jobs that are queued meanwhile run after it is dropped.
-pub(in crate::log) struct QuickWriter<'a> {
+pub(in crate::log) struct WriterGuard<'a> {
     log: &'a Arc<Log>,
     state: WriterState,
     /// Other threads that serve connections wait briefly for the writer: that is cheaper than a storage thread.
     _others_wait: MutexGuard<'a, ()>,
 }
 
-impl QuickWriter<'_> {
+impl WriterGuard<'_> {
     pub fn with<T>(&mut self, work: impl FnOnce(&mut Writer) -> T) -> Option<T> {
         let WriterState::Open(writer) = &mut self.state else { return None };
         Some(work(writer))
@@ -112,7 +112,7 @@ impl QuickWriter<'_> {
     }
 }
 
-impl Drop for QuickWriter<'_> {
+impl Drop for WriterGuard<'_> {
     fn drop(&mut self) {
         let state = std::mem::replace(&mut self.state, WriterState::Busy);
         let mut slot = self.log.slot.lock();
@@ -122,7 +122,7 @@ impl Drop for QuickWriter<'_> {
         }
         drop(slot);
         let log = Arc::clone(self.log);
-        self.log.home().storage.run(Work::Append, move || log.drain(Work::Append, state));
+        self.log.log_dir().storage.run(Work::Append, move || log.drain(Work::Append, state));
     }
 }
 
@@ -136,14 +136,14 @@ impl Log {
 
     /// Takes the writer for this thread, if the log is open, no storage thread has the writer, and a write would probably not wait for the
     /// disk. Such a wait would stall all connections of this thread.
-    pub(super) fn quick_writer(self: &Arc<Self>) -> Option<QuickWriter<'_>> {
+    pub(super) fn try_take_writer(self: &Arc<Self>) -> Option<WriterGuard<'_>> {
         let others_wait = self.quick_writes.try_lock_for(QUICK_WRITE_MAX)?;
         let mut slot = self.slot.lock();
         if !matches!(&slot.state, WriterState::Open(writer) if !writer.may_wait(self)) {
             return None;
         }
         let state = std::mem::replace(&mut slot.state, WriterState::Busy);
-        Some(QuickWriter { log: self, state, _others_wait: others_wait })
+        Some(WriterGuard { log: self, state, _others_wait: others_wait })
     }
 
     /// Whether a thread has the writer: changes of the log are in progress.
@@ -200,7 +200,7 @@ impl Log {
         // The caller may have given up.
         self.enqueue(kind, move |log, state| drop(sender.send(work(log, state))));
         loop {
-            match receiver.recv_timeout(LOOK) {
+            match receiver.recv_timeout(POLL_INTERVAL) {
                 Ok(answer) => return Some(answer),
                 Err(RecvTimeoutError::Timeout) if !stop.is_set() => {}
                 Err(_) => return None,
@@ -231,7 +231,7 @@ impl Log {
         let state = std::mem::replace(&mut slot.state, WriterState::Busy);
         drop(slot);
         let (log, lane) = (Arc::clone(self), self.lane(kind));
-        self.home().storage.run(lane, move || log.drain(lane, state));
+        self.log_dir().storage.run(lane, move || log.drain(lane, state));
     }
 
     /// The threads for the next job, which is of this `kind`.
@@ -256,7 +256,7 @@ impl Log {
 
     /// Ends [`Log::hold`].
     pub(in crate::log) fn release(self: Arc<Self>, closed: Closed) {
-        let storage = self.home().storage.clone();
+        let storage = self.log_dir().storage.clone();
         storage.run(Work::Append, move || self.drain(Work::Append, WriterState::Closed(closed)));
     }
 
@@ -271,7 +271,7 @@ impl Log {
                         let next = self.lane(kind);
                         slot.waiting.push_front((kind, job));
                         drop(slot);
-                        let storage = self.home().storage.clone();
+                        let storage = self.log_dir().storage.clone();
                         return storage.run(next, move || self.drain(next, state));
                     }
                     Some((_, job)) => job,
@@ -293,18 +293,18 @@ impl Log {
         self: &Arc<Self>,
         state: &'a mut WriterState,
     ) -> Result<&'a mut Writer, Unusable> {
-        self.home().check()?;
+        self.log_dir().check()?;
         if let WriterState::Moved(switch) = state
-            && !self.home().stopped.load(Ordering::Acquire)
+            && !self.log_dir().stopped.load(Ordering::Acquire)
         {
-            let closed = switch.take_place(self).inspect_err(|error| {
+            let closed = switch.finish_switch(self).inspect_err(|error| {
                 tracing::warn!(partition = %self.partition(), %error, "the move of a log is not complete yet");
                 self.note_not_opened(error);
             })?;
             *state = WriterState::Closed(closed);
         }
         if let WriterState::Closed(closed) = state {
-            if self.home().stopped.load(Ordering::Acquire) {
+            if self.log_dir().stopped.load(Ordering::Acquire) {
                 return Err(Unusable::Closed);
             }
             match open::open(self, closed, false) {
@@ -333,7 +333,7 @@ impl Log {
     pub(in crate::log) fn opened(self: &Arc<Self>, state: &mut WriterState, writer: Writer) {
         self.note_opened();
         *state = WriterState::Open(Box::new(writer));
-        self.home().opened_log(self);
+        self.log_dir().opened_log(self);
     }
 
     /// Runs `work` on a storage thread for this `kind` of work once the log's files are open. Does not take the writer.
@@ -346,14 +346,14 @@ impl Log {
         let log = Arc::clone(self);
         let run = move || drop(sender.send(work(&log)));
         if self.is_open() {
-            self.home().storage.run(kind, run);
+            self.log_dir().storage.run(kind, run);
         } else {
             self.enqueue(Work::Append, move |log, state| {
                 // Without a writer there are no segments, and `work` returns the reason.
                 if let Err(error) = log.writer(state) {
                     tracing::debug!(partition = %log.partition(), %error, "a log cannot be opened");
                 }
-                log.home().storage.run(kind, run);
+                log.log_dir().storage.run(kind, run);
             });
         }
         step
@@ -361,7 +361,7 @@ impl Log {
 
     /// Why the log has no segments.
     pub(in crate::log) fn why_closed(&self) -> Unusable {
-        if let Err(error) = self.home().check() {
+        if let Err(error) = self.log_dir().check() {
             return error;
         }
         match &self.slot.lock().state {

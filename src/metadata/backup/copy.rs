@@ -17,7 +17,7 @@ use crate::metadata::handle::Metadata;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::image::apply::from_snapshot;
 use crate::metadata::keys::{ClusterValue, Key, Position, Record};
-use crate::metadata::restore::detection::{Evidence, RaftLead};
+use crate::metadata::restore::detection::{RaftLead, RestoreSigns};
 use crate::metadata::restore::held;
 use crate::metadata::txn::{BYTES_MAX, COMPARES_MAX, Guard, GuardedTxn, OPERATIONS_MAX, Outcome, Stored};
 use crate::metadata::watch::load::load;
@@ -49,7 +49,7 @@ pub struct Copied {
 }
 
 /// The metadata that an etcd has, as an operator is shown it before a restore.
-pub struct Present {
+pub struct TargetState {
     pub image: ClusterImage,
     /// The cluster's record, also as stored; `None` if there is no cluster.
     cluster: Option<(Record<ClusterValue>, Vec<u8>)>,
@@ -58,7 +58,7 @@ pub struct Present {
     snapshot_end: i64,
 }
 
-impl Present {
+impl TargetState {
     pub async fn read(from: &StoredCluster) -> Result<Self, MetadataError> {
         let (stored, _) = from.connector.read(from.keys.bytes(&Key::Cluster)).await?;
         let decode = |stored: Stored| Ok::<_, MetadataError>((stored.decode()?, stored.value));
@@ -73,8 +73,8 @@ impl Present {
         })
     }
 
-    fn evidence(&self) -> Evidence {
-        Evidence { revision: self.image.revision, lead: self.lead, snapshot_end: self.snapshot_end }
+    fn evidence(&self) -> RestoreSigns {
+        RestoreSigns { revision: self.image.revision, lead: self.lead, snapshot_end: self.snapshot_end }
     }
 
     /// Whether etcd was restored from its own snapshot, and the cluster's record does not say so yet.
@@ -109,13 +109,13 @@ pub async fn read(from: &StoredCluster, now: Millis) -> Result<Backup, MetadataE
 ///
 /// Errors: [`MetadataError::AlreadyExists`]; [`MetadataError::SharedWithKubernetes`]; errors of the target.
 pub async fn write(to: &StoredCluster, backup: &Backup, purpose: Purpose) -> Result<Copied, MetadataError> {
-    write_over(to, &Present::read(to).await?, backup, purpose).await
+    write_over(to, &TargetState::read(to).await?, backup, purpose).await
 }
 
 /// As [`write`], after an operator has seen how the backup differs from `present`. Brokers then override none of these values ([`held`]).
 pub async fn write_over(
     to: &StoredCluster,
-    present: &Present,
+    present: &TargetState,
     backup: &Backup,
     purpose: Purpose,
 ) -> Result<Copied, MetadataError> {
@@ -169,7 +169,7 @@ pub async fn write_over(
 /// Accepts the metadata in an etcd that was restored from a backup, although brokers have seen later changes.
 ///
 /// Errors: [`MetadataError::NotFound`] if there is no cluster; [`MetadataError::BeingReplaced`]; errors of the target.
-pub async fn accept(to: &StoredCluster, present: &Present) -> Result<(), MetadataError> {
+pub async fn accept(to: &StoredCluster, present: &TargetState) -> Result<(), MetadataError> {
     let Some((cluster, bytes)) = &present.cluster else {
         return Err(MetadataError::NotFound { what: format!("a cluster under {}", to.keys.prefix()) });
     };
@@ -182,7 +182,7 @@ pub async fn accept(to: &StoredCluster, present: &Present) -> Result<(), Metadat
 }
 
 /// Replaces the safer values that brokers have written in `present` by the restored ones.
-pub async fn confirm(to: &StoredCluster, present: &Present) -> Result<(), MetadataError> {
+pub async fn confirm(to: &StoredCluster, present: &TargetState) -> Result<(), MetadataError> {
     for change in held::confirm(&to.keys, &present.image) {
         to.submit(change).await?;
     }
@@ -194,7 +194,7 @@ impl Metadata {
     pub async fn accept_restored(&self) -> Result<(), MetadataError> {
         let EtcdContext { connector, keys, .. } = self.0.context.clone();
         let stored = StoredCluster { connector, keys };
-        self.run(async move { accept(&stored, &Present::read(&stored).await?).await }).await?
+        self.run(async move { accept(&stored, &TargetState::read(&stored).await?).await }).await?
     }
 }
 

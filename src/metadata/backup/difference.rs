@@ -57,7 +57,7 @@ enum Safer {
 }
 
 /// The settings that can make brokers lose records: the topic's key, the broker's key, and which values are safer.
-const GIVE_UP_RECORDS: [(&str, &str, Safer); 8] = [
+const DATA_LOSS_SETTINGS: [(&str, &str, Safer); 8] = [
     ("retention.ms", "log.retention.ms", Safer::Larger),
     ("retention.bytes", "log.retention.bytes", Safer::Larger),
     ("cleanup.policy", "log.cleanup.policy", Safer::Fewer),
@@ -193,7 +193,7 @@ impl States<'_> {
         let is_topic = matches!(entity, ConfigEntity::Topic(_));
         let has_settings =
             is_topic || matches!(entity, ConfigEntity::Broker(_) | ConfigEntity::ClusterDefault);
-        let mut settings = GIVE_UP_RECORDS.into_iter().filter(|_| has_settings);
+        let mut settings = DATA_LOSS_SETTINGS.into_iter().filter(|_| has_settings);
         let setting =
             settings.find(|(of_topic, of_broker, _)| name == *if is_topic { of_topic } else { of_broker });
         let is_harmful = match setting {

@@ -23,7 +23,7 @@ const BATCH_MAX: usize = 50;
 const WHO_CHARS_MAX: usize = 400;
 const WHAT_CHARS_MAX: usize = 2_500;
 /// Time to wait for more entries before a write.
-const GATHER: Duration = Duration::from_millis(50);
+const LINGER: Duration = Duration::from_millis(50);
 /// Time between attempts while etcd does not respond.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -59,7 +59,7 @@ pub(in crate::metadata) async fn write_entries(
         if received == 0 {
             return;
         }
-        let _ = tokio::time::timeout(GATHER, closing.cancelled()).await;
+        let _ = tokio::time::timeout(LINGER, closing.cancelled()).await;
         while batch.len() < BATCH_MAX
             && let Ok(entry) = entries.try_recv()
         {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Decision, Present};
+use super::{CurrentState, Decision};
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::image::{ClusterImage, Endpoint, ReplicaEntry};
@@ -41,12 +41,12 @@ impl Metadata {
         let (session, id) = (Arc::clone(&self.0.context.session), self.broker_id());
         let changed = self.change(Key::BrokerLive(id), move |now| {
             if !now.image.has_same_brokers(&image) {
-                return Ok(Decision::Stands);
+                return Ok(Decision::Unchanged);
             }
             let mut wanted = session.registration.lock().clone();
             stop(&mut wanted);
             let Some(txn) = rewrite_registration(now, id, session.epoch(), wanted)? else {
-                return Ok(Decision::Stands);
+                return Ok(Decision::Unchanged);
             };
             Ok::<_, MetadataError>(Decision::Write(shapes::with_unchanged_brokers(txn, &now.keys, &image)))
         });
@@ -65,7 +65,7 @@ impl Metadata {
         let id = self.broker_id();
         self.change(Key::BrokerLive(id), move |now| {
             let txn = rewrite_registration(now, id, session.epoch(), session.registration.lock().clone())?;
-            Ok(txn.map_or(Decision::Stands, Decision::Write))
+            Ok(txn.map_or(Decision::Unchanged, Decision::Write))
         })
         .await
     }
@@ -90,13 +90,13 @@ impl Metadata {
     /// Writes this broker's listeners and rack to a key that outlives its registration. Idempotent.
     pub async fn note_seen(&self) -> Result<i64, MetadataError> {
         let id = self.broker_id();
-        self.change(Key::BrokerMeta(id), move |now: &Present<BrokerMetaValue>| {
+        self.change(Key::BrokerMeta(id), move |now: &CurrentState<BrokerMetaValue>| {
             let live = now.image.brokers.get(&id).ok_or(MetadataError::BrokerNotLive { id })?;
             let record = now.record.clone().unwrap_or_else(|| Record::new(BrokerMetaValue::default()));
             let (endpoints, rack) = (live.endpoints.clone(), live.rack.clone());
             let value = BrokerMetaValue { endpoints, rack, ..record.value.clone() };
             if now.record.is_some() && value == record.value {
-                return Ok(Decision::Stands);
+                return Ok(Decision::Unchanged);
             }
             Ok(Decision::Write(
                 GuardedTxn::new(format!("address of broker {id}"))
@@ -111,7 +111,7 @@ impl Metadata {
     ///
     /// Errors: [`MetadataError::NotFound`]; [`MetadataError::Invalid`] while it is alive; and as [`Metadata::create_topic`].
     pub async fn forget_broker(&self, id: BrokerId) -> Result<i64, MetadataError> {
-        self.change(Key::BrokerMeta(id), move |now: &Present<BrokerMetaValue>| {
+        self.change(Key::BrokerMeta(id), move |now: &CurrentState<BrokerMetaValue>| {
             let what = format!("broker {id}");
             if now.image.brokers.contains_key(&id) {
                 return Err(MetadataError::Invalid { what, why: "it is alive: stop it first".to_owned() });
@@ -132,7 +132,7 @@ impl Metadata {
 
 /// The change that gives the registration with this `epoch` the value `wanted`; `None` if it has that.
 fn rewrite_registration(
-    now: &Present<BrokerImage>,
+    now: &CurrentState<BrokerImage>,
     id: BrokerId,
     epoch: BrokerEpoch,
     wanted: BrokerImage,

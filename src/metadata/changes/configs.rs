@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Decision, Present};
+use super::{CurrentState, Decision};
 use crate::metadata::error::MetadataError;
 use crate::metadata::features::{Direction, Update, UpdateError, check_update};
 use crate::metadata::handle::Metadata;
@@ -59,7 +59,7 @@ impl Metadata {
     ///
     /// Errors: [`UpdateError::Invalid`] names the level that cannot be finalized; else as [`Metadata::create_topic`].
     pub async fn update_features(&self, updates: Vec<Update>) -> Result<i64, UpdateError> {
-        self.change(Key::Cluster, move |now: &Present<ClusterValue>| {
+        self.change(Key::Cluster, move |now: &CurrentState<ClusterValue>| {
             let missing = || MetadataError::NotFound { what: "the cluster".to_owned() };
             let record = now.record.clone().ok_or_else(missing)?;
             if *now.image.features != record.value.levels() {
@@ -70,7 +70,7 @@ impl Metadata {
             let mut value = record.value.clone();
             value.finalize(updates.iter().map(|update| (update.feature.clone(), update.level)));
             if value == record.value {
-                return Ok(Decision::Stands);
+                return Ok(Decision::Unchanged);
             }
             let registrations = now.keys.family(&Key::BrokerLive(BrokerId(0)));
             let topics = now.keys.family(&Key::TopicById(TopicId::ZERO));
@@ -90,7 +90,7 @@ impl Metadata {
 /// Replaces the value of `key`. A value that equals the default has no key, unless it has fields of later versions.
 pub(super) fn replace<T, E>(
     key: &Key,
-    now: &Present<T>,
+    now: &CurrentState<T>,
     mut change: impl FnMut(&T) -> Result<T, E>,
 ) -> Result<Decision, E>
 where
@@ -99,7 +99,7 @@ where
     let record = now.record.clone().unwrap_or_else(|| Record::new(T::default()));
     let wanted = change(&record.value)?;
     if wanted == record.value {
-        return Ok(Decision::Stands);
+        return Ok(Decision::Unchanged);
     }
     let is_empty = wanted == T::default() && record.unknown.is_empty();
     let (txn, bytes) = (GuardedTxn::new(key.to_string()), now.bytes(key));

@@ -34,10 +34,10 @@ const VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a change is tried while its key stays the same, but something else that it relies on changes or is missing.
 const ATTEMPTS: u32 = 30;
 /// How often, and at which interval, a key is read after a lost response.
-const LOOK_BACK: (u32, Duration) = (4, Duration::from_millis(150));
+const READ_BACK: (u32, Duration) = (4, Duration::from_millis(150));
 
 /// What a change is decided on.
-pub(super) struct Present<T> {
+pub(super) struct CurrentState<T> {
     pub keys: Keys,
     /// It may lag behind etcd, but after a conflict it contains the change that conflicted.
     pub image: Arc<ClusterImage>,
@@ -51,7 +51,7 @@ pub(super) struct Present<T> {
 
 pub(super) enum Decision {
     /// Nothing has to change.
-    Stands,
+    Unchanged,
     /// After a lost response, the first operation's key shows whether it was applied.
     Write(GuardedTxn),
     /// Other brokers may write the same value: after a lost response, the next attempt reads and decides again.
@@ -60,7 +60,7 @@ pub(super) enum Decision {
     Wait(MetadataError),
 }
 
-impl<T> Present<T> {
+impl<T> CurrentState<T> {
     pub fn bytes(&self, key: &Key) -> Vec<u8> {
         self.keys.bytes(key)
     }
@@ -91,7 +91,7 @@ impl EtcdContext {
     pub async fn change<T, E>(
         &self,
         key: &Key,
-        mut decide: impl FnMut(&Present<T>) -> Result<Decision, E>,
+        mut decide: impl FnMut(&CurrentState<T>) -> Result<Decision, E>,
     ) -> Result<i64, E>
     where
         T: Serialize + DeserializeOwned,
@@ -107,9 +107,9 @@ impl EtcdContext {
             let is_retry = read_before.is_some();
             attempt = if read_before.replace(read) == Some(read) { attempt + 1 } else { 1 };
             let (keys, image) = (self.keys.clone(), self.cell.image());
-            let present = Present { keys, image, stored, record, is_retry };
+            let present = CurrentState { keys, image, stored, record, is_retry };
             let (txn, is_reservation) = match decide(&present)? {
-                Decision::Stands => return Ok(self.visible(read).await?),
+                Decision::Unchanged => return Ok(self.visible(read).await?),
                 Decision::Write(txn) => (txn, false),
                 Decision::Reserve(txn) => (txn, true),
                 Decision::Wait(missing) => {
@@ -131,7 +131,7 @@ impl EtcdContext {
                 }
                 Outcome::Unknown { .. } if is_reservation => {}
                 Outcome::Unknown { why } => {
-                    let shown = self.look_back(first).await;
+                    let shown = self.read_back(first).await;
                     let revision = shown.ok_or(MetadataError::UnknownOutcome { what, why })?;
                     return Ok(self.visible(revision).await?);
                 }
@@ -171,12 +171,12 @@ impl EtcdContext {
 
     /// After a lost response: the revision at which etcd shows the effect of `first`, the first operation. An unchanged key proves
     /// nothing: the transaction may still be applied (rule E9).
-    async fn look_back(&self, first: Option<Operation>) -> Option<i64> {
+    async fn read_back(&self, first: Option<Operation>) -> Option<i64> {
         let (key, value) = match first? {
             Operation::Put { key, value, .. } => (key, Some(value)),
             Operation::DeleteRange { from, .. } => (from, None),
         };
-        let (attempts, pause) = LOOK_BACK;
+        let (attempts, pause) = READ_BACK;
         for _ in 0..attempts {
             tokio::time::sleep(pause).await;
             let (stored, revision) = self.read(&key).await.ok()?;

@@ -8,7 +8,7 @@ use crate::metadata::context::EtcdContext;
 use crate::metadata::error::MetadataError;
 use crate::metadata::handle::Metadata;
 use crate::metadata::txn::partitions::{
-    PartitionChange, change_partitions, has_failed_guard, pack, partitions_stand,
+    PartitionChange, change_partitions, has_failed_guard, pack, partitions_unchanged,
 };
 use crate::metadata::txn::{COMPARES_MAX, Outcome};
 use crate::types::{PartitionEpoch, TopicId};
@@ -44,7 +44,7 @@ impl Metadata {
 
     /// Whether all these partitions still have the given epochs in etcd: the image may lag behind it. Call it before an irreversible action
     /// that is based on the image. Writes nothing.
-    pub async fn partitions_stand(
+    pub async fn partitions_unchanged(
         &self,
         topic: TopicId,
         partitions: Vec<(i32, PartitionEpoch)>,
@@ -52,7 +52,7 @@ impl Metadata {
         let context = self.0.context.clone();
         self.run(async move {
             for some in partitions.chunks(COMPARES_MAX) {
-                let txn = partitions_stand(&context.keys, topic, some);
+                let txn = partitions_unchanged(&context.keys, topic, some);
                 let what = txn.what.clone();
                 match context.submit(txn).await? {
                     Outcome::Applied { .. } => {}

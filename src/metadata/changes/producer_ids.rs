@@ -7,13 +7,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
-use super::{Decision, Present};
+use super::{CurrentState, Decision};
 use crate::metadata::context::EtcdContext;
 use crate::metadata::error::MetadataError;
 use crate::metadata::keys::{Key, ProducerIdsValue, Record};
 use crate::metadata::session::state_file::StateFile;
 use crate::metadata::txn::GuardedTxn;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{Millis, ProducerId};
 
 /// Ids in one block.
@@ -38,7 +38,7 @@ pub const fn first_after_rollback(now_ms: Millis) -> i64 {
 
 /// The next block of ids, from `next`, the counter in etcd, and not below `first`. `None` if no id is left.
 pub fn next_block(next: i64, first: i64) -> Option<Range<i64>> {
-    let start = if seeded(Bug::T11Repeated) { next } else { next.max(first) };
+    let start = if mutated(Mutation::T11Repeated) { next } else { next.max(first) };
     Some(start..start.checked_add(BLOCK)?)
 }
 
@@ -88,7 +88,7 @@ impl ProducerIds {
 /// Takes the next block from etcd, starting at `first` or above. A block whose response was lost is never used.
 async fn take_block(context: &EtcdContext, first: i64) -> Result<Range<i64>, MetadataError> {
     let mut taken = 0..0;
-    let decide = |now: &Present<ProducerIdsValue>| {
+    let decide = |now: &CurrentState<ProducerIdsValue>| {
         let record = now.record.clone().unwrap_or_else(|| Record::new(ProducerIdsValue { next: 0 }));
         let what = "block of producer ids";
         taken = next_block(record.value.next, first).ok_or_else(|| MetadataError::Invalid {

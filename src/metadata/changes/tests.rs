@@ -8,14 +8,14 @@ fn id() -> TopicId {
     "ASNFZ4mrze_-3LqYdlQyEA".parse().unwrap()
 }
 
-fn present<T: Serialize + DeserializeOwned>(value: T) -> Present<T> {
+fn present<T: Serialize + DeserializeOwned>(value: T) -> CurrentState<T> {
     let name = TopicName::new("t").unwrap();
     let mut image = ClusterImage { revision: 9, ..ClusterImage::default() };
     image.topic_names.insert(name.clone(), id());
     let topic = TopicImage { id: id(), name, mod_revision: 5, deleting: false, partitions: Vec::new() };
     image.topics.insert(id(), Arc::new(topic));
     let record = Some(Record::new(value));
-    Present { keys: Keys::under("/k"), image: Arc::new(image), stored: None, record, is_retry: false }
+    CurrentState { keys: Keys::under("/k"), image: Arc::new(image), stored: None, record, is_retry: false }
 }
 
 fn topic(deleting: bool) -> TopicValue {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{Decision, Present};
+use super::{CurrentState, Decision};
 use crate::metadata::error::MetadataError;
 use crate::metadata::features::STRAY_LOGS;
 use crate::metadata::handle::Metadata;
@@ -113,11 +113,11 @@ impl Metadata {
         edit: impl Fn(&mut TopicValue) + Send + 'static,
     ) -> Result<i64, MetadataError> {
         let key = Key::TopicById(topic);
-        self.change(key.clone(), move |now: &Present<TopicValue>| {
+        self.change(key.clone(), move |now: &CurrentState<TopicValue>| {
             let mut edited = now.record.clone();
             edited.iter_mut().for_each(|record| edit(&mut record.value));
             let Some(record) = edited.as_ref().filter(|_| edited != now.record) else {
-                return Ok(Decision::Stands);
+                return Ok(Decision::Unchanged);
             };
             let txn = GuardedTxn::new(format!("deletion of topic {topic}"));
             Ok(Decision::Write(txn.put(now.bytes(&key), record.encode())))
@@ -143,7 +143,7 @@ impl Metadata {
             undo: None,
         });
         let key = Key::TopicById(topic);
-        self.change(key.clone(), move |now: &Present<TopicValue>| match now.record {
+        self.change(key.clone(), move |now: &CurrentState<TopicValue>| match now.record {
             Some(_) => Err(MetadataError::AlreadyExists { what: format!("topic {topic}") }),
             None => Ok(Decision::Write(
                 GuardedTxn::new(format!("deletion of the logs of topic {topic}"))
@@ -195,11 +195,15 @@ fn epochs_in_sync(
 }
 
 impl NewTopic {
-    fn create(&self, created_ms: Millis, now: &Present<TopicNameValue>) -> Result<Decision, MetadataError> {
+    fn create(
+        &self,
+        created_ms: Millis,
+        now: &CurrentState<TopicNameValue>,
+    ) -> Result<Decision, MetadataError> {
         let what = format!("topic {}", self.name);
         match &now.record {
             // An earlier call has created it, but its response was lost.
-            Some(named) if named.value.id == self.id => return Ok(Decision::Stands),
+            Some(named) if named.value.id == self.id => return Ok(Decision::Unchanged),
             Some(_) => return Err(MetadataError::AlreadyExists { what }),
             None => {}
         }
@@ -240,7 +244,7 @@ impl NewTopic {
 }
 
 /// The topic's value, unless it is gone or being deleted.
-fn existing(topic: TopicId, now: &Present<TopicValue>) -> Result<Record<TopicValue>, MetadataError> {
+fn existing(topic: TopicId, now: &CurrentState<TopicValue>) -> Result<Record<TopicValue>, MetadataError> {
     let record = now.record.as_ref().filter(|record| !record.value.deleting).cloned();
     record.ok_or_else(|| MetadataError::NotFound { what: format!("topic {topic}") })
 }
@@ -250,7 +254,7 @@ fn extend(
     expected: usize,
     added: &[Vec<BrokerId>],
     adopts_logs_from: Option<LeaderEpoch>,
-    now: &Present<TopicValue>,
+    now: &CurrentState<TopicValue>,
 ) -> Result<Decision, MetadataError> {
     let mut record = existing(topic, now)?;
     let name = record.value.name.clone();
@@ -278,7 +282,7 @@ fn extend(
 pub(super) fn delete(
     topic: TopicId,
     kept: Option<Range<Millis>>,
-    now: &Present<TopicValue>,
+    now: &CurrentState<TopicValue>,
 ) -> Result<Decision, MetadataError> {
     let mut record = existing(topic, now)?;
     let name = record.value.name.clone();
@@ -346,11 +350,11 @@ fn isrs(image: &ClusterImage, topic: &TopicImage) -> BTreeSet<BTreeSet<ReplicaEn
 pub(super) fn finish_deletion(
     topic: TopicId,
     is_controller: Guard,
-    now: &Present<TopicValue>,
+    now: &CurrentState<TopicValue>,
 ) -> Result<Decision, MetadataError> {
     let what = format!("end of the deletion of topic {topic}");
     match &now.record {
-        None => Ok(Decision::Stands),
+        None => Ok(Decision::Unchanged),
         Some(record) if !record.value.deleting => {
             Err(MetadataError::Invalid { what, why: "it is not being deleted".to_owned() })
         }

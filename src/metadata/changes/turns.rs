@@ -10,7 +10,7 @@ use crate::metadata::keys::Key;
 
 /// The queue of each key. Its size is bounded by the number of changes in progress.
 #[derive(Debug, Default)]
-pub(in crate::metadata) struct Turns(Mutex<HashMap<Key, Queue>>);
+pub(in crate::metadata) struct KeyLocks(Mutex<HashMap<Key, Queue>>);
 
 #[derive(Debug, Default)]
 struct Queue {
@@ -20,15 +20,15 @@ struct Queue {
 }
 
 /// A place in the queue of a key. Dropping it lets the next change begin.
-pub(super) struct Turn<'a> {
-    turns: &'a Turns,
+pub(super) struct KeyGuard<'a> {
+    turns: &'a KeyLocks,
     key: &'a Key,
     held: Option<OwnedMutexGuard<()>>,
 }
 
-impl Turns {
+impl KeyLocks {
     /// Waits for the end of all earlier changes of `key`.
-    pub(super) async fn take<'a>(&'a self, key: &'a Key) -> Turn<'a> {
+    pub(super) async fn take<'a>(&'a self, key: &'a Key) -> KeyGuard<'a> {
         let turn = {
             let mut queues = self.0.lock();
             let queue = queues.entry(key.clone()).or_default();
@@ -36,13 +36,13 @@ impl Turns {
             Arc::clone(&queue.turn)
         };
         // The guard is created before the wait, so that a caller who stops waiting leaves the queue.
-        let mut place = Turn { turns: self, key, held: None };
+        let mut place = KeyGuard { turns: self, key, held: None };
         place.held = Some(turn.lock_owned().await);
         place
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for KeyGuard<'_> {
     fn drop(&mut self) {
         let mut queues = self.turns.0.lock();
         let Some(queue) = queues.get_mut(self.key) else { return };
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn only_changes_of_the_same_key_wait_and_no_queue_is_left() {
-        let (turns, key, other) = (Turns::default(), Key::Cluster, Key::ProducerIds);
+        let (turns, key, other) = (KeyLocks::default(), Key::Cluster, Key::ProducerIds);
         let first = turns.take(&key).now_or_never().unwrap();
         assert!(turns.take(&key).now_or_never().is_none());
         assert!(turns.take(&other).now_or_never().is_some());

@@ -10,9 +10,9 @@ use crate::metadata::error::MetadataError;
 /// Part of etcd's message for a lease that does not exist.
 const LEASE_GONE: &str = "lease not found";
 /// Part of etcd's message when a client authenticates although authentication is disabled.
-pub(super) const NO_LOGINS: &str = "authentication is not enabled";
+pub(super) const AUTH_DISABLED: &str = "authentication is not enabled";
 /// Part of etcd's message for an unauthenticated request.
-pub(super) const LOGIN_NEEDED: &str = "user name is empty";
+pub(super) const AUTH_REQUIRED: &str = "user name is empty";
 
 /// Why a call failed. Retries, waits and responses to clients follow from this classification alone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -20,7 +20,7 @@ pub enum CallError {
     /// A transient error of one server or of the network: the server is unreachable, frozen, overloaded, without a leader or not
     /// a voting member, or the auth token has expired. The next endpoint or a later attempt may succeed.
     #[error("{why}")]
-    Passing {
+    Transient {
         why: String,
         /// Whether the request certainly changed nothing.
         changed_nothing: bool,
@@ -48,7 +48,7 @@ impl CallError {
             Error::GRpcStatus(status) => status,
             // The crate returns this error if the lease does not exist, and the same one if the stream ended.
             Error::LeaseKeepAliveError(why) if why.contains(LEASE_GONE) => return Self::LeaseGone,
-            other => return Self::Passing { why: other.to_string(), changed_nothing: not_sent },
+            other => return Self::Transient { why: other.to_string(), changed_nothing: not_sent },
         };
         let why = explain(&status);
         let says = |texts: &[&str]| texts.iter().any(|text| status.message().contains(text));
@@ -58,24 +58,26 @@ impl CallError {
         if says(&[LEASE_GONE]) {
             return Self::LeaseGone;
         }
-        if says(&["authentication failed", NO_LOGINS, LOGIN_NEEDED]) {
+        if says(&["authentication failed", AUTH_DISABLED, AUTH_REQUIRED]) {
             return Self::Operator(why);
         }
         if says(&["not supported for learner", "too many requests", "auth store is old"]) {
-            return Self::Passing { why, changed_nothing: true };
+            return Self::Transient { why, changed_nothing: true };
         }
         match status.code() {
             // The state of this server or of the auth token does not permit the request now.
-            Code::FailedPrecondition | Code::Unauthenticated => Self::Passing { why, changed_nothing: true },
+            Code::FailedPrecondition | Code::Unauthenticated => {
+                Self::Transient { why, changed_nothing: true }
+            }
             Code::PermissionDenied | Code::Unimplemented => Self::Operator(why),
             // The server ends the connection (GOAWAY), for example because of too many pings.
-            _ if says(&["h2 protocol error"]) => Self::Passing { why, changed_nothing: not_sent },
+            _ if says(&["h2 protocol error"]) => Self::Transient { why, changed_nothing: not_sent },
             Code::InvalidArgument
             | Code::OutOfRange
             | Code::ResourceExhausted
             | Code::NotFound
             | Code::AlreadyExists => Self::Request(why),
-            _ => Self::Passing { changed_nothing: not_sent || connect_failed(&status), why },
+            _ => Self::Transient { changed_nothing: not_sent || connect_failed(&status), why },
         }
     }
 
@@ -85,8 +87,8 @@ impl CallError {
     }
 
     /// Whether the error gives no sign that the server is running.
-    pub fn is_silence(&self) -> bool {
-        matches!(self, Self::Passing { why, .. } if !why.contains("etcdserver:"))
+    pub fn is_unresponsive(&self) -> bool {
+        matches!(self, Self::Transient { why, .. } if !why.contains("etcdserver:"))
     }
 
     /// Whether the response exceeded the client's limit.
@@ -98,7 +100,7 @@ impl CallError {
     pub fn about(self, what: &str) -> MetadataError {
         let what = what.to_owned();
         match self {
-            Self::Passing { .. } | Self::LeaseGone => {
+            Self::Transient { .. } | Self::LeaseGone => {
                 MetadataError::Unreachable { why: self.to_string(), since: Duration::ZERO }
             }
             Self::NoSpace => MetadataError::NoSpace,
@@ -179,8 +181,8 @@ mod tests {
             (Code::InvalidArgument, "etcdserver: request is too large", "request"),
         ] {
             let found = match of(code, text) {
-                CallError::Passing { changed_nothing: false, .. } => "passing, outcome unknown",
-                CallError::Passing { changed_nothing: true, .. } => "passing",
+                CallError::Transient { changed_nothing: false, .. } => "passing, outcome unknown",
+                CallError::Transient { changed_nothing: true, .. } => "passing",
                 CallError::NoSpace => "no space",
                 CallError::LeaseGone => "lease gone",
                 CallError::Operator(_) => "operator",

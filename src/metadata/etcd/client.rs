@@ -13,7 +13,7 @@ use etcd_client::{
 };
 use parking_lot::Mutex;
 
-use super::call_error::{CallError, LOGIN_NEEDED, NO_LOGINS};
+use super::call_error::{AUTH_DISABLED, AUTH_REQUIRED, CallError};
 use super::channel;
 use super::tls;
 use crate::metadata::error::MetadataError;
@@ -41,7 +41,7 @@ struct Inner {
 #[derive(Default)]
 struct CurrentClient {
     client: Option<Client>,
-    is_logged_in: bool,
+    is_authenticated: bool,
     /// Index of the endpoint in use.
     endpoint: usize,
     /// Increases with each dropped client.
@@ -83,15 +83,15 @@ impl Connector {
             (self.endpoint(&state), state.generation)
         };
         let endpoint = endpoint.ok_or_else(|| Error::InvalidArgs("no endpoint".into()))?;
-        let (client, is_logged_in) = match self.open(endpoint, true).await {
-            Err(error) if self.0.options.is_login_optional && error.to_string().contains(NO_LOGINS) => {
+        let (client, is_authenticated) = match self.open(endpoint, true).await {
+            Err(error) if self.0.options.is_login_optional && error.to_string().contains(AUTH_DISABLED) => {
                 (self.open(endpoint, false).await?, false)
             }
             connected => (connected?, self.0.options.user.is_some()),
         };
         let mut state = self.0.state.lock();
         if state.generation == generation && state.client.is_none() {
-            (state.client, state.is_logged_in) = (Some(client.clone()), is_logged_in);
+            (state.client, state.is_authenticated) = (Some(client.clone()), is_authenticated);
         }
         Ok((client, generation))
     }
@@ -112,7 +112,8 @@ impl Connector {
         for other in self.0.options.endpoints.iter().filter_map(|endpoint| channel::address(endpoint)) {
             net::look_up_ahead(&other);
         }
-        let failed = |error| CallError::Passing { why: format!("{address}: {error}"), changed_nothing: true };
+        let failed =
+            |error| CallError::Transient { why: format!("{address}: {error}"), changed_nothing: true };
         net::until_resolved(&address).await.map_err(failed)
     }
 
@@ -128,8 +129,8 @@ impl Connector {
     }
 
     /// Whether the last client has authenticated.
-    pub(super) fn is_logged_in(&self) -> bool {
-        self.0.state.lock().is_logged_in
+    pub(super) fn is_authenticated(&self) -> bool {
+        self.0.state.lock().is_authenticated
     }
 
     /// Drops the current client. Running calls keep it.
@@ -181,7 +182,7 @@ impl Connector {
         let mut until = tokio::time::Instant::now() + deadline;
         for _ in &self.0.options.endpoints {
             match self.call_once(&mut until, &call).await {
-                Err(CallError::Passing { changed_nothing: true, .. }) => {}
+                Err(CallError::Transient { changed_nothing: true, .. }) => {}
                 other => return other,
             }
         }
@@ -209,17 +210,17 @@ impl Connector {
             Ok(Err((error, generation, not_sent))) => (CallError::of(error, not_sent), generation),
             Err(_) => {
                 let why = "request timed out".to_owned();
-                (CallError::Passing { why, changed_nothing: false }, generation)
+                (CallError::Transient { why, changed_nothing: false }, generation)
             }
         };
         let error = match error {
             // Authentication was enabled after this client had connected.
-            CallError::Operator(why) if self.0.options.user.is_some() && why.contains(LOGIN_NEEDED) => {
-                CallError::Passing { why, changed_nothing: true }
+            CallError::Operator(why) if self.0.options.user.is_some() && why.contains(AUTH_REQUIRED) => {
+                CallError::Transient { why, changed_nothing: true }
             }
             error => error,
         };
-        if matches!(error, CallError::Passing { .. }) {
+        if matches!(error, CallError::Transient { .. }) {
             self.failed(generation);
         }
         Err(error)
@@ -290,7 +291,7 @@ impl Connector {
                     .collect();
                 Ok(Outcome::Rejected { revision, found })
             }
-            Err(CallError::Passing { why, changed_nothing: false }) => Ok(Outcome::Unknown { why }),
+            Err(CallError::Transient { why, changed_nothing: false }) => Ok(Outcome::Unknown { why }),
             Err(error) => Err(error.about(&what)),
         }
     }

@@ -14,7 +14,7 @@ const ROOT: &str = "root";
 
 impl Connector {
     /// Does nothing while brokers are registered: they may have no password. Several brokers may call this concurrently.
-    pub(in crate::metadata) async fn create_login(
+    pub(in crate::metadata) async fn enable_auth(
         &self,
         keys: &Keys,
         password: Option<&Password>,
@@ -27,7 +27,7 @@ impl Connector {
         };
         let all = GetOptions::new().with_prefix().with_count_only();
         let registered = self.get(keys.family(&Key::BrokerLive(BrokerId(0))), Some(all)).await?.count();
-        if self.is_logged_in() {
+        if self.is_authenticated() {
             return Ok(());
         }
         if registered > 0 {

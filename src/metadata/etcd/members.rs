@@ -86,7 +86,7 @@ impl Members {
         let asked =
             self.0.iter().map(|(_, connector)| async move { Ok((connector, connector.members().await?)) });
         let mut answers: Vec<Result<_, CallError>> = join_all(asked).await;
-        answers.retain(|answer| !answer.as_ref().is_err_and(CallError::is_silence));
+        answers.retain(|answer| !answer.as_ref().is_err_and(CallError::is_unresponsive));
         answers.sort_by_key(Result::is_err);
         // All members seem to begin now. If that is wrong, etcd refuses to start only if a peer responds and knows its first id.
         // Otherwise it writes a log with which it can never join, and `has_started` repairs that at the next start.

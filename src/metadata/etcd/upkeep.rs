@@ -11,7 +11,7 @@ use super::call_error::CallError;
 use super::client::Connector;
 use super::members::Members;
 use crate::metadata::context::EtcdContext;
-use crate::metadata::options::UpkeepOptions;
+use crate::metadata::options::MaintenanceOptions;
 
 /// Number of checks per interval while a member is unhealthy.
 const CHECKS_WHILE_WEAK: u32 = 15;
@@ -54,7 +54,7 @@ impl EtcdDatabase {
 pub(in crate::metadata) async fn run(
     context: EtcdContext,
     members: Members,
-    options: UpkeepOptions,
+    options: MaintenanceOptions,
     database: watch::Sender<EtcdDatabase>,
     stop: CancellationToken,
 ) {
@@ -75,7 +75,7 @@ pub(in crate::metadata) async fn run(
             if let Some(compaction) = &mut compaction {
                 found.compaction_refusal = compaction.run(&context, found.revision).await;
             }
-            log_news(&database.borrow(), &found);
+            log_changes(&database.borrow(), &found);
             database.send_replace(found);
         }
         let pause = if weak_checks > 0 { options.interval / CHECKS_WHILE_WEAK } else { options.interval };
@@ -86,7 +86,7 @@ pub(in crate::metadata) async fn run(
     }
 }
 
-fn log_news(before: &EtcdDatabase, now: &EtcdDatabase) {
+fn log_changes(before: &EtcdDatabase, now: &EtcdDatabase) {
     if now.is_full && !before.is_full {
         warn!(size_bytes = now.size_bytes, "etcd has raised its NOSPACE alarm: it refuses changes");
     }

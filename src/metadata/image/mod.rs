@@ -12,7 +12,7 @@ use imbl::ordmap::DiffItem;
 pub use super::keys::{BrokerImage, ConfigEntity, Endpoint, PartitionImage, ReplicaEntry};
 use super::keys::{BrokerMetaValue, HeldValue, Key, Position, Record, Setting, TopicValue, Undo};
 use crate::security::authorizer::Acls;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::quota::{Quota, QuotaEntity};
 use crate::types::{BrokerEpoch, BrokerId, ControllerEpoch, TopicId, TopicName};
 
@@ -107,7 +107,7 @@ pub enum ReplicaData {
     /// The broker is registered and has lost no data since.
     Intact,
     /// The broker is offline. Its data may still be intact.
-    BrokerAway,
+    BrokerOffline,
     /// The broker may have lost data since.
     MaybeLost,
 }
@@ -232,7 +232,7 @@ impl ClusterImage {
     /// Removes the leaders from the states that come from a backup: another broker may have led since, so the logs must decide (rule E13).
     pub fn forget_restored_leaders(&mut self) {
         let is_led = |image: &Self, topic: &TopicImage, state: &PartitionImage| {
-            state.leader.is_some() && image.is_from_backup(topic, state) && !seeded(Bug::E13OldIsr)
+            state.leader.is_some() && image.is_from_backup(topic, state) && !mutated(Mutation::E13OldIsr)
         };
         let restored = self.clone();
         for (topic, index, state) in
@@ -262,7 +262,7 @@ impl ClusterImage {
         } else if self.brokers.get(&entry.id).is_some_and(|live| live.epoch >= entry.epoch) {
             ReplicaData::Intact
         } else {
-            ReplicaData::BrokerAway
+            ReplicaData::BrokerOffline
         }
     }
 

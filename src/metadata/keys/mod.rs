@@ -67,7 +67,7 @@ pub enum Key {
 
 impl Key {
     /// Whether this key stores the owners of an object that `ketcd apply` manages.
-    pub fn is_of_owners(&self) -> bool {
+    pub fn is_owners_key(&self) -> bool {
         matches!(self, Self::Config(ConfigEntity::Applied(name)) if !name.is_empty())
     }
 }

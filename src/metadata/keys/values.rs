@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::Position;
 use crate::security::authorizer::AclEntry;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::quota::QuotaEntity;
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, PartitionEpoch, TopicId, TopicName};
 
@@ -142,7 +142,7 @@ pub struct BrokerImage {
     pub incarnation: Uuid,
     /// `/proc/sys/kernel/random/boot_id` of its host.
     pub boot_id: String,
-    /// Host name, for operators and for [`Self::is_past_of`].
+    /// Host name, for operators and for [`Self::is_predecessor_of`].
     pub host: String,
     /// Its advertised listeners.
     pub endpoints: Vec<Endpoint>,
@@ -171,7 +171,7 @@ pub struct BrokerImage {
 
 impl BrokerImage {
     /// Whether it accepts leadership: it is neither draining nor shutting down, and has a writable log directory.
-    pub fn is_willing(&self) -> bool {
+    pub fn accepts_leadership(&self) -> bool {
         !self.draining && !self.stopping && self.takes_records()
     }
 
@@ -183,7 +183,7 @@ impl BrokerImage {
 
     /// Whether it accepts new replicas: it accepts leadership, and has a log directory that is not cordoned.
     pub fn takes_replicas(&self) -> bool {
-        self.is_willing() && !self.is_cordoned()
+        self.accepts_leadership() && !self.is_cordoned()
     }
 
     /// Whether all of its writable log directories are cordoned: it gets no new replicas (KIP-1066).
@@ -207,10 +207,10 @@ impl BrokerImage {
     /// Whether this registration, under `lease`, belongs to an earlier process of the broker that registers with `now`. `ours` is the
     /// lease in that broker's state file (0: none). A copied disk contains the same lease, so boot id and host must match too
     /// (rule B7).
-    pub fn is_past_of(&self, now: &Self, lease: i64, ours: i64) -> bool {
+    pub fn is_predecessor_of(&self, now: &Self, lease: i64, ours: i64) -> bool {
         let same_host = self.boot_id == now.boot_id && self.host == now.host;
         let our_past = same_host && lease == ours && lease != 0;
-        self.incarnation == now.incarnation || our_past || seeded(Bug::B7AnyLease)
+        self.incarnation == now.incarnation || our_past || mutated(Mutation::B7AnyLease)
     }
 
     /// A broker registered with this epoch. All other fields are empty.

@@ -99,7 +99,7 @@ impl Connector {
 
 /// What etcd shows of a restore.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::metadata) struct Evidence {
+pub(in crate::metadata) struct RestoreSigns {
     /// The present revision of etcd.
     pub revision: i64,
     /// The present lead of its raft log, if known.
@@ -108,7 +108,7 @@ pub(in crate::metadata) struct Evidence {
     pub snapshot_end: i64,
 }
 
-impl Evidence {
+impl RestoreSigns {
     /// Whether etcd was restored since `cluster` was written.
     pub fn was_restored(&self, cluster: &ClusterValue) -> bool {
         self.lead.zip(cluster.raft_lead).is_some_and(|(now, then)| now.is_after_restore(then))
@@ -153,8 +153,8 @@ mod tests {
         RaftLead { at_least: lead, at_most: lead }
     }
 
-    const fn evidence(lead: Option<RaftLead>) -> Evidence {
-        Evidence { revision: 500, lead, snapshot_end: 70 }
+    const fn evidence(lead: Option<RaftLead>) -> RestoreSigns {
+        RestoreSigns { revision: 500, lead, snapshot_end: 70 }
     }
 
     fn created() -> ClusterValue {

@@ -10,7 +10,7 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::image::compare::older_record;
 use crate::metadata::keys::{ClusterValue, Key, Position};
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 
 /// How many earlier states the cluster's record lists.
 const HISTORY_MAX: usize = 32;
@@ -107,7 +107,7 @@ pub fn contradiction(
         Some(fork) => fork.lost(known, fresh, &TopicDefaults::new()),
         None => with_older_revisions(known, fresh),
     };
-    let first = lost.first().filter(|_| !seeded(Bug::E15OnlyEpochs));
+    let first = lost.first().filter(|_| !mutated(Mutation::E15OnlyEpochs));
     let lost = first.map(|first| format!("lacks changes that this node has seen, so that {}", first.what));
     lost.map(|lost| MetadataError::ChangeRolledBack { lost }).or_else(|| older_record(known, fresh))
 }
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn snapshot_that_lacks_a_change_of_any_key_is_refused() {
-        guarded(&[Bug::E15OnlyEpochs], || {
+        guarded(&[Mutation::E15OnlyEpochs], || {
             let mut losses = harmful_losses();
             let deleted = Etcd::new().without("topics/name/t");
             losses.push((deleted.with(TOPIC, 20, topic(true)), Etcd::new().with(TOPIC, 30, topic(false))));

@@ -164,7 +164,7 @@ impl Session {
         self.check_registration(&self.newest_image.lock());
         self.set_deadline(deadline);
         self.registrations.send_replace(epoch);
-        self.answered();
+        self.note_reachable();
     }
 
     fn set_deadline(&self, deadline: Duration) {
@@ -184,7 +184,7 @@ impl Session {
     }
 
     /// Notes that etcd responded.
-    pub fn answered(&self) {
+    pub fn note_reachable(&self) {
         let ended = self.outage.lock().take();
         if let Some(outage) = ended {
             let lasted = self.clock.elapsed().saturating_sub(outage.since);
@@ -195,7 +195,7 @@ impl Session {
     }
 
     /// Notes that etcd did not respond.
-    pub fn no_answer(&self, why: &str) {
+    pub fn note_unreachable(&self, why: &str) {
         let mut outage = self.outage.lock();
         match &mut *outage {
             Some(outage) => why.clone_into(&mut outage.why),
@@ -455,7 +455,7 @@ mod tests {
         let clock = Clock::manual(1_000);
         let session = registered(&clock);
         assert_eq!(session.check_reachable(), Ok(()));
-        session.no_answer("frozen");
+        session.note_unreachable("frozen");
         clock.advance(Duration::from_secs(3));
         let since = Duration::from_secs(3);
         assert_eq!(
@@ -463,7 +463,7 @@ mod tests {
             Err(MetadataError::Unreachable { why: "frozen".into(), since })
         );
         assert_eq!(session.state(&ClusterImage::default()).outage, Some(since));
-        session.answered();
+        session.note_reachable();
         assert_eq!(session.check_reachable(), Ok(()));
         assert_eq!(session.outage_total(), since);
     }

@@ -14,14 +14,14 @@ use crate::metadata::features;
 use crate::metadata::image::apply::from_snapshot;
 use crate::metadata::keys::{AutoIdValue, BrokerImage, BrokerLastValue, ClusterValue, Key, Keys, Record};
 use crate::metadata::options::MetadataOptions;
-use crate::metadata::restore::detection::{self, Evidence};
+use crate::metadata::restore::detection::{self, RestoreSigns};
 use crate::metadata::restore::history::{self, contradiction};
-use crate::metadata::session::state_file::{SeenEtcd, StateFile};
+use crate::metadata::session::state_file::{PersistedSession, StateFile};
 use crate::metadata::txn::shapes::{self, ClusterKey};
 use crate::metadata::txn::{Outcome, Stored};
 use crate::metadata::watch::load::load;
 use crate::types::ids::encode_uuid;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerEpoch, BrokerId, random};
 
 /// The smallest automatic node id: Kafka's first one above `reserved.broker.max.id`.
@@ -50,7 +50,7 @@ pub(in crate::metadata) struct Registrar {
     pub options: MetadataOptions,
     pub state_file: StateFile,
     /// The state file as the previous process left it.
-    last_run: SeenEtcd,
+    last_run: PersistedSession,
     /// The node id; `None` until an automatic id is taken.
     pub node_id: Option<BrokerId>,
     /// This process has not registered yet: check whether the etcd belongs to Kubernetes.
@@ -82,7 +82,7 @@ impl Registrar {
             let (cluster, last) = (cluster?, last?);
             // Restored metadata may be in a new etcd.
             if (self.first || self.session.is_after_restore()) && self.options.creates_login {
-                self.connector.create_login(&self.keys, self.options.connection.password.as_ref()).await?;
+                self.connector.enable_auth(&self.keys, self.options.connection.password.as_ref()).await?;
             }
             // The lease comes after the checks: the grants of a broker that waits for an operator would hide that etcd was restored.
             let sent = self.options.clock.elapsed();
@@ -161,7 +161,7 @@ impl Registrar {
             if registry? {
                 return Err(MetadataError::SharedWithKubernetes);
             }
-            let accepts_older = self.options.accept_rollback || seeded(Bug::E13Believes);
+            let accepts_older = self.options.accept_rollback || mutated(Mutation::E13Believes);
             let expected = self.options.known_cluster_id.clone().or(seen.cluster_id.clone());
             let Some(stored) = stored else { return self.new_cluster(expected).await };
             let record = stored.decode::<ClusterValue>()?;
@@ -181,7 +181,7 @@ impl Registrar {
             if self.options.accept_rollback {
                 self.state_file.update_soon(move |state| state.highest_revision = now).await;
             }
-            return Ok(ClusterKey::Stands(stored.value));
+            return Ok(ClusterKey::Unchanged(stored.value));
         }
     }
 
@@ -214,7 +214,8 @@ impl Registrar {
             return Err(MetadataError::BeingReplaced);
         }
         let (last_run, accepts_older) = (&self.last_run, self.options.accept_rollback);
-        let mut evidence = Evidence { revision, lead: self.connector.raft_lead().await?, snapshot_end: 0 };
+        let mut evidence =
+            RestoreSigns { revision, lead: self.connector.raft_lead().await?, snapshot_end: 0 };
         let was_restored = evidence.was_restored(cluster);
         let is_known =
             cluster.position(0).restore() != (last_run.restore_generation, last_run.restored_revision);
@@ -239,7 +240,7 @@ impl Registrar {
     /// Finds a change that this broker's copy of the metadata has and etcd lacks, and completes `evidence`.
     async fn compare_copy(
         &self,
-        evidence: &mut Evidence,
+        evidence: &mut RestoreSigns,
         was_restored: bool,
     ) -> Result<Option<MetadataError>, MetadataError> {
         let all = load(&self.connector, &self.keys).await?;
@@ -285,7 +286,7 @@ impl Registrar {
     async fn end_or_await_holder(&self, id: BrokerId, holder: &Stored) -> Result<(), MetadataError> {
         let live = Record::<BrokerImage>::decode(&holder.value).map(|record| record.value).ok();
         let now = self.session.registration.lock().clone();
-        if live.as_ref().is_some_and(|live| live.is_past_of(&now, holder.lease, self.last_run.lease)) {
+        if live.as_ref().is_some_and(|live| live.is_predecessor_of(&now, holder.lease, self.last_run.lease)) {
             return Ok(self.connector.revoke(holder.lease).await?);
         }
         let host = live.map_or_else(|| "an unreadable registration".to_owned(), |live| live.host);

@@ -21,7 +21,7 @@ const FILE_NAME: &str = "etcd-session.json";
 /// The content of the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct SeenEtcd {
+pub struct PersistedSession {
     /// The cluster this node belongs to.
     pub cluster_id: Option<String>,
     /// The highest revision of etcd that this node has seen in this `restore_generation`.
@@ -38,7 +38,7 @@ pub struct SeenEtcd {
     pub producer_ids_end: i64,
 }
 
-impl SeenEtcd {
+impl PersistedSession {
     /// The highest revision that this node has seen in this generation of the metadata.
     pub const fn revision_in(&self, restore_generation: u32) -> i64 {
         if restore_generation > self.restore_generation { 0 } else { self.highest_revision }
@@ -63,21 +63,21 @@ pub struct StateFile(Arc<Inner>);
 struct Inner {
     path: PathBuf,
     home: (u64, u64),
-    state: Mutex<SeenEtcd>,
+    state: Mutex<PersistedSession>,
     /// What the file contains. Locked during a write.
-    written: Mutex<SeenEtcd>,
+    written: Mutex<PersistedSession>,
 }
 
 /// How long [`StateFile::update_soon`] waits for the disk.
 const WRITE_MAX: Duration = Duration::from_millis(500);
 
 /// An empty file, which a power failure can leave behind, counts as missing.
-fn read(path: &Path) -> Result<SeenEtcd, String> {
+fn read(path: &Path) -> Result<PersistedSession, String> {
     match small_file::read_if_present(path).map_err(|error| error.to_string())? {
         Some(bytes) if bytes.iter().any(|byte| *byte != 0) => {
             serde_json::from_slice(&bytes).map_err(|error| error.to_string())
         }
-        _ => Ok(SeenEtcd::default()),
+        _ => Ok(PersistedSession::default()),
     }
 }
 
@@ -98,7 +98,7 @@ impl StateFile {
     }
 
     /// The present content.
-    pub fn state(&self) -> SeenEtcd {
+    pub fn state(&self) -> PersistedSession {
         self.0.state.lock().clone()
     }
 
@@ -109,7 +109,7 @@ impl StateFile {
 
     /// Changes the state and rewrites the file if the state differs. Blocks on the disk: must not run on the session's
     /// thread. If another caller writes at the moment, that one also writes this change.
-    pub fn update(&self, change: impl FnOnce(&mut SeenEtcd)) -> Result<(), MetadataError> {
+    pub fn update(&self, change: impl FnOnce(&mut PersistedSession)) -> Result<(), MetadataError> {
         {
             let mut state = self.0.state.lock();
             change(&mut state);
@@ -134,7 +134,7 @@ impl StateFile {
     }
 
     /// [`StateFile::update`] on a blocking thread. Waits only briefly: a slow disk must not cost the lease or stop the image.
-    pub async fn update_soon(&self, change: impl FnOnce(&mut SeenEtcd) + Send + 'static) {
+    pub async fn update_soon(&self, change: impl FnOnce(&mut PersistedSession) + Send + 'static) {
         let file = self.clone();
         let written = tokio::task::spawn_blocking(move || file.update(change));
         match tokio::time::timeout(WRITE_MAX, written).await {
@@ -153,7 +153,7 @@ mod tests {
     fn state_survives_a_restart() {
         let directory = harness::directory();
         let file = StateFile::open(&directory.path().join("new")).unwrap();
-        assert_eq!(file.state(), SeenEtcd::default());
+        assert_eq!(file.state(), PersistedSession::default());
         file.update(|state| state.lease = 7).unwrap();
         let again = StateFile::open(&directory.path().join("new")).unwrap();
         assert_eq!(again.state().lease, 7);
@@ -177,7 +177,7 @@ mod tests {
         let directory = harness::directory();
         let path = directory.path().join(FILE_NAME);
         small_file::replace_unsynced(&path, &[0; 64]).unwrap();
-        assert_eq!(StateFile::open(directory.path()).unwrap().state(), SeenEtcd::default());
+        assert_eq!(StateFile::open(directory.path()).unwrap().state(), PersistedSession::default());
         small_file::replace_unsynced(&path, b"not ours").unwrap();
         assert!(matches!(StateFile::open(directory.path()), Err(MetadataError::StateFile { .. })));
     }

@@ -28,7 +28,7 @@ const RETRY: Duration = Duration::from_millis(500);
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
 /// Number of consecutive responses with an older state after which etcd is refused. Old servers sometimes
 /// return a stale read.
-pub(in crate::metadata) const SUSPICIONS_MAX: u32 = 5;
+pub(in crate::metadata) const STALE_READS_MAX: u32 = 5;
 /// Maximum wait for the revocation of the lease at a graceful stop.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -55,7 +55,7 @@ pub(in crate::metadata) struct Supervisor {
 enum Renewal {
     Granted(Duration),
     LeaseGone,
-    NoAnswer(String),
+    NoResponse(String),
 }
 
 impl Supervisor {
@@ -161,12 +161,12 @@ impl Supervisor {
         tracing::debug!(?renewal, lease, "renewal");
         match renewal {
             Renewal::Granted(ttl) => {
-                if self.doubtful && !self.own_key_stands(epoch).await {
+                if self.doubtful && !self.is_still_registered(epoch).await {
                     return if self.held.is_some() { RETRY } else { Duration::ZERO };
                 }
                 self.doubtful = false;
                 self.session.set_deadline(deadline_of(sent, ttl));
-                self.session.answered();
+                self.session.note_reachable();
                 self.campaign(lease, epoch);
                 self.until_third(sent, ttl)
             }
@@ -174,13 +174,13 @@ impl Supervisor {
                 self.lose(epoch);
                 Duration::ZERO
             }
-            Renewal::NoAnswer(why) => {
+            Renewal::NoResponse(why) => {
                 if self.stream.take().is_some() {
                     // The next renewal goes to another endpoint, if there are several.
                     self.registrar.connector.reset();
                 }
                 self.doubtful = true;
-                self.session.no_answer(&why);
+                self.session.note_unreachable(&why);
                 RETRY
             }
         }
@@ -213,11 +213,11 @@ impl Supervisor {
                 }
                 Ok(Ok(Some(_))) => return Renewal::LeaseGone,
                 Err(_) => {
-                    return Renewal::NoAnswer(format!("timed out after {:.1} s", deadline.as_secs_f64()));
+                    return Renewal::NoResponse(format!("timed out after {:.1} s", deadline.as_secs_f64()));
                 }
                 // The server ended the stream, for example because its leader or the password has changed.
                 Ok(Ok(None) | Err(_)) => {
-                    self.session.no_answer("the lease keep-alive stream ended");
+                    self.session.note_unreachable("the lease keep-alive stream ended");
                     self.stream = None;
                     self.doubtful = true;
                     self.registrar.connector.reset();
@@ -230,12 +230,12 @@ impl Supervisor {
                 Renewal::Granted(granted)
             }
             Err(CallError::LeaseGone) => Renewal::LeaseGone,
-            Err(error) => Renewal::NoAnswer(error.to_string()),
+            Err(error) => Renewal::NoResponse(error.to_string()),
         }
     }
 
     /// After an outage: checks that this broker's registration still exists. If not, the broker registers again.
-    async fn own_key_stands(&mut self, epoch: BrokerEpoch) -> bool {
+    async fn is_still_registered(&mut self, epoch: BrokerEpoch) -> bool {
         let Some(id) = self.registrar.node_id else { return false };
         let key = self.registrar.keys.bytes(&Key::BrokerLive(id));
         match self.registrar.connector.read(key).await {
@@ -246,7 +246,7 @@ impl Supervisor {
                 false
             }
             Err(error) => {
-                self.session.no_answer(&error.to_string());
+                self.session.note_unreachable(&error.to_string());
                 false
             }
         }
@@ -264,13 +264,13 @@ impl Supervisor {
                 Duration::ZERO
             }
             Err(MetadataError::Unreachable { why, .. }) => {
-                self.session.no_answer(&why);
+                self.session.note_unreachable(&why);
                 RETRY
             }
             Err(error @ (MetadataError::RolledBack { .. } | MetadataError::ClusterIdMismatch { .. })) => {
                 self.suspicions += 1;
                 self.registrar.connector.reset();
-                if self.suspicions >= SUSPICIONS_MAX {
+                if self.suspicions >= STALE_READS_MAX {
                     self.suspicions = 0;
                     self.session.refuse(error);
                 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::metadata::image::ReplicaEntry;
 use crate::metadata::keys::{Key, Keys, PartitionImage, Record};
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, ControllerEpoch, PartitionEpoch, TopicId};
 
 use super::{BYTES_MAX, COMPARES_MAX, Guard, GuardedTxn, OPERATIONS_MAX, Stored};
@@ -53,7 +53,7 @@ pub struct PartitionChange {
 }
 
 /// Writes nothing: succeeds if the records of these partitions have not changed. At most [`COMPARES_MAX`].
-pub fn partitions_stand(keys: &Keys, topic: TopicId, partitions: &[(i32, PartitionEpoch)]) -> GuardedTxn {
+pub fn partitions_unchanged(keys: &Keys, topic: TopicId, partitions: &[(i32, PartitionEpoch)]) -> GuardedTxn {
     let txn = GuardedTxn::new("comparison of partitions");
     partitions.iter().fold(txn, |txn, (partition, epoch)| {
         txn.when(Guard::ChangedAt(keys.bytes(&Key::Partition(topic, *partition)), epoch.get()))
@@ -117,7 +117,7 @@ pub fn has_failed_guard(keys: &Keys, change: &PartitionChange, found: &[Stored])
 fn guards_of(keys: &Keys, change: &PartitionChange) -> Vec<Guard> {
     let record = keys.bytes(&Key::Partition(change.topic, change.partition));
     let mut guards = vec![Guard::ChangedAt(record, change.read.get())];
-    if seeded(Bug::E1NoCompare) {
+    if mutated(Mutation::E1NoCompare) {
         guards.clear();
     } else if change.read.get() == 0 {
         // Without a record, the assignment in the topic's value is what was read.

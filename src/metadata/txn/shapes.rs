@@ -7,7 +7,7 @@ use crate::metadata::keys::{
     AuditValue, AutoIdValue, BrokerImage, BrokerLastValue, CandidateValue, ClusterValue, Key, Keys, Record,
     TopicNameValue, TopicValue,
 };
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerEpoch, BrokerId, TopicId};
 
 use super::{Guard, GuardedTxn};
@@ -17,7 +17,7 @@ use super::{Guard, GuardedTxn};
 pub enum ClusterKey {
     /// The key does not exist: this registration creates it.
     Absent(Record<ClusterValue>),
-    Stands(Vec<u8>),
+    Unchanged(Vec<u8>),
 }
 
 /// Registers a broker under its lease (rule E3). Puts the key `intact/<id>` if data may have been lost since the last registration (rule
@@ -41,9 +41,9 @@ pub fn register(
         ClusterKey::Absent(record) => {
             txn.when(Guard::CreatedAt(cluster_key.clone(), 0)).put(cluster_key, record.encode())
         }
-        ClusterKey::Stands(bytes) => txn.when(Guard::Is(cluster_key, bytes)),
+        ClusterKey::Unchanged(bytes) => txn.when(Guard::Is(cluster_key, bytes)),
     };
-    if data_may_be_lost && !seeded(Bug::B2Ignored) {
+    if data_may_be_lost && !mutated(Mutation::B2Ignored) {
         txn = txn.put(keys.bytes(&Key::BrokerIntact(id)), Vec::new());
     }
     txn
@@ -215,7 +215,7 @@ pub(in crate::metadata) mod tests {
     fn registration_requires_free_id_and_unchanged_cluster_key() {
         let value = registration();
         let keys = Keys::under("/k");
-        let txn = register(&keys, BrokerId(1), &value, 77, true, ClusterKey::Stands(b"x".to_vec()));
+        let txn = register(&keys, BrokerId(1), &value, 77, true, ClusterKey::Unchanged(b"x".to_vec()));
         assert_eq!(
             script(&txn),
             [

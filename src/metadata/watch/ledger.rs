@@ -19,7 +19,7 @@ use crate::metadata::keys::Key;
 const CATCH_UP: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Ledger {
+pub(super) struct KeyRevisions {
     /// It has the changes up to this revision.
     pub revision: i64,
     /// The `mod_revision` by the hash of the key: the keys would need five times the memory.
@@ -27,7 +27,7 @@ pub(super) struct Ledger {
     hasher: RandomState,
 }
 
-impl Ledger {
+impl KeyRevisions {
     pub fn note<'e>(&mut self, events: impl IntoIterator<Item = &'e KeyEvent>) {
         for KeyEvent { key, mod_revision, change } in events {
             match change {
@@ -56,7 +56,7 @@ impl Ledger {
 /// How many keys differ between the ledger and etcd. The watch must go on meanwhile.
 pub(super) async fn differences(
     context: &EtcdContext,
-    ledger: &Mutex<Ledger>,
+    ledger: &Mutex<KeyRevisions>,
 ) -> Result<usize, MetadataError> {
     // The watch may have lost its last events: then only a progress notification takes the ledger beyond them.
     let (_, present) = context.connector.read(context.keys.bytes(&Key::Cluster)).await?;
@@ -89,7 +89,7 @@ mod tests {
             [put("old", 1), put("deleted", 2), put("changed", 3), put("changed", 4), put("new", 5), deleted];
         let stored = [put("changed", 4), put("new", 5), put("old", 1)];
         let differences = |lost: i64| {
-            let mut ledger = Ledger::default();
+            let mut ledger = KeyRevisions::default();
             ledger.note(events.iter().filter(|event| event.mod_revision != lost));
             ledger.take_stored(&stored) + ledger.keys.len()
         };

@@ -29,15 +29,15 @@ use tracing::{debug, info, warn};
 use super::context::EtcdContext;
 use super::etcd::call_error::CallError;
 use super::image::ClusterImage;
-use super::image::apply::{Applied, Fact, KeyEvent, Loading, apply};
+use super::image::apply::{Anomaly, Applied, KeyEvent, Loading, apply};
 use super::keys::{Key, prefix_end};
 use super::options::MetadataOptions;
-use super::restore::detection::{self, Evidence};
+use super::restore::detection::{self, RestoreSigns};
 use super::restore::history;
 use super::session::state_file::StateFile;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use delivery::Delivery;
-use ledger::Ledger;
+use ledger::KeyRevisions;
 use load::Pages;
 use responses::{Batch, End, Responses};
 
@@ -68,7 +68,7 @@ pub(super) struct Feed {
     last_read: tokio::time::Instant,
     /// The lead of etcd's raft log at that time.
     raft_lead: Option<i64>,
-    ledger: Arc<Mutex<Ledger>>,
+    ledger: Arc<Mutex<KeyRevisions>>,
 }
 
 impl Feed {
@@ -160,7 +160,7 @@ impl Feed {
             // This broker may have written to the restored etcd already, at a revision that it has seen before.
             let snapshot_end = lead.map_or(0, |lead| lead.snapshot_end(ledger.revisions(), 0));
             if self
-                .follow_restore(&known, &image, Evidence { revision: image.revision, lead, snapshot_end })
+                .follow_restore(&known, &image, RestoreSigns { revision: image.revision, lead, snapshot_end })
                 .await?
             {
                 continue;
@@ -178,9 +178,9 @@ impl Feed {
     }
 
     /// Builds the image page by page: all entries together would need more memory than the image.
-    async fn load(&self, known: &ClusterImage) -> Result<(Applied, Ledger), CallError> {
+    async fn load(&self, known: &ClusterImage) -> Result<(Applied, KeyRevisions), CallError> {
         let mut pages = Pages::new(&self.context.connector, &self.context.keys, 0);
-        let (mut loading, mut ledger) = (Loading::new(&self.context.keys, known), Ledger::default());
+        let (mut loading, mut ledger) = (Loading::new(&self.context.keys, known), KeyRevisions::default());
         let mut next = pages.next().await?;
         while let Some(page) = next {
             ledger.note(&page);
@@ -284,7 +284,7 @@ impl Feed {
                 found = &mut comparison, if !comparison.is_terminated() => match found {
                     Ok(found) => {
                         self.count_comparison(found);
-                        if found > 0 && !seeded(Bug::E7NoResync) {
+                        if found > 0 && !mutated(Mutation::E7NoResync) {
                             warn!(entries = found, "the watch has missed changes");
                             return End::Reload("the watch has missed changes");
                         }
@@ -354,22 +354,22 @@ impl Feed {
     }
 
     /// Counts the anomalies. Logs each unreadable entry once.
-    fn report(&mut self, facts: Vec<Fact>) {
+    fn report(&mut self, facts: Vec<Anomaly>) {
         for fact in facts {
             match fact {
-                Fact::AlreadyApplied { events } => {
+                Anomaly::AlreadyApplied { events } => {
                     debug!(events, "events that are already applied are ignored")
                 }
-                Fact::StalePartition { topic, partition } => {
+                Anomaly::StalePartition { topic, partition } => {
                     // The image does not have what etcd has.
                     self.ledger.lock().take(&self.context.keys.bytes(&Key::Partition(topic, partition)));
                     debug!(%topic, partition, "older partition state ignored");
                 }
-                Fact::AlienKey(error) => self.unreadable(&error.to_string()),
-                Fact::UnreadableValue { key, mod_revision, error } => {
+                Anomaly::UnknownKey(error) => self.unreadable(&error.to_string()),
+                Anomaly::UnreadableValue { key, mod_revision, error } => {
                     self.unreadable(&format!("{key} at revision {mod_revision}: {error}"));
                 }
-                Fact::OrphanPartition { topic, partition } => {
+                Anomaly::OrphanPartition { topic, partition } => {
                     self.unreadable(&format!(
                         "record of partition {partition} of topic {topic}, which has none"
                     ));

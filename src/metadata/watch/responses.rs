@@ -5,7 +5,7 @@ use etcd_client::{WatchResponse, WatchResponseStream};
 use futures_util::FutureExt as _;
 
 use crate::metadata::image::apply::{Change, KeyEvent};
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 
 /// Maximum number of events for which queued responses are combined into one batch, and so one image.
 const BATCH_EVENTS_MAX: usize = 4_096;
@@ -79,7 +79,7 @@ struct Collector {
 
 impl Collector {
     fn take(&mut self, response: PbWatchResponse) -> Result<(), End> {
-        if response.compact_revision > 0 && !seeded(Bug::E7NoResync) {
+        if response.compact_revision > 0 && !mutated(Mutation::E7NoResync) {
             return Err(End::Reload("the watch fell behind etcd's compaction"));
         }
         if response.canceled {

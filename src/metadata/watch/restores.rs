@@ -13,13 +13,13 @@ use crate::metadata::image::ClusterImage;
 use crate::metadata::image::apply::from_later_snapshot;
 use crate::metadata::image::compare::differences;
 use crate::metadata::keys::{ClusterValue, Key};
-use crate::metadata::restore::detection::{Evidence, RaftLead};
+use crate::metadata::restore::detection::{RaftLead, RestoreSigns};
 use crate::metadata::restore::held;
 use crate::metadata::restore::history::{Fork, contradiction};
-use crate::metadata::session::supervisor::SUSPICIONS_MAX;
+use crate::metadata::session::supervisor::STALE_READS_MAX;
 use crate::metadata::txn::Outcome;
 use crate::sys::files::small_file;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 
 impl Feed {
     /// Decides whether `fresh` may follow `known`, and writes to etcd what other brokers must know of a restore. Returns whether etcd has to
@@ -30,7 +30,7 @@ impl Feed {
         &mut self,
         known: &Arc<ClusterImage>,
         fresh: &ClusterImage,
-        evidence: Evidence,
+        evidence: RestoreSigns,
     ) -> Result<bool, String> {
         if fresh.restored_revision == UNFINISHED {
             return Err(self.suspect(MetadataError::BeingReplaced));
@@ -43,7 +43,7 @@ impl Feed {
         let is_restored = self.is_restored(evidence.lead, fresh.raft_lead);
         let lost = contradiction(known, fresh, is_restored.then_some(evidence.snapshot_end));
         let accepts = self.options.accept_rollback;
-        if let Some(error) = lost.clone().filter(|_| !accepts && !seeded(Bug::E13Believes)) {
+        if let Some(error) = lost.clone().filter(|_| !accepts && !mutated(Mutation::E13Believes)) {
             return Err(self.suspect(error));
         }
         self.check_if_refused(known).await?;
@@ -59,7 +59,8 @@ impl Feed {
             true => Some(evidence.accept(cluster, known.restore_generation, now)),
             // The comparison has shown that the snapshot lacks nothing of `known`.
             false if known.position().restore() == fresh.position().restore() => {
-                Evidence { snapshot_end: evidence.snapshot_end.max(known.revision), ..evidence }.next(cluster)
+                RestoreSigns { snapshot_end: evidence.snapshot_end.max(known.revision), ..evidence }
+                    .next(cluster)
             }
             false => evidence.next(cluster),
         };
@@ -94,7 +95,7 @@ impl Feed {
         known: &Arc<ClusterImage>,
         fresh: &ClusterImage,
     ) -> Result<bool, MetadataError> {
-        let Some(fork) = Fork::in_history(known, fresh).filter(|_| !seeded(Bug::E16NotHeld)) else {
+        let Some(fork) = Fork::in_history(known, fresh).filter(|_| !mutated(Mutation::E16NotHeld)) else {
             return Ok(false);
         };
         let (connector, keys) = (&self.context.connector, &self.context.keys);
@@ -157,7 +158,7 @@ impl Feed {
         self.context.connector.reset();
         let why = error.to_string();
         self.suspicions += 1;
-        if self.suspicions >= SUSPICIONS_MAX {
+        if self.suspicions >= STALE_READS_MAX {
             self.context.session.refuse(error);
         }
         why

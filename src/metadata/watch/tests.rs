@@ -23,7 +23,7 @@ use crate::metadata::session::register::Registrar;
 use crate::metadata::txn::{GuardedTxn, Outcome};
 use crate::metadata::{ConnectionOptions, MetadataError, MetadataOptions};
 use crate::types::BrokerId;
-use crate::types::mutation::{Bug, guarded};
+use crate::types::mutation::{Mutation, guarded};
 
 /// Longer than any test takes.
 const NEVER: Duration = Duration::from_secs(600);
@@ -113,7 +113,7 @@ fn all_keys_are_read_again_if_the_events_to_watch_are_compacted() {
         fixture.feed.reload().await.unwrap();
         assert_eq!(fixture.brokers(), [2, 3]);
     });
-    guarded(&[Bug::E7NoResync], test);
+    guarded(&[Mutation::E7NoResync], test);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn all_keys_are_read_again_if_the_comparison_finds_that_an_event_was_lost() {
         fixture.feed.reload().await.unwrap();
         assert_eq!(fixture.brokers(), [2, 3]);
     });
-    guarded(&[Bug::E7NoResync], test);
+    guarded(&[Mutation::E7NoResync], test);
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn image_is_not_replaced_by_an_older_state_of_etcd() {
         assert_eq!(fixture.feed.context.cell.image().revision, known);
         assert!(reloaded.is_err());
     });
-    guarded(&[Bug::E13Believes], test);
+    guarded(&[Mutation::E13Believes], test);
 }
 
 #[test]
@@ -161,19 +161,20 @@ fn broker_does_not_register_in_an_etcd_that_is_behind_what_it_has_seen() {
         let registered = fixture.register_and_leave(false).await;
         assert!(matches!(registered, Err(MetadataError::RolledBack { .. })), "{registered:?}");
     });
-    guarded(&[Bug::E13Believes], test);
+    guarded(&[Mutation::E13Believes], test);
 }
 
 #[test]
 fn registration_after_a_loss_of_data_invalidates_earlier_entries_of_the_broker() {
     let test = with_etcd(async |fixture| {
         let earlier = fixture.register_and_leave(true).await.unwrap();
-        for (data_may_be_lost, expected) in [(false, ReplicaData::BrokerAway), (true, ReplicaData::MaybeLost)]
+        for (data_may_be_lost, expected) in
+            [(false, ReplicaData::BrokerOffline), (true, ReplicaData::MaybeLost)]
         {
             fixture.register_and_leave(data_may_be_lost).await.unwrap();
             fixture.feed.reload().await.unwrap();
             assert_eq!(fixture.feed.context.cell.image().replica_data(earlier), expected);
         }
     });
-    guarded(&[Bug::B2Ignored], test);
+    guarded(&[Mutation::B2Ignored], test);
 }

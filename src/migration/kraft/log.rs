@@ -10,7 +10,7 @@ use super::KafkaMetadata;
 use crate::migration::kraft_records::{MetadataRecord, MetadataRecordError};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::protocol::records::compression::decompress;
-use crate::protocol::records::segment_reader::{Placed, SegmentError, SegmentReader};
+use crate::protocol::records::segment_reader::{SegmentBatch, SegmentError, SegmentReader};
 use crate::protocol::records::walk;
 use crate::sys::files::read;
 
@@ -133,7 +133,7 @@ impl Replay {
         Ok(())
     }
 
-    fn batch(&mut self, placed: &Placed) -> Result<(), String> {
+    fn batch(&mut self, placed: &SegmentBatch) -> Result<(), String> {
         let header = &placed.header;
         if self.is_log {
             if header.next_offset() <= self.next_offset {

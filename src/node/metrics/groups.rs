@@ -1,7 +1,7 @@
 //! Metrics of the groups and transactions that a broker coordinates.
 
 use crate::broker::Broker;
-use crate::broker::coordinators::group_lag::{Committed, GroupNumbers};
+use crate::broker::coordinators::group_lag::{Committed, GroupMetrics};
 use crate::coordinator::runtime::AnyCoordinator;
 use crate::telemetry::metrics::{Scrape, report};
 
@@ -10,7 +10,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     report_coordinator(scrape, "ketcd_coordinator", broker.groups().as_ref());
     report_coordinator(scrape, "ketcd_transaction_coordinator", broker.transactions().as_ref());
     report_coordinator(scrape, "ketcd_share_coordinator", broker.shares().as_ref());
-    let numbers = broker.group_numbers();
+    let numbers = broker.group_metrics();
     let states = numbers.states.iter();
     let states = states
         .map(|((kind, state), count)| ([("protocol", kind.name()), ("state", state.name())], *count as f64));
@@ -49,7 +49,7 @@ fn report_coordinator(scrape: &mut Scrape<'_>, prefix: &str, coordinator: &dyn A
     scrape.gauge(&format!("{prefix}_load_max_seconds"), &help, [([], longest)]);
 }
 
-fn report_offsets(scrape: &mut Scrape<'_>, numbers: &GroupNumbers) {
+fn report_offsets(scrape: &mut Scrape<'_>, numbers: &GroupMetrics) {
     let partitions: Vec<String> = numbers.committed.iter().map(|one| one.partition.to_string()).collect();
     let each = |value: fn(&Committed) -> Option<i64>| {
         numbers.committed.iter().zip(&partitions).filter_map(move |(one, partition)| {

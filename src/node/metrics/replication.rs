@@ -7,7 +7,7 @@ use crate::telemetry::metrics::{Scrape, report};
 
 /// Numbers of partitions by state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Numbers {
+struct PartitionCounts {
     /// Led by this broker.
     leaders: u64,
     /// Led by this broker with a replica out of sync, not counting replicas that are being added.
@@ -26,7 +26,7 @@ struct Numbers {
     not_preferred: u64,
 }
 
-impl Numbers {
+impl PartitionCounts {
     fn of(image: &ClusterImage, me: ReplicaEntry, min_isr: impl Fn(&TopicImage) -> usize) -> Self {
         let mut numbers = Self::default();
         for topic in image.topics.values().filter(|topic| !topic.deleting) {
@@ -60,7 +60,7 @@ impl Numbers {
 /// Reports all metrics of replication.
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     let image = broker.image();
-    let numbers = Numbers::of(&image, broker.replica_entry(), |topic| {
+    let numbers = PartitionCounts::of(&image, broker.replica_entry(), |topic| {
         broker.election_rules(&image, topic).min_insync_replicas
     });
     let of_cluster = u64::from(broker.metadata().session().is_controller());
@@ -140,7 +140,7 @@ mod tests {
         let name = TopicName::new("t").unwrap();
         let topic = TopicImage { id, name, mod_revision: 5, deleting: false, partitions };
         image.topics.insert(id, Arc::new(topic));
-        let expected = Numbers {
+        let expected = PartitionCounts {
             leaders: 4,
             under_replicated: 2,
             under_min_isr: 1,
@@ -150,6 +150,6 @@ mod tests {
             offline: 1,
             not_preferred: 1,
         };
-        assert_eq!(Numbers::of(&image, entry(1), |_| 2), expected);
+        assert_eq!(PartitionCounts::of(&image, entry(1), |_| 2), expected);
     }
 }

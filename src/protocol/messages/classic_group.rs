@@ -108,11 +108,11 @@ message! {
         pub group: Arc<str>,
         /// The only member of version 0 to 2, which the handler moves to `members`.
         pub member: Arc<str> [0-2],
-        pub members: Vec<Leaver> [3+],
+        pub members: Vec<MemberIdentity> [3+],
     }
 
     /// A member that leaves.
-    pub struct Leaver {
+    pub struct MemberIdentity {
         /// Its id; empty if only the instance id is known.
         pub member: Arc<str>,
         pub instance: Option<Arc<str>>,
@@ -125,10 +125,10 @@ message! {
         /// An error that applies to all members.
         pub error: ErrorCode,
         /// The result for each member, in the order of the request.
-        pub members: Vec<LeftMember> [3+],
+        pub members: Vec<MemberResponse> [3+],
     }
 
-    pub struct LeftMember {
+    pub struct MemberResponse {
         pub member: Arc<str>,
         pub instance: Option<Arc<str>>,
         pub error: ErrorCode,

@@ -40,20 +40,20 @@ message! {
 
     /// A whole response.
     pub struct ProduceResponse {
-        pub topics: Vec<TopicAnswer>,
+        pub topics: Vec<TopicResponse>,
         /// How long the client is throttled, in milliseconds.
         pub throttle_time_ms: i32,
         /// Addresses of the brokers in `current_leader`.
         pub node_endpoints: Vec<NodeEndpoint> [10+, tag 0],
     }
 
-    pub struct TopicAnswer {
+    pub struct TopicResponse {
         pub name: StrBytes [0-12],
         pub id: Uuid [13+],
-        pub partitions: Vec<PartitionAnswer>,
+        pub partitions: Vec<PartitionResponse>,
     }
 
-    pub struct PartitionAnswer {
+    pub struct PartitionResponse {
         pub index: i32,
         pub error: ErrorCode = ErrorCode::None,
         /// Offset of the first record, -1 with an error.
@@ -63,14 +63,14 @@ message! {
         /// First offset of the log, -1 with an error.
         pub log_start_offset: i64 [5+] = -1,
         /// The refused records.
-        pub record_errors: Vec<RecordErrorAnswer> [8+],
+        pub record_errors: Vec<BatchRecordError> [8+],
         pub error_message: Option<StrBytes> [8+],
         /// The leader, if this broker is not the leader.
         pub current_leader: CurrentLeader [10+, tag 0],
     }
 
     /// A refused record.
-    pub struct RecordErrorAnswer {
+    pub struct BatchRecordError {
         pub batch_index: i32,
         /// The reason.
         pub message: Option<StrBytes>,

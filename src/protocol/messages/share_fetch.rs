@@ -67,13 +67,13 @@ message! {
         pub message: Option<String>,
         /// How long the acquired records are locked.
         pub lock_ms: i32,
-        pub topics: Vec<(TopicId, Vec<SharedRecords>)>,
+        pub topics: Vec<(TopicId, Vec<ShareFetchPartition>)>,
         /// Addresses of the brokers in `current_leader`.
         pub node_endpoints: Vec<NodeEndpoint>,
     }
 
     /// One partition of the response.
-    pub struct SharedRecords {
+    pub struct ShareFetchPartition {
         pub index: i32,
         pub error: ErrorCode,
         pub message: Option<String>,

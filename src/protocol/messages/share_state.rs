@@ -1,4 +1,4 @@
-//! The five requests of brokers to a share coordinator. Each names a group and has one [`Question`] per partition.
+//! The five requests of brokers to a share coordinator. Each names a group and has one [`PartitionRequest`] per partition.
 
 use std::sync::Arc;
 
@@ -103,16 +103,16 @@ pub fn by_topic<T>(items: impl IntoIterator<Item = (TopicId, T)>) -> ByTopic<T> 
 }
 
 /// The part of a request for one partition.
-pub trait Question: Clone + Send + Sync + 'static {
+pub trait PartitionRequest: Clone + Send + Sync + 'static {
     type Request: Request<Response: ResponseFields + Send> + Send + Sync;
-    type Answer: Send + 'static;
+    type Response: Send + 'static;
 
     fn index(&self) -> i32;
-    fn refused(&self, error: ErrorCode) -> Self::Answer;
-    fn error(answer: &Self::Answer) -> ErrorCode;
+    fn refused(&self, error: ErrorCode) -> Self::Response;
+    fn error(answer: &Self::Response) -> ErrorCode;
     fn request(group: Arc<str>, topics: ByTopic<Self>) -> Self::Request;
-    fn response(topics: ByTopic<Self::Answer>) -> <Self::Request as Request>::Response;
-    fn answers(response: <Self::Request as Request>::Response) -> ByTopic<Self::Answer>;
+    fn response(topics: ByTopic<Self::Response>) -> <Self::Request as Request>::Response;
+    fn answers(response: <Self::Request as Request>::Response) -> ByTopic<Self::Response>;
 }
 
 /// Declares the whole request and the response for each type of partition request.
@@ -133,9 +133,9 @@ macro_rules! questions {
 
         api!($key: $request -> $response);
 
-        impl Question for $question {
+        impl PartitionRequest for $question {
             type Request = $request;
-            type Answer = $answer;
+            type Response = $answer;
 
             fn index(&self) -> i32 {
                 self.index

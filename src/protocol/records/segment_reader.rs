@@ -13,7 +13,7 @@ const BATCH_BYTES_MAX: usize = 1 << 30;
 
 /// A batch and its position.
 #[derive(Debug, Clone)]
-pub struct Placed {
+pub struct SegmentBatch {
     /// The position of its first byte in the file.
     pub position: u64,
     pub header: BatchHeader,
@@ -57,7 +57,7 @@ impl SegmentReader {
         self.file.size_bytes().saturating_sub(self.position)
     }
 
-    fn read(&mut self) -> Result<Option<Placed>, SegmentError> {
+    fn read(&mut self) -> Result<Option<SegmentBatch>, SegmentError> {
         let left = usize::try_from(self.bytes_left()).unwrap_or(usize::MAX);
         if left == 0 {
             return Ok(None);
@@ -79,12 +79,12 @@ impl SegmentReader {
         let mut bytes = vec![0; need];
         self.file.read_exact_at(&mut bytes, position)?;
         self.position += need as u64;
-        Ok(Some(Placed { position, header, bytes: bytes.into() }))
+        Ok(Some(SegmentBatch { position, header, bytes: bytes.into() }))
     }
 }
 
 impl Iterator for SegmentReader {
-    type Item = Result<Placed, SegmentError>;
+    type Item = Result<SegmentBatch, SegmentError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.ended {

@@ -10,8 +10,8 @@ use uuid::Uuid;
 
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::produce::{
-    CurrentLeader, NodeEndpoint, PartitionAnswer, ProduceRequest, ProduceResponse, RecordErrorAnswer,
-    TopicAnswer,
+    BatchRecordError, CurrentLeader, NodeEndpoint, PartitionResponse, ProduceRequest, ProduceResponse,
+    TopicResponse,
 };
 
 /// The same response in the crate's types.
@@ -67,15 +67,15 @@ prop_compose! {
         index in any::<i32>(), error in -1i16..134, offsets in any::<(i64, i64, i64)>(),
         record_errors in proptest::collection::vec((any::<i32>(), proptest::option::of(text())), 0..3),
         error_message in proptest::option::of(text()), leader in (small(), small()),
-    ) -> PartitionAnswer {
-        PartitionAnswer {
+    ) -> PartitionResponse {
+        PartitionResponse {
             index,
             error: ErrorCode::from_code(error).unwrap(),
             base_offset: offsets.0,
             log_append_time_ms: offsets.1,
             log_start_offset: offsets.2,
             record_errors: record_errors.into_iter()
-                .map(|(batch_index, message)| RecordErrorAnswer { batch_index, message }).collect(),
+                .map(|(batch_index, message)| BatchRecordError { batch_index, message }).collect(),
             error_message,
             current_leader: CurrentLeader { leader_id: leader.0, leader_epoch: leader.1 },
         }
@@ -83,8 +83,8 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn topic()(name in text(), id in any::<u128>(), partitions in proptest::collection::vec(partition(), 0..4)) -> TopicAnswer {
-        TopicAnswer { name, id: Uuid::from_u128(id), partitions }
+    fn topic()(name in text(), id in any::<u128>(), partitions in proptest::collection::vec(partition(), 0..4)) -> TopicResponse {
+        TopicResponse { name, id: Uuid::from_u128(id), partitions }
     }
 }
 
@@ -146,8 +146,8 @@ fn records_of_a_request_are_slices_of_its_frame() {
 #[test]
 fn too_long_message_is_cut_at_a_character_boundary() {
     let error_message = Some(StrBytes::from_string("é".repeat(20_000)));
-    let partition = PartitionAnswer { error_message, ..PartitionAnswer::default() };
-    let topic = TopicAnswer { partitions: vec![partition], ..TopicAnswer::default() };
+    let partition = PartitionResponse { error_message, ..PartitionResponse::default() };
+    let topic = TopicResponse { partitions: vec![partition], ..TopicResponse::default() };
     let response = ProduceResponse { topics: vec![topic], ..ProduceResponse::default() };
     let body = response.encode(8).concat();
     assert_eq!(body.len(), 4 + 2 + 4 + 4 + 2 + 24 + 4 + 2 + 32_766 + 4);

@@ -9,15 +9,15 @@ mod tests;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::types::BrokerId;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 
 use super::members;
-pub use super::members::is_vacant;
-use super::record::At;
+pub use super::members::is_leaderless;
+use super::record::PartitionRef;
 
 /// Why a candidate may become leader (rule U1), best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Grounds {
+pub enum ElectionReason {
     /// It is in the ISR.
     InSync,
     /// It is in the ELR (KIP-966).
@@ -43,14 +43,14 @@ pub struct Ballot {
     /// The change of the record that makes the broker the leader.
     pub change: PartitionChange,
     /// Why the broker may lead.
-    pub grounds: Grounds,
+    pub grounds: ElectionReason,
     /// The number of candidates with a higher priority: they try first.
     pub rank: usize,
 }
 
 /// The current leader as other brokers and clients should see it: `None` unless it is registered and leads.
 pub fn leader_now(image: &ClusterImage, state: &PartitionImage) -> Option<BrokerId> {
-    let leader = state.leader.filter(|_| !is_vacant(image, state))?;
+    let leader = state.leader.filter(|_| !is_leaderless(image, state))?;
     image.brokers.contains_key(&leader.id).then_some(leader.id)
 }
 
@@ -66,10 +66,10 @@ const fn is_readable(state: &PartitionImage) -> bool {
 /// recovered the log.
 ///
 /// Also returns `None` if the record cannot be read.
-pub fn ballot(at: At<'_>, me: ReplicaEntry, rules: ElectionRules) -> Option<Ballot> {
+pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> Option<Ballot> {
     let (image, (entry, state)) = (at.image, at.found()?);
     let waits_for_logs = members::waits_for_logs(image, entry, state);
-    if !is_vacant(image, state) || !is_readable(state) || waits_for_logs || !can_lead(image, me, state) {
+    if !is_leaderless(image, state) || !is_readable(state) || waits_for_logs || !can_lead(image, me, state) {
         return None;
     }
     let min_isr = members::min_isr_of(rules.min_insync_replicas, state);
@@ -80,18 +80,18 @@ pub fn ballot(at: At<'_>, me: ReplicaEntry, rules: ElectionRules) -> Option<Ball
         state.replicas.contains(&entry.id) && image.replica_data(**entry) == ReplicaData::Intact
     };
     let isr: Vec<ReplicaEntry> = match grounds {
-        Grounds::InSync => state.isr.iter().filter(is_intact_and_registered).copied().collect(),
-        Grounds::Eligible => {
+        ElectionReason::InSync => state.isr.iter().filter(is_intact_and_registered).copied().collect(),
+        ElectionReason::Eligible => {
             let mine = state.elr.iter().filter(|entry| entry.id == me.id);
             state.isr.iter().filter(is_intact_and_registered).chain(mine).copied().collect()
         }
-        Grounds::LastKnownLeader | Grounds::Unclean => vec![me],
+        ElectionReason::LastKnownLeader | ElectionReason::Unclean => vec![me],
     };
-    let unclean = grounds >= Grounds::LastKnownLeader;
+    let unclean = grounds >= ElectionReason::LastKnownLeader;
     let elr = if unclean { Vec::new() } else { members::next_elr(image, state, &isr, min_isr) };
     let mut preconditions = vec![Precondition::BrokerEpochCurrent(me)];
     preconditions.extend(state.leader.map(Precondition::BrokerEpochEnded));
-    if grounds == Grounds::LastKnownLeader {
+    if grounds == ElectionReason::LastKnownLeader {
         // Every member may have lost data (rule U1), unless a test's mutation disables a guard.
         preconditions.extend(members::lost(image, state.isr.iter().chain(&state.elr)));
     } else if !unclean {
@@ -111,25 +111,25 @@ pub fn ballot(at: At<'_>, me: ReplicaEntry, rules: ElectionRules) -> Option<Ball
     Some(Ballot { change, grounds, rank })
 }
 
-const fn reason(grounds: Grounds) -> &'static str {
+const fn reason(grounds: ElectionReason) -> &'static str {
     match grounds {
-        Grounds::InSync => "in sync, the leader is gone",
-        Grounds::Eligible => "eligible, the leader is gone",
-        Grounds::LastKnownLeader => "the last known leader, all others lost data",
-        Grounds::Unclean => "UNCLEAN, records may be lost",
+        ElectionReason::InSync => "in sync, the leader is gone",
+        ElectionReason::Eligible => "eligible, the leader is gone",
+        ElectionReason::LastKnownLeader => "the last known leader, all others lost data",
+        ElectionReason::Unclean => "UNCLEAN, records may be lost",
     }
 }
 
 /// Whether the broker is registered with this broker epoch, is not shutting down, and is a replica (rule B3).
 fn can_lead(image: &ClusterImage, me: ReplicaEntry, state: &PartitionImage) -> bool {
     let live = image.brokers.get(&me.id);
-    let live = live.filter(|live| live.epoch == me.epoch || seeded(Bug::B3TooEarly));
+    let live = live.filter(|live| live.epoch == me.epoch || mutated(Mutation::B3TooEarly));
     live.is_some_and(|live| !live.stopping) && state.replicas.contains(&me.id)
 }
 
 /// Whether the broker is registered and accepts leadership.
-fn takes_leaderships(image: &ClusterImage, id: BrokerId) -> bool {
-    image.brokers.get(&id).is_some_and(|live| live.is_willing())
+fn accepts_leadership(image: &ClusterImage, id: BrokerId) -> bool {
+    image.brokers.get(&id).is_some_and(|live| live.accepts_leadership())
 }
 
 /// Why this broker may become leader, and how many candidates come before it (rule U1).
@@ -140,12 +140,12 @@ fn grounds(
     state: &PartitionImage,
     me: ReplicaEntry,
     unclean: bool,
-) -> Option<(Grounds, usize)> {
+) -> Option<(ElectionReason, usize)> {
     let is_available = |entry: &ReplicaEntry| image.replica_data(*entry) == ReplicaData::Intact;
-    let ready = |entry: &ReplicaEntry| is_available(entry) && takes_leaderships(image, entry.id);
+    let ready = |entry: &ReplicaEntry| is_available(entry) && accepts_leadership(image, entry.id);
     let is_mine = |entry: &ReplicaEntry| entry.id == me.id && is_available(entry);
     let members = || state.isr.iter().chain(&state.elr);
-    if !takes_leaderships(image, me.id) && members().any(|entry| entry.id != me.id && ready(entry)) {
+    if !accepts_leadership(image, me.id) && members().any(|entry| entry.id != me.id && ready(entry)) {
         return None;
     }
     let more_preferred = || state.replicas.iter().copied().take_while(|id| *id != me.id);
@@ -153,29 +153,29 @@ fn grounds(
         more_preferred().filter(|id| entries.iter().any(|entry| entry.id == *id && ready(entry))).count()
     };
     if state.isr.iter().any(is_mine) {
-        return Some((Grounds::InSync, rank_in(&state.isr)));
+        return Some((ElectionReason::InSync, rank_in(&state.isr)));
     }
     if state.elr.iter().any(is_mine) {
         let in_sync = state.isr.iter().filter(|entry| ready(entry)).count();
-        return Some((Grounds::Eligible, in_sync + rank_in(&state.elr)));
+        return Some((ElectionReason::Eligible, in_sync + rank_in(&state.elr)));
     }
     let all_may_have_lost_data = members().all(|entry| match image.replica_data(*entry) {
         ReplicaData::MaybeLost => true,
-        ReplicaData::BrokerAway => seeded(Bug::U1UnknownIgnored),
-        ReplicaData::Intact => seeded(Bug::U1LastKnownFirst),
+        ReplicaData::BrokerOffline => mutated(Mutation::U1UnknownIgnored),
+        ReplicaData::Intact => mutated(Mutation::U1LastKnownFirst),
     });
     let last_known = state.last_known_leader.or(state.leader.map(|leader| leader.id));
     if all_may_have_lost_data && last_known == Some(me.id) {
-        return Some((Grounds::LastKnownLeader, 0));
+        return Some((ElectionReason::LastKnownLeader, 0));
     }
     // The last known leader tries first: it has the most records.
     let tries_first = |id: &BrokerId| {
         last_known == Some(*id) || (last_known != Some(me.id) && more_preferred().any(|other| other == *id))
     };
     // A member that drains or shuts down has all records too: no unclean election while it is registered.
-    ((unclean || seeded(Bug::U1Unclean)) && !members().any(is_available)).then(|| {
-        let others = state.replicas.iter().filter(|id| **id != me.id && takes_leaderships(image, **id));
-        (Grounds::Unclean, others.filter(|id| tries_first(id)).count())
+    ((unclean || mutated(Mutation::U1Unclean)) && !members().any(is_available)).then(|| {
+        let others = state.replicas.iter().filter(|id| **id != me.id && accepts_leadership(image, **id));
+        (ElectionReason::Unclean, others.filter(|id| tries_first(id)).count())
     })
 }
 
@@ -188,13 +188,14 @@ pub fn successor(image: &ClusterImage, state: &PartitionImage, from: BrokerId) -
 /// Rule U4: only a member of the ISR may take over a leadership.
 pub fn may_take_over(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> bool {
     let mut mine = state.isr.iter().filter(|entry| entry.id == id && state.replicas.contains(&id));
-    takes_leaderships(image, id)
-        && (mine.any(|entry| image.replica_data(*entry) == ReplicaData::Intact) || seeded(Bug::U4OutsideIsr))
+    accepts_leadership(image, id)
+        && (mine.any(|entry| image.replica_data(*entry) == ReplicaData::Intact)
+            || mutated(Mutation::U4OutsideIsr))
 }
 
 /// A transfer of a leadership.
 #[derive(Debug, Clone, Copy)]
-pub struct HandOver<'a> {
+pub struct LeaderTransfer<'a> {
     /// The new leader. It must be able to take over ([`may_take_over`]).
     pub to: BrokerId,
     /// Proves that the sender may do this: the leader's registration or the controller's candidate key.
@@ -207,9 +208,9 @@ pub struct HandOver<'a> {
     pub why: &'a str,
 }
 
-/// Computes the change that transfers a leadership; `None` if [`HandOver::to`] cannot take over in `image`, or leads already.
-pub fn hand_over(at: At<'_>, hand_over: HandOver<'_>) -> Option<PartitionChange> {
-    let HandOver { to, sender, leaving, min_insync_replicas, why } = hand_over;
+/// Computes the change that transfers a leadership; `None` if [`LeaderTransfer::to`] cannot take over in `image`, or leads already.
+pub fn hand_over(at: PartitionRef<'_>, hand_over: LeaderTransfer<'_>) -> Option<PartitionChange> {
+    let LeaderTransfer { to, sender, leaving, min_insync_replicas, why } = hand_over;
     let (image, (_, state)) = (at.image, at.found()?);
     let leads_already = state.leader.is_some_and(|leader| leader.id == to && image.is_registered(leader));
     if leads_already || !may_take_over(image, state, to) {

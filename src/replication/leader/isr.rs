@@ -7,8 +7,8 @@ use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, ReplicaData, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::replication::members;
-use crate::replication::record::At;
-use crate::types::mutation::{Bug, seeded};
+use crate::replication::record::PartitionRef;
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerEpoch, BrokerId, PartitionEpoch};
 
 impl Leader {
@@ -21,7 +21,7 @@ impl Leader {
     }
 
     /// Whether no change of the record is under way, and none can become due before the next append, fetch or image.
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         let rests = |follower: &Follower| match follower.log_end {
             Some(log_end) if follower.in_isr => follower.may_join && log_end >= self.log_end,
             log_end => !follower.in_isr && log_end.is_none(),
@@ -32,7 +32,7 @@ impl Leader {
 
     /// To be called before the first append after a pause. Followers do not repeat their positions of idle partitions, so those that have all
     /// records get a third of `replica.lag.time.max.ms` to fetch the new ones (rule L6).
-    pub fn end_rest(&mut self, now: Duration) {
+    pub fn end_idle(&mut self, now: Duration) {
         let at_least = now.saturating_sub(self.rules.lag_max - self.rules.lag_max / 3);
         for follower in self.followers.iter_mut().filter(|follower| follower.log_end >= Some(self.log_end)) {
             follower.caught_up_at = follower.caught_up_at.max(Some(at_least));
@@ -44,9 +44,10 @@ impl Leader {
     /// end of the recovery (rule L13), the removal of the ELR (rule U2), or a write that settles an unknown outcome (rule E9). The
     /// caller reports the change as sent ([`Leader::sent`]) and later its outcome ([`Leader::outcome`]). `image` must contain the
     /// record that was observed last. `None` while an outcome is outstanding.
-    pub fn propose(&self, at: At<'_>, now: Duration) -> Option<PartitionChange> {
+    pub fn propose(&self, at: PartitionRef<'_>, now: Duration) -> Option<PartitionChange> {
         let image = at.image;
-        let waits = self.in_flight.is_some() && (self.pending.is_some() || !seeded(Bug::L4OtherOutcome));
+        let waits =
+            self.in_flight.is_some() && (self.pending.is_some() || !mutated(Mutation::L4OtherOutcome));
         if waits || !image.is_registered(self.me) {
             return None;
         }
@@ -69,7 +70,7 @@ impl Leader {
         preconditions.extend(members::intact(
             isr.iter().filter(|entry| entry.id != self.me.id || entry.epoch != self.me.epoch),
         ));
-        if !self.committed.recovering || seeded(Bug::L13ExpandBeforeRecovered) {
+        if !self.committed.recovering || mutated(Mutation::L13ExpandBeforeRecovered) {
             for follower in &self.followers {
                 let id = &follower.id;
                 // A member that lags may still be at the high watermark, because it holds it back. It leaves in this change and may
@@ -86,7 +87,7 @@ impl Leader {
                     isr.push(ReplicaEntry { id: *id, epoch });
                     reasons.push(format!("{id} has caught up"));
                     // The broker has the epoch that fetched, and has neither begun to shut down nor restarted since (rule E4).
-                    if !seeded(Bug::E4NoEpoch) {
+                    if !mutated(Mutation::E4NoEpoch) {
                         preconditions.push(Precondition::RegistrationUnchanged {
                             broker: *id,
                             mod_revision: follower.registration,
@@ -97,7 +98,7 @@ impl Leader {
         } else {
             reasons.push("the leader has recovered".to_owned());
         }
-        if !self.committed.elr.is_empty() && isr.len() >= self.min_isr() && !seeded(Bug::U2NoClear) {
+        if !self.committed.elr.is_empty() && isr.len() >= self.min_isr() && !mutated(Mutation::U2NoClear) {
             reasons.push("min.insync.replicas is met, the ELR is cleared".to_owned());
         }
         if reasons.is_empty() {
@@ -121,14 +122,14 @@ impl Leader {
         now: Duration,
     ) -> Option<&'static str> {
         if entry.id == self.me.id {
-            return seeded(Bug::L6RemovesItself).then_some("seeded");
+            return mutated(Mutation::L6RemovesItself).then_some("seeded");
         }
         if !self.committed.replicas.contains(&entry.id) {
             return Some("it is no longer a replica");
         }
         match image.replica_data(entry) {
             ReplicaData::MaybeLost => return Some("it may have lost data"),
-            ReplicaData::BrokerAway => return Some("its session has ended"),
+            ReplicaData::BrokerOffline => return Some("its session has ended"),
             ReplicaData::Intact => {}
         }
         if image.brokers.get(&entry.id).is_some_and(|live| live.stopping) {
@@ -155,17 +156,17 @@ impl Leader {
     fn has_joining_position(&self, follower: &Follower) -> bool {
         let log_end = match follower.log_end {
             Some(log_end) => log_end,
-            None if seeded(Bug::L5NotThisEpoch) => self.log_end,
+            None if mutated(Mutation::L5NotThisEpoch) => self.log_end,
             None => return false,
         };
-        (log_end >= self.high_watermark || seeded(Bug::L5BelowHighWatermark))
-            && (log_end >= self.epoch_start || seeded(Bug::L5BelowEpochStart))
+        (log_end >= self.high_watermark || mutated(Mutation::L5BelowHighWatermark))
+            && (log_end >= self.epoch_start || mutated(Mutation::L5BelowEpochStart))
     }
 
     /// Rewrites the record without a change, comparing the same partition epoch as the change with the unknown outcome. Afterwards
     /// the record has changed, so that outcome is settled. The entries' data is not compared: nothing new is decided, and an entry
     /// that lost data meanwhile must not make this write fail.
-    fn rewrite_unchanged(&self, at: At<'_>) -> Option<PartitionChange> {
+    fn rewrite_unchanged(&self, at: PartitionRef<'_>) -> Option<PartitionChange> {
         let preconditions = vec![Precondition::BrokerEpochCurrent(self.me)];
         let change = at.change(preconditions, |value| {
             value.why = format!("leader {}: settles the unknown outcome of a change", self.me.id);
@@ -187,7 +188,7 @@ impl Leader {
     /// Applies the outcome of a change that compares `read`. An outcome of an earlier change is ignored: this leader was interrupted in its
     /// epoch after it sent that change, and has settled it since ([`Leader::resume`]).
     pub fn outcome(&mut self, read: PartitionEpoch, outcome: &PartitionOutcome) {
-        if self.in_flight != Some(read) && !seeded(Bug::L4OtherOutcome) {
+        if self.in_flight != Some(read) && !mutated(Mutation::L4OtherOutcome) {
             return;
         }
         self.in_flight = None;
@@ -197,7 +198,7 @@ impl Leader {
             // The record has changed. The change stays pending until the image shows it; until then the maximal ISR applies (rule
             // L4).
             PartitionOutcome::Written(_) => {}
-            PartitionOutcome::Unknown { .. } if !seeded(Bug::E9UnknownIsRejected) => {
+            PartitionOutcome::Unknown { .. } if !mutated(Mutation::E9UnknownIsRejected) => {
                 pending.outcome_unknown = true
             }
             // The rewrite failed, which does not reveal the outcome of the change before it. A newer image or the next rewrite does

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::members;
-use super::replica_selector::Holder;
+use super::replica_selector::ReplicaView;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
 /// The configuration of the leader.
@@ -30,7 +30,7 @@ pub struct Rules {
 
 /// Why a follower's fetch is refused (rule L9).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum FetchRefusal {
+pub enum FollowerFetchError {
     /// The sender is not a replica of the partition.
     #[error("the sender is not a replica of the partition")]
     NotAReplica,
@@ -138,7 +138,7 @@ impl Leader {
             followers: Vec::with_capacity(committed.replicas.len()),
         };
         leader.update_followers(image, now);
-        if seeded(Bug::L1NoReset) {
+        if mutated(Mutation::L1NoReset) {
             leader.followers.iter_mut().for_each(|follower| follower.log_end = Some(log_end));
         }
         leader
@@ -164,7 +164,7 @@ impl Leader {
 
     /// Whether the ISR is large enough for acks=all (rule L7).
     pub fn has_min_isr(&self) -> bool {
-        self.isr_size >= self.min_isr() || seeded(Bug::L7NoMinIsr)
+        self.isr_size >= self.min_isr() || mutated(Mutation::L7NoMinIsr)
     }
 
     /// `min.insync.replicas`, limited to the number of replicas that are not being added.
@@ -235,7 +235,7 @@ impl Leader {
             let registered = live.map(|live| live.epoch);
             if follower.registered != registered {
                 // The broker has registered again: the position of the old registration is not valid any more (rule L3).
-                if !seeded(Bug::E3Aba) {
+                if !mutated(Mutation::E3Aba) {
                     follower.log_end = None;
                     follower.last_fetch = None;
                     follower.caught_up_at = follower.caught_up_at.filter(|_| in_isr);
@@ -244,7 +244,7 @@ impl Leader {
                 awaits_fetch |= live.is_some();
             }
             follower.registration = live.map_or(0, |live| live.mod_revision);
-            follower.may_join = live.is_some_and(|live| !live.stopping || seeded(Bug::U5TakenBack));
+            follower.may_join = live.is_some_and(|live| !live.stopping || mutated(Mutation::U5TakenBack));
         }
         awaits_fetch
     }
@@ -261,12 +261,14 @@ impl Leader {
         from: ReplicaEntry,
         log_end: Offset,
         now: Duration,
-    ) -> Result<bool, FetchRefusal> {
+    ) -> Result<bool, FollowerFetchError> {
         let leader_end = self.log_end;
-        let follower = self.follower_mut(from.id).ok_or(FetchRefusal::NotAReplica)?;
-        if !seeded(Bug::L3NoReplicaEpoch) {
+        let follower = self.follower_mut(from.id).ok_or(FollowerFetchError::NotAReplica)?;
+        if !mutated(Mutation::L3NoReplicaEpoch) {
             match follower.registered {
-                Some(registered) if from.epoch < registered => return Err(FetchRefusal::StaleBrokerEpoch),
+                Some(registered) if from.epoch < registered => {
+                    return Err(FollowerFetchError::StaleBrokerEpoch);
+                }
                 Some(registered) if from.epoch == registered => {}
                 _ => return Ok(false),
             }
@@ -310,11 +312,11 @@ impl Leader {
 
     /// The followers in the ISR that have the records from `offset` on and are not shutting down
     /// (`ReplicaManager.findPreferredReadReplica`).
-    pub fn holders_of(&self, offset: Offset) -> impl Iterator<Item = Holder> {
+    pub fn holders_of(&self, offset: Offset) -> impl Iterator<Item = ReplicaView> {
         let followers = self.followers.iter().filter(|follower| follower.in_isr && follower.may_join);
         followers.filter_map(move |follower| {
             let log_end = follower.log_end.filter(|end| follower.log_start <= offset && offset <= *end)?;
-            Some(Holder { id: follower.id, log_end, caught_up_at: follower.caught_up_at })
+            Some(ReplicaView { id: follower.id, log_end, caught_up_at: follower.caught_up_at })
         })
     }
 
@@ -322,7 +324,7 @@ impl Leader {
     /// belongs to it.
     fn maximal_isr(&self) -> impl Iterator<Item = BrokerId> {
         let proposed = self.pending.iter().flat_map(|pending| &pending.isr);
-        let early = seeded(Bug::L4ShrinkEarly) && self.pending.is_some();
+        let early = mutated(Mutation::L4ShrinkEarly) && self.pending.is_some();
         let committed = self.committed.isr.iter().filter(move |_| !early);
         committed.chain(proposed).map(|entry| entry.id)
     }
@@ -346,7 +348,9 @@ impl Leader {
     }
 
     fn next_high_watermark(&self, now: Duration) -> Offset {
-        if !seeded(Bug::L3NoMinIsr) && (self.isr_size < self.min_isr() || self.has_eligible_outside_isr()) {
+        if !mutated(Mutation::L3NoMinIsr)
+            && (self.isr_size < self.min_isr() || self.has_eligible_outside_isr())
+        {
             return self.high_watermark;
         }
         let mut lowest = self.log_end;
@@ -354,7 +358,7 @@ impl Leader {
             let known = self.follower(id).and_then(|follower| follower.log_end);
             match known {
                 Some(log_end) => lowest = lowest.min(log_end),
-                None if seeded(Bug::L3LocalIsr) => {}
+                None if mutated(Mutation::L3LocalIsr) => {}
                 None => return self.high_watermark,
             }
         }
@@ -362,7 +366,7 @@ impl Leader {
         // `shouldWaitForReplicaToJoinIsr`).
         for follower in self.followers.iter().filter(|follower| !follower.in_isr) {
             if let Some(log_end) = follower.log_end
-                && (follower.may_join || seeded(Bug::L3IneligibleHolds))
+                && (follower.may_join || mutated(Mutation::L3IneligibleHolds))
                 && follower.is_caught_up(now, self.rules.lag_max)
             {
                 lowest = lowest.min(log_end);
@@ -376,6 +380,6 @@ impl Leader {
     /// ELR first (rule U2).
     fn has_eligible_outside_isr(&self) -> bool {
         let outside = |id: &BrokerId| self.maximal_isr().all(|member| member != *id);
-        !seeded(Bug::U2NoClear) && self.eligible.iter().any(outside)
+        !mutated(Mutation::U2NoClear) && self.eligible.iter().any(outside)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::log::{AppendError, ReadError, Unusable};
-use crate::replication::leader::FetchRefusal;
+use crate::replication::leader::FollowerFetchError;
 use crate::types::{BrokerId, LeaderEpoch, TopicPartition};
 
 /// Why a partition refuses an append or a read.
@@ -25,7 +25,7 @@ pub enum PartitionError {
     #[error(
         "{partition} is not available yet: its log is being recovered, or earlier appends are still being written"
     )]
-    NotBegun { partition: TopicPartition },
+    RoleNotReady { partition: TopicPartition },
     /// The request has an older leader epoch.
     #[error("leader epoch {got} is older than the current {current}")]
     FencedLeaderEpoch {
@@ -69,7 +69,7 @@ pub enum PartitionError {
     },
     /// A follower's fetch was refused.
     #[error(transparent)]
-    Follower(#[from] FetchRefusal),
+    Follower(#[from] FollowerFetchError),
     /// The log refused the append.
     #[error(transparent)]
     Append(#[from] AppendError),

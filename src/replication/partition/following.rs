@@ -7,8 +7,8 @@ use parking_lot::RwLockReadGuard;
 
 use super::{ActiveRole, Assigned, Partition, PartitionError, Role};
 use crate::log::Log;
-use crate::replication::follower::{self, FetchFrom};
-use crate::types::mutation::{Bug, seeded};
+use crate::replication::follower::{self, FetchPosition};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
 impl Partition {
@@ -44,8 +44,8 @@ impl Partition {
         let assigned = self.assigned.read();
         let follows =
             matches!(assigned.role, Role::NotLeader { leader: Some(_), epoch: current } if current == epoch);
-        let in_service = assigned.withdrawn.is_none() && self.starting().is_none();
-        if (!follows && !seeded(Bug::F1OtherEpoch)) || !in_service {
+        let in_service = assigned.offline_state.is_none() && self.starting().is_none();
+        if (!follows && !mutated(Mutation::F1OtherEpoch)) || !in_service {
             return Err(PartitionError::NotFollowing { partition: self.name.clone(), epoch });
         }
         Ok(assigned)
@@ -77,7 +77,7 @@ impl Partition {
     }
 
     /// The position of a follower's next fetch. The replica must be ready for its role.
-    pub fn position(&self) -> FetchFrom {
+    pub fn position(&self) -> FetchPosition {
         follower::position(self.log.as_ref())
     }
 }

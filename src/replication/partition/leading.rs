@@ -15,9 +15,9 @@ use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::protocol::records::batch::ProducedBatch;
 use crate::replication::fetch_waiter::Readable;
-use crate::replication::follower::{self, FetchFrom};
+use crate::replication::follower::{self, FetchPosition};
 use crate::replication::leader::Leader;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, LeaderEpoch, MaybeFuture, Offset, PartitionEpoch};
 
 impl Partition {
@@ -31,7 +31,7 @@ impl Partition {
             ActiveRole::Leader(leader) => {
                 if !self.has_appends.load(Ordering::Relaxed) {
                     self.has_appends.store(true, Ordering::Relaxed);
-                    leader.end_rest(self.clock.elapsed());
+                    leader.end_idle(self.clock.elapsed());
                     self.request_isr_check();
                 }
                 leader.appended(log_end);
@@ -82,7 +82,7 @@ impl Partition {
     ///
     /// `batch` is the records field of one partition of a Produce request.
     ///
-    /// Errors: [`PartitionError::NotLeader`], [`PartitionError::NotBegun`], [`PartitionError::NotEnoughReplicas`], with acks=all
+    /// Errors: [`PartitionError::NotLeader`], [`PartitionError::RoleNotReady`], [`PartitionError::NotEnoughReplicas`], with acks=all
     /// [`PartitionError::TimedOut`] and [`PartitionError::NotEnoughReplicasAfterAppend`], and [`PartitionError::Append`] if the log refuses
     /// the records.
     pub fn append_as_leader(
@@ -97,7 +97,7 @@ impl Partition {
         {
             return self.acknowledged(appended, epoch, acks);
         }
-        self.append_in_turn(batch, acks, move || Box::pin(ready(Ok(options))))
+        self.append_in_order(batch, acks, move || Box::pin(ready(Ok(options))))
     }
 
     /// Waits for the acknowledgement of records that were appended in `epoch`.
@@ -122,13 +122,13 @@ impl Partition {
                     biased;
                     appended = appended => appended?,
                     // An append to a disk that hangs does not end, but the new leader can take the records.
-                    error = this.once(|| this.check_leader(Some(epoch)).err()) => return Err(this.for_a_producer(error)),
+                    error = this.once(|| this.check_leader(Some(epoch)).err()) => return Err(this.producer_error(error)),
                 },
             };
             let committed = this.wait_committed(info.last_offset.advance(1), epoch, true);
             let left = within.saturating_sub(this.clock.elapsed().saturating_sub(since));
             match tokio::time::timeout(left, committed).await {
-                Ok(committed) => committed.map(|()| info).map_err(|error| this.for_a_producer(error)),
+                Ok(committed) => committed.map(|()| info).map_err(|error| this.producer_error(error)),
                 Err(_) => Err(PartitionError::TimedOut { partition: this.name.clone(), waited: within }),
             }
         }))
@@ -136,7 +136,7 @@ impl Partition {
 
     /// Replaces epoch errors by [`PartitionError::NotLeader`] with the current leader (rule L11): a Produce request has no epoch, and
     /// not every client retries after FENCED_LEADER_EPOCH.
-    fn for_a_producer(&self, error: PartitionError) -> PartitionError {
+    fn producer_error(&self, error: PartitionError) -> PartitionError {
         match error {
             PartitionError::FencedLeaderEpoch { .. } | PartitionError::UnknownLeaderEpoch { .. } => {
                 self.not_leader(&self.role())
@@ -205,7 +205,7 @@ impl Partition {
 
     /// Refuses an append to a replicated partition if too few replicas are in sync (rule L7) or an expired lease makes it unsafe (rule L12).
     fn check_replicas(&self, leader: &Leader, acks: Acks) -> Result<(), PartitionError> {
-        if acks.lease_over && !seeded(Bug::E6NoDeadline) {
+        if acks.lease_over && !mutated(Mutation::E6NoDeadline) {
             // Another broker may lead already. Records that need all in-sync replicas in this epoch are still safe, unless this
             // broker is the only in-sync replica and another one may be elected uncleanly.
             let alone = leader.is_alone() && self.log.config().unclean_leader_election_enable;
@@ -272,7 +272,7 @@ impl Partition {
         // Role and high watermark must belong together: in another epoch, another record may have the same offset (rule L11).
         let assigned = self.assigned.read();
         if let Err(error) = self.check_leader_in(&assigned, Some(epoch))
-            && !seeded(Bug::L11LateAck)
+            && !mutated(Mutation::L11LateAck)
         {
             return Some(Err(error));
         }
@@ -306,7 +306,7 @@ impl Partition {
     pub fn latest(&self) -> Option<Offset> {
         let high_watermark = self.log.high_watermark();
         let early = self.with_leader(|leader| high_watermark < leader.epoch_start).unwrap_or(false);
-        (!early || seeded(Bug::C2Early)).then_some(high_watermark)
+        (!early || mutated(Mutation::C2Early)).then_some(high_watermark)
     }
 
     /// Handles a follower's fetch from `position`: the follower has all records below it (rule L3), if both logs agree up to there.
@@ -316,12 +316,12 @@ impl Partition {
     pub fn fetched_by_follower(
         &self,
         from: ReplicaEntry,
-        position: FetchFrom,
+        position: FetchPosition,
         log_start: Offset,
         current_leader_epoch: Option<LeaderEpoch>,
     ) -> Result<Option<(LeaderEpoch, Offset)>, PartitionError> {
         let assigned = self.assigned.read();
-        let checked = !seeded(Bug::L8NoEpochCheck);
+        let checked = !mutated(Mutation::L8NoEpochCheck);
         self.check_leader_in(&assigned, current_leader_epoch.filter(|_| checked))?;
         if let Some(diverging) = follower::divergence(self.log.as_ref(), position) {
             return Ok(Some(diverging));
@@ -363,9 +363,9 @@ impl Partition {
     }
 
     /// Whether no change of the record can become due merely because time passes.
-    pub fn is_at_rest(&self) -> bool {
-        let is_leader_at_rest = self.with_leader(Leader::is_at_rest).unwrap_or(true);
-        is_leader_at_rest && !self.has_appends.load(Ordering::Relaxed) && self.withdrawn().is_none()
+    pub fn is_idle(&self) -> bool {
+        let is_leader_at_rest = self.with_leader(Leader::is_idle).unwrap_or(true);
+        is_leader_at_rest && !self.has_appends.load(Ordering::Relaxed) && self.offline_state().is_none()
     }
 
     /// Returns the next change of the record that this leader needs, if any, and marks it as sent.

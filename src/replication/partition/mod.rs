@@ -24,14 +24,14 @@ pub use error::PartitionError;
 pub use reading::Source;
 pub use roles::Applied;
 
-use super::fetch_waiter::{FetchWatch, PartitionKey, Watches};
+use super::fetch_waiter::{FetchWaiter, FetchWaiters, PartitionKey};
 use super::follower::EpochLog;
 use super::isr_checks::IsrCheckQueue;
 use super::leader::{Leader, UnsettledChange};
-use super::offline::Withdrawal;
+use super::offline::OfflineReason;
 use super::traffic::Traffic;
 use crate::log::{AppendInfo, Log, Missing};
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, Clock, LeaderEpoch, Offset, PartitionEpoch, TopicId, TopicPartition};
 
 /// The role of this broker for the partition, from the metadata image.
@@ -68,17 +68,17 @@ pub struct Acks {
     /// acks=all: when all in-sync replicas have the records, within this time. `None`: when the leader has them.
     pub all_within: Option<Duration>,
     /// How long the append may wait for the role to begin, e.g. while the log is recovered.
-    pub begins_within: Duration,
+    pub role_timeout: Duration,
     /// The deadline of this broker's lease has passed: another leader may have been elected.
     pub lease_over: bool,
 }
 
 impl Acks {
     /// The longest wait for the role to begin. Kafka's clients have given up by then (`request.timeout.ms`).
-    pub const BEGINS_WITHIN_MAX: Duration = Duration::from_secs(30);
+    pub const ROLE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
     /// acks=1 on a broker whose session has not expired.
     pub const LEADER: Self =
-        Self { all_within: None, begins_within: Self::BEGINS_WITHIN_MAX, lease_over: false };
+        Self { all_within: None, role_timeout: Self::ROLE_TIMEOUT_MAX, lease_over: false };
 }
 
 /// One partition that this broker holds a replica of.
@@ -93,7 +93,7 @@ pub struct Partition {
     /// Wakes requests that wait for a higher high watermark.
     committed: Notify,
     /// Fetches that read this partition.
-    watches: Watches,
+    watches: FetchWaiters,
     /// Appended bytes that are not committed yet.
     uncommitted_bytes: AtomicI64,
     /// Whether it has appended as leader since the last [`Partition::begin_check_interval`].
@@ -117,7 +117,7 @@ struct Assigned {
     /// The newest epoch in which it led or followed since the start of this process; -1 if there is none.
     last_begun: LeaderEpoch,
     /// Set while the replica is offline: it then neither leads nor follows, whatever the image contains.
-    withdrawn: Option<offline::Withdrawn>,
+    offline_state: Option<offline::OfflineReplica>,
     /// An ISR change with an unknown outcome from the last leadership. It still counts if this broker leads again in the same epoch.
     unsettled: Option<Box<UnsettledChange>>,
 }
@@ -141,7 +141,7 @@ enum ActiveRole {
 #[derive(Default)]
 struct Start {
     /// The wait for the log. Its address also distinguishes this start from later ones.
-    id: Arc<transition::Settling>,
+    id: Arc<transition::RoleTransition>,
     /// `None`: it follows.
     leads: Option<Box<Applied>>,
 }
@@ -168,7 +168,7 @@ impl Partition {
             log.on_damage(move || {
                 if let Some(partition) = partition.upgrade() {
                     // The broker task that takes the replica offline also repairs the log.
-                    drop(partition.withdraw(Withdrawal::Damaged));
+                    drop(partition.take_offline(OfflineReason::Damaged));
                 }
             });
             Self {
@@ -181,12 +181,12 @@ impl Partition {
                     partition_epoch: PartitionEpoch(-1),
                     in_sync: false,
                     last_begun: LeaderEpoch(-1),
-                    withdrawn: None,
+                    offline_state: None,
                     unsettled: None,
                 }),
                 active: Mutex::new(ActiveRole::Starting(Start::default())),
                 committed: Notify::new(),
-                watches: Watches::default(),
+                watches: FetchWaiters::default(),
                 uncommitted_bytes: AtomicI64::new(0),
                 has_appends: AtomicBool::new(false),
                 is_after_restore: AtomicBool::new(false),
@@ -233,7 +233,7 @@ impl Partition {
 
     fn rolled_back_to(&self, now: LeaderEpoch) -> Option<(LeaderEpoch, LeaderEpoch)> {
         let seen = self.log.latest_epoch().filter(|_| self.log.is_recovered())?;
-        (LeaderEpoch(0) <= now && now < seen && !seeded(Bug::E13Believes)).then_some((seen, now))
+        (LeaderEpoch(0) <= now && now < seen && !mutated(Mutation::E13Believes)).then_some((seen, now))
     }
 
     /// The leader and its epoch, if another broker leads.
@@ -287,7 +287,7 @@ impl Partition {
 
     /// Adds this partition to the changes of `watch`, under the name `key`, after every change that concerns it: new records, a new high
     /// watermark, and a change of the role or the image.
-    pub fn watch(&self, watch: &Arc<FetchWatch>, key: &PartitionKey) {
+    pub fn watch(&self, watch: &Arc<FetchWaiter>, key: &PartitionKey) {
         self.watches.add(watch, key);
     }
 

@@ -8,12 +8,12 @@ use crate::log::{Missing, Unusable};
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::election::ElectionRules;
-use crate::replication::offline::{self, Decision, Stage, Withdrawal};
+use crate::replication::offline::{self, Decision, OfflineReason, Stage};
 use crate::telemetry::events;
 use crate::types::LeaderEpoch;
 
-pub(super) struct Withdrawn {
-    reason: Withdrawal,
+pub(super) struct OfflineReplica {
+    reason: OfflineReason,
     /// The newest leader epoch in which it led or followed.
     last_role: LeaderEpoch,
     stage: watch::Sender<Stage>,
@@ -31,21 +31,22 @@ impl Partition {
     /// The returned receiver follows the [`Stage`]. At [`Stage::Replaceable`] another replica leads: the caller repairs the log, for
     /// example by truncating it before the damage, and calls [`Partition::rejoin`]. Any stage can follow any other: a last copy
     /// becomes replaceable as soon as another replica leads. A second call can only change the reason from offline to damaged.
-    pub fn withdraw(&self, reason: Withdrawal) -> watch::Receiver<Stage> {
+    pub fn take_offline(&self, reason: OfflineReason) -> watch::Receiver<Stage> {
         let mut assigned = self.assigned.write();
-        if let Some(withdrawn) = &mut assigned.withdrawn {
-            if reason == Withdrawal::Damaged {
-                withdrawn.reason = reason;
+        if let Some(offline_state) = &mut assigned.offline_state {
+            if reason == OfflineReason::Damaged {
+                offline_state.reason = reason;
             }
-            return withdrawn.stage.subscribe();
+            return offline_state.stage.subscribe();
         }
         // A new disk lacks all logs: the caller logs one line for them.
-        if reason != Withdrawal::Gone {
+        if reason != OfflineReason::Gone {
             warn!(partition = %self.name, reason = reason.reason(), "replica is offline");
         }
         let (stage, stages) = watch::channel(Stage::Pending);
         let last_role = assigned.last_begun;
-        assigned.withdrawn = Some(Withdrawn { reason, last_role, stage, applied: false, in_flight: false });
+        assigned.offline_state =
+            Some(OfflineReplica { reason, last_role, stage, applied: false, in_flight: false });
         self.end_role(assigned);
         self.isr_checks.troubled.add(self);
         self.isr_checks.request_roles();
@@ -53,40 +54,44 @@ impl Partition {
     }
 
     /// Why this replica is offline; `None` if it is online.
-    pub fn withdrawn(&self) -> Option<(Withdrawal, Stage)> {
-        self.assigned.read().withdrawn.as_ref().map(|withdrawn| (withdrawn.reason, *withdrawn.stage.borrow()))
+    pub fn offline_state(&self) -> Option<(OfflineReason, Stage)> {
+        self.assigned
+            .read()
+            .offline_state
+            .as_ref()
+            .map(|offline_state| (offline_state.reason, *offline_state.stage.borrow()))
     }
 
     /// Brings the replica back online: it takes its role from the newest image. The log must be intact to its end, or be the best copy
     /// that exists.
     pub fn rejoin(&self) {
-        let Some(withdrawn) = self.assigned.write().withdrawn.take() else { return };
-        if withdrawn.reason != Withdrawal::Gone {
+        let Some(offline_state) = self.assigned.write().offline_state.take() else { return };
+        if offline_state.reason != OfflineReason::Gone {
             info!(partition = %self.name, "replica is online again");
         }
         self.isr_checks.request_roles();
     }
 
     /// Returns the change that removes this replica from the record, if `image` requires one, and marks it as sent until
-    /// [`Partition::withdrawal_answered`].
-    pub fn take_withdrawal(
+    /// [`Partition::end_offline_change`].
+    pub fn next_offline_change(
         &self,
         image: &ClusterImage,
         me: ReplicaEntry,
         rules: ElectionRules,
     ) -> Option<PartitionChange> {
         let mut assigned = self.assigned.write();
-        let withdrawn = assigned.withdrawn.as_mut().filter(|it| it.applied && !it.in_flight)?;
+        let offline_state = assigned.offline_state.as_mut().filter(|it| it.applied && !it.in_flight)?;
         let at = image.at(self.topic_id, self.name.partition);
-        let (reason, last_role) = (withdrawn.reason, withdrawn.last_role);
+        let (reason, last_role) = (offline_state.reason, offline_state.last_role);
         match offline::decide(at, me, reason, last_role, rules) {
             Decision::Write(change) => {
-                withdrawn.in_flight = true;
+                offline_state.in_flight = true;
                 Some(*change)
             }
             Decision::Reached(stage) => {
                 let is_new =
-                    withdrawn.stage.send_if_modified(|known| std::mem::replace(known, stage) != stage);
+                    offline_state.stage.send_if_modified(|known| std::mem::replace(known, stage) != stage);
                 if is_new && stage == Stage::LastCopy {
                     warn!(partition = %self.name, reason = reason.reason(), "no other replica has the committed records");
                 }
@@ -97,17 +102,17 @@ impl Partition {
 
     /// Returns the stage if a damaged log can be recovered now up to its damage: another replica has the remaining records, or no
     /// replica has them and only the end of the log is missing. Damage in the middle of a last copy needs an operator. The repair
-    /// counts as running until [`Partition::withdrawal_answered`].
+    /// counts as running until [`Partition::end_offline_change`].
     pub fn take_repair(&self) -> Option<Stage> {
         let mut assigned = self.assigned.write();
-        let withdrawn = assigned.withdrawn.as_mut().filter(|it| it.applied && !it.in_flight)?;
-        let stage = *withdrawn.stage.borrow();
+        let offline_state = assigned.offline_state.as_mut().filter(|it| it.applied && !it.in_flight)?;
+        let stage = *offline_state.stage.borrow();
         let due = match (stage, self.log.damage()?) {
             (Stage::Pending, _) => false,
             (Stage::Replaceable, _) | (Stage::LastCopy, Unusable::EndMissing { .. }) => true,
             (Stage::LastCopy, _) => false,
         };
-        withdrawn.in_flight = due;
+        offline_state.in_flight = due;
         due.then_some(stage)
     }
 
@@ -133,9 +138,9 @@ impl Partition {
 
     /// Call this when the change has an outcome, also an unknown one, or the repair has ended. The image shows the outcome of a
     /// change.
-    pub fn withdrawal_answered(&self) {
-        if let Some(withdrawn) = &mut self.assigned.write().withdrawn {
-            withdrawn.in_flight = false;
+    pub fn end_offline_change(&self) {
+        if let Some(offline_state) = &mut self.assigned.write().offline_state {
+            offline_state.in_flight = false;
         }
     }
 }

@@ -14,13 +14,13 @@ use crate::types::ProducerId;
 /// The appends that wait, by producer. Those of one producer are stored one after another, in the order in which they arrived.
 #[derive(Debug, Default)]
 pub(super) struct WaitingAppends {
-    lines: Mutex<HashMap<ProducerId, Line>>,
+    lines: Mutex<HashMap<ProducerId, ProducerQueue>>,
     /// The number of appends. While it is 0, nothing is locked.
     count: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct ProducerQueue {
     count: usize,
     /// Resolves when the last append in the queue has finished.
     last: Option<oneshot::Receiver<()>>,
@@ -36,7 +36,7 @@ impl WaitingAppends {
     }
 
     /// Adds an append to the end of this producer's queue.
-    pub fn join(self: &Arc<Self>, producer: ProducerId) -> Turn {
+    pub fn join(self: &Arc<Self>, producer: ProducerId) -> AppendPermit {
         let (done, next) = oneshot::channel();
         let mut lines = self.lines.lock();
         self.count.fetch_add(1, Ordering::AcqRel);
@@ -44,7 +44,7 @@ impl WaitingAppends {
         line.count += 1;
         let before = line.last.replace(next);
         let (appends, cancelled) = (Arc::clone(self), line.cancelled.clone());
-        Turn { appends, producer, before, failed_before: line.failed, cancelled, _done: done }
+        AppendPermit { appends, producer, before, failed_before: line.failed, cancelled, _done: done }
     }
 
     /// Fails all appends that wait. Later ones do not wait for them.
@@ -57,7 +57,7 @@ impl WaitingAppends {
 
 /// The place of an append in its producer's queue. Dropping it lets the next append proceed.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct AppendPermit {
     appends: Arc<WaitingAppends>,
     producer: ProducerId,
     before: Option<oneshot::Receiver<()>>,
@@ -69,9 +69,9 @@ pub(super) struct Turn {
     _done: oneshot::Sender<()>,
 }
 
-impl Turn {
+impl AppendPermit {
     /// Waits until all earlier appends have finished.
-    pub async fn comes(&mut self) {
+    pub async fn acquire(&mut self) {
         if let Some(before) = self.before.take() {
             // The earlier append drops its sender, so this always returns an error.
             let _ = self.cancelled.run_until_cancelled(before).await;
@@ -98,7 +98,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for AppendPermit {
     fn drop(&mut self) {
         let mut lines = self.appends.lines.lock();
         if self.cancelled.is_cancelled() {
@@ -134,10 +134,10 @@ mod tests {
         first.fail();
         let mut third = appends.join(producer);
         drop(first);
-        second.comes().await;
+        second.acquire().await;
         assert!(second.follows_failure() && !other.follows_failure());
         drop(second);
-        third.comes().await;
+        third.acquire().await;
         assert!(!third.follows_failure());
         drop((third, other));
         assert!(!appends.has(producer) && appends.lines.lock().is_empty());

@@ -2,7 +2,7 @@
 
 use super::{ActiveRole, Partition, PartitionError, Role, check_epoch};
 use crate::metadata::image::ClusterImage;
-use crate::replication::replica_selector::{self, Place, ReplicaOffsets};
+use crate::replication::replica_selector::{self, ClientMetadata, ReplicaOffsets};
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// The role in which this broker serves a consumer.
@@ -24,7 +24,7 @@ impl Partition {
         check_epoch(current_leader_epoch, assigned.role.epoch())?;
         match assigned.role {
             Role::Leader { .. } => Ok(Source::Leader),
-            Role::NotLeader { leader: Some(_), .. } if assigned.withdrawn.is_none() => {
+            Role::NotLeader { leader: Some(_), .. } if assigned.offline_state.is_none() => {
                 Ok(Source::Follower { in_sync: assigned.in_sync })
             }
             Role::NotLeader { .. } => Err(self.not_leader(&assigned.role)),
@@ -47,7 +47,12 @@ impl Partition {
     }
 
     /// As leader: the replica that a consumer at `place` should read from instead, from `offset` on.
-    pub fn nearest(&self, image: &ClusterImage, place: Place<'_>, offset: Offset) -> Option<BrokerId> {
+    pub fn nearest(
+        &self,
+        image: &ClusterImage,
+        place: ClientMetadata<'_>,
+        offset: Offset,
+    ) -> Option<BrokerId> {
         self.with_leader(|leader| {
             replica_selector::nearest(image, leader.me.id, place, leader.holders_of(offset))
         })?

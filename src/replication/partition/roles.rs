@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::RwLockWriteGuard;
 
-use super::transition::Settling;
+use super::transition::RoleTransition;
 use super::{ActiveRole, Assigned, Partition, Role, Start};
 use crate::log::Unusable;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::replication::leader::{Leader, Rules};
 use crate::replication::members;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, MaybeFuture, PartitionEpoch};
 
 /// The log message for [`Partition::rolled_back`].
@@ -75,10 +75,10 @@ impl Partition {
         let (partition, me) = (&applied.state, applied.me);
         let single = applied.is_single();
         let leads = partition.leader.is_some_and(|leader| {
-            leader.id == me.id && (leader.epoch == me.epoch || single || seeded(Bug::E3LeadsOn))
+            leader.id == me.id && (leader.epoch == me.epoch || single || mutated(Mutation::E3LeadsOn))
         });
         // Rule E5: only the record makes a leader, not a valid lease or a ballot that was sent.
-        let leads = leads || (seeded(Bug::E5LeaseIsProof) && applied.could_be_elected());
+        let leads = leads || (mutated(Mutation::E5LeaseIsProof) && applied.could_be_elected());
         let epoch = partition.leader_epoch;
         let role = if leads {
             Role::Leader { epoch }
@@ -91,12 +91,12 @@ impl Partition {
         };
         let mut assigned = self.assigned.write();
         let is_older = (epoch, partition.partition_epoch) < (assigned.role.epoch(), assigned.partition_epoch);
-        if is_older && !seeded(Bug::F7OldEpoch) {
+        if is_older && !mutated(Mutation::F7OldEpoch) {
             return self.ends_with_registration(assigned, me);
         }
-        let role = match &mut assigned.withdrawn {
-            Some(withdrawn) => {
-                withdrawn.applied = true;
+        let role = match &mut assigned.offline_state {
+            Some(offline_state) => {
+                offline_state.applied = true;
                 self.isr_checks.busy.add(self);
                 Role::NotLeader { leader: None, epoch }
             }
@@ -118,7 +118,7 @@ impl Partition {
     /// this broker the leader is gone.
     fn ends_with_registration(&self, assigned: RwLockWriteGuard<'_, Assigned>, me: ReplicaEntry) -> bool {
         let leads_as = self.active.lock().leads_as();
-        if leads_as.is_none_or(|leads_as| leads_as == me) || seeded(Bug::E3LeadsOn) {
+        if leads_as.is_none_or(|leads_as| leads_as == me) || mutated(Mutation::E3LeadsOn) {
             return false;
         }
         self.end_role(assigned);
@@ -208,14 +208,14 @@ impl Partition {
     }
 
     /// The id of the start that is in progress.
-    pub(super) fn starting(&self) -> Option<Arc<Settling>> {
+    pub(super) fn starting(&self) -> Option<Arc<RoleTransition>> {
         match &*self.active.lock() {
             ActiveRole::Starting(start) => Some(Arc::clone(&start.id)),
             _ => None,
         }
     }
 
-    fn settle(&self, id: &Settling) -> MaybeFuture<Result<(), Unusable>> {
+    fn settle(&self, id: &RoleTransition) -> MaybeFuture<Result<(), Unusable>> {
         // Until the role has begun, every caller waits for the appends of the earlier role: no caller may begin the role while others
         // still wait.
         id.join(|| if self.is_settled() { self.log.ready() } else { self.log.settled() })
@@ -224,11 +224,11 @@ impl Partition {
     /// Whether all appends of earlier roles are done. The log queued them under the lock of their role, and a storage thread may
     /// still be writing them.
     fn is_settled(&self) -> bool {
-        self.log.is_settled() || seeded(Bug::L1Unsettled)
+        self.log.is_settled() || mutated(Mutation::L1Unsettled)
     }
 
     /// Completes the start `id`, if it is still in progress.
-    fn begin(&self, id: &Arc<Settling>) {
+    fn begin(&self, id: &Arc<RoleTransition>) {
         let mut assigned = self.assigned.write();
         let mut leads = match &*self.active.lock() {
             ActiveRole::Starting(start) if Arc::ptr_eq(&start.id, id) => start.leads.as_deref().cloned(),

@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::producer_queue::{Turn, producer_of};
+use super::producer_queue::{AppendPermit, producer_of};
 use super::{Acks, Appended, Partition, PartitionError};
 use crate::log::{AppendError, AppendInfo, AppendOptions, Unusable};
 use crate::protocol::records::batch::ProducedBatch;
@@ -19,9 +19,9 @@ type Settled = Result<(), Unusable>;
 /// The wait for the log during one change of role. All requests use the same wait: clients retry requests that time out, and a separate
 /// wait for each would leave a job in the log's queue.
 #[derive(Default)]
-pub(super) struct Settling(Mutex<Option<Shared<BoxFuture<'static, Settled>>>>);
+pub(super) struct RoleTransition(Mutex<Option<Shared<BoxFuture<'static, Settled>>>>);
 
-impl Settling {
+impl RoleTransition {
     /// Joins the present wait, or begins one with `settle`.
     pub fn join(&self, settle: impl FnOnce() -> MaybeFuture<Settled>) -> MaybeFuture<Settled> {
         let mut present = self.0.lock();
@@ -40,12 +40,12 @@ impl Settling {
 impl Partition {
     /// Waits as [`Partition::ready`], at most until `until`: one log in recovery must not delay the response for other partitions.
     ///
-    /// Errors: [`PartitionError::NotBegun`] if it takes longer, [`PartitionError::Append`] if the log cannot be used.
+    /// Errors: [`PartitionError::RoleNotReady`] if it takes longer, [`PartitionError::Append`] if the log cannot be used.
     pub async fn ready_before(self: &Arc<Self>, until: Instant) -> Result<(), PartitionError> {
         let ready = match self.ready() {
             MaybeFuture::Ready(ready) => ready,
             MaybeFuture::Pending(ready) => {
-                tokio::time::timeout_at(until, ready).await.map_err(|_| self.not_begun())?
+                tokio::time::timeout_at(until, ready).await.map_err(|_| self.role_not_ready())?
             }
         };
         Ok(ready?)
@@ -66,24 +66,24 @@ impl Partition {
     ///
     /// If a batch fails before that, so do those that wait behind it: a log without state of the producer could take one of them for the
     /// producer's first.
-    pub fn append_in_turn<E: From<PartitionError> + Send + 'static>(
+    pub fn append_in_order<E: From<PartitionError> + Send + 'static>(
         self: &Arc<Self>,
         batch: ProducedBatch,
         acks: Acks,
         confirm: impl Fn() -> BoxFuture<'static, Result<AppendOptions, E>> + Send + Sync + 'static,
     ) -> MaybeFuture<Result<AppendInfo, E>> {
         // The producer's batches that are already queued may keep waiting until the disk responds.
-        if let Err(hangs) = self.log.check_answers() {
+        if let Err(hangs) = self.log.check_responsive() {
             return MaybeFuture::Ready(Err(PartitionError::from(hangs).into()));
         }
         let mut turn = self.waiting_appends.join(producer_of(&batch));
         let (this, arrived) = (Arc::clone(self), self.clock.elapsed());
         // A separate task, because later appends wait for this one even if the caller does not poll the result yet.
         let appended = tokio::spawn(async move {
-            turn.comes().await;
+            turn.acquire().await;
             let appended = tokio::select! {
                 biased;
-                () = turn.cancelled() => Err(this.not_begun().into()),
+                () = turn.cancelled() => Err(this.role_not_ready().into()),
                 // The append may hang forever, but the new leader can take the records.
                 error = this.once(|| this.check_leader(None).err()) => Err(error.into()),
                 appended = this.append_now(&turn, arrived, batch, acks, confirm) => appended,
@@ -100,7 +100,7 @@ impl Partition {
 
     async fn append_now<E: From<PartitionError>>(
         self: &Arc<Self>,
-        turn: &Turn,
+        turn: &AppendPermit,
         arrived: Duration,
         batch: ProducedBatch,
         acks: Acks,
@@ -109,8 +109,8 @@ impl Partition {
         let mut is_repeated = false;
         loop {
             // After its time limit the client sends the batch again, so it must not be stored then.
-            let left = acks.begins_within.checked_sub(self.clock.elapsed().saturating_sub(arrived));
-            let left = left.filter(|_| !turn.follows_failure()).ok_or_else(|| self.not_begun())?;
+            let left = acks.role_timeout.checked_sub(self.clock.elapsed().saturating_sub(arrived));
+            let left = left.filter(|_| !turn.follows_failure()).ok_or_else(|| self.role_not_ready())?;
             self.ready_before(tokio::time::Instant::now() + left).await?;
             let options = confirm().await?;
             match self.append_in(None, batch.clone(), acks, options) {
@@ -128,7 +128,7 @@ impl Partition {
         }
     }
 
-    fn not_begun(&self) -> PartitionError {
-        PartitionError::NotBegun { partition: self.name.clone() }
+    fn role_not_ready(&self) -> PartitionError {
+        PartitionError::RoleNotReady { partition: self.name.clone() }
     }
 }

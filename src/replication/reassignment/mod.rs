@@ -14,12 +14,12 @@ use crate::metadata::image::{PartitionImage, ReplicaData, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::types::BrokerId;
 
-use super::record::At;
+use super::record::PartitionRef;
 use super::{election, members};
 
 /// Why a reassignment is refused or cannot complete yet.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum ReassignmentError {
     /// The partition does not exist, or its topic is being deleted.
     #[error("the partition does not exist")]
     NoPartition,
@@ -53,7 +53,7 @@ pub fn in_progress(state: &PartitionImage) -> bool {
 
 /// The new state of a partition while it is built, and the compares that it needs.
 struct Draft<'i> {
-    at: At<'i>,
+    at: PartitionRef<'i>,
     before: &'i PartitionImage,
     state: PartitionImage,
     min_insync_replicas: usize,
@@ -61,13 +61,13 @@ struct Draft<'i> {
 }
 
 impl<'i> Draft<'i> {
-    fn new(at: At<'i>, min_insync_replicas: usize) -> Result<Self, Refusal> {
-        let before = at.found().ok_or(Refusal::NoPartition)?.1;
+    fn new(at: PartitionRef<'i>, min_insync_replicas: usize) -> Result<Self, ReassignmentError> {
+        let before = at.found().ok_or(ReassignmentError::NoPartition)?.1;
         let (state, preconditions) = (before.clone(), Vec::new());
         Ok(Self { at, before, state, min_insync_replicas, preconditions })
     }
 
-    /// A single replica leads with any registration ([`election::is_vacant`]). Of several replicas only the recorded registration leads:
+    /// A single replica leads with any registration ([`election::is_leaderless`]). Of several replicas only the recorded registration leads:
     /// without the current one, the partition would have no leader, and an election could choose a new, empty replica.
     fn register_single_replica(&mut self, leader: ReplicaEntry) {
         let live = self.at.image.brokers.get(&leader.id).filter(|live| live.epoch != leader.epoch);
@@ -79,7 +79,7 @@ impl<'i> Draft<'i> {
     }
 
     /// Removes `leaving` from replicas, ISR and ELR. The leader epoch grows (rule E1); a removed leader is replaced.
-    fn remove(&mut self, leaving: &BTreeSet<BrokerId>) -> Result<(), Refusal> {
+    fn remove(&mut self, leaving: &BTreeSet<BrokerId>) -> Result<(), ReassignmentError> {
         let stays = |id: &BrokerId| !leaving.contains(id);
         if self.state.replicas.iter().all(stays) {
             return Ok(());
@@ -92,17 +92,17 @@ impl<'i> Draft<'i> {
         let isr: Vec<ReplicaEntry> = self.state.isr.iter().filter(kept).copied().collect();
         let removes_a_copy = self.state.isr.iter().chain(&self.state.elr).any(|entry| !stays(&entry.id));
         if replicas.is_empty() || (removes_a_copy && isr.len() < required) {
-            return Err(Refusal::TooFewInSync { stay: isr.len(), required });
+            return Err(ReassignmentError::TooFewInSync { stay: isr.len(), required });
         }
         let mut elr = members::next_elr(image, &self.state, &isr, required);
         elr.retain(|entry| stays(&entry.id));
         if self.state.leader.is_none() && self.state.last_known_leader.is_some_and(|id| !stays(&id)) {
             // If the other replicas have lost data, only the last known leader may lead (rule U1).
-            return Err(Refusal::NoLeader);
+            return Err(ReassignmentError::NoLeader);
         }
         if self.state.leader.is_some_and(|leader| !stays(&leader.id)) {
             let to = replicas.iter().find(|id| election::may_take_over(image, &self.state, **id));
-            let live = to.and_then(|id| image.brokers.get(id)).ok_or(Refusal::NoLeader)?;
+            let live = to.and_then(|id| image.brokers.get(id)).ok_or(ReassignmentError::NoLeader)?;
             let (leader, unchanged) = members::registered(live);
             self.preconditions.push(unchanged);
             self.state.leader = Some(leader);
@@ -118,7 +118,7 @@ impl<'i> Draft<'i> {
     }
 
     /// Completes the reassignment if the new replicas and enough of the remaining ones are in sync.
-    fn complete(&mut self) -> Result<(), Refusal> {
+    fn complete(&mut self) -> Result<(), ReassignmentError> {
         let in_sync = |id: &BrokerId| {
             let mut entries = self.state.isr.iter().filter(|entry| entry.id == *id);
             entries.any(|entry| self.at.image.replica_data(*entry) == ReplicaData::Intact)
@@ -126,7 +126,7 @@ impl<'i> Draft<'i> {
         let missing: Vec<i32> =
             self.state.adding.iter().filter(|id| !in_sync(id)).map(|id| id.get()).collect();
         if !missing.is_empty() {
-            return Err(Refusal::CatchingUp { missing });
+            return Err(ReassignmentError::CatchingUp { missing });
         }
         let leaving: BTreeSet<BrokerId> = self.state.removing.iter().copied().collect();
         let staying = self.state.isr.iter().filter(|entry| !leaving.contains(&entry.id));
@@ -135,7 +135,7 @@ impl<'i> Draft<'i> {
         let replicas = self.state.replicas.iter().filter(|id| !leaving.contains(id)).count();
         let required = members::effective_min_isr(self.min_insync_replicas, replicas);
         if stay < required {
-            return Err(Refusal::TooFewInSync { stay, required });
+            return Err(ReassignmentError::TooFewInSync { stay, required });
         }
         self.remove(&leaving)?;
         self.state.adding.clear();
@@ -163,10 +163,10 @@ impl<'i> Draft<'i> {
 /// has to catch up. A reassignment in progress is redirected: replicas that it added and that are not in `target` are removed first.
 /// `Ok(None)`: the partition has this assignment already.
 pub fn begin(
-    at: At<'_>,
+    at: PartitionRef<'_>,
     target: &[BrokerId],
     min_insync_replicas: usize,
-) -> Result<Option<PartitionChange>, Refusal> {
+) -> Result<Option<PartitionChange>, ReassignmentError> {
     let mut draft = Draft::new(at, min_insync_replicas)?;
     draft.state.displaced = None;
     let added = std::mem::take(&mut draft.state.adding);
@@ -188,11 +188,14 @@ pub fn begin(
 
 /// Cancels a reassignment: added replicas are removed, and replicas that were to be removed stay.
 ///
-/// Errors: [`Refusal`]; also while too few of the old replicas are in sync (rule U4).
-pub fn cancel(at: At<'_>, min_insync_replicas: usize) -> Result<Option<PartitionChange>, Refusal> {
+/// Errors: [`ReassignmentError`]; also while too few of the old replicas are in sync (rule U4).
+pub fn cancel(
+    at: PartitionRef<'_>,
+    min_insync_replicas: usize,
+) -> Result<Option<PartitionChange>, ReassignmentError> {
     let mut draft = Draft::new(at, min_insync_replicas)?;
     if !in_progress(&draft.state) {
-        return Err(Refusal::NotInProgress);
+        return Err(ReassignmentError::NotInProgress);
     }
     let added: BTreeSet<BrokerId> = std::mem::take(&mut draft.state.adding).into_iter().collect();
     draft.state.removing.clear();
@@ -203,13 +206,13 @@ pub fn cancel(at: At<'_>, min_insync_replicas: usize) -> Result<Option<Partition
 
 /// As controller: completes a reassignment whose new replicas have caught up.
 pub fn complete(
-    at: At<'_>,
+    at: PartitionRef<'_>,
     min_insync_replicas: usize,
     sender: Precondition,
-) -> Result<Option<PartitionChange>, Refusal> {
+) -> Result<Option<PartitionChange>, ReassignmentError> {
     let mut draft = Draft::new(at, min_insync_replicas)?;
     if !in_progress(&draft.state) {
-        return Err(Refusal::NotInProgress);
+        return Err(ReassignmentError::NotInProgress);
     }
     draft.complete()?;
     Ok(draft.into_change(Some(sender), "controller: reassignment complete".to_owned()))
@@ -217,7 +220,11 @@ pub fn complete(
 
 /// As controller: removes entries that may have lost data from the ELR, and empties it if the ISR is large enough, e.g. because
 /// `min.insync.replicas` was lowered (rule U2). `None`: there is nothing to change.
-pub fn tidy_elr(at: At<'_>, min_insync_replicas: usize, sender: Precondition) -> Option<PartitionChange> {
+pub fn tidy_elr(
+    at: PartitionRef<'_>,
+    min_insync_replicas: usize,
+    sender: Precondition,
+) -> Option<PartitionChange> {
     let (image, (_, state)) = (at.image, at.found()?);
     let required = members::min_isr_of(min_insync_replicas, state);
     let enough = members::isr_size(image, &state.isr) >= required;
@@ -248,7 +255,11 @@ pub fn tidy_elr(at: At<'_>, min_insync_replicas: usize, sender: Precondition) ->
 
 /// As controller or leader: transfers the leadership to the preferred replica (rule U4). `None`: it leads already, or cannot lead
 /// now.
-pub fn prefer(at: At<'_>, min_insync_replicas: usize, sender: Precondition) -> Option<PartitionChange> {
+pub fn prefer(
+    at: PartitionRef<'_>,
+    min_insync_replicas: usize,
+    sender: Precondition,
+) -> Option<PartitionChange> {
     let (image, (_, state)) = (at.image, at.found()?);
     let to = *state.replicas.first()?;
     let leader = state.leader.filter(|leader| image.is_registered(*leader))?;
@@ -256,5 +267,5 @@ pub fn prefer(at: At<'_>, min_insync_replicas: usize, sender: Precondition) -> O
         return None;
     }
     let why = "the preferred replica leads";
-    election::hand_over(at, election::HandOver { to, sender, leaving: None, min_insync_replicas, why })
+    election::hand_over(at, election::LeaderTransfer { to, sender, leaving: None, min_insync_replicas, why })
 }

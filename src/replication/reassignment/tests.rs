@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::metadata::image::{BrokerImage, ClusterImage, TopicImage};
-use crate::types::mutation::{Bug, sow};
+use crate::types::mutation::{Mutation, set_mutation};
 use crate::types::{BrokerEpoch, ControllerEpoch, LeaderEpoch, PartitionEpoch, TopicId, TopicName};
 
 const CONTROLS: Precondition = Precondition::ControllerCurrent { lease: 7, epoch: ControllerEpoch(9) };
@@ -107,9 +107,9 @@ fn reassignment_adds_replicas_waits_for_isr_then_removes_old_ones() {
     assert!(in_progress(moving));
 
     let wait = complete(grown.at(topic_id(), 0), 2, CONTROLS).unwrap_err();
-    assert_eq!(wait, Refusal::CatchingUp { missing: vec![4, 5] });
+    assert_eq!(wait, ReassignmentError::CatchingUp { missing: vec![4, 5] });
     let wait = complete(joined(&grown, 4).at(topic_id(), 0), 2, CONTROLS).unwrap_err();
-    assert_eq!(wait, Refusal::CatchingUp { missing: vec![5] });
+    assert_eq!(wait, ReassignmentError::CatchingUp { missing: vec![5] });
 
     let caught_up = joined(&joined(&grown, 4), 5);
     let change = complete(caught_up.at(topic_id(), 0), 2, CONTROLS).unwrap().unwrap();
@@ -151,7 +151,7 @@ fn cancelled_reassignment_restores_old_replicas() {
     assert_eq!((&back.replicas, &back.isr), (&ids(&[1, 2, 3]), &entries(&[1, 2, 3])));
     assert!(!in_progress(back));
     assert_eq!((back.leader, back.leader_epoch), (Some(entry(1)), LeaderEpoch(5)), "rule E1: 4 was removed");
-    assert_eq!(cancel(start.at(topic_id(), 0), 2), Err(Refusal::NotInProgress));
+    assert_eq!(cancel(start.at(topic_id(), 0), 2), Err(ReassignmentError::NotInProgress));
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn replica_is_removed_only_if_enough_in_sync_replicas_remain() {
     let mut moving = partition(&[4, 1, 2, 3], &[1, 4]);
     moving.adding = ids(&[4]);
     let start = image(moving.clone(), &[1, 4]);
-    let refused = Refusal::TooFewInSync { stay: 1, required: 2 };
+    let refused = ReassignmentError::TooFewInSync { stay: 1, required: 2 };
     assert_eq!(cancel(start.at(topic_id(), 0), 2), Err(refused.clone()));
     assert_eq!(begin(start.at(topic_id(), 0), &ids(&[1, 2, 3]), 2), Err(refused.clone()));
     assert!(cancel(start.at(topic_id(), 0), 1).is_ok());
@@ -181,7 +181,7 @@ fn last_known_leader_is_not_removed_while_partition_has_no_leader() {
     moving.leader = None;
     moving.last_known_leader = Some(BrokerId(1));
     let start = image(moving.clone(), &[1, 3]);
-    assert_eq!(complete(start.at(topic_id(), 0), 1, CONTROLS), Err(Refusal::NoLeader));
+    assert_eq!(complete(start.at(topic_id(), 0), 1, CONTROLS), Err(ReassignmentError::NoLeader));
     moving.leader = Some(entry(2));
     let start = image(moving, &[1, 2, 3]);
     assert!(complete(start.at(topic_id(), 0), 1, CONTROLS).is_ok());
@@ -219,7 +219,7 @@ fn reassignment_waits_for_a_replica_that_can_lead() {
     for id in [2, 3] {
         Arc::make_mut(start.brokers.get_mut(&BrokerId(id)).unwrap()).draining = true;
     }
-    assert_eq!(complete(start.at(topic_id(), 0), 2, CONTROLS), Err(Refusal::NoLeader));
+    assert_eq!(complete(start.at(topic_id(), 0), 2, CONTROLS), Err(ReassignmentError::NoLeader));
 }
 
 #[test]
@@ -229,7 +229,10 @@ fn member_that_may_have_lost_data_is_not_in_sync() {
     moving.removing = ids(&[2]);
     let mut start = image(moving, &[1, 2, 3]);
     lose_data(&mut start, 3);
-    assert_eq!(complete(start.at(topic_id(), 0), 1, CONTROLS), Err(Refusal::CatchingUp { missing: vec![3] }));
+    assert_eq!(
+        complete(start.at(topic_id(), 0), 1, CONTROLS),
+        Err(ReassignmentError::CatchingUp { missing: vec![3] })
+    );
 }
 
 #[test]
@@ -257,7 +260,7 @@ fn single_replica_that_has_restarted_leads_while_replicas_are_added() {
     let moving = begun(&start, &[2], 1);
     assert_eq!((state(&moving).leader, &state(&moving).isr), (Some(now), &vec![now]));
     assert_eq!(state(&moving).leader_epoch, LeaderEpoch(5));
-    assert!(!election::is_vacant(&moving, state(&moving)));
+    assert!(!election::is_leaderless(&moving, state(&moving)));
     assert_eq!(begin(start.at(topic_id(), 0), &ids(&[1]), 1), Ok(None));
 }
 
@@ -288,9 +291,9 @@ fn preferred_replica_takes_over_if_it_is_in_sync() {
 #[test]
 fn controller_does_not_prove_its_candidacy_without_the_guard() {
     let start = image(partition(&[2, 1], &[1, 2]), &[1, 2]);
-    sow(Some(Bug::E2NoFence));
+    set_mutation(Some(Mutation::E2NoFence));
     let change = prefer(start.at(topic_id(), 0), 1, CONTROLS).unwrap();
-    sow(None);
+    set_mutation(None);
     assert!(!change.preconditions.contains(&CONTROLS));
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
-use crate::replication::election::{Ballot, ElectionRules, HandOver, ballot, hand_over};
+use crate::replication::election::{Ballot, ElectionRules, LeaderTransfer, ballot, hand_over};
 use crate::replication::leader::{Leader, Rules};
 pub use crate::types::mutation::guarded;
 use crate::types::{BrokerEpoch, BrokerId, ControllerEpoch, Offset, PartitionEpoch, TopicId};
@@ -226,7 +226,8 @@ impl World {
     pub fn hand_over(&self, to: i32, leaving: Option<i32>, min_isr: usize) -> Option<PartitionChange> {
         let sender = Precondition::BrokerEpochCurrent(self.state().leader.unwrap());
         let leaving = leaving.map(BrokerId);
-        let order = HandOver { to: BrokerId(to), sender, leaving, min_insync_replicas: min_isr, why: "test" };
+        let order =
+            LeaderTransfer { to: BrokerId(to), sender, leaving, min_insync_replicas: min_isr, why: "test" };
         hand_over(self.image.at(topic(), 0), order)
     }
 }

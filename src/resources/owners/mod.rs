@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::plan::{Action, Change, Plan};
-use super::present::Present;
-use super::{Wanted, subject};
+use super::present::Current;
+use super::{Desired, subject};
 use crate::client::admin::quotas::Quotas;
 use crate::security::Principal;
 use crate::types::quota::{QuotaEntity, QuotaName};
@@ -68,7 +68,7 @@ pub(super) enum Listing {
 
 /// What `--prune` does with an object that the files of its owner do not list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict<'o> {
+pub(super) enum PruneDecision<'o> {
     Delete,
     /// The owner has not made it.
     NotMade,
@@ -93,11 +93,13 @@ impl Owners {
             .map(|(other, _)| other.as_str())
     }
 
-    pub(super) fn verdict(&self, owner: &str, subject: &str, identity: &str) -> Verdict<'_> {
+    pub(super) fn verdict(&self, owner: &str, subject: &str, identity: &str) -> PruneDecision<'_> {
         match self.claim(subject, owner).filter(|claim| claim.made.is_some()) {
-            None => Verdict::NotMade,
-            Some(claim) if !claim.has_made(identity) => Verdict::Replaced,
-            Some(_) => self.other_listing(subject, owner).map_or(Verdict::Delete, Verdict::ListedBy),
+            None => PruneDecision::NotMade,
+            Some(claim) if !claim.has_made(identity) => PruneDecision::Replaced,
+            Some(_) => {
+                self.other_listing(subject, owner).map_or(PruneDecision::Delete, PruneDecision::ListedBy)
+            }
         }
     }
 
@@ -105,7 +107,7 @@ impl Owners {
     pub fn before(
         &self,
         owner: &str,
-        (wanted, present): (&Wanted, &Present),
+        (wanted, present): (&Desired, &Current),
         plan: &Plan,
         has_all_files: bool,
     ) -> Edits {
@@ -189,7 +191,7 @@ impl Owners {
 }
 
 /// The objects that the files list, by subject.
-pub(super) fn listings(wanted: &Wanted, present: &Present) -> BTreeMap<String, Listing> {
+pub(super) fn listings(wanted: &Desired, present: &Current) -> BTreeMap<String, Listing> {
     // Where two documents name one object, the later listing here counts.
     let paused_topics = wanted.paused_topics.iter().map(|name| subject::topic(name));
     let paused =
@@ -207,7 +209,7 @@ pub(super) fn listings(wanted: &Wanted, present: &Present) -> BTreeMap<String, L
 
 /// The objects of a cluster by subject, each with its identity: the id of a topic, the value of a quota or setting. Users and ACLs have
 /// none: the broker that deletes one forgets who has made it.
-pub(super) fn identities(present: &Present) -> BTreeMap<String, String> {
+pub(super) fn identities(present: &Current) -> BTreeMap<String, String> {
     let topics = present.topics.iter().map(|(name, topic)| (subject::topic(name), topic.id.to_string()));
     let users = present.users.keys().map(|name| subject::user(name));
     let plain = users.chain(present.acls.iter().map(subject::rule)).map(|subject| (subject, String::new()));
@@ -223,7 +225,7 @@ fn values(quotas: &Quotas, broker_configs: &super::Configs) -> Vec<(String, Stri
 }
 
 /// The subjects of a user's credentials, and of the ACLs and quotas that it has.
-fn objects_of_user(name: &str, present: &Present) -> Vec<String> {
+fn objects_of_user(name: &str, present: &Current) -> Vec<String> {
     let principal = Principal::user(name).to_string();
     let rules = present.acls.iter().filter(|(_, entry)| entry.principal == principal).map(subject::rule);
     let entity = QuotaEntity { user: Some(QuotaName::Is(name.to_owned())), ..QuotaEntity::default() };

@@ -10,11 +10,11 @@
 use std::collections::BTreeSet;
 
 use super::{Claim, Edits, Owners, identities, listings};
-use crate::client::Peer;
+use crate::client::BrokerConn;
 use crate::client::admin::AdminError;
 use crate::client::admin::configs::{self, Resource};
-use crate::resources::present::Present;
-use crate::resources::{Configs, Wanted};
+use crate::resources::present::Current;
+use crate::resources::{Configs, Desired};
 
 /// Begins the name of the resource of one object. Alone it is the name of the resource with all entries.
 pub const OBJECT: &str = "object:";
@@ -36,7 +36,7 @@ pub fn all_entries<'a>(resources: impl Iterator<Item = (&'a String, &'a Configs)
 }
 
 /// Changes the entries of an object that was deleted: whoever makes it again, it is another one.
-pub fn forget_who_made(entries: &mut Configs) {
+pub fn forget_owner(entries: &mut Configs) {
     let remaining = entries
         .iter()
         .filter_map(|(owner, text)| Some((owner.clone(), text_of(&claim_in(text).without_made()?))));
@@ -73,10 +73,10 @@ impl Owners {
 
 /// The claims of all owners.
 pub async fn read(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     owner: &str,
-    wanted: &Wanted,
-    present: &Present,
+    wanted: &Desired,
+    present: &Current,
 ) -> Result<Owners, AdminError> {
     let all = configs::describe_one(peer, &Resource::Applied(OBJECT.to_owned()), None).await?;
     if !all.iter().any(|entry| entry.key == COMPLETE) {
@@ -93,11 +93,11 @@ pub async fn read(
 }
 
 /// The claims on one object.
-pub async fn read_one(peer: &mut Peer, subject: &str) -> Result<Owners, AdminError> {
+pub async fn read_one(peer: &mut BrokerConn, subject: &str) -> Result<Owners, AdminError> {
     read_named(peer, vec![name_of(subject)]).await
 }
 
-async fn read_named(peer: &mut Peer, names: Vec<String>) -> Result<Owners, AdminError> {
+async fn read_named(peer: &mut BrokerConn, names: Vec<String>) -> Result<Owners, AdminError> {
     let resources: Vec<_> = names.into_iter().map(Resource::Applied).collect();
     let entries = configs::describe(peer, &resources, None).await?.into_iter().flat_map(|(name, entries)| {
         entries.into_iter().filter_map(move |entry| Some((name.clone(), entry.key, entry.value?)))
@@ -106,7 +106,7 @@ async fn read_named(peer: &mut Peer, names: Vec<String>) -> Result<Owners, Admin
 }
 
 /// Moves the lists of earlier versions to the objects.
-pub async fn take_over_earlier_lists(peer: &mut Peer, owners: &Owners) -> Result<(), AdminError> {
+pub async fn take_over_earlier_lists(peer: &mut BrokerConn, owners: &Owners) -> Result<(), AdminError> {
     for (owner, subjects) in &owners.earlier_lists {
         let claims = subjects.iter().map(|subject| {
             (subject.clone(), [(owner.clone(), owners.claim(subject, owner).cloned())].into())
@@ -120,7 +120,7 @@ pub async fn take_over_earlier_lists(peer: &mut Peer, owners: &Owners) -> Result
 }
 
 /// Stores the edits of each object together.
-pub async fn write(peer: &mut Peer, edits: &Edits) -> Result<(), AdminError> {
+pub async fn write(peer: &mut BrokerConn, edits: &Edits) -> Result<(), AdminError> {
     let changes = edits.iter().map(|(subject, claims)| {
         let values = claims.iter().map(|(owner, claim)| (owner.clone(), claim.as_ref().map(text_of)));
         (Resource::Applied(name_of(subject)), values.collect())

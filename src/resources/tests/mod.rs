@@ -6,7 +6,7 @@ use std::path::Path;
 use super::export;
 use super::files::Files;
 use super::plan::Plan;
-use super::present::{Present, PresentTopic};
+use super::present::{Current, CurrentTopic};
 use crate::security::sasl::scram::Hash;
 use crate::types::TopicId;
 
@@ -42,7 +42,7 @@ fn topic(name: &str, spec: &str) -> String {
 }
 
 /// A cluster that is as the text says. Topics have one replica, and ids from 1 on.
-fn cluster(text: &str) -> Present {
+fn cluster(text: &str) -> Current {
     let Files { wanted, errors, .. } = files(text);
     assert_eq!(errors, []);
     let topics = (1..).zip(wanted.topics).map(|(id, (name, topic))| {
@@ -50,19 +50,19 @@ fn cluster(text: &str) -> Present {
         let id = TopicId::new(uuid::Uuid::from_u128(id)).unwrap();
         let configs = topic.configs.unwrap_or_default();
         let min_in_sync = configs.get("min.insync.replicas").map(|text| text.parse().unwrap());
-        (name, PresentTopic { id, is_internal: false, replicas, configs, min_in_sync })
+        (name, CurrentTopic { id, is_internal: false, replicas, configs, min_in_sync })
     });
-    Present {
+    Current {
         topics: topics.collect(),
         users: wanted.users.into_keys().map(|user| (user, Hash::ALL.into())).collect(),
         acls: wanted.acls,
         quotas: wanted.quotas,
         broker_configs: wanted.broker_configs,
-        ..Present::default()
+        ..Current::default()
     }
 }
 
-fn plan(text: &str, present: &Present) -> Plan {
+fn plan(text: &str, present: &Current) -> Plan {
     let files = files(text);
     assert_eq!(files.errors, []);
     Plan::new(&files.wanted, present, None)
@@ -76,7 +76,7 @@ fn lines(plan: &Plan) -> Vec<String> {
 #[test]
 fn plan_for_an_empty_cluster_has_a_line_for_each_thing() {
     let text = topic("orders", "partitions: 6, config: {retention.ms: 1h}") + ALICE + "---" + SETTINGS;
-    let plan = plan(&text, &Present::default());
+    let plan = plan(&text, &Current::default());
     let expected = [
         "+ all brokers, log.retention.ms: 86400000",
         "+ topic orders: partitions=6 retention.ms=3600000",

@@ -12,7 +12,7 @@ const KEEP: bool = false;
 /// A cluster without brokers.
 #[derive(Default)]
 struct Model {
-    present: Present,
+    present: Current,
     owners: Owners,
     last_id: u128,
 }
@@ -21,7 +21,7 @@ impl Model {
     fn create(&mut self, name: &str) -> TopicId {
         self.last_id += 1;
         let id = TopicId::new(uuid::Uuid::from_u128(self.last_id)).unwrap();
-        let topic = PresentTopic { id, replicas: [(0, vec![1])].into(), ..PresentTopic::default() };
+        let topic = CurrentTopic { id, replicas: [(0, vec![1])].into(), ..CurrentTopic::default() };
         self.present.topics.insert(name.to_owned(), topic);
         id
     }

@@ -41,7 +41,7 @@ fn fields_and_kinds_without_a_use_share_one_note() {
     ] {
         assert!(note.contains(unused), "{unused}: {note}");
     }
-    assert_eq!(lines(&plan(&text, &Present::default())), ["+ quota of user CN=bob, consumer_byte_rate: 1"]);
+    assert_eq!(lines(&plan(&text, &Current::default())), ["+ quota of user CN=bob, consumer_byte_rate: 1"]);
 }
 
 /// The pointers of all mappings in a value.
@@ -149,7 +149,7 @@ fn other_forms_of_the_same_topic_are_read() {
             "name: t, annotations: {strimzi.io/managed: 'true', strimzi.io/pause-reconciliation: false}",
         ),
     ]) {
-        assert_eq!(lines(&plan(&text, &Present::default())), ["+ topic t: partitions=2"], "{text}");
+        assert_eq!(lines(&plan(&text, &Current::default())), ["+ topic t: partitions=2"], "{text}");
     }
 }
 

@@ -18,9 +18,9 @@ use iri_string::types::{UriAbsoluteStr, UriReferenceStr};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::net;
-use crate::security::client::{ClientKeys, ClientSecurity};
+use crate::security::client::{ClientSecurity, ClientSettings};
 use crate::security::stream::Stream;
-use crate::security::tls::TlsKeys;
+use crate::security::tls::TlsSettings;
 use crate::sys;
 use crate::sys::files::text_file;
 
@@ -71,7 +71,7 @@ impl FetchError {
 }
 
 /// The content behind a `file:`, `http:` or `https:` URL.
-pub async fn get(url: &str, tls: &TlsKeys) -> Result<Vec<u8>, FetchError> {
+pub async fn get(url: &str, tls: &TlsSettings) -> Result<Vec<u8>, FetchError> {
     if let Some(path) = url.strip_prefix("file:") {
         return read_file(path.strip_prefix("//").unwrap_or(path)).await.map_err(FetchError::Permanent);
     }
@@ -100,7 +100,7 @@ enum Answer {
     Redirect(String),
 }
 
-async fn request(url: &Uri, tls: &TlsKeys) -> Result<Answer, FetchError> {
+async fn request(url: &Uri, tls: &TlsSettings) -> Result<Answer, FetchError> {
     let tls = tls.clone();
     let connector = tower::service_fn(move |url| Box::pin(connect(url, tls.clone())));
     let request = Request::get(url)
@@ -139,9 +139,9 @@ fn redirected(from: &Uri, location: &str) -> Result<Uri, String> {
     }
 }
 
-async fn connect(url: Uri, tls: TlsKeys) -> Result<TokioIo<HttpStream>, FetchError> {
+async fn connect(url: Uri, tls: TlsSettings) -> Result<TokioIo<HttpStream>, FetchError> {
     // The files are read for each connection, so that renewed certificates are used.
-    let keys = ClientKeys { tls: (url.scheme_str() == Some("https")).then_some(tls), credentials: None };
+    let keys = ClientSettings { tls: (url.scheme_str() == Some("https")).then_some(tls), credentials: None };
     let security = tokio::task::spawn_blocking(|| ClientSecurity::load(keys)).await;
     let security = security.map_err(FetchError::permanent)?.map_err(FetchError::permanent)?;
     let connected = net::connect(&net::address_of_url(&url), TIMEOUT).await;
@@ -193,7 +193,7 @@ mod tests {
         let path = folder.path().join("keys.json");
         std::fs::write(&path, "\u{feff}{}").unwrap();
         let url = format!("file://{}", path.display());
-        assert_eq!(get(&url, &TlsKeys::default()).await, Ok(b"{}".to_vec()));
+        assert_eq!(get(&url, &TlsSettings::default()).await, Ok(b"{}".to_vec()));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{KeySet, TokenVerifier};
 use crate::security::oauth::http::{self, FetchError};
-use crate::security::tls::TlsKeys;
+use crate::security::tls::TlsSettings;
 
 /// The pause after a request that a token has caused. Anyone can send such tokens, and must not make the broker flood the provider.
 const RATE_LIMIT: Duration = Duration::from_secs(2);
@@ -17,7 +17,7 @@ pub struct KeyProvider {
     /// A `file:`, `http:` or `https:` URL.
     pub url: String,
     /// The certificates for `https:`.
-    pub tls: TlsKeys,
+    pub tls: TlsSettings,
     /// Interval between two requests.
     pub refresh: Duration,
     /// The first pause after a failed request at the start.

@@ -8,7 +8,7 @@ use crate::security::Secret;
 use crate::security::oauth::TokenRules;
 use crate::security::oauth::provider::KeyProvider;
 use crate::security::principal::MappingRules;
-use crate::security::tls::TlsKeys;
+use crate::security::tls::TlsSettings;
 use crate::types::enumeration;
 
 enumeration! {
@@ -40,7 +40,7 @@ impl SecurityProtocol {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ListenerSecurity {
     /// `None`: without TLS.
-    pub tls: Option<TlsKeys>,
+    pub tls: Option<TlsSettings>,
     /// How certificates of clients become principals.
     pub principals: MappingRules,
     /// `None`: without SASL.

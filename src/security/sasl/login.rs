@@ -116,17 +116,17 @@ impl Login {
     }
 
     /// The client has chosen a mechanism, or `exchange` continues.
-    pub fn begin(&self, exchange: ServerExchange) -> Result<(), NotPossible> {
+    pub fn begin(&self, exchange: ServerExchange) -> Result<(), IllegalSaslState> {
         let mut state = self.exchange.lock();
         if !matches!(*state, Exchange::None) {
-            return Err(NotPossible);
+            return Err(IllegalSaslState);
         }
         *state = Exchange::Open(exchange);
         Ok(())
     }
 
     /// Takes the exchange to handle the client's next message.
-    pub fn take_exchange(&self) -> Result<ServerExchange, NotPossible> {
+    pub fn take_exchange(&self) -> Result<ServerExchange, IllegalSaslState> {
         let mut state = self.exchange.lock();
         match std::mem::replace(&mut *state, Exchange::Failed) {
             Exchange::Open(exchange) => {
@@ -135,17 +135,17 @@ impl Login {
             }
             Exchange::None => {
                 *state = Exchange::None;
-                Err(NotPossible)
+                Err(IllegalSaslState)
             }
-            Exchange::Failed => Err(NotPossible),
+            Exchange::Failed => Err(IllegalSaslState),
         }
     }
 
     /// The client is authenticated. A later authentication must give the same principal (KIP-368).
-    pub fn succeed(&self, client: Client) -> Result<(), NotPossible> {
+    pub fn succeed(&self, client: Client) -> Result<(), IllegalSaslState> {
         if self.principal().is_some_and(|before| before != client.principal) {
             self.fail();
-            return Err(NotPossible);
+            return Err(IllegalSaslState);
         }
         self.client.store(Some(Arc::new(client)));
         self.set_bare_tokens(false);
@@ -167,7 +167,7 @@ impl Login {
 /// The request is not possible in this state of the authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the request is not possible in this state of the authentication")]
-pub struct NotPossible;
+pub struct IllegalSaslState;
 
 #[cfg(test)]
 mod tests {
@@ -181,7 +181,7 @@ mod tests {
         let login = Login::default();
         let admits = |seconds| login.admits_requests(|| Duration::from_secs(seconds));
         assert!(!admits(0));
-        assert_eq!(login.take_exchange(), Err(NotPossible), "the handshake comes first");
+        assert_eq!(login.take_exchange(), Err(IllegalSaslState), "the handshake comes first");
         login.begin(BEGUN).unwrap();
         assert_eq!(login.take_exchange(), Ok(BEGUN));
         let admits = |seconds| login.admits_requests(|| Duration::from_secs(seconds));
@@ -205,8 +205,8 @@ mod tests {
     fn client_cannot_become_another_user_or_try_again_after_a_failure() {
         let login = Login::default();
         login.succeed(Principal::user("a").into()).unwrap();
-        assert_eq!(login.succeed(Principal::user("b").into()), Err(NotPossible));
+        assert_eq!(login.succeed(Principal::user("b").into()), Err(IllegalSaslState));
         assert!(!login.is_authenticated());
-        assert_eq!(login.begin(BEGUN), Err(NotPossible));
+        assert_eq!(login.begin(BEGUN), Err(IllegalSaslState));
     }
 }

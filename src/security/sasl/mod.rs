@@ -137,7 +137,7 @@ impl ServerExchange {
                 let first = ClientFirst::parse(message)?;
                 let verifier = verifier(hash, &first);
                 let verifier =
-                    verifier.unwrap_or_else(|| Verifier::of_nobody(hash, &first.user, process_key));
+                    verifier.unwrap_or_else(|| Verifier::of_unknown_user(hash, &first.user, process_key));
                 let (exchange, answer) = scram::ServerExchange::begin(hash, &first, verifier, nonce);
                 let (ClientFirst { user, is_token, .. }, exchange) = (first, Box::new(exchange));
                 Ok(Step::Challenge(answer, Self::AwaitsProof { mechanism, user, is_token, exchange }))

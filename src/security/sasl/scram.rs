@@ -95,7 +95,7 @@ impl Verifier {
     }
 
     /// A verifier that no password fits, for users that do not exist: a client cannot see the difference before its proof is refused.
-    pub fn of_nobody(hash: Hash, user: &str, process_key: &[u8]) -> Self {
+    pub fn of_unknown_user(hash: Hash, user: &str, process_key: &[u8]) -> Self {
         let salt = hash.sign(process_key, user.as_bytes());
         let salt = salt.get(..16).unwrap_or_default().to_vec();
         Self { salt, stored_key: Vec::new(), server_key: vec![0], iterations: ITERATIONS }
@@ -358,7 +358,7 @@ mod tests {
         assert_eq!(Verifier::parse(&text), Some(verifier.clone()));
         assert!(verifier.accepts(Hash::Sha256, &"pencil".into()));
         assert!(!verifier.accepts(Hash::Sha256, &"pen".into()));
-        assert!(!Verifier::of_nobody(Hash::Sha256, "x", b"key").accepts(Hash::Sha256, &"".into()));
+        assert!(!Verifier::of_unknown_user(Hash::Sha256, "x", b"key").accepts(Hash::Sha256, &"".into()));
         assert_eq!(Verifier::parse("salt=x"), None);
     }
 }

@@ -9,7 +9,7 @@ use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use super::certificate::Purpose;
 use super::store::{Store, Trusted};
 use super::verifier::Verifier;
-use super::{ClientAuth, TlsError, TlsKeys};
+use super::{ClientAuth, TlsError, TlsSettings};
 
 /// The settings of rustls for one side of a connection.
 pub trait Side: Sized {
@@ -17,13 +17,13 @@ pub trait Side: Sized {
     const PURPOSE: Purpose;
 
     /// Builds the settings.
-    fn build(keys: &TlsKeys, own: Option<CertifiedKey>, trust: Option<&Store>) -> Result<Self, TlsError>;
+    fn build(keys: &TlsSettings, own: Option<CertifiedKey>, trust: Option<&Store>) -> Result<Self, TlsError>;
 }
 
 impl Side for ServerConfig {
     const PURPOSE: Purpose = Purpose::Server;
 
-    fn build(keys: &TlsKeys, own: Option<CertifiedKey>, trust: Option<&Store>) -> Result<Self, TlsError> {
+    fn build(keys: &TlsSettings, own: Option<CertifiedKey>, trust: Option<&Store>) -> Result<Self, TlsError> {
         let builder =
             Self::builder_with_provider(provider(keys)?).with_protocol_versions(&versions(keys)?)?;
         let own = Arc::new(SingleCertAndKey::from(own.ok_or_else(|| TlsError::missing("certificate"))?));
@@ -42,7 +42,7 @@ impl Side for ServerConfig {
 impl Side for ClientConfig {
     const PURPOSE: Purpose = Purpose::Client;
 
-    fn build(keys: &TlsKeys, own: Option<CertifiedKey>, trust: Option<&Store>) -> Result<Self, TlsError> {
+    fn build(keys: &TlsSettings, own: Option<CertifiedKey>, trust: Option<&Store>) -> Result<Self, TlsError> {
         let verifier = match trust {
             Some(trust) => verifier(keys, trust)?,
             None => Arc::new(Verifier::new(keys, Trusted::of_system())?),
@@ -58,12 +58,12 @@ impl Side for ClientConfig {
     }
 }
 
-fn verifier(keys: &TlsKeys, trust: &Store) -> Result<Arc<Verifier>, TlsError> {
+fn verifier(keys: &TlsSettings, trust: &Store) -> Result<Arc<Verifier>, TlsError> {
     let verifier = trust.trusted(&keys.passwords).and_then(|trusted| Verifier::new(keys, trusted));
     verifier.map(Arc::new).map_err(|error| trust.named_in(error))
 }
 
-fn provider(keys: &TlsKeys) -> Result<Arc<CryptoProvider>, TlsError> {
+fn provider(keys: &TlsSettings) -> Result<Arc<CryptoProvider>, TlsError> {
     let mut provider = default_provider();
     if !keys.cipher_suites.is_empty() {
         provider.cipher_suites.retain(|suite| {
@@ -78,7 +78,7 @@ fn provider(keys: &TlsKeys) -> Result<Arc<CryptoProvider>, TlsError> {
     }
 }
 
-fn versions(keys: &TlsKeys) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
+fn versions(keys: &TlsSettings) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
     let known = [("TLSv1.2", &rustls::version::TLS12), ("TLSv1.3", &rustls::version::TLS13)];
     let allowed = known.into_iter().filter(|(name, _)| keys.versions.iter().any(|allowed| allowed == name));
     let versions: Vec<_> = allowed.map(|(_, version)| version).collect();

@@ -57,7 +57,7 @@ pub struct Passwords {
 
 /// Where the settings of one side come from: `ssl.*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TlsKeys {
+pub struct TlsSettings {
     /// Private key and certificate chain. A server needs them.
     pub identity: Option<Pem>,
     /// Trusted certificates, and revocation lists. A client without them trusts those of the system.
@@ -73,7 +73,7 @@ pub struct TlsKeys {
     pub checks_name: bool,
 }
 
-impl Default for TlsKeys {
+impl Default for TlsSettings {
     fn default() -> Self {
         Self {
             identity: None,
@@ -87,7 +87,7 @@ impl Default for TlsKeys {
     }
 }
 
-impl TlsKeys {
+impl TlsSettings {
     /// The certificates of Kafka's settings `ssl.keystore.*` and `ssl.truststore.*`. `get` returns the text of a setting that is not empty.
     pub fn of_settings(get: impl Fn(&str) -> Option<String>) -> Self {
         let file = |name| get(name).map(|path| Pem::File(path.into()));

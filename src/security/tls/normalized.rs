@@ -75,7 +75,7 @@ fn rewrite(original: &[u8], host: Option<Ia5String>) -> der::Result<Option<Rewri
     let listed = fields.pop_if(|last| last.tag() == EXTENSIONS_TAG);
     let mut extensions =
         listed.map_or(Ok(Vec::new()), |listed| Vec::<Extension>::from_der(listed.value()))?;
-    extensions.retain(|extension| !marks_authority(extension));
+    extensions.retain(|extension| !marks_ca(extension));
     if let Some(host) = host {
         add_host_name(&mut extensions, host)?;
     }
@@ -88,7 +88,7 @@ fn rewrite(original: &[u8], host: Option<Ia5String>) -> der::Result<Option<Rewri
     Ok((body != signed_body).then_some(Rewritten { certificate, body, signed_body }))
 }
 
-fn marks_authority(extension: &Extension) -> bool {
+fn marks_ca(extension: &Extension) -> bool {
     extension.extn_id == BasicConstraints::OID
         && BasicConstraints::from_der(extension.extn_value.as_bytes()).is_ok_and(|constraints| constraints.ca)
 }

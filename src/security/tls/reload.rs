@@ -9,12 +9,12 @@ use super::certificate::{Purpose, Summary};
 use super::config::Side;
 use super::identity::Identity;
 use super::store::Store;
-use super::{ClientAuth, TlsError, TlsKeys, handshake};
+use super::{ClientAuth, TlsError, TlsSettings, handshake};
 use crate::types::Millis;
 
 /// The settings of one side, with the newest valid certificates.
 pub struct Tls<S> {
-    keys: TlsKeys,
+    keys: TlsSettings,
     current: ArcSwap<Loaded<S>>,
 }
 
@@ -31,7 +31,7 @@ struct Loaded<S> {
 }
 
 impl Stores {
-    fn read(keys: &TlsKeys) -> Result<Self, TlsError> {
+    fn read(keys: &TlsSettings) -> Result<Self, TlsError> {
         let read = |source: Option<_>, names| source.map(|source| Store::read(source, names)).transpose();
         Ok(Self {
             identity: read(keys.identity.as_ref(), &["tls.key", "tls.crt"])?,
@@ -41,7 +41,7 @@ impl Stores {
 }
 
 impl<S: Side> Loaded<S> {
-    fn new(keys: &TlsKeys, stores: Stores) -> Result<Self, TlsError> {
+    fn new(keys: &TlsSettings, stores: Stores) -> Result<Self, TlsError> {
         let identity = stores.identity.as_ref().map(|store| Identity::of(store, &keys.passwords, S::PURPOSE));
         let (key, certificate) =
             identity.transpose()?.map(|identity| (identity.key, identity.summary)).unzip();
@@ -50,7 +50,7 @@ impl<S: Side> Loaded<S> {
     }
 
     /// Why the other side would refuse the certificate, whatever it trusts.
-    fn fault(&self, keys: &TlsKeys, now_ms: Millis) -> Option<TlsError> {
+    fn fault(&self, keys: &TlsSettings, now_ms: Millis) -> Option<TlsError> {
         let certificate = self.certificate.as_ref()?;
         let wrong_usage = match S::PURPOSE {
             _ if certificate.fits_purpose => None,
@@ -66,7 +66,7 @@ impl<S: Side> Loaded<S> {
 
 impl<S: Side> Tls<S> {
     /// Reads the files. A certificate that is not valid now is accepted, because there is no better one.
-    pub fn load(keys: TlsKeys) -> Result<Self, TlsError> {
+    pub fn load(keys: TlsSettings) -> Result<Self, TlsError> {
         let loaded = Loaded::new(&keys, Stores::read(&keys)?)?;
         Ok(Self { keys, current: ArcSwap::from_pointee(loaded) })
     }

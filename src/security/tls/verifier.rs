@@ -16,7 +16,7 @@ use webpki::{
 
 use super::normalized::Normalized;
 use super::store::Trusted;
-use super::{ClientAuth, TlsError, TlsKeys, algorithms};
+use super::{ClientAuth, TlsError, TlsSettings, algorithms};
 
 #[derive(Debug)]
 pub struct Verifier {
@@ -31,7 +31,7 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    pub fn new(keys: &TlsKeys, trusted: Trusted) -> Result<Self, TlsError> {
+    pub fn new(keys: &TlsSettings, trusted: Trusted) -> Result<Self, TlsError> {
         let (anchors, peers) = (anchors(&trusted.authorities)?, anchors(&trusted.peers)?);
         if anchors.is_empty() && peers.is_empty() {
             return Err(TlsError::missing("trusted certificate"));

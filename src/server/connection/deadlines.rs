@@ -12,9 +12,9 @@ use tokio::time::{Sleep, sleep};
 
 use super::{ConnectionTask, Incoming, NextRequest, Phase};
 use crate::server::budget::FrameMemory;
-use crate::server::close_reason::Ending;
+use crate::server::close_reason::CloseEvent;
 use crate::server::identify::IDENTIFIED_WITHIN;
-use crate::telemetry::labels::ClosedBecause;
+use crate::telemetry::labels::CloseLabel;
 
 /// Added to each deadline, because the timer counts in milliseconds of its own clock and must not fire early.
 const LATE: Duration = Duration::from_millis(2);
@@ -23,20 +23,20 @@ const LATE: Duration = Duration::from_millis(2);
 const SLEEP_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Interval of checks whether other connections need the memory of a slow client.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Wakes its task at a time of [`crate::types::Clock::elapsed`], or a little later.
 #[derive(Default)]
-pub(super) struct Alarm {
+pub(super) struct Timer {
     /// The timer is exempt from tokio's cooperative budget. Otherwise a busy poll would not register it, and it would never fire.
     timer: Option<Pin<Box<Unconstrained<Sleep>>>>,
     /// When it fires; `None` if not set, or if it has fired.
     at: Option<Duration>,
 }
 
-impl Alarm {
-    /// Whether it has fired: check the deadlines, then call [`Alarm::set`] again.
-    pub(super) fn rings(&mut self, now: Duration) -> bool {
+impl Timer {
+    /// Whether it has fired: check the deadlines, then call [`Timer::set`] again.
+    pub(super) fn has_fired(&mut self, now: Duration) -> bool {
         self.at.take_if(|at| *at <= now).is_some()
     }
 
@@ -64,7 +64,7 @@ impl Alarm {
 
 impl ConnectionTask {
     /// The reason to close the connection, if a deadline has passed.
-    pub(super) fn overdue(&self) -> Option<Ending> {
+    pub(super) fn overdue(&self) -> Option<CloseEvent> {
         let now = self.now;
         match &self.phase {
             Phase::Draining { ending, deadline } | Phase::Lingering { ending, deadline } => {
@@ -73,24 +73,24 @@ impl ConnectionTask {
             Phase::Open => {
                 if self.frame_deadline().is_some_and(|deadline| deadline <= now) {
                     let what = "a request did not arrive completely in time".to_owned();
-                    return Some(Ending::logged(
-                        ClosedBecause::Stalled,
+                    return Some(CloseEvent::logged(
+                        CloseLabel::Stalled,
                         what,
                         "check the network to that client",
                     ));
                 }
                 if self.unread_deadline().is_some_and(|deadline| deadline <= now) {
                     let what = "the client does not read its responses".to_owned();
-                    return Some(Ending::logged(ClosedBecause::Stalled, what, "check that client"));
+                    return Some(CloseEvent::logged(CloseLabel::Stalled, what, "check that client"));
                 }
                 if self.login_deadline().is_some_and(|deadline| deadline <= now) {
                     let what = format!("no SASL authentication within {IDENTIFIED_WITHIN:?}");
-                    return Some(Ending::logged(ClosedBecause::NotAuthenticated, what, "check that client"));
+                    return Some(CloseEvent::logged(CloseLabel::NotAuthenticated, what, "check that client"));
                 }
                 if self.idle_deadline() > now || self.pipeline.has_outgoing() {
                     return None;
                 }
-                (!self.pipeline.awaits_answers()).then(|| Ending::quiet(ClosedBecause::Idle))
+                (!self.pipeline.awaits_responses()).then(|| CloseEvent::quiet(CloseLabel::Idle))
             }
         }
     }
@@ -136,7 +136,7 @@ impl ConnectionTask {
                 // Memory may become scarce in the meantime.
                 let may_be_short =
                     matches!(self.next, NextRequest::Arriving(_)) || self.unread_since.is_some();
-                if may_be_short { first.min(self.now.saturating_add(LOOK_INTERVAL)) } else { first }
+                if may_be_short { first.min(self.now.saturating_add(CHECK_INTERVAL)) } else { first }
             }
         }
     }

@@ -17,29 +17,29 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use self::deadlines::Alarm;
+use self::deadlines::Timer;
 use super::budget::{FrameMemory, FromAddress, OWN_BYTES};
-use super::close_reason::Ending;
+use super::close_reason::CloseEvent;
 use super::frames::FrameReader;
 use super::identify::IDENTIFIED_WITHIN;
 use super::lifecycle::ServerState;
-use super::pipeline::{InFlight, Panicked, Pipeline, WRITE_BYTES_MAX, Written};
-use super::usage::Share;
+use super::pipeline::{Panicked, Pipeline, RequestFrame, WRITE_BYTES_MAX, Written};
+use super::usage::PartOfSum;
 use super::wrong_protocol::{REQUEST_BYTES_MIN, frame_length};
 use crate::handlers::{Concurrency, Connection, Reply};
 use crate::security::stream::{self, Stream};
-use crate::telemetry::labels::ClosedBecause;
+use crate::telemetry::labels::CloseLabel;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::memory::HeldMemory;
 
 /// Maximum number of requests started in one poll.
-const TURN_REQUESTS: usize = 256;
+const POLL_REQUESTS_MAX: usize = 256;
 
 /// Maximum size of a request before the client is authenticated (rule X2).
 const LOGIN_BYTES_MAX: usize = 128 << 10;
 
 /// Maximum number of bytes received in one poll.
-const TURN_RECEIVED_BYTES: usize = 2 << 20;
+const POLL_BYTES_MAX: usize = 2 << 20;
 
 /// Time limit for the remaining responses after the client has closed its sending side.
 const HALF_CLOSED_GRACE: Duration = Duration::from_secs(5);
@@ -54,13 +54,13 @@ enum Phase {
     /// Requests are accepted.
     Open,
     /// No more requests are accepted. Pending responses are sent until the deadline.
-    Draining { ending: Ending, deadline: Duration },
+    Draining { ending: CloseEvent, deadline: Duration },
     /// Our side is closed. The client must close its side before the deadline.
-    Lingering { ending: Ending, deadline: Duration },
+    Lingering { ending: CloseEvent, deadline: Duration },
 }
 
 /// What remains of the budget of one poll.
-struct TurnBudget {
+struct PollBudget {
     requests: usize,
     received_bytes: usize,
     sent_bytes: usize,
@@ -80,7 +80,7 @@ enum Stopped {
     /// The client has used up a quota.
     Muted,
     /// The budget of this poll is used up.
-    TurnOver,
+    Yielded,
 }
 
 /// The next request, until it starts.
@@ -132,12 +132,12 @@ pub(super) struct ConnectionTask {
     unread_since: Option<Duration>,
     /// Memory of the responses that the client has not read; 0 while it reads. If all clients together have too much, slow ones get shorter
     /// deadlines and no more of their requests are accepted.
-    unread: Share,
+    unread: PartOfSum,
     is_first_frame: bool,
     sent_anything: bool,
     now: Duration,
     last_traffic: Duration,
-    alarm: Alarm,
+    alarm: Timer,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
@@ -151,7 +151,7 @@ impl ConnectionTask {
     ) -> Self {
         let now = shared.options.clock.elapsed();
         Self {
-            unread: Share::new(shared.unread.clone()),
+            unread: PartOfSum::new(shared.unread.clone()),
             stop: Box::pin(stop.cancelled_owned()),
             shared,
             stream,
@@ -170,26 +170,26 @@ impl ConnectionTask {
             sent_anything: false,
             now,
             last_traffic: now,
-            alarm: Alarm::default(),
+            alarm: Timer::default(),
         }
     }
 
     /// Serves the connection until it ends.
-    pub(super) async fn run(mut self) -> Ending {
+    pub(super) async fn run(mut self) -> CloseEvent {
         // One poll registers the task for the stop signal: the waker of a task stays the same. Later polls only check the flag.
         let _ = std::future::poll_fn(|cx| Poll::Ready(self.stop.as_mut().poll(cx))).await;
-        std::future::poll_fn(|cx| self.poll_turn(cx)).await
+        std::future::poll_fn(|cx| self.poll_once(cx)).await
     }
 
-    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Ending> {
+    fn poll_once(&mut self, cx: &mut Context<'_>) -> Poll<CloseEvent> {
         self.now = self.shared.options.clock.elapsed();
         if self.shared.is_stopping() {
-            self.drain(Ending::quiet(ClosedBecause::Shutdown), self.shared.grace());
+            self.drain(CloseEvent::quiet(CloseLabel::Shutdown), self.shared.grace());
         }
         if let NextRequest::Arriving(incoming @ Incoming { is_paused: true, .. }) = &mut self.next {
             incoming.since = self.now;
         }
-        if self.alarm.rings(self.now)
+        if self.alarm.has_fired(self.now)
             && let Some(ending) = self.overdue()
         {
             return Poll::Ready(ending);
@@ -203,29 +203,29 @@ impl ConnectionTask {
         result
     }
 
-    fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<Ending> {
-        let mut turn = TurnBudget {
-            requests: TURN_REQUESTS,
-            received_bytes: TURN_RECEIVED_BYTES,
+    fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<CloseEvent> {
+        let mut turn = PollBudget {
+            requests: POLL_REQUESTS_MAX,
+            received_bytes: POLL_BYTES_MAX,
             sent_bytes: WRITE_BYTES_MAX,
         };
         loop {
             let stopped = self.start_requests(cx, &mut turn);
             if let NextRequest::Arriving(incoming) = &mut self.next {
-                incoming.is_paused = !matches!(stopped, Stopped::NeedsBytes | Stopped::TurnOver);
+                incoming.is_paused = !matches!(stopped, Stopped::NeedsBytes | Stopped::Yielded);
             }
-            match self.pipeline.poll_answers(cx) {
+            match self.pipeline.poll_responses(cx) {
                 Ok(frames_bytes) => self.frame_done(frames_bytes),
-                Err(panicked) => return Poll::Ready(Ending::panicked(&panicked)),
+                Err(panicked) => return Poll::Ready(CloseEvent::panicked(&panicked)),
             }
             if let Some(reason) = self.pipeline.take_closing() {
-                self.drain(Ending::asked_by_handler(&reason), HALF_CLOSED_GRACE);
+                self.drain(CloseEvent::asked_by_handler(&reason), HALF_CLOSED_GRACE);
             }
             let written = match self.write(cx, &mut turn) {
                 Ok(written) => written,
-                Err(_) => return Poll::Ready(Ending::quiet(ClosedBecause::Network)),
+                Err(_) => return Poll::Ready(CloseEvent::quiet(CloseLabel::Network)),
             };
-            if written == Written::TurnOver || stopped == Stopped::TurnOver || turn.received_bytes == 0 {
+            if written == Written::Yielded || stopped == Stopped::Yielded || turn.received_bytes == 0 {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
@@ -239,7 +239,7 @@ impl ConnectionTask {
             match stopped {
                 Stopped::Full if !self.is_full() => continue,
                 Stopped::Waits if self.may_start() => continue,
-                Stopped::Full | Stopped::Waits | Stopped::NoMemory | Stopped::Muted | Stopped::TurnOver => {
+                Stopped::Full | Stopped::Waits | Stopped::NoMemory | Stopped::Muted | Stopped::Yielded => {
                     return Poll::Pending;
                 }
                 // A response that became ready in this poll.
@@ -248,14 +248,14 @@ impl ConnectionTask {
             }
             match self.poll_receive(cx) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(Ok(0)) => self.drain(Ending::quiet(ClosedBecause::Client), HALF_CLOSED_GRACE),
+                Poll::Ready(Ok(0)) => self.drain(CloseEvent::quiet(CloseLabel::Client), HALF_CLOSED_GRACE),
                 Poll::Ready(Ok(bytes)) => {
                     turn.received_bytes = turn.received_bytes.saturating_sub(bytes);
                     metrics::count(Flow::ReceivedBytes, bytes as u64);
                     self.now = self.shared.options.clock.elapsed();
                     self.last_traffic = self.now;
                 }
-                Poll::Ready(Err(_)) => return Poll::Ready(Ending::quiet(ClosedBecause::Network)),
+                Poll::Ready(Err(_)) => return Poll::Ready(CloseEvent::quiet(CloseLabel::Network)),
             }
         }
     }
@@ -264,7 +264,7 @@ impl ConnectionTask {
     fn is_full(&self) -> bool {
         let options = &self.shared.options;
         self.pipeline.requests() >= options.requests_in_flight_max
-            || self.frames_bytes + self.pipeline.answer_bytes() >= options.bytes_in_flight_max
+            || self.frames_bytes + self.pipeline.response_bytes() >= options.bytes_in_flight_max
             || (self.unread_since.is_some() && self.unread.sum() > options.unread_bytes_max)
     }
 
@@ -286,13 +286,13 @@ impl ConnectionTask {
     }
 
     /// Starts the received requests in order.
-    fn start_requests(&mut self, cx: &mut Context<'_>, turn: &mut TurnBudget) -> Stopped {
+    fn start_requests(&mut self, cx: &mut Context<'_>, turn: &mut PollBudget) -> Stopped {
         while matches!(self.phase, Phase::Open) {
             if self.is_full() {
                 return Stopped::Full;
             }
             if turn.requests == 0 {
-                return Stopped::TurnOver;
+                return Stopped::Yielded;
             }
             if !self.may_start() {
                 return Stopped::Waits;
@@ -349,7 +349,7 @@ impl ConnectionTask {
                 Some(length)
             }
             Err(refusal) => {
-                let ending = Ending::logged(ClosedBecause::NotKafka, refusal.to_string(), refusal.cure());
+                let ending = CloseEvent::logged(CloseLabel::NotKafka, refusal.to_string(), refusal.hint());
                 self.drain(ending, HALF_CLOSED_GRACE);
                 None
             }
@@ -377,17 +377,17 @@ impl ConnectionTask {
                 self.pipeline.push_ready(api_key, self.now, answer);
             }
             Ok(Reply::Pending(answer)) => {
-                let frame = InFlight { bytes, _memory: memory };
-                self.pipeline.push_later(api_key, concurrency, self.now, frame, answer);
+                let frame = RequestFrame { bytes, _memory: memory };
+                self.pipeline.push_pending(api_key, concurrency, self.now, frame, answer);
             }
             Ok(Reply::Ready(Err(reason))) => {
                 self.frame_done(bytes);
-                self.drain(Ending::asked_by_handler(&reason), HALF_CLOSED_GRACE);
+                self.drain(CloseEvent::asked_by_handler(&reason), HALF_CLOSED_GRACE);
             }
             Err(payload) => {
                 self.frame_done(bytes);
                 let panicked = Panicked::new(api_key, payload.as_ref());
-                self.drain(Ending::panicked(&panicked), HALF_CLOSED_GRACE);
+                self.drain(CloseEvent::panicked(&panicked), HALF_CLOSED_GRACE);
             }
         }
     }
@@ -397,7 +397,7 @@ impl ConnectionTask {
         self.frames_bytes = self.frames_bytes.saturating_sub(bytes);
     }
 
-    fn write(&mut self, cx: &mut Context<'_>, turn: &mut TurnBudget) -> std::io::Result<Written> {
+    fn write(&mut self, cx: &mut Context<'_>, turn: &mut PollBudget) -> std::io::Result<Written> {
         if self.pipeline.is_empty() && !self.needs_flush {
             return Ok(Written::All);
         }
@@ -419,7 +419,7 @@ impl ConnectionTask {
         match written {
             Written::Blocked => self.unread_since = self.unread_since.or(Some(now)),
             Written::All => self.unread_since = None,
-            Written::TurnOver => {}
+            Written::Yielded => {}
         }
         Ok(written)
     }
@@ -447,17 +447,17 @@ impl ConnectionTask {
 
     /// Accepts no more requests. The connection ends when all pending responses are sent, or after `grace`. The first
     /// reason is kept.
-    fn drain(&mut self, ending: Ending, grace: Duration) {
+    fn drain(&mut self, ending: CloseEvent, grace: Duration) {
         if matches!(self.phase, Phase::Open) {
             self.phase = Phase::Draining { ending, deadline: self.now + grace };
         }
     }
 
     /// Closes our side, then waits briefly for the client to close its side.
-    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Ending> {
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<CloseEvent> {
         if let Phase::Draining { ending, .. } = &self.phase {
             let ending = ending.clone();
-            if ending.because == ClosedBecause::Client || !self.sent_anything {
+            if ending.because == CloseLabel::Client || !self.sent_anything {
                 return Poll::Ready(ending);
             }
             if Pin::new(&mut self.stream).poll_shutdown(cx).is_pending() {

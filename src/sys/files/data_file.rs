@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 
 use super::map::Map;
-use super::mmap_appender::Stores;
+use super::mmap_appender::MmapAppender;
 use crate::sys::volume::Volume;
 
 /// An open file of a volume. All methods take positions; there is no cursor. Safe to share between threads.
@@ -19,7 +19,7 @@ use crate::sys::volume::Volume;
 pub struct DataFile {
     file: File,
     volume: Arc<Volume>,
-    stores: Mutex<Stores>,
+    stores: Mutex<MmapAppender>,
 }
 
 impl DataFile {

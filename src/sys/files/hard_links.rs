@@ -16,7 +16,7 @@ use crate::sys::blocking::may_block;
 
 /// How a file came into the second directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Shared {
+pub enum LinkOutcome {
     /// Both directories use the same bytes.
     Linked,
     /// The file system cannot do that: the bytes were copied.
@@ -26,22 +26,22 @@ pub enum Shared {
 impl Volume {
     /// Makes the file `from` available as `path`, without copying its bytes if possible. Neither file changes when the other one does, if
     /// `path` is changed only through a volume. Not synced.
-    pub fn share_file(&self, from: &Path, path: &str) -> io::Result<Shared> {
+    pub fn link_or_copy(&self, from: &Path, path: &str) -> io::Result<LinkOutcome> {
         may_block("link");
         let to = &self.root().join(path);
         if reflink(from, to)? {
-            return Ok(Shared::Linked);
+            return Ok(LinkOutcome::Linked);
         }
         match fs::hard_link(from, to) {
-            Ok(()) => Ok(Shared::Linked),
+            Ok(()) => Ok(LinkOutcome::Linked),
             // Another file system, one without links, or a file of another user.
-            Err(error) if is_refused(&error) => copy_start(from, to, u64::MAX).map(|()| Shared::Copied),
+            Err(error) if is_refused(&error) => copy_start(from, to, u64::MAX).map(|()| LinkOutcome::Copied),
             Err(error) => Err(error),
         }
     }
 
     /// Whether another directory has the same file. Its owner may append to it.
-    pub fn is_shared(&self, path: &str) -> io::Result<bool> {
+    pub fn is_hard_linked(&self, path: &str) -> io::Result<bool> {
         may_block("stat");
         has_other_names(&self.root().join(path))
     }
@@ -148,7 +148,7 @@ mod tests {
         let old = std::time::SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000);
         File::options().write(true).open(&original).unwrap().set_modified(old).unwrap();
         let volume = Volume::open(&directory.path().join("new")).unwrap();
-        volume.share_file(&original, "shared").unwrap();
+        volume.link_or_copy(&original, "shared").unwrap();
         volume.copy_start(&original, "start", 4).unwrap();
         assert_eq!(volume.read("shared").unwrap().unwrap(), b"0123456789");
         assert_eq!(volume.read("start").unwrap().unwrap(), b"0123");

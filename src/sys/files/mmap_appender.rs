@@ -18,7 +18,7 @@ const PIECES_MIN: u32 = 16;
 
 /// The part of a file that grows in small pieces.
 #[derive(Debug, Default)]
-pub(super) struct Stores {
+pub(super) struct MmapAppender {
     map: Option<MmapMut>,
     /// Position of the map in the file.
     start: u64,
@@ -26,7 +26,7 @@ pub(super) struct Stores {
     pieces: u32,
 }
 
-impl Stores {
+impl MmapAppender {
     /// Stores `bytes` at `position`, the eight from `last` on after all others. Returns `false` if they must be written by a system call
     /// instead, which also returns the error of a full disk.
     pub fn store(&mut self, file: &File, bytes: &[u8], last: usize, position: u64) -> bool {
@@ -81,7 +81,7 @@ mod tests {
 
     /// Appends pieces of `size` bytes and returns how many were stored through a map.
     fn append(file: &File, size: usize, count: usize) -> usize {
-        let mut stores = Stores::default();
+        let mut stores = MmapAppender::default();
         let pieces = (0..count).map(|number| vec![number as u8; size]);
         let stored = pieces.zip((0..).step_by(size)).filter(|(piece, position)| {
             let stored = stores.store(file, piece, LAST, *position);
@@ -116,7 +116,7 @@ mod tests {
     fn store_fails_if_the_file_cannot_take_it_and_works_again_later() {
         let file = tempfile::tempfile().unwrap();
         file.set_len(1 << 20).unwrap();
-        let mut stores = Stores::default();
+        let mut stores = MmapAppender::default();
         let mut stored =
             |position| (0..20).filter(|_| stores.store(&file, &[1; 500], LAST, position)).count();
         assert_eq!(stored(0), 4);
@@ -135,7 +135,7 @@ mod tests {
             for left in LAST as u64 + 8..size {
                 let file = tempfile::tempfile().unwrap();
                 file.set_len(PAGE_BYTES).unwrap();
-                let mut stores = Stores { pieces: PIECES_MIN, ..Stores::default() };
+                let mut stores = MmapAppender { pieces: PIECES_MIN, ..MmapAppender::default() };
                 let position = PAGE_BYTES - left;
                 assert!(!stores.store(&file, &vec![1; size as usize], LAST, position));
                 let mut word = [2; 8];

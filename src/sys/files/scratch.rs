@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 /// A new directory under the system's temporary one, removed with all its contents when dropped. A killed process leaves it behind.
 #[derive(Debug)]
-pub struct Scratch(PathBuf);
+pub struct ScratchDir(PathBuf);
 
-impl Scratch {
+impl ScratchDir {
     /// Creates the directory `ketcd-<name>`, accessible to this user only. `name` must be unique.
     pub fn new(name: &str) -> io::Result<Self> {
         use std::os::unix::fs::DirBuilderExt as _;
@@ -21,7 +21,7 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         // A failure is ignored: the system cleans its temporary directory.
         let _ = std::fs::remove_dir_all(&self.0);

@@ -10,12 +10,12 @@ use rustix::io::Errno;
 #[derive(Debug, Default)]
 pub struct Faults {
     has_some: AtomicBool,
-    present: Mutex<Present>,
+    present: Mutex<FaultState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct Present {
+struct FaultState {
     fail_writes: bool,
     fail_syncs: bool,
     fail_opens: bool,
@@ -30,7 +30,7 @@ struct Present {
     held_writes: usize,
 }
 
-impl Present {
+impl FaultState {
     /// Counts a change of files or names. Returns the error if none is left.
     fn step(&mut self) -> Option<Errno> {
         let left = self.steps_left?.checked_sub(1);
@@ -41,7 +41,7 @@ impl Present {
 }
 
 impl Faults {
-    fn set(&self, change: impl FnOnce(&mut Present)) {
+    fn set(&self, change: impl FnOnce(&mut FaultState)) {
         change(&mut self.present.lock());
         self.has_some.store(true, Ordering::Release);
         self.changed.notify_all();
@@ -113,7 +113,7 @@ impl Faults {
     }
 
     /// Fails with the error that `find` returns, if there is one.
-    fn check(&self, find: impl FnOnce(&mut Present) -> Option<Errno>) -> io::Result<()> {
+    fn check(&self, find: impl FnOnce(&mut FaultState) -> Option<Errno>) -> io::Result<()> {
         let has_some = self.has_some.load(Ordering::Acquire);
         let error = has_some.then(|| find(&mut self.present.lock())).flatten();
         error.map_or(Ok(()), |error| Err(error.into()))
@@ -132,7 +132,7 @@ impl Faults {
 
     /// Must be called before a change of files or names.
     pub(super) fn before_step(&self) -> io::Result<()> {
-        self.check(Present::step)
+        self.check(FaultState::step)
     }
 
     pub(in crate::sys) fn before_extension(&self, bytes: u64) -> io::Result<()> {

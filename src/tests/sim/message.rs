@@ -1,7 +1,7 @@
 //! Messages between brokers and clients.
 
 use crate::metadata::image::ReplicaEntry;
-use crate::replication::follower::FetchFrom;
+use crate::replication::follower::FetchPosition;
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// A request or an answer that is sent to a broker.
@@ -24,7 +24,7 @@ pub struct Fetch {
     pub from: ReplicaEntry,
     /// The leader epoch in the follower's request.
     pub epoch: LeaderEpoch,
-    pub position: FetchFrom,
+    pub position: FetchPosition,
     /// The follower's high watermark.
     pub high_watermark: Offset,
 }

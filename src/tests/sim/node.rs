@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::log::Log;
 use super::process::{Begin, Process};
 use crate::types::BrokerId;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 
 /// How a process ends, and what is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,7 +99,7 @@ impl Node {
         let seen = disk.highest;
         let clean = disk.proof.is_some_and(|(_, epoch)| disk.marker == Some(epoch));
         disk.marker = None;
-        let data_may_be_lost = !intact && (disk.proof.is_none() || !seeded(Bug::B2Ignored));
+        let data_may_be_lost = !intact && (disk.proof.is_none() || !mutated(Mutation::B2Ignored));
         let logs = std::mem::take(&mut disk.logs);
         let (id, host, boot) = (self.id, self.host, self.boot);
         let begin = Begin { id, host, life, boot, data_may_be_lost, clean, old_lease, accepts, seen, now };

@@ -16,10 +16,10 @@ use crate::replication::election::ElectionRules;
 use crate::replication::follower::{self, EpochLog, OutOfRange, Truncation};
 use crate::replication::leader::{Leader, Rules};
 use crate::replication::members;
-use crate::replication::offline::{self, Decision, Stage, Withdrawal};
-use crate::replication::replica_selector::{self, FollowerAnswer, ReplicaOffsets};
+use crate::replication::offline::{self, Decision, OfflineReason, Stage};
+use crate::replication::replica_selector::{self, FollowerResponse, ReplicaOffsets};
 use crate::replication::restored::ComparedLog;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
 /// Records in one answer, at most.
@@ -53,7 +53,7 @@ pub struct Replica {
     pub withdraws_at: u64,
     /// Writes that were passed to storage threads, of this role and earlier ones, in order.
     writes: VecDeque<Write>,
-    /// Produces of an earlier epoch, which the fault [`Bug::L11LateAck`] still answers.
+    /// Produces of an earlier epoch, which the fault [`Mutation::L11LateAck`] still answers.
     late: Vec<Parked>,
 }
 
@@ -112,7 +112,7 @@ pub struct Applied<'a> {
 
 impl Replica {
     pub fn new(partition: i32, mut log: Log, ready_at: u64) -> Self {
-        if let Some(from) = log.damaged.filter(|_| seeded(Bug::S9CutAndGoOn)) {
+        if let Some(from) = log.damaged.filter(|_| mutated(Mutation::S9CutAndGoOn)) {
             log.truncate(at(from));
         }
         let high_watermark = Offset::new(log.checkpoint).unwrap().min(log.end());
@@ -141,12 +141,12 @@ impl Replica {
         }
     }
 
-    /// Whether local recovery is done. With the fault [`Bug::B3TooEarly`] it counts as done early, with the records recovered so far.
+    /// Whether local recovery is done. With the fault [`Mutation::B3TooEarly`] it counts as done early, with the records recovered so far.
     pub fn is_ready(&mut self, now: u64) -> bool {
         if now >= self.ready_at {
             return true;
         }
-        if seeded(Bug::B3TooEarly) {
+        if mutated(Mutation::B3TooEarly) {
             self.ready_at = now;
             self.log.truncate(at(self.log.synced));
             self.high_watermark = self.high_watermark.min(self.log.end());
@@ -158,27 +158,27 @@ impl Replica {
     /// The log has a newer epoch than the record: etcd went back to an older state (rule E13).
     pub fn is_rolled_back(&self, now: LeaderEpoch) -> bool {
         let newer = self.log.latest_epoch().is_some_and(|seen| LeaderEpoch(0) <= now && now < seen);
-        newer && !seeded(Bug::E13Believes) && !seeded(Bug::F7OldEpoch)
+        newer && !mutated(Mutation::E13Believes) && !mutated(Mutation::F7OldEpoch)
     }
 
     /// The end of the log, for an election after a restore of etcd. `None` while the log may grow.
     pub fn compared_log(&self) -> Option<ComparedLog> {
-        let is_at_rest = matches!(self.role, Role::Idle) && self.is_settled();
+        let is_idle = matches!(self.role, Role::Idle) && self.is_settled();
         let (end, leader_epoch) = match self.log.damaged {
             Some(from) => (at(from), from.checked_sub(1).map(|last| LeaderEpoch(self.log.stamps[last]))),
             None => (self.log.end(), self.log.latest_epoch()),
         };
         let extent = Extent { leader_epoch: leader_epoch.unwrap_or(LeaderEpoch(-1)), end };
-        is_at_rest.then_some(ComparedLog { extent, may_lead: !self.is_out_of_service() })
+        is_idle.then_some(ComparedLog { extent, may_lead: !self.is_out_of_service() })
     }
 
     /// Applies the role that the image assigns to this broker.
     pub fn apply(&mut self, applied: &Applied<'_>, context: &mut Context<'_>) {
         let Applied { state, image, me, rules, now } = applied;
         let newer = (state.leader_epoch, state.partition_epoch) >= self.seen;
-        if !newer && !seeded(Bug::F7OldEpoch) {
+        if !newer && !mutated(Mutation::F7OldEpoch) {
             // Rule E14. A leadership still ends with its registration (rule E3).
-            if self.leading().is_some_and(|core| core.me != *me) && !seeded(Bug::E3LeadsOn) {
+            if self.leading().is_some_and(|core| core.me != *me) && !mutated(Mutation::E3LeadsOn) {
                 self.step_down(context);
             }
             return;
@@ -193,7 +193,7 @@ impl Replica {
         }
         let leads = state.leader.is_some_and(|leader| {
             let alone = state.replicas.as_slice() == [me.id];
-            leader == *me || (leader.id == me.id && (alone || seeded(Bug::E3LeadsOn)))
+            leader == *me || (leader.id == me.id && (alone || mutated(Mutation::E3LeadsOn)))
         });
         let topic = &image.topics[&topic_id()];
         let waits = members::waits_for_logs(image, topic, state);
@@ -258,7 +258,7 @@ impl Replica {
     /// Takes the replica out of service if the scrub found damage and another one is in sync, as [`crate::broker::replicas::repair`] does.
     pub fn repair(&mut self, image: &ClusterImage, me: BrokerId, context: &mut Context<'_>) {
         let Some(from) = self.log.scrubbed else { return };
-        if seeded(Bug::S9CutInService) {
+        if mutated(Mutation::S9CutInService) {
             self.log.truncate(at(from));
             self.high_watermark = self.high_watermark.min(self.log.end());
         } else if offline::has_other_in_sync(image.at(topic_id(), self.partition), me) {
@@ -270,7 +270,7 @@ impl Replica {
 
     /// The change that removes this replica from the ISR, if it is out of service. A damaged log is truncated once another
     /// replica leads. If this is the last copy, an operator repairs it without losing records.
-    pub fn withdraw(
+    pub fn take_offline(
         &mut self,
         image: &ClusterImage,
         me: ReplicaEntry,
@@ -281,7 +281,7 @@ impl Replica {
         }
         let partition = self.partition;
         let rules = ElectionRules { min_insync_replicas: context.topic.min_isr, unclean: false };
-        let reason = if self.is_offline { Withdrawal::Offline } else { Withdrawal::Damaged };
+        let reason = if self.is_offline { OfflineReason::Offline } else { OfflineReason::Damaged };
         match offline::decide(image.at(topic_id(), partition), me, reason, self.last_role, rules) {
             Decision::Write(change) => {
                 self.withdraws_at = u64::MAX;
@@ -302,7 +302,7 @@ impl Replica {
 
     /// No write of an earlier role is pending.
     fn is_settled(&self) -> bool {
-        self.writes.is_empty() || seeded(Bug::L1Unsettled)
+        self.writes.is_empty() || mutated(Mutation::L1Unsettled)
     }
 
     /// Ends the role. Requests of the old epoch are not acknowledged after that (rule L11).
@@ -313,7 +313,7 @@ impl Replica {
         for (_, (fetch, _)) in leading.fetches {
             answer(context, &fetch, Body::Error);
         }
-        if seeded(Bug::L11LateAck) {
+        if mutated(Mutation::L11LateAck) {
             self.late.extend(leading.produces);
         } else {
             for parked in leading.produces {
@@ -388,7 +388,7 @@ impl Replica {
     fn check_epoch(&self, got: Option<LeaderEpoch>) -> Result<(), Refusal> {
         let mine = self.seen.0;
         match got {
-            _ if seeded(Bug::L8NoEpochCheck) => Ok(()),
+            _ if mutated(Mutation::L8NoEpochCheck) => Ok(()),
             Some(got) if got < mine => Err(Refusal::FencedLeaderEpoch),
             Some(got) if got > mine => Err(Refusal::UnknownLeaderEpoch),
             _ => Ok(()),
@@ -452,7 +452,7 @@ impl Replica {
         let now = context.now;
         let Role::Follower(following) = &mut self.role else { return };
         // rule F1: only answers of the current leader epoch count.
-        if following.epoch != fetched.epoch && !seeded(Bug::F1OtherEpoch) {
+        if following.epoch != fetched.epoch && !mutated(Mutation::F1OtherEpoch) {
             return;
         }
         let awaited = following.fetch.is_some_and(|(id, _)| id == fetched.id);
@@ -534,7 +534,7 @@ impl Replica {
         let contiguous = base == self.log.end();
         let known = records.is_empty() && base <= self.log.end();
         let fits = contiguous && ascending;
-        if !fits && !known && !seeded(Bug::F5Blind) {
+        if !fits && !known && !mutated(Mutation::F5Blind) {
             return;
         }
         for (stamp, value) in records {
@@ -612,7 +612,7 @@ impl Replica {
         match request.kind {
             ClientKind::Produce { acks_all } => {
                 let replicated = core.committed.replicas.len() > 1;
-                if fenced && replicated && (!acks_all || alone_at_risk) && !seeded(Bug::E6NoDeadline) {
+                if fenced && replicated && (!acks_all || alone_at_risk) && !mutated(Mutation::E6NoDeadline) {
                     return refuse(context, request, Refusal::NotLeader); // rule L12
                 }
                 if acks_all && !core.has_min_isr() {
@@ -629,7 +629,7 @@ impl Replica {
                 self.write(Write::Lead { epoch, request, acks_all }, context);
             }
             ClientKind::Read { from } => {
-                let beyond = from > self.high_watermark && seeded(Bug::C3OutOfRange);
+                let beyond = from > self.high_watermark && mutated(Mutation::C3OutOfRange);
                 if from > end || beyond {
                     let answer = ClientAnswer::Failed(Refusal::OffsetOutOfRange);
                     return context.reply_of(core, request, answer); // rule C3
@@ -640,7 +640,7 @@ impl Replica {
                 context.reply_of(core, request, ClientAnswer::Read { from, values });
             }
             ClientKind::Latest => {
-                if self.high_watermark < core.epoch_start && !seeded(Bug::C2Early) {
+                if self.high_watermark < core.epoch_start && !mutated(Mutation::C2Early) {
                     return refuse(context, request, Refusal::OffsetNotAvailable); // rule C2
                 }
                 let epoch = core.epoch;
@@ -660,12 +660,12 @@ impl Replica {
             in_sync: self.in_sync,
         };
         match replica_selector::as_follower(held, from) {
-            FollowerAnswer::Records => {
+            FollowerResponse::Records => {
                 let records = self.log.read(from, self.high_watermark, FETCH_MAX);
                 ClientAnswer::Read { from, values: records.into_iter().map(|(_, value)| value).collect() }
             }
-            FollowerAnswer::NotAvailable => ClientAnswer::Failed(Refusal::OffsetNotAvailable),
-            FollowerAnswer::OutOfRange => ClientAnswer::Failed(Refusal::OffsetOutOfRange),
+            FollowerResponse::NotAvailable => ClientAnswer::Failed(Refusal::OffsetNotAvailable),
+            FollowerResponse::OutOfRange => ClientAnswer::Failed(Refusal::OffsetOutOfRange),
         }
     }
 

@@ -5,7 +5,7 @@
 //! | `KETCD_SIM_SEEDS` | how many seeds `many_seeds_keep_every_invariant` runs (default: those of [`LATER_SEEDS`]) |
 //! | `KETCD_SIM_FROM` | its first seed; `every_seeded_bug_is_found` searches from there, not at the known seeds |
 //! | `KETCD_SIM_SEED` | one seed, with its trace |
-//! | `KETCD_SIM_BUG` | seeds this bug ([`Bug`]) |
+//! | `KETCD_SIM_BUG` | seeds this bug ([`Mutation`]) |
 
 use std::any::Any;
 use std::ops::Range;
@@ -17,7 +17,7 @@ use super::checker::Counters;
 use super::schedule;
 use super::world::Trace;
 use crate::types::Clock;
-use crate::types::mutation::{Bug, sow};
+use crate::types::mutation::{Mutation, set_mutation};
 
 /// The seeds of `make test`.
 const FIRST_SEEDS: Range<u64> = 0..100;
@@ -27,82 +27,82 @@ const LATER_SEEDS: Range<u64> = FIRST_SEEDS.end..2_000;
 const RECALL: u64 = 2_000;
 
 /// The simulation has neither settings nor stray logs. `make seeded` finds these in `cluster/operators`.
-const FOUND_BY_OPERATORS: [Bug; 4] =
-    [Bug::E15OnlyEpochs, Bug::E16NotHeld, Bug::E17OnlyAssigned, Bug::E18Deletes];
+const FOUND_BY_OPERATORS: [Mutation; 4] =
+    [Mutation::E15OnlyEpochs, Mutation::E16NotHeld, Mutation::E17OnlyAssigned, Mutation::E18Deletes];
 
 /// The seeded bugs that the simulation must find, each with a seed that is known to find it.
-pub const BUGS: &[(Bug, u64)] = &[
-    (Bug::E1NoCompare, 1),
-    (Bug::E2NoFence, 41),
-    (Bug::E3Aba, 195),
-    (Bug::E3LeadsOn, 1),
-    (Bug::E4NoEpoch, 1),
-    (Bug::E5LeaseIsProof, 6),
-    (Bug::E6NoDeadline, 3),
-    (Bug::E7NoResync, 18),
-    (Bug::E9UnknownIsRejected, 77),
-    (Bug::E10NoIntact, 1),
-    (Bug::E13Believes, 1_327),
-    (Bug::E13NotRaised, 20),
-    (Bug::E13OldIsr, 20),
-    (Bug::L1NoReset, 1),
-    (Bug::L1Unsettled, 4),
-    (Bug::L3LocalIsr, 0),
-    (Bug::L3NoMinIsr, 1),
-    (Bug::L3NoReplicaEpoch, 342),
-    (Bug::L3IneligibleHolds, 42),
-    (Bug::L4ShrinkEarly, 0),
-    (Bug::L4OtherOutcome, 431),
-    (Bug::L5NotThisEpoch, 0),
-    (Bug::L5BelowHighWatermark, 0),
-    (Bug::L5BelowEpochStart, 1),
-    (Bug::L6RemovesItself, 0),
-    (Bug::L7NoMinIsr, 1),
-    (Bug::L8NoEpochCheck, 2),
-    (Bug::L10NoDivergence, 1),
-    (Bug::L11LateAck, 3),
-    (Bug::L13ExpandBeforeRecovered, 1),
-    (Bug::F1OtherEpoch, 1),
-    (Bug::F2ToHighWatermark, 10),
-    (Bug::F2OneRound, 1),
-    (Bug::F5Blind, 0),
-    (Bug::F7OldEpoch, 192),
-    (Bug::B1MarkerFirst, 114),
-    (Bug::B2Ignored, 1),
-    (Bug::B2ProofEarly, 113),
-    (Bug::B3TooEarly, 2),
-    (Bug::B5Stays, 7),
-    (Bug::B7AnyLease, 0),
-    (Bug::S10NameTooEarly, 42),
-    (Bug::U1Unclean, 1),
-    (Bug::U1UnknownIgnored, 46),
-    (Bug::U1LastKnownFirst, 1),
-    (Bug::U2NoElr, 1),
-    (Bug::U2NoClear, 0),
-    (Bug::U2RefutedCounts, 308),
-    (Bug::U4OutsideIsr, 4),
-    (Bug::U5TakenBack, 42),
-    (Bug::S9CutAndGoOn, 26),
-    (Bug::S9CutInService, 14),
-    (Bug::S9SameEpoch, 306),
-    (Bug::S9LastCopyLeaves, 26),
-    (Bug::C2Early, 1),
-    (Bug::C3OutOfRange, 1),
-    (Bug::C3OldLeader, 162),
+pub const BUGS: &[(Mutation, u64)] = &[
+    (Mutation::E1NoCompare, 1),
+    (Mutation::E2NoFence, 41),
+    (Mutation::E3Aba, 195),
+    (Mutation::E3LeadsOn, 1),
+    (Mutation::E4NoEpoch, 1),
+    (Mutation::E5LeaseIsProof, 6),
+    (Mutation::E6NoDeadline, 3),
+    (Mutation::E7NoResync, 18),
+    (Mutation::E9UnknownIsRejected, 77),
+    (Mutation::E10NoIntact, 1),
+    (Mutation::E13Believes, 1_327),
+    (Mutation::E13NotRaised, 20),
+    (Mutation::E13OldIsr, 20),
+    (Mutation::L1NoReset, 1),
+    (Mutation::L1Unsettled, 4),
+    (Mutation::L3LocalIsr, 0),
+    (Mutation::L3NoMinIsr, 1),
+    (Mutation::L3NoReplicaEpoch, 342),
+    (Mutation::L3IneligibleHolds, 42),
+    (Mutation::L4ShrinkEarly, 0),
+    (Mutation::L4OtherOutcome, 431),
+    (Mutation::L5NotThisEpoch, 0),
+    (Mutation::L5BelowHighWatermark, 0),
+    (Mutation::L5BelowEpochStart, 1),
+    (Mutation::L6RemovesItself, 0),
+    (Mutation::L7NoMinIsr, 1),
+    (Mutation::L8NoEpochCheck, 2),
+    (Mutation::L10NoDivergence, 1),
+    (Mutation::L11LateAck, 3),
+    (Mutation::L13ExpandBeforeRecovered, 1),
+    (Mutation::F1OtherEpoch, 1),
+    (Mutation::F2ToHighWatermark, 10),
+    (Mutation::F2OneRound, 1),
+    (Mutation::F5Blind, 0),
+    (Mutation::F7OldEpoch, 192),
+    (Mutation::B1MarkerFirst, 114),
+    (Mutation::B2Ignored, 1),
+    (Mutation::B2ProofEarly, 113),
+    (Mutation::B3TooEarly, 2),
+    (Mutation::B5Stays, 7),
+    (Mutation::B7AnyLease, 0),
+    (Mutation::S10NameTooEarly, 42),
+    (Mutation::U1Unclean, 1),
+    (Mutation::U1UnknownIgnored, 46),
+    (Mutation::U1LastKnownFirst, 1),
+    (Mutation::U2NoElr, 1),
+    (Mutation::U2NoClear, 0),
+    (Mutation::U2RefutedCounts, 308),
+    (Mutation::U4OutsideIsr, 4),
+    (Mutation::U5TakenBack, 42),
+    (Mutation::S9CutAndGoOn, 26),
+    (Mutation::S9CutInService, 14),
+    (Mutation::S9SameEpoch, 306),
+    (Mutation::S9LastCopyLeaves, 26),
+    (Mutation::C2Early, 1),
+    (Mutation::C3OutOfRange, 1),
+    (Mutation::C3OldLeader, 162),
 ];
 
 pub fn variable<T: FromStr>(name: &str) -> Option<T> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-pub fn seeded_bug() -> Option<Bug> {
+pub fn seeded_bug() -> Option<Mutation> {
     let name = std::env::var("KETCD_SIM_BUG").ok().filter(|name| !name.is_empty())?;
     let bug = all_bugs().find(|bug| format!("{bug:?}") == name);
     Some(bug.unwrap_or_else(|| panic!("no bug is called {name}")))
 }
 
 /// The bugs of both simulations.
-fn all_bugs() -> impl Iterator<Item = Bug> {
+fn all_bugs() -> impl Iterator<Item = Mutation> {
     BUGS.iter().chain(super::transactions::seeds::BUGS).map(|(bug, _)| *bug)
 }
 
@@ -113,16 +113,16 @@ pub fn selected(default: Range<u64>) -> Range<u64> {
 }
 
 /// Runs one seed on this thread.
-fn run(seed: u64, bug: Option<Bug>, trace: Trace) -> (Result<(), String>, Counters, Option<u64>) {
-    sow(None);
+fn run(seed: u64, bug: Option<Mutation>, trace: Trace) -> (Result<(), String>, Counters, Option<u64>) {
+    set_mutation(None);
     let outcome = std::panic::catch_unwind(|| {
         let mut world = schedule::world_of(seed);
         world.trace = trace;
-        sow(bug);
+        set_mutation(bug);
         let result = schedule::run(&mut world);
         (result, world.checker.counters, world.trace.hash)
     });
-    sow(None);
+    set_mutation(None);
     outcome.unwrap_or_else(|panic| (Err(reason(panic.as_ref())), Counters::default(), None))
 }
 
@@ -184,7 +184,7 @@ impl Counters {
 }
 
 /// Runs seeds of the simulated cluster.
-fn search_cluster(seeds: Range<u64>, bug: Option<Bug>) -> (Option<(u64, String)>, Counters) {
+fn search_cluster(seeds: Range<u64>, bug: Option<Mutation>) -> (Option<(u64, String)>, Counters) {
     let run = |seed| {
         let (result, counters, _) = run(seed, bug, Trace::default());
         (result, counters)
@@ -193,7 +193,7 @@ fn search_cluster(seeds: Range<u64>, bug: Option<Bug>) -> (Option<(u64, String)>
 }
 
 /// The command that reproduces a failure.
-pub fn replay(target: &str, seed: u64, bug: Option<Bug>) -> String {
+pub fn replay(target: &str, seed: u64, bug: Option<Mutation>) -> String {
     let bug = bug.map_or_else(String::new, |bug| format!(" BUG={bug:?}"));
     format!("make {target} SEED={seed}{bug}")
 }
@@ -241,7 +241,10 @@ fn same_seed_gives_same_trace() {
 
 /// Checks that `search` finds each of `bugs`, or only `KETCD_SIM_BUG`. A change of the simulation changes what a seed means, so a known seed
 /// is only tried first.
-pub fn assert_found(bugs: &[(Bug, u64)], search: impl Fn(Range<u64>, Bug) -> Option<(u64, String)>) {
+pub fn assert_found(
+    bugs: &[(Mutation, u64)],
+    search: impl Fn(Range<u64>, Mutation) -> Option<(u64, String)>,
+) {
     let (wanted, from) = (seeded_bug(), variable::<u64>("KETCD_SIM_FROM"));
     let mut missed = Vec::new();
     for (bug, known) in bugs.iter().copied().filter(|(bug, _)| wanted.is_none_or(|wanted| wanted == *bug)) {
@@ -262,7 +265,7 @@ pub fn assert_found(bugs: &[(Bug, u64)], search: impl Fn(Range<u64>, Bug) -> Opt
 #[test]
 fn list_of_seeded_bugs_is_complete() {
     let source = include_str!("../../types/mutation.rs");
-    let (_, list) = source.split_once("pub enum Bug {").unwrap();
+    let (_, list) = source.split_once("pub enum Mutation {").unwrap();
     let (list, _) = list.split_once("\n}").unwrap();
     let names = list.lines().filter_map(|line| line.trim().strip_suffix(','));
     let names: Vec<&str> = names.filter(|name| !name.starts_with("//")).collect();

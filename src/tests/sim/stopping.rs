@@ -6,9 +6,9 @@ use super::process::{Context, Process, Topic, election_of};
 use super::topic_id;
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
-use crate::replication::election::{self, HandOver};
+use crate::replication::election::{self, LeaderTransfer};
 use crate::types::BrokerId;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 
 /// How long the other brokers may take to accept the leaderships and to remove this broker from the ISRs.
 const LEAVE_MAX: u64 = 700;
@@ -47,7 +47,7 @@ pub fn hand_over(
     leaving: Option<BrokerId>,
     topic: Topic,
 ) -> Option<PartitionChange> {
-    let hand_over = HandOver {
+    let hand_over = LeaderTransfer {
         to,
         sender: Precondition::BrokerEpochCurrent(me),
         leaving,
@@ -94,7 +94,7 @@ impl Process {
 
     /// Takes the next step of closing.
     pub fn close_on(&mut self, disk: &mut super::node::Disk, context: &mut Context<'_>) {
-        let marker_first = seeded(Bug::B1MarkerFirst);
+        let marker_first = mutated(Mutation::B1MarkerFirst);
         match self.stop {
             Some(Stop::First { at }) if at <= context.now => {
                 self.close_step(marker_first, disk, context);

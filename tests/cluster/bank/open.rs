@@ -7,7 +7,7 @@ use harness::load::directory::Directory;
 use harness::load::history::History;
 use harness::{Cluster, TIMEOUT, Wait};
 use ketcd::client::messages::ListTransactionsRequest;
-use ketcd::client::{Peer, PeerError};
+use ketcd::client::{BrokerConn, ClientError};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const OPEN_STATES: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
@@ -46,8 +46,8 @@ pub async fn at_coordinator(bootstrap: &str, states: &[&str]) -> Vec<String> {
     }
 }
 
-async fn list(bootstrap: &str, states: &[&str]) -> Result<Vec<String>, PeerError> {
-    let mut peer = Peer::connect(bootstrap, "bank", super::ANSWER).await?;
+async fn list(bootstrap: &str, states: &[&str]) -> Result<Vec<String>, ClientError> {
+    let mut peer = BrokerConn::connect(bootstrap, "bank", super::ANSWER).await?;
     let states = states.iter().map(|state| text(state)).collect();
     let request = ListTransactionsRequest::default().with_state_filters(states).with_duration_filter(-1);
     let answer = peer.call(&request).await?;

@@ -13,7 +13,7 @@ const LATE: Duration = Duration::from_millis(700);
 /// Other clients of etcd may take its revision beyond the one that brokers have seen.
 const OTHER_WRITES: u32 = 400;
 /// What a broker logs if it does not follow etcd, at its start or later.
-const REFUSALS: [&str; 2] = ["the start waits for an operator", "rejected the state of etcd"];
+const REFUSALS: [&str; 2] = ["the start waits for an operator", "refused the state of etcd"];
 
 #[derive(Debug, Clone)]
 pub enum Saved {

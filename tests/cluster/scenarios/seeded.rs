@@ -1,4 +1,4 @@
-//! Tests that the scenarios detect seeded bugs (`types::seeded`). Built only with `--features seeded-bugs`.
+//! Tests that the scenarios detect mutations (`types::mutation`). Built only with `--features seeded-bugs`.
 
 use harness::scenario;
 

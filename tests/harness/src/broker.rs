@@ -6,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
 
@@ -240,7 +240,7 @@ impl Broker {
     }
 
     /// A new connection for requests.
-    pub async fn peer(&self) -> Peer {
+    pub async fn peer(&self) -> BrokerConn {
         client::connect(&self.bootstrap()).await
     }
 

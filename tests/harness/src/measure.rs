@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 
 use crate::client::{new_topic, request_topic};
 use crate::{Broker, program};
@@ -25,7 +25,7 @@ pub fn start_broker(data: &Path, arguments: &[&str]) -> Broker {
 }
 
 /// Creates a topic with one replica by one request, whose time can be measured.
-pub async fn create(peer: &mut Peer, topic: &str, partitions: i32) {
+pub async fn create(peer: &mut BrokerConn, topic: &str, partitions: i32) {
     let result = request_topic(peer, new_topic(topic, partitions, 1, &[])).await.expect("an answer");
     assert_eq!(result.error_code, 0, "{result:?}");
 }

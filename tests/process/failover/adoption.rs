@@ -46,7 +46,7 @@ async fn deleted_topic_comes_back_from_its_most_complete_copy_when_all_its_broke
     let records = brokers.records_until("it is still led", all_led_without(3)).await;
     assert_eq!(ketcd(&["topic", "delete", "t", "--yes", "-b", &leader]).0, 0);
     let (code, output) = ketcd(&["topic", "undelete", "t", "-b", &leader]);
-    assert!(code == 1 && output.contains("broker 3 had logs of the topic and is away"), "{output}");
+    assert!(code == 1 && output.contains("broker 3 had logs of the topic and is offline"), "{output}");
 
     brokers.restart(3).await;
     let (code, output) = ketcd(&["topic", "undelete", "t", "--as", "u", "-b", &brokers.bootstrap(3)]);

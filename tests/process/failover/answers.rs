@@ -6,7 +6,7 @@ use harness::client::{self, Producer};
 use harness::eventually;
 use harness::program::ketcd;
 use ketcd::broker::election::suspected::HOLD_MAX;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::metadata_request::MetadataRequestTopic;
 use ketcd::client::messages::{MetadataRequest, MetadataResponse};
 
@@ -15,7 +15,7 @@ use super::brokers::{Brokers, all_led_without};
 /// For so long a broker treats another one as just dead (`broker/elect/evidence.rs`).
 const LISTED_MAX: Duration = Duration::from_secs(5);
 
-async fn metadata(peer: &mut Peer, topic: &str) -> MetadataResponse {
+async fn metadata(peer: &mut BrokerConn, topic: &str) -> MetadataResponse {
     let name = client::named(topic);
     let topic = MetadataRequestTopic::default().with_name(Some(name));
     peer.call(&MetadataRequest::default().with_topics(Some(vec![topic]))).await.unwrap()

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use harness::client::{self, Producer};
 use harness::{Wait, eventually, in_time, pause};
-use ketcd::client::PeerError;
+use ketcd::client::ClientError;
 use ketcd::protocol::error::ErrorCode;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -123,8 +123,8 @@ async fn produce(
                 assert!(code.retriable() && code != ErrorCode::RequestTimedOut, "{code:?}");
                 format!("{code:?}")
             }
-            Err(PeerError::Refused { .. }) => "refused".to_owned(),
-            Err(PeerError::Closed { .. }) => "closed".to_owned(),
+            Err(ClientError::Refused { .. }) => "refused".to_owned(),
+            Err(ClientError::Closed { .. }) => "closed".to_owned(),
             Err(error) => panic!("{error}"),
         };
         *met.errors.entry(error).or_default() += 1;

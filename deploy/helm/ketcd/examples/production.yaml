@@ -1,4 +1,4 @@
-# Three brokers in three zones, with encryption, logins and access rules, and with an etcd that you run already, over TLS.
+# Three brokers in three zones, with TLS, authentication and ACLs, and with an etcd that you run already, over TLS.
 etcd:
   type: external
   endpoints:

@@ -1,4 +1,4 @@
-# Three brokers and an etcd of three members for them alone. Before, so that etcd asks for a login:
+# Three brokers and an etcd of three members for them alone. Before, so that etcd requires authentication:
 #   kubectl create secret generic ketcd-etcd-login --from-literal=user=root --from-literal=password=$(openssl rand -hex 20)
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

@@ -1,4 +1,4 @@
-# Three brokers in three zones, with encryption, logins and access rules, and with an etcd that you run already, over TLS. Before:
+# Three brokers in three zones, with TLS, authentication and ACLs, and with an etcd that you run already, over TLS. Before:
 #   kubectl create namespace ketcd
 #   kubectl -n ketcd create secret generic ketcd-etcd-tls --from-file=ca.crt --from-file=tls.crt --from-file=tls.key
 #   the secrets ketcd-tls and ketcd-users: see docs/security.md

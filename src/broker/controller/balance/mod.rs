@@ -21,10 +21,10 @@ use super::replacement::{Absences, Space, can_be_replaced};
 use crate::broker::Broker;
 use crate::broker::admin::elect_leaders::{Elect, ElectionKind};
 use crate::broker::admin::reassignments::{Reassign, find_partition};
-use crate::broker::errors::Refusal;
+use crate::broker::errors::ApiError;
 use crate::broker::reports::problems::Kind;
 use crate::config::{Balancing, CORDONED_LOG_DIRS};
-use crate::controller::balance::{self, Aim, Member, Move, Part, Placed, Plan};
+use crate::controller::balance::{self, BrokerPolicy, Goal, Member, Move, PartitionAssignment, Plan};
 use crate::controller::kept_logs;
 use crate::controller::plan::is_imbalanced;
 use crate::controller::racks::Racks;
@@ -63,7 +63,7 @@ const WHO: &str = "controller";
 pub(in crate::broker) type Leaves<'a> = &'a (dyn Fn(BrokerId) -> bool + Sync);
 
 /// What a controller remembers from round to round.
-struct Memory {
+struct BalancerState {
     /// Brokers that have already received their part of the replicas.
     supplied: BTreeSet<BrokerId>,
     absences: Absences,
@@ -75,7 +75,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     let (mut memory, mut pause) = (None, Duration::ZERO);
     while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
         let (next, stuck) = if broker.is_acting_controller() {
-            let new = || Memory {
+            let new = || BalancerState {
                 supplied: with_replicas(&broker, &broker.image()).into_keys().collect(),
                 absences: Absences::default(),
                 moving_back: Selection::new(moves_back),
@@ -91,7 +91,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
 }
 
 /// Returns the time until the next round, and the replicas that cannot be replaced.
-async fn round(broker: &Broker, memory: &mut Memory) -> (Duration, Option<(usize, String)>) {
+async fn round(broker: &Broker, memory: &mut BalancerState) -> (Duration, Option<(usize, String)>) {
     let image = broker.image();
     let keys = broker.config().balancing(&broker.dynamic(&image));
     let mut counts = with_replicas(broker, &image);
@@ -100,7 +100,7 @@ async fn round(broker: &Broker, memory: &mut Memory) -> (Duration, Option<(usize
     let gone = &memory.absences.gone;
     // A broker that was emptied counts as new if it is used again.
     memory.supplied.retain(|id| image.knows(*id) && !is_leaving(&image, *id) && !gone.contains(id));
-    supply_newcomers(broker, &image, keys, &mut memory.supplied).await;
+    rebalance_if_joined(broker, &image, keys, &mut memory.supplied).await;
     let is_settled = broker.brokers_settled_for() >= GONE;
     let left = marked(&image).filter(|id| is_settled && has_left(&image, *id));
     let emptied =
@@ -146,7 +146,7 @@ fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<(usize, String)> {
 }
 
 /// Starts a rebalance if brokers have joined and the configuration asks for it.
-async fn supply_newcomers(
+async fn rebalance_if_joined(
     broker: &Broker,
     image: &ClusterImage,
     keys: Balancing,
@@ -189,7 +189,7 @@ async fn move_replicas(
         return Some(BUSY);
     }
     let mut plan = Plan::default();
-    for (aim, is_due) in [(Aim::Leave, !gone.is_empty()), (Aim::Back, is_back)] {
+    for (aim, is_due) in [(Goal::Leave, !gone.is_empty()), (Goal::Back, is_back)] {
         if is_due && plan.is_empty() {
             let (mut members, mut placed) = (members(image, gone, leaves), placed(image, leaves));
             let space = measure(broker, image, &members, aim, keys.disk_percent_max).await;
@@ -198,7 +198,7 @@ async fn move_replicas(
         }
     }
     if plan.is_empty() {
-        let aim = if keys.asked { Aim::Even } else { Aim::Leave };
+        let aim = if keys.asked { Goal::Even } else { Goal::Leave };
         plan = requested_plan(image, aim, free);
     }
     if !plan.moves.is_empty() {
@@ -221,19 +221,19 @@ async fn measure(
     broker: &Broker,
     image: &ClusterImage,
     members: &[Member],
-    aim: Aim,
+    aim: Goal,
     percent_max: usize,
 ) -> Space {
     let racks = Racks::new(members);
     let may_move = |state: &PartitionImage| match aim {
-        Aim::Back => moves_back(&racks, state),
-        Aim::Leave | Aim::Even => can_be_replaced(members, state),
+        Goal::Back => moves_back(&racks, state),
+        Goal::Leave | Goal::Even => can_be_replaced(members, state),
     };
     Space::measure(broker, image, may_move, percent_max).await
 }
 
 /// The plan for what an operator has requested.
-pub(super) fn requested_plan(image: &ClusterImage, aim: Aim, most: usize) -> Plan {
+pub(super) fn requested_plan(image: &ClusterImage, aim: Goal, most: usize) -> Plan {
     let leaves = &|id| is_leaving(image, id);
     balance::plan(&members(image, &BTreeSet::new(), leaves), &placed(image, leaves), aim, most)
 }
@@ -395,16 +395,16 @@ pub(in crate::broker) fn members(
         let live = image.brokers.get(&id);
         let rack = live.map(|live| &live.rack).or(image.broker_meta.get(&id).map(|meta| &meta.rack));
         let part = match (leaves(id), live.is_some_and(|live| live.takes_replicas())) {
-            (true, _) => Part::Leaves,
-            (false, true) => Part::Takes,
-            (false, false) => Part::Keeps,
+            (true, _) => BrokerPolicy::Leaves,
+            (false, true) => BrokerPolicy::Takes,
+            (false, false) => BrokerPolicy::Keeps,
         };
         Member { id, rack: rack.cloned().flatten(), part, room_bytes: u64::MAX }
     };
     ids.into_iter().map(member).collect()
 }
 
-fn placed(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Placed> {
+fn placed(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<PartitionAssignment> {
     let place = |(topic, partition, state): (&TopicImage, i32, &PartitionImage)| {
         let replicas = target_replicas(state);
         // If one of the brokers that it waits for leaves too, another target completes the reassignment.
@@ -413,7 +413,7 @@ fn placed(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Placed> {
             // Without a leader, no new replica can get the records.
             || election::leader_now(image, state).is_none();
         let substitutes = state.substitutes(&replicas).collect();
-        Placed { topic: topic.id, partition, replicas, substitutes, is_moving, size_bytes: 0 }
+        PartitionAssignment { topic: topic.id, partition, replicas, substitutes, is_moving, size_bytes: 0 }
     };
     image.partitions().map(place).collect()
 }
@@ -427,7 +427,7 @@ fn asks(image: &ClusterImage, moves: &[Move]) -> Vec<Reassign> {
 }
 
 /// Checks that the remaining brokers can hold all replicas of the partitions that `id` has.
-pub fn check_leaving(image: &ClusterImage, id: BrokerId) -> Result<(), Refusal> {
+pub fn check_leaving(image: &ClusterImage, id: BrokerId) -> Result<(), ApiError> {
     let others = image.brokers.keys().filter(|other| **other != id && !is_leaving(image, **other)).count();
     let needs = image.partitions().filter(|(_, _, state)| state.replicas.contains(&id));
     let too_many = needs
@@ -440,5 +440,5 @@ pub fn check_leaving(image: &ClusterImage, id: BrokerId) -> Result<(), Refusal> 
         "broker {id} cannot leave: {topics} topics need {replicas} brokers, such as {topic}, and only {others} others would stay: start \
          another broker first, or give those topics fewer replicas while this one drains (ketcd cluster drain {id})"
     );
-    Err(Refusal::new(ErrorCode::PolicyViolation, message))
+    Err(ApiError::new(ErrorCode::PolicyViolation, message))
 }

@@ -1,7 +1,7 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::broker::controller::rebalance_preview::{Change, outlook};
+use crate::broker::controller::rebalance_preview::{Change, preview};
 use crate::metadata::image::{BrokerImage, ReplicaEntry, TopicImage};
 use crate::metadata::keys::BrokerMetaValue;
 use crate::types::{BrokerEpoch, TopicId, TopicName};
@@ -27,7 +27,7 @@ fn image(live: &[i32], away: &[i32], leaving: &[i32], replicas: &[i32]) -> Clust
     image
 }
 
-fn placed(image: &ClusterImage) -> Vec<Placed> {
+fn placed(image: &ClusterImage) -> Vec<PartitionAssignment> {
     super::placed(image, &|id| is_leaving(image, id))
 }
 
@@ -100,11 +100,11 @@ fn moving_replicas_count_at_their_target_and_absent_brokers_get_none() {
     assert_eq!(under_way(&image), 0, "broker 3 is away");
     let given_up = unreachable_additions(&image);
     assert_eq!((given_up.len(), &given_up[0].target), (1, &None));
-    let parts: Vec<Part> = members(&image, &BTreeSet::new(), &|id| is_leaving(&image, id))
+    let parts: Vec<BrokerPolicy> = members(&image, &BTreeSet::new(), &|id| is_leaving(&image, id))
         .iter()
         .map(|member| member.part)
         .collect();
-    assert_eq!(parts, [Part::Takes, Part::Leaves, Part::Keeps]);
+    assert_eq!(parts, [BrokerPolicy::Takes, BrokerPolicy::Leaves, BrokerPolicy::Keeps]);
     let returned = BrokerImage::of(BrokerId(3), BrokerEpoch(9));
     image.brokers.insert(BrokerId(3), Arc::new(returned));
     assert_eq!((under_way(&image), unreachable_additions(&image).len()), (1, 0));
@@ -140,7 +140,7 @@ fn move_that_waits_for_a_broker_that_leaves_too_gets_another_target() {
         let mut image = image(&[1, 3, 4], &[2], leaving, &[]);
         put(&mut image, stuck.clone());
         assert_eq!((under_way(&image), placed(&image)[0].is_moving), (0, is_moving));
-        let plan = requested_plan(&image, Aim::Leave, 10);
+        let plan = requested_plan(&image, Goal::Leave, 10);
         let targets: Vec<_> = plan.moves.iter().map(|one| one.replicas.clone()).collect();
         assert_eq!(targets, if is_moving { vec![] } else { vec![ids(&[4, 3])] });
     }
@@ -169,7 +169,7 @@ fn long_outlook_lists_as_many_moves_as_fit_in_a_string() {
         copies: 1,
     };
     let plan = Plan { moves: vec![one; 5_000], ..Plan::default() };
-    let summary = outlook(&image, &plan, true);
+    let summary = preview(&image, &plan, true);
     assert_eq!((summary.asked, summary.partitions, summary.copies), (true, 5_000, 5_000));
     assert_eq!(summary.moves[0], Change { topic: "t".into(), partition: 0, from: vec![1], to: vec![2] });
     let length = serde_json::to_string(&summary).unwrap().len();

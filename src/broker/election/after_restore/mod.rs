@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::broker::Broker;
-use crate::broker::metadata::image_updates::Images;
+use crate::broker::metadata::image_updates::ImageUpdates;
 use crate::broker::partitions::PartitionId;
 use crate::broker::reports::problems::{Kind, Problem};
 use crate::log::Stray;
@@ -39,7 +39,7 @@ pub(in crate::broker) fn is_restored(image: &ClusterImage, topic: &TopicImage) -
 
 /// Elects leaders of partitions that wait for logs, and separates the logs that are left over from their topics, until `stop`.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = Images::new(&broker, stop);
+    let mut images = ImageUpdates::new(&broker, stop);
     let mut pause = None;
     while let Some(image) = images.next(pause).await {
         broker.accept_older_epochs(&image).await;
@@ -131,7 +131,7 @@ impl Broker {
                 None => {
                     let replicas = topic.partition(index).into_iter().flat_map(|state| &state.replicas);
                     waiting.brokers.extend(replicas.filter(|id| !logs.contains_key(*id)));
-                    waiting.brokers.extend(restored::unanswered(image, &logs));
+                    waiting.brokers.extend(restored::missing_responses(image, &logs));
                     waiting.partitions.push((id, index));
                 }
             }
@@ -156,7 +156,7 @@ impl Broker {
             .map(|index| reports.of(image, (topic.id, index)))
             .collect();
         let Some(added) = restored::added(image, topic, &logs) else {
-            waiting.brokers.extend(logs.iter().flat_map(|logs| restored::unanswered(image, logs)));
+            waiting.brokers.extend(logs.iter().flat_map(|logs| restored::missing_responses(image, logs)));
             waiting.partitions.push((topic.id, from));
             return;
         };

@@ -12,7 +12,7 @@ use crate::broker::replicas::strays::{self, StrayLog};
 use crate::log::Extent;
 use crate::metadata::image::ClusterImage;
 use crate::replication::restored::{ComparedLog, ComparedLogs};
-use crate::replication::{Partition, Role, Withdrawal};
+use crate::replication::{OfflineReason, Partition, Role};
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 /// The entry with a JSON array that has the broker's [`Report`], or `null` while it cannot give one. Earlier versions lack the entry.
@@ -204,7 +204,7 @@ impl Broker {
 
 /// `None` while the log may still grow, or is being recovered.
 fn compared_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
-    if matches!(partition.withdrawn(), Some((Withdrawal::Gone, _))) {
+    if matches!(partition.offline_state(), Some((OfflineReason::Gone, _))) {
         return Some(ComparedLog { may_lead: false, ..ComparedLog::NONE });
     }
     let log = partition.log();
@@ -223,5 +223,5 @@ fn compared_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
         leader_epoch: leader_epoch.unwrap_or(LeaderEpoch(-1)),
         end: damaged.unwrap_or_else(|| log.log_end_offset()),
     };
-    Some(ComparedLog { extent, may_lead: partition.withdrawn().is_none() })
+    Some(ComparedLog { extent, may_lead: partition.offline_state().is_none() })
 }

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{FetchPartition, Session, SessionContext, SessionError, SessionFetch, SessionRequest};
 use crate::broker::Broker;
-use crate::replication::fetch_waiter::{FetchWatch, PartitionKey};
+use crate::replication::fetch_waiter::{FetchWaiter, PartitionKey};
 use crate::types::random;
 
 /// A session that was not used for this time is removed (Kafka's `min.incremental.fetch.session.eviction.ms`).
@@ -26,14 +26,14 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// A consumer's session may use this fraction of the memory for sessions: 1 / `CONSUMER_PART`.
 const CONSUMER_PART: usize = 4;
 
-struct Slot {
+struct CachedSession {
     session: Arc<Mutex<Session>>,
     last_used: Duration,
     size_bytes: usize,
     is_followers: bool,
 }
 
-impl Slot {
+impl CachedSession {
     /// Whether no request used it for `time`. A request that waits for records uses its session.
     fn is_unused_for(&self, time: Duration, now: Duration) -> bool {
         Arc::strong_count(&self.session) == 1 && now.saturating_sub(self.last_used) > time
@@ -41,12 +41,12 @@ impl Slot {
 }
 
 #[derive(Default)]
-struct Slots {
-    by_id: BTreeMap<i32, Slot>,
+struct CachedSessions {
+    by_id: BTreeMap<i32, CachedSession>,
     size_bytes: usize,
 }
 
-impl Slots {
+impl CachedSessions {
     fn remove(&mut self, id: i32) {
         if let Some(slot) = self.by_id.remove(&id) {
             self.size_bytes -= slot.size_bytes;
@@ -54,7 +54,7 @@ impl Slots {
     }
 
     /// Returns the longest unused session among those that may be removed.
-    fn oldest(&self, may_go: impl Fn(&Slot) -> bool) -> Option<i32> {
+    fn oldest(&self, may_go: impl Fn(&CachedSession) -> bool) -> Option<i32> {
         let may_go = self.by_id.iter().filter(|(_, slot)| may_go(slot));
         may_go.min_by_key(|(_, slot)| slot.last_used).map(|(id, _)| *id)
     }
@@ -64,7 +64,7 @@ impl Slots {
 pub struct FetchSessions {
     slots_max: usize,
     bytes_max: usize,
-    slots: Mutex<Slots>,
+    slots: Mutex<CachedSessions>,
 }
 
 impl FetchSessions {
@@ -96,7 +96,7 @@ impl FetchSessions {
             self.slots.lock().remove(request.id);
             let is_asked_for = request.epoch == 0 && !wanted.is_empty();
             let turn = if is_asked_for { self.open(request, &wanted, now) } else { None };
-            let sessionless = || SessionContext::Sessionless(wanted, FetchWatch::new(request.readable()));
+            let sessionless = || SessionContext::Sessionless(wanted, FetchWaiter::new(request.readable()));
             return Ok(turn.map_or_else(sessionless, SessionContext::Full));
         }
         self.next(request, wanted, forgotten, now).map(SessionContext::Incremental)
@@ -124,7 +124,7 @@ impl FetchSessions {
             return None;
         }
         let id = new_id(&slots);
-        let slot = Slot {
+        let slot = CachedSession {
             session: Arc::clone(&session),
             last_used: now,
             size_bytes,
@@ -197,7 +197,7 @@ impl FetchSessions {
     /// Removes sessions until `count` more with `size_bytes` fit. Returns whether they fit.
     fn evict_until_fits(
         &self,
-        slots: &mut Slots,
+        slots: &mut CachedSessions,
         count: usize,
         size_bytes: usize,
         is_followers: bool,
@@ -223,7 +223,7 @@ impl FetchSessions {
     }
 }
 
-fn new_id(slots: &Slots) -> i32 {
+fn new_id(slots: &CachedSessions) -> i32 {
     loop {
         let id = i32::try_from(random::below(i32::MAX.unsigned_abs().into())).unwrap_or(0);
         if id > 0 && !slots.by_id.contains_key(&id) {

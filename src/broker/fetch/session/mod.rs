@@ -4,7 +4,7 @@
 //! For each partition, a session also stores where in which segment the last read ended, so that a sequential consumer needs no index
 //! look-up. [`cache`] limits the number and the size of sessions.
 //!
-//! A session is notified of changes of its partitions ([`FetchWatch`]), so that the cost of a fetch depends on the number of changes and not
+//! A session is notified of changes of its partitions ([`FetchWaiter`]), so that the cost of a fetch depends on the number of changes and not
 //! on the number of partitions. The others are read from time to time ([`SessionContext::to_read`]), for changes without a notification
 //! such as a log start that retention has moved.
 
@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use crate::log::ReadCursor;
 use crate::metadata::image::ReplicaEntry;
 use crate::protocol::error::ErrorCode;
-use crate::replication::fetch_waiter::{FetchWatch, PartitionKey, Readable};
+use crate::replication::fetch_waiter::{FetchWaiter, PartitionKey, Readable};
 use crate::types::{LeaderEpoch, Offset, TopicId};
 
 pub use cache::FetchSessions;
@@ -73,7 +73,7 @@ pub struct Session {
     /// Bytes of topic names, counted for each partition.
     names_bytes: usize,
     /// Changes of the partitions.
-    watch: Arc<FetchWatch>,
+    watch: Arc<FetchWaiter>,
     /// When all partitions were last read, and for which registration of the follower.
     read_all: Option<(Duration, Option<ReplicaEntry>)>,
     /// Where that read ended, if the session is too large to be read in one fetch.
@@ -88,7 +88,7 @@ impl Session {
             partitions: Vec::new(),
             places: HashMap::new(),
             names_bytes: 0,
-            watch: FetchWatch::new(request.readable()),
+            watch: FetchWaiter::new(request.readable()),
             read_all: None,
             read_next: 0,
         }
@@ -206,7 +206,7 @@ impl SessionError {
 #[derive(Debug, Clone)]
 pub enum SessionContext {
     /// No session: read these partitions, and return each of them and session id 0.
-    Sessionless(Vec<FetchPartition>, Arc<FetchWatch>),
+    Sessionless(Vec<FetchPartition>, Arc<FetchWaiter>),
     /// The first fetch of a session: return every partition, and the new session id.
     Full(SessionFetch),
     /// A later fetch: return only partitions with something new.
@@ -236,7 +236,7 @@ impl SessionContext {
     }
 
     /// Changes of the partitions.
-    pub fn watch(&self) -> Arc<FetchWatch> {
+    pub fn watch(&self) -> Arc<FetchWaiter> {
         match self {
             Self::Sessionless(_, watch) => Arc::clone(watch),
             Self::Full(turn) | Self::Incremental(turn) => Arc::clone(&turn.session().watch),
@@ -255,7 +255,7 @@ impl SessionContext {
         match self {
             Self::Sessionless(partitions, _) => Some(partitions.clone()),
             Self::Full(turn) | Self::Incremental(turn) => {
-                Some(turn.session_of_this_turn()?.take_changed(reader, now, at_least_every))
+                Some(turn.session_if_current()?.take_changed(reader, now, at_least_every))
             }
         }
     }
@@ -289,14 +289,14 @@ impl SessionFetch {
     }
 
     /// Returns the session, unless the next request has arrived and uses it.
-    fn session_of_this_turn(&self) -> Option<MutexGuard<'_, Session>> {
+    fn session_if_current(&self) -> Option<MutexGuard<'_, Session>> {
         Some(self.session()).filter(|session| *session.epoch.borrow() == self.epoch)
     }
 
     /// Stores the offsets that the response to this request contains for a partition, and where its read ended. Does nothing if the next
     /// request has arrived: the client may ignore this response, so the next one must contain the offsets again.
     pub fn answered(&self, key: &PartitionKey, sent: Option<(Offset, Offset)>, cursor: Option<ResumeAt>) {
-        let Some(mut session) = self.session_of_this_turn() else { return };
+        let Some(mut session) = self.session_if_current() else { return };
         let Some(place) = session.places.get(key).copied() else { return };
         if let Some(held) = session.partitions.get_mut(place) {
             held.sent = sent;

@@ -26,7 +26,7 @@ use crate::protocol::messages::fetch_response::{
     EpochEndOffset, FetchResponse, FetchedPartition, FetchedTopic,
 };
 use crate::replication::fetch_waiter::TopicKey;
-use crate::replication::follower::FetchFrom;
+use crate::replication::follower::FetchPosition;
 use crate::replication::{Partition, PartitionError};
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};
 
@@ -261,7 +261,7 @@ impl Leader {
         partition.ready().await.unwrap();
         let log = partition.log();
         let offset = Offset::new(asked.fetch_offset).unwrap();
-        let position = FetchFrom { offset, last_fetched_epoch: asked.last_fetched_epoch };
+        let position = FetchPosition { offset, last_fetched_epoch: asked.last_fetched_epoch };
         let mut one = FetchedPartition::new(index);
         match partition.fetched_by_follower(from, position, asked.log_start, asked.current_leader_epoch) {
             Ok(None) => {}

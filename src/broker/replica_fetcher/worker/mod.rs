@@ -18,12 +18,12 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::response::{self, FetchFailure, Follows};
+use super::response::{self, FetchFailure, FollowerState};
 use super::session::Session;
 use super::{FetcherContext, Followed, Inbox};
 use crate::broker::fetch::session::READ_AGAIN_MAX;
 use crate::broker::partitions::PartitionId;
-use crate::client::PeerError;
+use crate::client::ClientError;
 use crate::client::replica_fetch::ReplicaConnection;
 use crate::log::Unusable;
 use crate::protocol::error::ErrorCode;
@@ -75,7 +75,7 @@ enum Ended {
     /// The leader returned an error for the whole session.
     Session(ErrorCode),
     /// The connection failed.
-    Lost(PeerError),
+    Lost(ClientError),
     /// The leader did not respond in time.
     Silent,
 }
@@ -198,7 +198,7 @@ impl Worker {
     }
 
     /// Returns `None` if the connection is not needed any more.
-    async fn connect(&mut self, address: &Arc<str>) -> Option<Result<ReplicaConnection, PeerError>> {
+    async fn connect(&mut self, address: &Arc<str>) -> Option<Result<ReplicaConnection, ClientError>> {
         let timeout = CONNECT_MAX.min(self.shared.keys.socket_timeout);
         let (to, client_id) = (Arc::clone(address), self.client_id.clone());
         let security = Arc::clone(&self.shared.security);
@@ -381,7 +381,7 @@ impl Worker {
                 continue;
             };
             // A partition that is offline must not report a position to the leader.
-            if partition.withdrawn().is_some() {
+            if partition.offline_state().is_some() {
                 self.leave(key);
                 continue;
             }
@@ -456,7 +456,7 @@ impl Worker {
             let bytes = answer.records.iter().map(Bytes::len).sum();
             self.shared.throttle.add(bytes, None, self.shared.started.elapsed());
         }
-        let follows = Follows { epoch: part.followed.epoch, in_sync: part.followed.in_sync };
+        let follows = FollowerState { epoch: part.followed.epoch, in_sync: part.followed.in_sync };
         let followed = part.followed.clone();
         match response::apply(&partition, follows, answer) {
             MaybeFuture::Ready(done) => self.finish(key, &followed, done),

@@ -23,7 +23,7 @@ use crate::controller::kept_logs;
 use crate::log::{DamagedLog, Stray};
 use crate::metadata::keys::Key;
 use crate::metadata::{EtcdDatabase, SessionState};
-use crate::replication::{Partition, Role, Stage, Withdrawal};
+use crate::replication::{OfflineReason, Partition, Role, Stage};
 use crate::types::enumeration;
 
 /// The entry of the broker's configuration that lists its problems: a JSON array of objects with `kind`, `count` and `text`.
@@ -195,8 +195,10 @@ impl Broker {
 
     fn damaged(&self) -> Option<Problem> {
         let waits = |partition: &Arc<Partition>| {
-            matches!(partition.withdrawn(), Some((Withdrawal::Damaged | Withdrawal::Gone, Stage::LastCopy)))
-                && partition.log().damage().is_some()
+            matches!(
+                partition.offline_state(),
+                Some((OfflineReason::Damaged | OfflineReason::Gone, Stage::LastCopy))
+            ) && partition.log().damage().is_some()
         };
         let damaged: Vec<_> = self.troubled().into_iter().filter(waits).collect();
         let first = damaged.first()?.name();

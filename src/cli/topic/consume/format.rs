@@ -19,7 +19,7 @@ pub enum RecordFormat {
 
 /// A record to print, as `-o json` does, one a line. Fields are stable.
 #[derive(Debug, Clone, Serialize)]
-pub struct Shown<'a> {
+pub struct RecordView<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub offset: i64,
@@ -107,7 +107,7 @@ impl Pattern {
     }
 
     /// Writes a record. Its bytes stay as they are, unless `out` is a terminal.
-    pub fn write(&self, record: &Shown<'_>, is_terminal: bool, out: &mut impl Write) -> io::Result<()> {
+    pub fn write(&self, record: &RecordView<'_>, is_terminal: bool, out: &mut impl Write) -> io::Result<()> {
         for piece in &self.0 {
             let letter = match piece {
                 Piece::Text(text) => {
@@ -170,9 +170,9 @@ fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
 mod tests {
     use super::*;
 
-    fn record() -> Shown<'static> {
+    fn record() -> RecordView<'static> {
         let header = |value| Header { key: Text(b"a"), value };
-        Shown {
+        RecordView {
             topic: "orders",
             partition: 2,
             offset: 7,
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn terminal_gets_escapes_and_pipe_gets_the_bytes() {
         let odd = Text(b"\x1b[2J\n\xff");
-        let record = Shown {
+        let record = RecordView {
             key: Some(odd),
             value: Some(odd),
             headers: vec![Header { key: odd, value: Some(odd) }],
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn record_json_shape_is_stable_and_keeps_all_bytes() {
-        let binary = Shown { key: Some(Text(&[0xff])), ..record() };
+        let binary = RecordView { key: Some(Text(&[0xff])), ..record() };
         assert_eq!(
             serde_json::to_string(&binary).unwrap(),
             r#"{"topic":"orders","partition":2,"offset":7,"timestamp":1000,"timestamp_type":"CreateTime","key":{"base64":"/w=="},"value":"hi","headers":[{"key":"a","value":"1"},{"key":"a","value":null}]}"#

@@ -54,12 +54,12 @@ impl Member {
     }
 
     /// Notes that all records before these offsets have left this process.
-    pub fn has_read(&mut self, offsets: &BTreeMap<i32, i64>) {
+    pub fn mark_consumed(&mut self, offsets: &BTreeMap<i32, i64>) {
         self.read.clone_from(offsets);
     }
 
     /// Commits, sends a heartbeat and joins, as far as that is due. After a join, returns its partitions and where to read them.
-    pub async fn keep_up(
+    pub async fn poll_group(
         &mut self,
         cluster: &mut Cluster,
         topic: &str,
@@ -101,7 +101,7 @@ impl Member {
         };
         if !self.id.is_empty() {
             // If the group does not know it, it has left.
-            cluster.ask_coordinator(Kind::Group, &self.group, request, |answer| answer.error_code).await?;
+            cluster.call_coordinator(Kind::Group, &self.group, request, |answer| answer.error_code).await?;
         }
         Ok(())
     }
@@ -114,7 +114,8 @@ impl Member {
         let Some(generation) = self.generation.filter(|_| !new.is_empty()) else { return Ok(true) };
         let offsets = Offsets::from([(topic.to_owned(), new.clone())]);
         let answer = commit_as(cluster, &self.group, (&self.id, generation), &offsets).await?;
-        let is_stored = self.goes_on(cluster, "the offsets were not committed", first_code(&answer))?;
+        let is_stored =
+            self.is_still_member(cluster, "the offsets were not committed", first_code(&answer))?;
         if is_stored {
             self.committed.append(&mut new);
         }
@@ -127,8 +128,8 @@ impl Member {
             HeartbeatRequest::default().with_group_id(group_id(&self.group)).with_member_id(self.id.clone());
         let request = |_| request.clone().with_generation_id(generation);
         let answer =
-            cluster.ask_coordinator(Kind::Group, &self.group, request, |answer| answer.error_code).await?;
-        self.goes_on(cluster, "heartbeat", answer.error_code)?;
+            cluster.call_coordinator(Kind::Group, &self.group, request, |answer| answer.error_code).await?;
+        self.is_still_member(cluster, "heartbeat", answer.error_code)?;
         // Only the leader can hand out new partitions.
         if !self.assigned.is_empty()
             && partition_counts(cluster, self.assigned.keys()).await? != self.assigned
@@ -151,10 +152,10 @@ impl Member {
                 JoinGroupRequestProtocol::default().with_name(text(ASSIGNOR)).with_metadata(subscription),
             ]);
         let joined = cluster
-            .ask_coordinator(Kind::Group, &self.group, |_| request.clone(), |answer| answer.error_code)
+            .call_coordinator(Kind::Group, &self.group, |_| request.clone(), |answer| answer.error_code)
             .await?;
         self.id = joined.member_id;
-        if !self.goes_on(cluster, "cannot join", joined.error_code)? {
+        if !self.is_still_member(cluster, "cannot join", joined.error_code)? {
             return Ok(None);
         }
         let assignments = self.assign(cluster, &joined.members).await?;
@@ -166,9 +167,9 @@ impl Member {
             .with_protocol_name(Some(text(ASSIGNOR)))
             .with_assignments(assignments);
         let synced = cluster
-            .ask_coordinator(Kind::Group, &self.group, |_| request.clone(), |answer| answer.error_code)
+            .call_coordinator(Kind::Group, &self.group, |_| request.clone(), |answer| answer.error_code)
             .await?;
-        if !self.goes_on(cluster, "no assignment", synced.error_code)? {
+        if !self.is_still_member(cluster, "no assignment", synced.error_code)? {
             return Ok(None);
         }
         self.generation = Some(joined.generation_id);
@@ -224,7 +225,7 @@ impl Member {
     }
 
     /// Whether a request has succeeded; false if the member must join again.
-    fn goes_on(&mut self, cluster: &Cluster, what: &str, code: i16) -> Outcome<bool> {
+    fn is_still_member(&mut self, cluster: &Cluster, what: &str, code: i16) -> Outcome<bool> {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::UnknownMemberId) => self.id = StrBytes::default(),
             Some(

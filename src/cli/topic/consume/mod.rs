@@ -6,9 +6,9 @@ pub mod reading;
 
 use std::io::{IsTerminal as _, Write as _};
 
-use self::format::{Pattern, RecordFormat, Shown};
+use self::format::{Pattern, RecordFormat, RecordView};
 use self::member::Member;
-use self::reading::{Reading, Sink};
+use self::reading::{Sink, TopicReader};
 use super::meter::Meter;
 use crate::cli::client::records::FETCH_BYTES_MAX;
 use crate::cli::client::start::Start;
@@ -87,7 +87,7 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
         meter: Meter::start("consumed", std::io::stderr().is_terminal() && !std::io::stdout().is_terminal()),
         says_that_it_waits: std::io::stderr().is_terminal() && !args.exit_at_end,
     };
-    let mut consumer = Reading::new(topic, next, args.exit_at_end.then_some(ends), printer);
+    let mut consumer = TopicReader::new(topic, next, args.exit_at_end.then_some(ends), printer);
     if let Some(group) = args.group {
         return in_group(consumer, Member::new(group, from), &mut cluster).await;
     }
@@ -98,11 +98,11 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
 }
 
 /// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that others need not wait.
-async fn in_group(mut consumer: Reading<Printer>, mut member: Member, cluster: &mut Cluster) -> Outcome {
+async fn in_group(mut consumer: TopicReader<Printer>, mut member: Member, cluster: &mut Cluster) -> Outcome {
     let mut stop = StopSignals::new()?;
     let reading = async {
         loop {
-            if let Some(offsets) = member.keep_up(cluster, &consumer.name).await? {
+            if let Some(offsets) = member.poll_group(cluster, &consumer.name).await? {
                 // The topic may have new partitions.
                 (consumer.next, consumer.topic) = (offsets, cluster.topic(&consumer.name).await?);
             }
@@ -110,7 +110,7 @@ async fn in_group(mut consumer: Reading<Printer>, mut member: Member, cluster: &
                 return Ok(());
             }
             consumer.print(cluster).await?;
-            member.has_read(&consumer.next);
+            member.mark_consumed(&consumer.next);
         }
     };
     let read: Outcome = tokio::select! {
@@ -145,7 +145,7 @@ impl Sink for Printer {
         self.left == 0
     }
 
-    fn take(&mut self, record: &Shown<'_>) -> Outcome {
+    fn take(&mut self, record: &RecordView<'_>) -> Outcome {
         match self.format {
             RecordFormat::Plain => self.pattern.write(record, self.is_terminal, &mut self.out)?,
             RecordFormat::Json => json_line(record, &mut self.out)?,
@@ -158,7 +158,7 @@ impl Sink for Printer {
     }
 }
 
-impl Reading<Printer> {
+impl TopicReader<Printer> {
     /// Prints what the leaders return. A broker that restarts is back soon; the offsets are kept in this process.
     async fn print(&mut self, cluster: &mut Cluster) -> Outcome {
         retry(Some(cluster.timeout), async || {

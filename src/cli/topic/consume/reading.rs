@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::format::{Header, Shown, Text};
+use super::format::{Header, RecordView, Text};
 use crate::cli::client::by_leader;
 use crate::cli::client::records::{fetch_request, records, timestamp, timestamp_type, version_max};
 use crate::cli::prelude::*;
@@ -32,11 +32,11 @@ pub trait Sink {
         false
     }
 
-    fn take(&mut self, record: &Shown<'_>) -> Outcome;
+    fn take(&mut self, record: &RecordView<'_>) -> Outcome;
 }
 
 /// How far a topic has been read.
-pub struct Reading<S> {
+pub struct TopicReader<S> {
     pub name: String,
     pub topic: MetadataResponseTopic,
     /// The offset to fetch next, by partition.
@@ -48,7 +48,7 @@ pub struct Reading<S> {
     pub sink: S,
 }
 
-impl<S: Sink> Reading<S> {
+impl<S: Sink> TopicReader<S> {
     pub fn new(
         topic: MetadataResponseTopic,
         next: BTreeMap<i32, i64>,
@@ -88,7 +88,7 @@ impl<S: Sink> Reading<S> {
         }
         let mut is_stale = requests.is_empty();
         let mut lost = Ok(());
-        for (_, answer) in cluster.ask_brokers(requests, version_max(&self.topic)).await {
+        for (_, answer) in cluster.call_brokers(requests, version_max(&self.topic)).await {
             match answer {
                 Ok(answer) => is_stale |= self.read(&answer)?,
                 Err(error) if error.exit == Exit::Unreachable => lost = Err(error),
@@ -180,7 +180,7 @@ impl<S: Sink> Reading<S> {
             if self.sink.skips(partition, offset, record.raw.len()) {
                 continue;
             }
-            let shown = Shown {
+            let shown = RecordView {
                 topic: &self.name,
                 partition,
                 offset,

@@ -97,14 +97,14 @@ fn of_json(line: &[u8]) -> Result<Line, String> {
 
 /// How lines are converted to records.
 #[derive(Debug, Clone, Default)]
-pub struct Cut {
+pub struct LineFormat {
     pub is_json: bool,
     pub separator: Option<Vec<u8>>,
     pub key: Option<Vec<u8>>,
     pub null: bool,
 }
 
-impl Cut {
+impl LineFormat {
     fn cut(&self, line: &[u8]) -> Result<Line, String> {
         if self.is_json {
             return of_json(line);
@@ -129,7 +129,7 @@ impl Cut {
 }
 
 /// Sends all lines to the sender, up to the first invalid one. If lines have keys, empty lines at the end of the input are no records.
-pub fn read_lines(input: impl Read, cut: &Cut, lines: &mpsc::Sender<Outcome<Line>>) -> Outcome {
+pub fn read_lines(input: impl Read, cut: &LineFormat, lines: &mpsc::Sender<Outcome<Line>>) -> Outcome {
     let unreadable = |error: std::io::Error| CliError::failure(format!("cannot read: {error}"));
     let mut is_after_empty = false;
     for line in Lines::new(BufReader::with_capacity(256 << 10, input)).map_err(unreadable)? {
@@ -165,7 +165,7 @@ mod tests {
         null: bool,
         line: &str,
     ) -> Result<(Option<String>, Option<String>), String> {
-        let cut = Cut { separator: separator.map(Into::into), key: None, null, is_json: false };
+        let cut = LineFormat { separator: separator.map(Into::into), key: None, null, is_json: false };
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
         cut.cut(line.as_bytes()).map(|line| (line.key.map(text), line.value.map(text)))
     }
@@ -185,7 +185,7 @@ mod tests {
     fn empty_line_is_no_record_with_a_key_and_an_error_unless_only_such_lines_follow() {
         let read = |input: &str| {
             let (lines, mut received) = mpsc::channel(10);
-            let cut = Cut { separator: Some(b":".to_vec()), key: None, null: false, is_json: false };
+            let cut = LineFormat { separator: Some(b":".to_vec()), key: None, null: false, is_json: false };
             let read = read_lines(input.as_bytes(), &cut, &lines);
             drop(lines);
             (std::iter::from_fn(|| received.blocking_recv()).count(), read.map_err(|error| error.cause))
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn last_line_needs_no_newline() {
         let (lines, mut received) = mpsc::channel(10);
-        let cut = Cut { separator: None, key: Some(b"k".to_vec()), null: true, is_json: false };
+        let cut = LineFormat { separator: None, key: Some(b"k".to_vec()), null: true, is_json: false };
         read_lines(&b"a\n\nlast"[..], &cut, &lines).unwrap();
         drop(lines);
         let mut values = Vec::new();

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use tokio::sync::mpsc;
 
-use self::input::{Cut, Line, read_lines};
+use self::input::{Line, LineFormat, read_lines};
 use self::partitioner::Partitioner;
 use self::sender::{Sender, Written};
 use super::consume::format::RecordFormat;
@@ -229,7 +229,7 @@ impl<'a> Producer<'a> {
         let mut batches = std::mem::take(&mut self.batches);
         batches.retain(|_, batch| batch.record_count() > 0);
         let sent = self.sender.send(batches).await;
-        sent.map_err(|error| self.not_all(error, self.sent_lines + 1, self.lines))?;
+        sent.map_err(|error| self.partial_error(error, self.sent_lines + 1, self.lines))?;
         self.sent_lines = self.lines;
         self.partitioner.next_batch();
         Ok(())
@@ -238,11 +238,11 @@ impl<'a> Producer<'a> {
     /// The error for the next line, after the lines before it are written.
     async fn refuse_line(&mut self, error: CliError) -> Outcome {
         self.send().await?;
-        Err(self.not_all(error, self.lines + 1, self.lines + 1))
+        Err(self.partial_error(error, self.lines + 1, self.lines + 1))
     }
 
     /// The error for an input of which a part was written: names the lines that failed.
-    fn not_all(&self, error: CliError, first_line: u64, last_line: u64) -> CliError {
+    fn partial_error(&self, error: CliError, first_line: u64, last_line: u64) -> CliError {
         let lines = if first_line == last_line {
             format!("line {first_line}")
         } else {
@@ -269,7 +269,7 @@ fn read_ahead(args: &ProduceArgs) -> Outcome<mpsc::Receiver<Outcome<Line>>> {
             Box::new(std::io::stdin())
         }
     };
-    let cut = Cut {
+    let cut = LineFormat {
         is_json: args.input == Some(RecordFormat::Json),
         separator: args.key_separator.clone().map(String::into_bytes),
         key: args.key.clone().map(String::into_bytes),

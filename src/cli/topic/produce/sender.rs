@@ -107,7 +107,7 @@ impl Sender {
             }
         }
         let mut last = None;
-        for (_, answer) in self.cluster.ask_brokers(requests, version_max(&self.topic)).await {
+        for (_, answer) in self.cluster.call_brokers(requests, version_max(&self.topic)).await {
             let answer = match answer {
                 Err(error) if error.exit == Exit::Unreachable => {
                     last = Some(error);

@@ -135,7 +135,8 @@ async fn warn_without_spare(cluster: &mut Cluster, topic: &str, moves: &[Move]) 
     let resource = Resource::Topic(topic.to_owned());
     let values = configs::describe_one(&mut cluster.first, &resource, Some(&[MIN_IN_SYNC])).await;
     let min_in_sync = values.ok().and_then(|values| configs::number(&values, MIN_IN_SYNC));
-    if let Some(warning) = min_in_sync.and_then(|min_in_sync| replicas::without_spare(fewest, min_in_sync)) {
+    if let Some(warning) = min_in_sync.and_then(|min_in_sync| replicas::min_isr_warning(fewest, min_in_sync))
+    {
         message!("warning: topic {topic}: {warning}");
     }
 }

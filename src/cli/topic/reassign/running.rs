@@ -7,7 +7,7 @@ use crate::client::admin::topics;
 
 /// A partition whose replicas move, as `-o json` prints it.
 #[derive(Debug, Clone, Serialize, PartialEq, Eq)]
-pub struct Running {
+pub struct Reassignment {
     pub topic: String,
     pub partition: i32,
     pub replicas: Vec<i32>,
@@ -20,7 +20,7 @@ pub struct Running {
 }
 
 /// The reassignments in progress: of one topic, or of all.
-pub async fn running(cluster: &mut Cluster, topic: Option<&str>) -> Outcome<Vec<Running>> {
+pub async fn running(cluster: &mut Cluster, topic: Option<&str>) -> Outcome<Vec<Reassignment>> {
     let mut of = None;
     if let Some(name) = topic {
         of = Some((
@@ -31,7 +31,7 @@ pub async fn running(cluster: &mut Cluster, topic: Option<&str>) -> Outcome<Vec<
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
     let mut all = Vec::new();
     for topic in topics::reassignments(&mut cluster.first, of).await? {
-        all.extend(topic.partitions.iter().map(|one| Running {
+        all.extend(topic.partitions.iter().map(|one| Reassignment {
             topic: topic.name.to_string(),
             partition: one.partition_index,
             replicas: ids(&one.replicas),
@@ -46,7 +46,7 @@ pub async fn running(cluster: &mut Cluster, topic: Option<&str>) -> Outcome<Vec<
 }
 
 /// Asks the leaders and the new replicas how many bytes they have.
-pub async fn add_sizes(cluster: &mut Cluster, all: &mut [Running]) -> Outcome {
+pub async fn add_sizes(cluster: &mut Cluster, all: &mut [Reassignment]) -> Outcome {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for one in &*all {
         topics.entry(&one.topic).or_default().push(one.partition);
@@ -62,7 +62,7 @@ pub async fn add_sizes(cluster: &mut Cluster, all: &mut [Running]) -> Outcome {
         let led = partitions.iter().map(|it| ((name.to_owned(), it.partition_index), it.leader_id.0));
         leaders.extend(led);
     }
-    let leader_of = |one: &Running| leaders.get(&(one.topic.clone(), one.partition)).copied();
+    let leader_of = |one: &Reassignment| leaders.get(&(one.topic.clone(), one.partition)).copied();
     let topics = topics.into_iter().map(|(name, partitions)| {
         describe_log_dirs_request::DescribableLogDirTopic::default()
             .with_topic(topic_name(name))
@@ -73,7 +73,7 @@ pub async fn add_sizes(cluster: &mut Cluster, all: &mut [Running]) -> Outcome {
         all.iter().flat_map(|one| one.adding.iter().copied().chain(leader_of(one))).collect();
     let requests = brokers.into_iter().map(|broker| (broker, request.clone())).collect();
     let mut sizes = BTreeMap::new();
-    for (broker, answer) in cluster.ask_brokers(requests, i16::MAX).await {
+    for (broker, answer) in cluster.call_brokers(requests, i16::MAX).await {
         // Without this broker's sizes, only the progress of its partitions is unknown.
         for topic in answer.iter().flat_map(|answer| &answer.results).flat_map(|directory| &directory.topics)
         {
@@ -93,7 +93,7 @@ pub async fn add_sizes(cluster: &mut Cluster, all: &mut [Running]) -> Outcome {
 }
 
 /// `2 partitions move, 1 GiB of 3 GiB copied`.
-pub fn progress(all: &[Running]) -> String {
+pub fn progress(all: &[Reassignment]) -> String {
     let copied: u64 = all.iter().filter_map(|one| one.copied_bytes).sum();
     let total: u64 = all.iter().filter_map(|one| one.total_bytes).sum();
     let (copied, total) = (output::bytes(copied.min(total)), output::bytes(total));
@@ -101,7 +101,7 @@ pub fn progress(all: &[Running]) -> String {
 }
 
 /// Prints the reassignments in progress.
-pub fn print(all: &[Running], output: OutputArgs) -> Outcome {
+pub fn print(all: &[Reassignment], output: OutputArgs) -> Outcome {
     let table = Table::new(&["TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED"]);
     output.list(all, table.if_empty("no replicas are being moved"), |it| {
         let copied = it.copied_bytes.zip(it.total_bytes).map(|(copied, total)| {

@@ -10,19 +10,19 @@ use crate::types::TopicId;
 /// Position of a member among the group's members, ordered by id.
 pub type MemberIndex = usize;
 /// Position of a partition among all partitions of the group, ordered by topic id and index.
-pub type Place = usize;
+pub type PartitionPos = usize;
 
 /// All partitions of the group in one index space.
 pub struct Layout<'a> {
     /// The topics in order.
-    pub topics: Vec<LaidTopic<'a>>,
+    pub topics: Vec<LayoutTopic<'a>>,
     places: Vec<(TopicId, i32)>,
-    ranges: BTreeMap<TopicId, Range<Place>>,
+    ranges: BTreeMap<TopicId, Range<PartitionPos>>,
 }
 
-pub struct LaidTopic<'a> {
+pub struct LayoutTopic<'a> {
     pub id: TopicId,
-    places: Range<Place>,
+    places: Range<PartitionPos>,
     /// The topic as the assignor received it.
     pub spec: &'a TopicSpec<'a>,
 }
@@ -35,7 +35,7 @@ impl<'a> Layout<'a> {
             let first = layout.places.len();
             layout.places.extend((0..topic.partitions).map(|partition| (*id, partition)));
             layout.ranges.insert(*id, first..layout.places.len());
-            layout.topics.push(LaidTopic { id: *id, places: first..layout.places.len(), spec: topic });
+            layout.topics.push(LayoutTopic { id: *id, places: first..layout.places.len(), spec: topic });
         }
         layout
     }
@@ -45,12 +45,12 @@ impl<'a> Layout<'a> {
         self.places.len()
     }
 
-    pub fn topic(&self, topic: TopicId) -> Range<Place> {
+    pub fn topic(&self, topic: TopicId) -> Range<PartitionPos> {
         self.ranges.get(&topic).cloned().unwrap_or_default()
     }
 
     /// The positions of the partitions in `owned`, ascending. Partitions that do not exist are left out.
-    pub fn places_of(&self, owned: &Partitions) -> impl Iterator<Item = Place> {
+    pub fn places_of(&self, owned: &Partitions) -> impl Iterator<Item = PartitionPos> {
         owned.iter().flat_map(|(topic, partitions)| {
             let places = self.topic(*topic);
             let place = move |partition: &i32| places.clone().nth(usize::try_from(*partition).ok()?);
@@ -59,8 +59,8 @@ impl<'a> Layout<'a> {
     }
 
     /// Converts `owned`, the places of each member in member order, to an assignment.
-    pub fn assignment(&self, spec: &GroupSpec<'_>, owned: Vec<Vec<Place>>) -> Assignment {
-        let named = |mut places: Vec<Place>| {
+    pub fn assignment(&self, spec: &GroupSpec<'_>, owned: Vec<Vec<PartitionPos>>) -> Assignment {
+        let named = |mut places: Vec<PartitionPos>| {
             places.sort_unstable();
             let mut topics: Vec<(TopicId, Vec<i32>)> = Vec::new();
             for (topic, partition) in places.iter().filter_map(|place| self.places.get(*place)) {
@@ -75,8 +75,8 @@ impl<'a> Layout<'a> {
     }
 }
 
-impl LaidTopic<'_> {
-    pub fn places(&self) -> Range<Place> {
+impl LayoutTopic<'_> {
+    pub fn places(&self) -> Range<PartitionPos> {
         self.places.clone()
     }
 }

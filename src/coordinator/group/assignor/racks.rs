@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::GroupSpec;
-use super::layout::{Layout, MemberIndex, Place};
+use super::layout::{Layout, MemberIndex, PartitionPos};
 
 /// The racks of members and partitions, if both are known.
 pub struct Racks<'a> {
@@ -18,7 +18,7 @@ impl<'a> Racks<'a> {
         let known = members.iter().any(Option::is_some)
             && layout.topics.iter().any(|topic| !topic.spec.racks.is_empty());
         known.then(|| {
-            let racks = |topic: &super::layout::LaidTopic<'a>| {
+            let racks = |topic: &super::layout::LayoutTopic<'a>| {
                 let racks = topic.spec.racks.iter().map(Vec::as_slice);
                 racks.chain(std::iter::repeat(&[][..])).take(topic.places().len())
             };
@@ -27,19 +27,19 @@ impl<'a> Racks<'a> {
     }
 
     /// Whether a replica of `place` is in the rack of `member`.
-    pub fn near(&self, member: MemberIndex, place: Place) -> bool {
+    pub fn near(&self, member: MemberIndex, place: PartitionPos) -> bool {
         let rack = self.members.get(member).copied().flatten();
         rack.is_some_and(|rack| self.of(place).contains(&rack))
     }
 
-    fn of(&self, place: Place) -> &[&'a str] {
+    fn of(&self, place: PartitionPos) -> &[&'a str] {
         self.partitions.get(place).copied().unwrap_or_default()
     }
 
     /// Assigns `places` to `seats`. `seats` has one entry per partition that a member takes, so both have the same
     /// length. Each partition goes to the rack of its replicas with the most free seats; the others fill the remaining
     /// seats in order. This is a heuristic, not an optimum.
-    pub fn seat(&self, places: &[Place], seats: &[MemberIndex]) -> Vec<(Place, MemberIndex)> {
+    pub fn seat(&self, places: &[PartitionPos], seats: &[MemberIndex]) -> Vec<(PartitionPos, MemberIndex)> {
         let mut by_rack: BTreeMap<&str, VecDeque<usize>> = BTreeMap::new();
         for (seat, member) in seats.iter().enumerate() {
             if let Some(rack) = self.members.get(*member).copied().flatten() {

@@ -5,7 +5,7 @@
 //! divided alike (co-partitioning). Current assignments are ignored. Same behaviour as
 //! `org.apache.kafka.coordinator.group.assignor.RangeAssignor` of Kafka 4.3.
 
-use super::subscriptions::Audience;
+use super::subscriptions::Subscriptions;
 use super::{Assignment, GroupSpec, NOTHING};
 use crate::coordinator::group::command::Partitions;
 
@@ -20,7 +20,7 @@ pub fn assign(spec: &GroupSpec<'_>) -> Assignment {
     let mut order: Vec<_> = spec.members.iter().collect();
     order.sort_by_key(|(id, member)| (member.instance.is_none(), member.instance, *id));
     let mut owned: Vec<Partitions> = vec![NOTHING.clone(); order.len()];
-    let audience = Audience::new(order.iter().map(|(_, member)| *member));
+    let audience = Subscriptions::new(order.iter().map(|(_, member)| *member));
     for (members, topics) in audience.kinds() {
         let Ok(count) = i32::try_from(members.len()) else { continue };
         for topic in topics {

@@ -9,7 +9,7 @@ use super::layout::MemberIndex;
 use crate::types::TopicId;
 
 /// The subscriptions of a group.
-pub struct Audience {
+pub struct Subscriptions {
     /// The members of each class, by their position in the input.
     classes: Vec<Vec<MemberIndex>>,
     /// Topics by the classes that subscribe to them.
@@ -17,7 +17,7 @@ pub struct Audience {
     topics: BTreeSet<TopicId>,
 }
 
-impl Audience {
+impl Subscriptions {
     /// Numbers `members` in iteration order.
     ///
     /// # Cost
@@ -56,7 +56,7 @@ impl Audience {
     }
 
     /// Whether all members subscribe to the same topics.
-    pub const fn is_alike(&self) -> bool {
+    pub const fn is_homogeneous(&self) -> bool {
         self.classes.len() == 1
     }
 

@@ -3,7 +3,7 @@
 use super::{CONSUMER, ClassicGroup, Phase};
 use crate::coordinator::group::command::{DescribedGroup, DescribedMember, Name, OffsetCommit};
 use crate::coordinator::group::context::Context;
-use crate::coordinator::group::offsets::Aging;
+use crate::coordinator::group::offsets::OffsetExpiration;
 use crate::protocol::error::ErrorCode;
 
 impl ClassicGroup {
@@ -62,15 +62,17 @@ impl ClassicGroup {
     }
 
     /// When the offsets of the group start to expire (KIP-211; Kafka's `offsetExpirationCondition`).
-    pub fn aging(&self) -> Aging {
+    pub fn offset_expiration(&self) -> OffsetExpiration {
         match (&self.protocol_type, &self.phase) {
             // The group never had members: a consumer with manual assignment, whose only activity is its commits.
-            (None, _) => Aging::SinceCommit,
-            (Some(_), Phase::Empty) => self.since.map_or(Aging::SinceCommit, Aging::Since),
-            (Some(_), Phase::Stable { .. }) if self.has_consumers() && self.topics.is_some() => {
-                Aging::SinceCommit
+            (None, _) => OffsetExpiration::SinceCommit,
+            (Some(_), Phase::Empty) => {
+                self.since.map_or(OffsetExpiration::SinceCommit, OffsetExpiration::Since)
             }
-            (Some(_), _) => Aging::InUse,
+            (Some(_), Phase::Stable { .. }) if self.has_consumers() && self.topics.is_some() => {
+                OffsetExpiration::SinceCommit
+            }
+            (Some(_), _) => OffsetExpiration::InUse,
         }
     }
 

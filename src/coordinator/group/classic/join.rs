@@ -6,14 +6,14 @@ use super::rebalance::Reason;
 use super::{ClassicGroup, Phase};
 use crate::config::GroupConfig;
 use crate::coordinator::group::command::{
-    Answer, JoinGroup, JoinGroupResponse, JoinedMember, Name, Protocol,
+    JoinGroup, JoinGroupResponse, JoinedMember, Name, Protocol, Response,
 };
 use crate::coordinator::group::context::{Context, Ticket};
 use crate::coordinator::group::timers::TimerKey;
 use crate::protocol::error::ErrorCode;
 
 /// Checks that do not depend on the group. They run before the group lookup, for both kinds of group.
-pub fn refused_outright(settings: &GroupConfig, request: &JoinGroup) -> ErrorCode {
+pub fn join_error(settings: &GroupConfig, request: &JoinGroup) -> ErrorCode {
     let allowed = settings.min_session_timeout_ms..=settings.max_session_timeout_ms;
     match request.session_timeout_ms {
         _ if request.group.is_empty() => ErrorCode::InvalidGroupId,
@@ -35,7 +35,7 @@ impl ClassicGroup {
     /// Kafka, unless the join is refused.
     pub fn join(&mut self, context: &mut Context<'_>, request: JoinGroup, ticket: Ticket) {
         if let Err((error, member)) = self.try_join(context, request, ticket) {
-            context.answer(ticket, Answer::Join(JoinGroupResponse::refused(error, member)));
+            context.answer(ticket, Response::Join(JoinGroupResponse::refused(error, member)));
         }
     }
 
@@ -51,10 +51,10 @@ impl ClassicGroup {
             self.complete_if_all_joined(context);
             return Err((ErrorCode::GroupMaxSizeReached, Name::default()));
         }
-        if !self.has_bytes_for(&request, context.settings) {
+        if !self.has_room_for_join(&request, context.settings) {
             return Err((ErrorCode::GroupMaxSizeReached, Name::default()));
         }
-        if !self.can_do_one_of(&request.protocol_type, &request.protocols) {
+        if !self.supports_protocols(&request.protocol_type, &request.protocols) {
             return Err((ErrorCode::InconsistentGroupProtocol, request.member));
         }
         if request.member.is_empty() {
@@ -91,7 +91,7 @@ impl ClassicGroup {
     }
 
     /// Whether the group can choose a protocol if a member with this type and these protocols joins.
-    fn can_do_one_of(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
+    fn supports_protocols(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
         if self.phase == Phase::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
@@ -136,9 +136,9 @@ impl ClassicGroup {
             self.pending.insert(fresh.clone());
             let key = TimerKey::PendingMember(self.group.clone(), fresh.clone());
             context.timers.set(key, context.now.elapsed_ms + i64::from(request.session_timeout_ms));
-            self.another_newcomer(context);
+            self.extend_initial_delay(context);
             let answer = JoinGroupResponse::refused(ErrorCode::MemberIdRequired, fresh);
-            context.answer(ticket, Answer::Join(answer));
+            context.answer(ticket, Response::Join(answer));
         } else {
             self.join_as(context, fresh, request, ticket);
         }
@@ -154,7 +154,7 @@ impl ClassicGroup {
         context.timers.cancel(&TimerKey::PendingMember(self.group.clone(), id.clone()));
         self.add(id.clone(), Member::joining(request, ticket));
         self.arm_session(context, &id);
-        self.another_newcomer(context);
+        self.extend_initial_delay(context);
         self.rebalance(context, &Reason::by("a member joins", &id, reason.as_deref()));
     }
 
@@ -179,7 +179,7 @@ impl ClassicGroup {
         } else {
             let with_members = self.is_leader(&id) && matches!(self.phase, Phase::Completing { .. });
             let answer = self.joined(&id, with_members);
-            context.answer(ticket, Answer::Join(answer));
+            context.answer(ticket, Response::Join(answer));
         }
     }
 
@@ -231,7 +231,7 @@ impl ClassicGroup {
         self.update(context, &id, request, ticket);
         let why = Reason::by("a static member comes back", &id, reason.as_deref());
         match self.phase {
-            Phase::Stable { .. } if self.most_wanted_protocol() == self.protocol => {
+            Phase::Stable { .. } if self.select_protocol() == self.protocol => {
                 let is_leader = self.is_leader(&id);
                 let mut answer = self.joined(&id, is_leader && can_skip_assignment);
                 answer.skip_assignment = is_leader && can_skip_assignment;
@@ -246,7 +246,7 @@ impl ClassicGroup {
                 }
                 self.topics = self.read_topics();
                 self.write(context);
-                context.answer(ticket, Answer::Join(answer));
+                context.answer(ticket, Response::Join(answer));
             }
             // The leader may be assigning to the old member id, which would leave the new one without partitions.
             Phase::Stable { .. } | Phase::Completing { .. } | Phase::Empty => {

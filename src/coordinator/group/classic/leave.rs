@@ -2,14 +2,14 @@
 
 use super::ClassicGroup;
 use super::rebalance::{Reason, client_reason};
-use crate::coordinator::group::command::Leaver;
+use crate::coordinator::group::command::MemberIdentity;
 use crate::coordinator::group::context::Context;
 use crate::protocol::error::ErrorCode;
 
 impl ClassicGroup {
     /// LeaveGroup. Returns the result for each member; one rebalance follows for all. A static member may be identified
     /// by its instance id alone.
-    pub fn leave(&mut self, context: &mut Context<'_>, leavers: &[Leaver]) -> Vec<ErrorCode> {
+    pub fn leave(&mut self, context: &mut Context<'_>, leavers: &[MemberIdentity]) -> Vec<ErrorCode> {
         let errors: Vec<_> = leavers.iter().map(|leaver| self.leave_one(context, leaver)).collect();
         let mut results = leavers.iter().zip(&errors);
         if let Some((gone, _)) = results.find(|(_, error)| **error == ErrorCode::None) {
@@ -19,7 +19,7 @@ impl ClassicGroup {
         errors
     }
 
-    fn leave_one(&mut self, context: &mut Context<'_>, leaver: &Leaver) -> ErrorCode {
+    fn leave_one(&mut self, context: &mut Context<'_>, leaver: &MemberIdentity) -> ErrorCode {
         let named = if leaver.member.is_empty() {
             leaver.instance.as_ref().and_then(|instance| self.static_member(instance)).cloned()
         } else if self.pending.contains(&leaver.member) {

@@ -106,7 +106,7 @@ impl Member {
     }
 
     /// Whether its session can expire: false while it waits for a response from the coordinator.
-    pub(super) fn is_silent(&self) -> bool {
+    pub(super) fn can_expire(&self) -> bool {
         self.is_new || self.waiting == Waiting::No
     }
 }

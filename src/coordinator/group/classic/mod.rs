@@ -30,17 +30,17 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use self::join::refused_outright;
+pub use self::join::join_error;
 pub use self::member::{Member, Waiting};
 use self::rebalance::Reason;
-pub use self::rebalance::most_wanted_protocol;
+pub use self::rebalance::select_protocol;
 pub use self::size::protocols_bytes;
 use super::command::{GroupState, JoinGroupResponse, Name, SyncGroupResponse};
 use super::context::{Context, Now};
 use super::counts::{self, Counts};
 use super::records::{GroupValue, Record};
 use super::timers::TimerKey;
-use crate::coordinator::group::command::Answer;
+use crate::coordinator::group::command::Response;
 use crate::protocol::error::ErrorCode;
 use crate::types::Millis;
 
@@ -299,10 +299,10 @@ impl ClassicGroup {
                 // As in Kafka, the response contains no member id with UNKNOWN_MEMBER_ID.
                 let returned_id =
                     if error == ErrorCode::UnknownMemberId { Name::default() } else { member.clone() };
-                context.answer(ticket, Answer::Join(JoinGroupResponse::refused(error, returned_id)));
+                context.answer(ticket, Response::Join(JoinGroupResponse::refused(error, returned_id)));
             }
             Waiting::Sync(ticket) => {
-                context.answer(ticket, Answer::Sync(SyncGroupResponse::with_error(error)));
+                context.answer(ticket, Response::Sync(SyncGroupResponse::with_error(error)));
             }
         }
         true

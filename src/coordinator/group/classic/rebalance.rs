@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::member::Waiting;
 use super::{ClassicGroup, Phase};
-use crate::coordinator::group::command::{Answer, Name, Protocol};
+use crate::coordinator::group::command::{Name, Protocol, Response};
 use crate::coordinator::group::context::Context;
 use crate::coordinator::group::timers::TimerKey;
 use crate::protocol::error::ErrorCode;
@@ -83,7 +83,7 @@ impl ClassicGroup {
             let until_ms = now.elapsed_ms + context.settings.initial_rebalance_delay_ms.max(0);
             self.enter(Phase::Preparing { initial_until_ms: Some(until_ms) }, now);
             if until_ms > now.elapsed_ms {
-                self.another_newcomer(context);
+                self.extend_initial_delay(context);
             } else {
                 self.complete_join(context);
             }
@@ -98,7 +98,7 @@ impl ClassicGroup {
     }
 
     /// In the first rebalance of an empty group, each new member restarts the quiet period, up to the maximum wait.
-    pub(super) fn another_newcomer(&self, context: &mut Context<'_>) {
+    pub(super) fn extend_initial_delay(&self, context: &mut Context<'_>) {
         if let Phase::Preparing { initial_until_ms: Some(until_ms) } = self.phase {
             let quiet_ms = (context.settings.initial_rebalance_delay_ms / QUIET_PERIODS).max(QUIET_MS_MIN);
             let at_ms = until_ms.min(context.now.elapsed_ms + quiet_ms);
@@ -148,7 +148,7 @@ impl ClassicGroup {
         }
         // Kafka's int overflows as well; -1 means no generation.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
-        self.protocol = self.most_wanted_protocol();
+        self.protocol = self.select_protocol();
         self.topics = self.read_topics();
         if self.members.is_empty() {
             self.leader = None;
@@ -164,7 +164,7 @@ impl ClassicGroup {
                 members = self.members.len(),
                 "all members have joined"
             );
-            self.answer_joins(context);
+            self.respond_to_joins(context);
             let at_ms = context.now.elapsed_ms + self.rebalance_timeout_ms();
             context.timers.set(TimerKey::Sync(self.group.clone()), at_ms);
         }
@@ -172,7 +172,7 @@ impl ClassicGroup {
 
     /// Answers the parked joins. Restarts all sessions, also those of static members that have not joined: they get
     /// the sync timeout as well.
-    fn answer_joins(&mut self, context: &mut Context<'_>) {
+    fn respond_to_joins(&mut self, context: &mut Context<'_>) {
         let ids: Vec<Name> = self.members.keys().cloned().collect();
         for id in &ids {
             let Some(member) = self.members.get_mut(id) else { continue };
@@ -180,7 +180,7 @@ impl ClassicGroup {
             if let Waiting::Join(ticket) = std::mem::take(&mut member.waiting) {
                 self.awaiting_join -= 1;
                 let answer = self.joined(id, self.is_leader(id));
-                context.answer(ticket, Answer::Join(answer));
+                context.answer(ticket, Response::Join(answer));
             }
             self.arm_session(context, id);
         }
@@ -201,8 +201,8 @@ impl ClassicGroup {
     }
 
     /// `None` without members.
-    pub(super) fn most_wanted_protocol(&self) -> Option<Name> {
-        most_wanted_protocol(self.members.values().map(|member| &*member.protocols))
+    pub(super) fn select_protocol(&self) -> Option<Name> {
+        select_protocol(self.members.values().map(|member| &*member.protocols))
     }
 
     /// Clears all assignments. Members that wait for one have to join again.
@@ -246,7 +246,7 @@ impl ClassicGroup {
     /// The session timeout of a member passed. Members with a parked request do not expire: their session restarts
     /// with the response.
     fn session_expired(&mut self, context: &mut Context<'_>, member: &Name) {
-        if self.members.get(member).is_some_and(super::Member::is_silent) {
+        if self.members.get(member).is_some_and(super::Member::can_expire) {
             tracing::info!(group = %self.group, %member, "session of a member expired");
             self.remove(context, member);
             self.after_removal(context, &Reason::by("a session ended", member, None));
@@ -268,7 +268,7 @@ impl ClassicGroup {
 }
 
 /// The protocol that most members prefer among those that all support; the first by name if there is a tie.
-pub fn most_wanted_protocol<'a>(members: impl Iterator<Item = &'a [Protocol]> + Clone) -> Option<Name> {
+pub fn select_protocol<'a>(members: impl Iterator<Item = &'a [Protocol]> + Clone) -> Option<Name> {
     let mut supported = BTreeMap::<&Name, usize>::new();
     for protocols in members.clone() {
         // A member may list a protocol twice.

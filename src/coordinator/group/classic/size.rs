@@ -30,7 +30,7 @@ pub fn protocols_bytes(protocols: &[Protocol]) -> usize {
 impl ClassicGroup {
     /// Whether the group stays within its size limit after this join. A member that joins again replaces its
     /// protocols.
-    pub(super) fn has_bytes_for(&self, request: &JoinGroup, settings: &GroupConfig) -> bool {
+    pub(super) fn has_room_for_join(&self, request: &JoinGroup, settings: &GroupConfig) -> bool {
         let joining = Member::joining(request.clone(), Ticket(0)).size_bytes();
         let before = self.members.get(&request.member).map_or(0, Member::size_bytes);
         let pending = self.pending.len() * MEMBER_OVERHEAD_BYTES;
@@ -38,7 +38,7 @@ impl ClassicGroup {
     }
 
     /// Whether the group's record stays within the size limit with these assignments.
-    pub(super) fn has_bytes_for_all(&self, assignments: &[(Name, Bytes)], settings: &GroupConfig) -> bool {
+    pub(super) fn has_room_for_sync(&self, assignments: &[(Name, Bytes)], settings: &GroupConfig) -> bool {
         let assigned: usize = assignments.iter().map(|(_, assignment)| assignment.len()).sum();
         self.members_bytes + assigned <= settings.group_bytes_max
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::member::Waiting;
 use super::{ClassicGroup, Phase};
-use crate::coordinator::group::command::{Answer, Heartbeat, Name, SyncGroup, SyncGroupResponse};
+use crate::coordinator::group::command::{Heartbeat, Name, Response, SyncGroup, SyncGroupResponse};
 use crate::coordinator::group::context::{Context, Ticket};
 use crate::coordinator::group::timers::TimerKey;
 use crate::protocol::error::ErrorCode;
@@ -18,15 +18,15 @@ impl ClassicGroup {
     pub fn sync(&mut self, context: &mut Context<'_>, request: SyncGroup, ticket: Ticket) {
         let error = self.check_sync(&request);
         if error != ErrorCode::None {
-            context.answer(ticket, Answer::Sync(SyncGroupResponse::with_error(error)));
+            context.answer(ticket, Response::Sync(SyncGroupResponse::with_error(error)));
             return;
         }
         let member = &request.member;
-        if self.is_leader(member) && !self.has_bytes_for_all(&request.assignments, context.settings) {
+        if self.is_leader(member) && !self.has_room_for_sync(&request.assignments, context.settings) {
             // Kafka returns this error if a group's record is too large for its log. The other members keep waiting
             // for a valid sync of the leader.
             let error = ErrorCode::UnknownServerError;
-            context.answer(ticket, Answer::Sync(SyncGroupResponse::with_error(error)));
+            context.answer(ticket, Response::Sync(SyncGroupResponse::with_error(error)));
             return;
         }
         self.synced(context, member);
@@ -41,7 +41,7 @@ impl ClassicGroup {
             }
         } else {
             let answer = self.assignment_of(member);
-            context.answer(ticket, Answer::Sync(answer));
+            context.answer(ticket, Response::Sync(answer));
         }
     }
 
@@ -98,7 +98,7 @@ impl ClassicGroup {
             if let Waiting::Sync(ticket) = member.waiting {
                 member.waiting = Waiting::No;
                 let answer = self.assignment_of(id);
-                context.answer(ticket, Answer::Sync(answer));
+                context.answer(ticket, Response::Sync(answer));
                 // The session may have expired while the member waited for the leader.
                 self.arm_session(context, id);
             }

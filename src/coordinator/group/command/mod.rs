@@ -60,14 +60,14 @@ pub enum Command {
 
 /// The response to the [`Command`] of the same name.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Answer {
+pub enum Response {
     Join(JoinGroupResponse),
     Sync(SyncGroupResponse),
     Heartbeat(ErrorCode),
     Leave(LeaveGroupResponse),
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
     CommitOffsets(PartitionErrors),
-    CommitInTransaction(TransactionOffsetCommitAnswer),
+    CommitInTransaction(TransactionOffsetCommitResult),
     /// NONE, INVALID_PRODUCER_EPOCH if the marker does not belong to the open transaction, or TRANSACTION_COORDINATOR_FENCED.
     EndTransaction(ErrorCode),
     FetchOffsets(FetchedGroup),
@@ -140,13 +140,13 @@ pub struct TransactionOffsetCommit {
     /// The offsets, and the member that commits them.
     pub commit: OffsetCommit,
     pub producer: Producer,
-    /// The number from [`TransactionOffsetCommitAnswer::Unverified`], after the transaction coordinator has confirmed that the group's
+    /// The number from [`TransactionOffsetCommitResult::Unverified`], after the transaction coordinator has confirmed that the group's
     /// partition belongs to the transaction.
     pub verification: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TransactionOffsetCommitAnswer {
+pub enum TransactionOffsetCommitResult {
     /// Nothing was written. The transaction coordinator must confirm the transaction; then the request can be repeated with this number.
     /// The response has another number if the transaction ended in between.
     Unverified(u64),

@@ -1,7 +1,7 @@
 //! Validates a heartbeat. All checks run before any state changes.
 
 use super::ConsumerGroup;
-use super::member::{LEAVE, LEAVE_FOR_A_WHILE, Member, MemberState, Owned};
+use super::member::{LEAVE, LEAVE_STATIC, Member, MemberState, Owned};
 use crate::config::GroupConfig;
 use crate::coordinator::group::command::{ConsumerGroupHeartbeat, ConsumerHeartbeat, Name, Partitions};
 use crate::coordinator::group::context::Context;
@@ -52,9 +52,9 @@ pub fn validate(settings: &GroupConfig, request: &ConsumerGroupHeartbeat) -> Res
                 "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
             );
         }
-    } else if request.epoch == LEAVE_FOR_A_WHILE && request.instance.is_none() {
+    } else if request.epoch == LEAVE_STATIC && request.instance.is_none() {
         return invalid("InstanceId can't be null.");
-    } else if request.epoch < LEAVE_FOR_A_WHILE {
+    } else if request.epoch < LEAVE_STATIC {
         return invalid("MemberEpoch is invalid.");
     }
     if let Some(assignor) = &request.server_assignor
@@ -88,7 +88,7 @@ impl ConsumerGroup {
                 None if joins => None,
                 Some(owner) if joins => {
                     // The owner itself joins again if it lost the response to its first join.
-                    let is_free = owner.is_classic() || owner.current.epoch == LEAVE_FOR_A_WHILE;
+                    let is_free = owner.is_classic() || owner.current.epoch == LEAVE_STATIC;
                     if !is_free && owner.id != *id {
                         return Err(unreleased(id, instance, owner));
                     }

@@ -10,10 +10,10 @@ use std::collections::BTreeSet;
 
 use super::ConsumerGroup;
 use super::member::{Member, MemberState};
-use super::migrate::{Becoming, by_name, by_topic_id};
+use super::migrate::{PendingConversion, by_name, by_topic_id};
 use crate::coordinator::group::classic::{CONSUMER, ClassicGroup};
 use crate::coordinator::group::command::{
-    Answer, Heartbeat, JoinGroup, JoinGroupResponse, Leaver, Name, SyncGroup, SyncGroupResponse,
+    Heartbeat, JoinGroup, JoinGroupResponse, MemberIdentity, Name, Response, SyncGroup, SyncGroupResponse,
 };
 use crate::coordinator::group::context::{Context, Ticket};
 use crate::coordinator::group::heartbeats::{Refused, sorted_names};
@@ -34,7 +34,7 @@ impl ConsumerGroup {
         let member = request.member.clone();
         let answer = self.try_join(context, request);
         let answer = answer.unwrap_or_else(|error| JoinGroupResponse::refused(error, member));
-        context.answer(ticket, Answer::Join(answer));
+        context.answer(ticket, Response::Join(answer));
     }
 
     fn join_empty(&mut self, context: &mut Context<'_>, request: JoinGroup, ticket: Ticket) {
@@ -46,10 +46,10 @@ impl ConsumerGroup {
             self.write_tombstones(context);
             let mut classic = ClassicGroup::new(self.group.clone(), context.now);
             classic.join(context, request, ticket);
-            self.becoming = Some(Becoming::Replaced(Box::new(classic)));
+            self.conversion = Some(PendingConversion::Replaced(Box::new(classic)));
             return;
         };
-        context.answer(ticket, Answer::Join(JoinGroupResponse::refused(error, request.member)));
+        context.answer(ticket, Response::Join(JoinGroupResponse::refused(error, request.member)));
     }
 
     fn try_join(
@@ -94,7 +94,7 @@ impl ConsumerGroup {
         self.follow_topics(context, changed);
         self.disarm_classic(context, &id);
         let generation = if downgrade {
-            self.becoming = Some(Becoming::Classic { without: Vec::new() });
+            self.conversion = Some(PendingConversion::Classic { without: Vec::new() });
             self.epoch
         } else {
             self.maybe_assign(context);
@@ -220,14 +220,14 @@ impl ConsumerGroup {
     }
 
     /// LeaveGroup, from classic members, or from an admin client for any member. Returns the result for each.
-    pub fn leave(&mut self, context: &mut Context<'_>, leavers: &[Leaver]) -> Vec<ErrorCode> {
+    pub fn leave(&mut self, context: &mut Context<'_>, leavers: &[MemberIdentity]) -> Vec<ErrorCode> {
         let found: Vec<_> = leavers.iter().map(|leaver| self.leaver(leaver).cloned()).collect();
         let gone: BTreeSet<Name> = found.iter().flatten().cloned().collect();
         self.remove_members(context, gone.into_iter().collect());
         found.into_iter().map(|found| found.err().map_or(ErrorCode::None, Into::into)).collect()
     }
 
-    fn leaver(&self, leaver: &Leaver) -> Result<&Name, Refused> {
+    fn leaver(&self, leaver: &MemberIdentity) -> Result<&Name, Refused> {
         let known = match &leaver.instance {
             None => self.members.get(&leaver.member).ok_or_else(|| self.unknown(&leaver.member))?,
             Some(instance) => {

@@ -16,7 +16,7 @@ impl ConsumerGroup {
     /// Errors: UNKNOWN_MEMBER_ID; for an epoch that is too new STALE_MEMBER_EPOCH, or ILLEGAL_GENERATION for a classic member;
     /// UNSUPPORTED_VERSION if the response would be STALE_MEMBER_EPOCH but the request version does not support it.
     pub fn check_commit(&mut self, _: &mut Context<'_>, request: &OffsetCommit) -> Result<(), ErrorCode> {
-        if self.is_admins(request) {
+        if self.is_admin_commit(request) {
             return Ok(());
         }
         let member = self.members.get(&request.member).ok_or(ErrorCode::UnknownMemberId)?;
@@ -32,7 +32,7 @@ impl ConsumerGroup {
     /// Whether one partition of an allowed commit may be written: with an old epoch, only if the member has owned it
     /// since then.
     pub fn check_partition(&self, request: &OffsetCommit, topic: TopicId, partition: i32) -> ErrorCode {
-        if self.is_admins(request) {
+        if self.is_admin_commit(request) {
             return ErrorCode::None;
         }
         let Some(member) = self.members.get(&request.member) else { return ErrorCode::UnknownMemberId };
@@ -53,7 +53,7 @@ impl ConsumerGroup {
     pub fn check_commit_in_transaction(&self, request: &OffsetCommit) -> Result<(), ErrorCode> {
         let is_anonymous =
             request.generation == -1 && request.member.is_empty() && request.instance.is_none();
-        if is_anonymous || self.is_admins(request) {
+        if is_anonymous || self.is_admin_commit(request) {
             return Ok(());
         }
         let member = self.members.get(&request.member).ok_or(ErrorCode::UnknownMemberId)?;
@@ -80,7 +80,7 @@ impl ConsumerGroup {
     }
 
     /// A commit without a member to a group without members: an admin tool sets the offsets.
-    fn is_admins(&self, request: &OffsetCommit) -> bool {
+    fn is_admin_commit(&self, request: &OffsetCommit) -> bool {
         request.generation < 0 && self.members.is_empty()
     }
 }

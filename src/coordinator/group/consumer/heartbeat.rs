@@ -2,7 +2,7 @@
 
 use super::ConsumerGroup;
 use super::admit::Admitted;
-use super::member::{LEAVE_FOR_A_WHILE, Member, without_epochs};
+use super::member::{LEAVE_STATIC, Member, without_epochs};
 use super::migrate::Upgrade;
 use crate::coordinator::group::classic::ClassicGroup;
 use crate::coordinator::group::command::{
@@ -53,7 +53,7 @@ impl ConsumerGroup {
     }
 
     /// A member leaves, permanently or (static members) temporarily.
-    pub fn heartbeat_of_leaver(
+    pub fn leave_heartbeat(
         &mut self,
         context: &mut Context<'_>,
         request: &ConsumerGroupHeartbeat,
@@ -63,8 +63,8 @@ impl ConsumerGroup {
             Some(instance) => self.check_instance(self.static_member(instance), &request.member, instance)?,
         };
         let id = member.id.clone();
-        if request.epoch == LEAVE_FOR_A_WHILE {
-            self.leave_for_a_while(context, &id);
+        if request.epoch == LEAVE_STATIC {
+            self.leave_temporarily(context, &id);
         } else {
             self.remove_members(context, vec![id.clone()]);
         }

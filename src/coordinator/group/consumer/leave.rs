@@ -2,8 +2,8 @@
 //! timeout expired.
 
 use super::ConsumerGroup;
-use super::member::{LEAVE_FOR_A_WHILE, Member, MemberState, Owned};
-use super::migrate::Becoming;
+use super::member::{LEAVE_STATIC, Member, MemberState, Owned};
+use super::migrate::PendingConversion;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::group::context::Context;
 use crate::coordinator::group::records::{ConsumerRecord, Record};
@@ -56,10 +56,10 @@ impl ConsumerGroup {
     }
 
     /// A static member leaves temporarily: it keeps its assignment until its session ends.
-    pub(super) fn leave_for_a_while(&mut self, context: &mut Context<'_>, id: &Name) {
+    pub(super) fn leave_temporarily(&mut self, context: &mut Context<'_>, id: &Name) {
         let Some(member) = self.members.get(id) else { return };
         let mut current = member.current.clone();
-        current.epoch = LEAVE_FOR_A_WHILE;
+        current.epoch = LEAVE_STATIC;
         current.pending = Owned::new();
         // It may commit these partitions with any epoch after it comes back.
         for epoch in current.assigned.values_mut().flat_map(|partitions| partitions.values_mut()) {
@@ -76,7 +76,7 @@ impl ConsumerGroup {
             return;
         }
         if self.can_downgrade_without(context, &gone) {
-            self.becoming = Some(Becoming::Classic { without: gone });
+            self.conversion = Some(PendingConversion::Classic { without: gone });
             return;
         }
         for id in &gone {

@@ -9,7 +9,7 @@ use crate::types::TopicId;
 /// Epoch of a heartbeat that leaves the group.
 pub(super) const LEAVE: i32 = -1;
 /// Epoch of a heartbeat with which a static member leaves temporarily, and its epoch until it rejoins.
-pub(super) const LEAVE_FOR_A_WHILE: i32 = -2;
+pub(super) const LEAVE_STATIC: i32 = -2;
 
 /// Owned partitions, each with the member epoch at which it was assigned: commits with older epochs are refused.
 pub(super) type Owned = BTreeMap<TopicId, BTreeMap<i32, i32>>;

@@ -28,7 +28,7 @@ use crate::types::TopicId;
 
 /// The conversion to carry out at the end of the step.
 #[derive(Debug)]
-pub(super) enum Becoming {
+pub(super) enum PendingConversion {
     /// Becomes a classic group of its members, which must join again.
     Classic {
         /// Except these members.
@@ -47,9 +47,9 @@ pub(super) struct Upgrade {
 }
 
 /// Why a classic group cannot be upgraded.
-type Obstacle = &'static str;
-const MALFORMED: Obstacle = "the embedded consumer protocol is malformed";
-const CUSTOM_ASSIGNOR: Obstacle = "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default \
+type UpgradeError = &'static str;
+const MALFORMED: UpgradeError = "the embedded consumer protocol is malformed";
+const CUSTOM_ASSIGNOR: UpgradeError = "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default \
 assignor before re-attempting the upgrade";
 
 impl Upgrade {
@@ -97,7 +97,7 @@ impl Upgrade {
         }
         // This needs a new target even if the joining member has the same subscription (a returning static member): a
         // rebalance was in progress, or a topic has new partitions that the classic leader had not seen yet.
-        if !is_settled || !group.gives_all_away(context.image) {
+        if !is_settled || !group.assigns_all_partitions(context.image) {
             group.bump_epoch(context, group.metadata_hash);
         }
         group
@@ -108,11 +108,11 @@ impl Upgrade {
         self.records.push(record);
     }
 
-    fn take_over(&mut self, image: &ClusterImage, classic: &ClassicGroup) -> Result<(), Obstacle> {
+    fn take_over(&mut self, image: &ClusterImage, classic: &ClassicGroup) -> Result<(), UpgradeError> {
         let epoch = classic.generation;
         let mut members = Vec::new();
         for (member, known) in &classic.members {
-            members.push((member.clone(), TakenOver::of(image, known, classic.protocol.as_deref())?));
+            members.push((member.clone(), UpgradedMember::of(image, known, classic.protocol.as_deref())?));
         }
         // Classic assignments are opaque and may give a partition to two members. Here it has one owner.
         let mut owned = BTreeSet::new();
@@ -139,7 +139,7 @@ impl Upgrade {
 }
 
 /// A classic member converted for a consumer group.
-struct TakenOver {
+struct UpgradedMember {
     metadata: ConsumerMemberValue,
     /// The partitions that the classic leader assigned to it.
     assigned: Partitions,
@@ -147,8 +147,12 @@ struct TakenOver {
     claimed: Partitions,
 }
 
-impl TakenOver {
-    fn of(image: &ClusterImage, member: &classic::Member, protocol: Option<&str>) -> Result<Self, Obstacle> {
+impl UpgradedMember {
+    fn of(
+        image: &ClusterImage,
+        member: &classic::Member,
+        protocol: Option<&str>,
+    ) -> Result<Self, UpgradeError> {
         // Before its first generation a group has no chosen protocol.
         let first = || member.protocols.first().map(|protocol| protocol.metadata.clone()).unwrap_or_default();
         let metadata = if protocol.is_some() { member.metadata(protocol) } else { first() };
@@ -221,7 +225,7 @@ pub(super) fn by_topic_id(image: &ClusterImage, named: &PartitionsByName) -> Par
 
 impl ConsumerGroup {
     /// Whether the target covers every partition of the subscribed topics.
-    fn gives_all_away(&self, image: &ClusterImage) -> bool {
+    fn assigns_all_partitions(&self, image: &ClusterImage) -> bool {
         let mut targeted = BTreeMap::<TopicId, usize>::new();
         for (topic, partitions) in self.targets.values().flatten() {
             *targeted.entry(*topic).or_default() += partitions.len();
@@ -234,9 +238,9 @@ impl ConsumerGroup {
     /// If all remaining members use the classic protocol and the policy allows it: returns the classic group that
     /// replaces this one, and writes its records.
     pub fn downgraded(&mut self, context: &mut Context<'_>) -> Option<ClassicGroup> {
-        match self.becoming.take()? {
-            Becoming::Replaced(classic) => Some(*classic),
-            Becoming::Classic { without } => Some(self.downgrade(context, &without)),
+        match self.conversion.take()? {
+            PendingConversion::Replaced(classic) => Some(*classic),
+            PendingConversion::Classic { without } => Some(self.downgrade(context, &without)),
         }
     }
 
@@ -260,7 +264,7 @@ impl ConsumerGroup {
         self.write_tombstones(context);
         let remaining: Vec<&Member> = self.members.values().filter(|m| !without.contains(&m.id)).collect();
         let classic = remaining.iter().filter_map(|member| member.metadata.classic.as_ref());
-        let protocol = classic::most_wanted_protocol(classic.map(|classic| &*classic.protocols));
+        let protocol = classic::select_protocol(classic.map(|classic| &*classic.protocols));
         let members = remaining.iter().filter_map(|member| {
             let known = classic_member(context.image, member, protocol.as_deref())?;
             Some((member.id.clone(), known))

@@ -46,9 +46,9 @@ use std::collections::{BTreeMap, VecDeque};
 pub use self::admit::validate;
 use self::index::Index;
 use self::member::Member;
-use self::migrate::Becoming;
+use self::migrate::PendingConversion;
 use super::command::{GroupState, Name, Partitions};
-use super::offsets::Aging;
+use super::offsets::OffsetExpiration;
 use super::records::RegularExpressionValue;
 use crate::types::Millis;
 
@@ -80,7 +80,7 @@ pub struct ConsumerGroup {
     /// The image has changed since the patterns were matched.
     patterns_are_stale: bool,
     /// The conversion that [`super::shard`] has to carry out after this step.
-    becoming: Option<Becoming>,
+    conversion: Option<PendingConversion>,
 }
 
 impl ConsumerGroup {
@@ -103,8 +103,12 @@ impl ConsumerGroup {
     }
 
     /// When its offsets start to expire.
-    pub fn aging(&self) -> Aging {
-        if self.members.is_empty() { Aging::Since(self.empty_since) } else { Aging::SinceCommit }
+    pub fn offset_expiration(&self) -> OffsetExpiration {
+        if self.members.is_empty() {
+            OffsetExpiration::Since(self.empty_since)
+        } else {
+            OffsetExpiration::SinceCommit
+        }
     }
 
     /// Whether a member subscribes to `topic`.

@@ -6,7 +6,7 @@ use super::member::{Member, MemberState};
 use crate::config::Range;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::group::context::Context;
-use crate::coordinator::group::heartbeats::{assignment_wait_ms, hurried};
+use crate::coordinator::group::heartbeats::{assignment_wait_ms, short_interval};
 use crate::coordinator::group::timers::TimerKey;
 use crate::types::Millis;
 
@@ -82,7 +82,7 @@ impl ConsumerGroup {
         let interval_ms = self.configured(context, context.settings.consumer_heartbeat_interval_ms);
         let member = self.members.get(member);
         let settled = member.is_none_or(|member| member.is_reconciled_to(self.assignment_epoch));
-        if settled && self.epoch == self.assignment_epoch { interval_ms } else { hurried(interval_ms) }
+        if settled && self.epoch == self.assignment_epoch { interval_ms } else { short_interval(interval_ms) }
     }
 
     fn configured(&self, context: &Context<'_>, range: Range) -> i32 {

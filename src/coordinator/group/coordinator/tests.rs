@@ -11,7 +11,7 @@ use crate::config::GroupConfig;
 use crate::coordinator::group::command::{
     CommitPartition, CommitTopic, DeleteGroup, DescribeClassic, EndTransaction, JoinGroup, List, Name,
     OffsetCommit, OffsetFetch, OffsetFetchTopic, Protocol, TransactionOffsetCommit,
-    TransactionOffsetCommitAnswer,
+    TransactionOffsetCommitResult,
 };
 use crate::coordinator::runtime::AnyCoordinator as _;
 use crate::coordinator::runtime::tests::memory::MemoryLog;
@@ -91,7 +91,7 @@ async fn end_of_a_transaction_is_answered_when_its_marker_is_committed() {
     let producer = Producer { id: ProducerId(7), epoch: ProducerEpoch(0) };
     let commit = TransactionOffsetCommit { commit: commit_of("g", 1, 5), producer, verification: None };
     let answer = in_time(coordinator.ask("g", commit.clone())).await.unwrap();
-    let TransactionOffsetCommitAnswer::Unverified(number) = answer else { panic!("{answer:?}") };
+    let TransactionOffsetCommitResult::Unverified(number) = answer else { panic!("{answer:?}") };
     let commit = TransactionOffsetCommit { verification: Some(number), ..commit };
     in_time(coordinator.ask("g", commit)).await.unwrap();
     assert_eq!(committed(&coordinator, "g").await, -1);

@@ -20,13 +20,13 @@ use super::records::{OffsetCommitValue, Record};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::records::marker::EndMarker;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{Millis, Producer, ProducerId, TopicId};
 
 /// When the offsets of a group start to expire, for topics without subscribers (KIP-211; Kafka's
 /// `OffsetExpirationCondition`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Aging {
+pub enum OffsetExpiration {
     /// They do not expire: the group is in use, or the topics of its members are unknown.
     InUse,
     SinceCommit,
@@ -39,7 +39,7 @@ pub enum Aging {
 const RETENTION_OF_BROKER: Millis = -1;
 
 /// Maximum number of tombstones that a cleanup writes in one step. The next step continues the cleanup.
-pub const FORGOTTEN_PER_TURN_MAX: usize = 10_000;
+pub const STEP_TOMBSTONES_MAX: usize = 10_000;
 
 /// Committed offsets: group -> topic -> partition.
 #[derive(Debug, Default)]
@@ -141,7 +141,7 @@ impl Offsets {
             Ok(false) => {}
         }
         // This applies even if no marker is written: a verification that began earlier is no longer valid.
-        let commits = marker.commits && !seeded(Bug::T8NotApplied);
+        let commits = marker.commits && !mutated(Mutation::T8NotApplied);
         self.replay_marker(producer.id, EndMarker { commits, ..marker });
         ErrorCode::None
     }
@@ -291,28 +291,28 @@ impl Offsets {
 
     /// Deletes expired offsets of `group` for topics that no member `reads`. An offset with its own expire timestamp
     /// (retention of OffsetCommit v2-4) expires then. One that an open transaction may change is kept. Returns whether none are left.
-    /// Stops at [`FORGOTTEN_PER_TURN_MAX`] records.
+    /// Stops at [`STEP_TOMBSTONES_MAX`] records.
     pub fn expire(
         &mut self,
         context: &mut Context<'_>,
         group: &Name,
-        aging: Aging,
+        offset_expiration: OffsetExpiration,
         reads: impl Fn(&str) -> bool,
     ) -> bool {
         let now = context.now.wall_ms;
         let retention_ms = context.settings.offsets_retention_ms;
-        if aging != Aging::InUse {
+        if offset_expiration != OffsetExpiration::InUse {
             let mut topic_read: Option<(&Name, bool)> = None;
             let mut due = Vec::new();
-            let records_left = FORGOTTEN_PER_TURN_MAX.saturating_sub(context.turn.records.len());
+            let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.turn.records.len());
             for (key, topic, entry) in self.table.of_group(group) {
                 let is_read = match topic_read {
                     Some((last, is_read)) if last == topic => is_read,
                     _ => topic_read.insert((topic, reads(topic))).1,
                 };
-                let is_due = match (entry.expire_timestamp(), aging) {
+                let is_due = match (entry.expire_timestamp(), offset_expiration) {
                     (Some(at_ms), _) => now >= at_ms,
-                    (None, Aging::Since(empty_since)) => {
+                    (None, OffsetExpiration::Since(empty_since)) => {
                         now.saturating_sub(empty_since.max(entry.commit_timestamp)) >= retention_ms
                     }
                     (None, _) => now.saturating_sub(entry.commit_timestamp) >= retention_ms,
@@ -331,7 +331,7 @@ impl Offsets {
 
     /// Deletes offsets of topics that are being deleted, and of topics that were recreated under the same name. Keeps
     /// offsets of topics that are only missing in the image or can come back. Costs one lookup in the image per topic with offsets.
-    /// Returns whether [`FORGOTTEN_PER_TURN_MAX`] left some for the next step.
+    /// Returns whether [`STEP_TOMBSTONES_MAX`] left some for the next step.
     pub fn forget_deleted_topics(&mut self, context: &mut Context<'_>) -> bool {
         if self.forget_pending_of_deleted_topics(context) {
             return true;
@@ -346,7 +346,7 @@ impl Offsets {
         for topic in suspects {
             let Some(last_id) = self.table.id_of(&topic) else { continue };
             let gone = |id| is_gone(image, &topic, if id == TopicId::ZERO { last_id } else { id });
-            let records_left = FORGOTTEN_PER_TURN_MAX.saturating_sub(context.turn.records.len());
+            let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.turn.records.len());
             let stale = self.table.of_topic(&topic).filter(|(_, _, entry)| gone(entry.topic_id));
             // A tombstone would also delete a pending offset, which belongs to the present topic. And a deleted topic may come back.
             let mut are_kept = false;
@@ -395,7 +395,7 @@ impl Offsets {
 
     /// As [`Offsets::forget_deleted_topics`], for offsets of open transactions.
     fn forget_pending_of_deleted_topics(&mut self, context: &mut Context<'_>) -> bool {
-        let records_left = FORGOTTEN_PER_TURN_MAX.saturating_sub(context.turn.records.len());
+        let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.turn.records.len());
         let gone = self
             .pending
             .newest()

@@ -9,7 +9,7 @@ use crate::coordinator::group::command::Name;
 use crate::coordinator::group::records::OffsetCommitValue;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::records::marker::EndMarker;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{Producer, ProducerEpoch, ProducerId, TopicId};
 
 /// Group, topic, partition.
@@ -134,7 +134,7 @@ impl Pending {
     ) -> Result<bool, ErrorCode> {
         let last = self.coordinators.get(producer.id);
         if last.is_some_and(|last| marker.coordinator_epoch < *last)
-            && !seeded(Bug::T6OffsetsOfAnyCoordinator)
+            && !mutated(Mutation::T6OffsetsOfAnyCoordinator)
         {
             return Err(ErrorCode::TransactionCoordinatorFenced);
         }

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::*;
 use crate::config::GroupConfig;
 use crate::coordinator::group::command::{CommitPartition, CommitTopic};
-use crate::coordinator::group::context::{Now, Turn};
+use crate::coordinator::group::context::{CoordinatorResult, Now};
 use crate::coordinator::runtime::{LogRecord as _, Timers};
 use crate::metadata::image::TopicImage;
 use crate::types::{LeaderEpoch, ProducerEpoch, TopicName};
@@ -26,7 +26,7 @@ struct World {
 
 impl World {
     fn step<T>(&mut self, act: impl FnOnce(&mut Offsets, &mut Context<'_>) -> T) -> T {
-        let (mut timers, mut turn) = (Timers::default(), Turn::default());
+        let (mut timers, mut turn) = (Timers::default(), CoordinatorResult::default());
         let mut context = Context {
             now: Now { wall_ms: self.wall_ms, elapsed_ms: 0 },
             epoch: LeaderEpoch(1),
@@ -77,8 +77,10 @@ impl World {
         self.step(|offsets, context| offsets.forget_deleted_topics(context))
     }
 
-    fn expire(&mut self, group: &str, aging: Aging, read: &str) -> bool {
-        self.step(|offsets, context| offsets.expire(context, &group.into(), aging, |topic| topic == read))
+    fn expire(&mut self, group: &str, offset_expiration: OffsetExpiration, read: &str) -> bool {
+        self.step(|offsets, context| {
+            offsets.expire(context, &group.into(), offset_expiration, |topic| topic == read)
+        })
     }
 
     /// The offsets after a replay of the encoded log.
@@ -249,17 +251,20 @@ fn retention_starts_at_the_commit_or_when_the_group_becomes_empty() {
     world.wall_ms = 12 * DAY_MS;
     world.commit("g", "t", &[(1, 1)]);
     world.wall_ms = 17 * DAY_MS;
-    assert!(!world.expire("g", Aging::InUse, ""), "offsets of a group in use do not expire");
-    assert!(!world.expire("g", Aging::Since(10 * DAY_MS + 1), ""), "empty for a moment less than 7 days");
+    assert!(!world.expire("g", OffsetExpiration::InUse, ""), "offsets of a group in use do not expire");
+    assert!(
+        !world.expire("g", OffsetExpiration::Since(10 * DAY_MS + 1), ""),
+        "empty for a moment less than 7 days"
+    );
     assert_eq!(everything(&world.offsets).len(), 2);
-    assert!(!world.expire("g", Aging::SinceCommit, "t"), "a member subscribes to the topic");
+    assert!(!world.expire("g", OffsetExpiration::SinceCommit, "t"), "a member subscribes to the topic");
     assert_eq!(everything(&world.offsets).len(), 2);
-    assert!(!world.expire("g", Aging::SinceCommit, ""));
+    assert!(!world.expire("g", OffsetExpiration::SinceCommit, ""));
     assert_eq!(everything(&world.offsets), [("g".into(), "t".into(), 1, 1)]);
-    assert!(!world.expire("g", Aging::Since(10 * DAY_MS), ""), "committed less than 7 days ago");
+    assert!(!world.expire("g", OffsetExpiration::Since(10 * DAY_MS), ""), "committed less than 7 days ago");
     assert_eq!(everything(&world.offsets).len(), 1);
     world.wall_ms = 19 * DAY_MS;
-    assert!(world.expire("g", Aging::Since(10 * DAY_MS), ""), "nothing is left");
+    assert!(world.expire("g", OffsetExpiration::Since(10 * DAY_MS), ""), "nothing is left");
     assert_eq!(everything(&world.offsets), []);
     assert_eq!(everything(&world.replayed()), []);
 }
@@ -273,9 +278,9 @@ fn offset_with_expire_timestamp_expires_even_if_the_group_is_active() {
     assert_eq!(fetch(&world.offsets, "g", "t", 0).leader_epoch, 4);
     assert_eq!(fetch(&world.replayed(), "g", "t", 0), fetch(&world.offsets, "g", "t", 0));
     world.wall_ms = 1499;
-    assert!(!world.expire("g", Aging::Since(0), ""));
+    assert!(!world.expire("g", OffsetExpiration::Since(0), ""));
     world.wall_ms = 1500;
-    assert!(world.expire("g", Aging::Since(1500), ""));
+    assert!(world.expire("g", OffsetExpiration::Since(1500), ""));
 }
 
 #[test]
@@ -380,7 +385,7 @@ fn expiry_continues_in_the_next_turn_at_the_tombstone_limit() {
     let many: Vec<(i32, i64)> = (0..25_000).map(|partition| (partition, 1)).collect();
     world.commit("g", "t", &many);
     world.wall_ms = 8 * DAY_MS;
-    assert!(!world.expire("g", Aging::SinceCommit, ""));
+    assert!(!world.expire("g", OffsetExpiration::SinceCommit, ""));
     assert_eq!(everything(&world.offsets).len(), 15_000);
     world.begin_deletion("t");
     assert!(world.forget_deleted());

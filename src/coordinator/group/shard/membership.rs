@@ -1,10 +1,10 @@
 //! Requests of members: find the group, create it, or convert it to the other kind.
 
 use super::{Group, GroupShard};
-use crate::coordinator::group::classic::{ClassicGroup, protocols_bytes, refused_outright};
+use crate::coordinator::group::classic::{ClassicGroup, join_error, protocols_bytes};
 use crate::coordinator::group::command::{
-    Answer, ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, JoinGroup, JoinGroupResponse, LeaveGroup,
-    LeaveGroupResponse, LeftMember, Name,
+    ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, JoinGroup, JoinGroupResponse, LeaveGroup,
+    LeaveGroupResponse, MemberResponse, Name, Response,
 };
 use crate::coordinator::group::consumer::{ConsumerGroup, validate};
 use crate::coordinator::group::context::{Context, Ticket};
@@ -18,7 +18,7 @@ impl GroupShard {
         let refused = if cannot_be_written(&request.fresh_member) {
             ErrorCode::InvalidRequest
         } else {
-            refused_outright(context.settings, &request)
+            join_error(context.settings, &request)
         };
         let max_bytes = context.settings.group_bytes_max;
         let (error, member) = match self.groups.get_mut(&name) {
@@ -42,7 +42,7 @@ impl GroupShard {
             }
             None => (ErrorCode::UnknownMemberId, request.member),
         };
-        context.answer(ticket, Answer::Join(JoinGroupResponse::refused(error, member)));
+        context.answer(ticket, Response::Join(JoinGroupResponse::refused(error, member)));
     }
 
     pub(super) fn leave(&mut self, context: &mut Context<'_>, request: &LeaveGroup) -> LeaveGroupResponse {
@@ -52,7 +52,7 @@ impl GroupShard {
             Some(Group::Share(_)) | None => vec![ErrorCode::UnknownMemberId; request.members.len()],
         };
         self.settle(context, &request.group);
-        let members = request.members.iter().zip(errors).map(|(leaver, error)| LeftMember {
+        let members = request.members.iter().zip(errors).map(|(leaver, error)| MemberResponse {
             member: leaver.member.clone(),
             instance: leaver.instance.clone(),
             error,
@@ -89,7 +89,7 @@ impl GroupShard {
         let (name, leaves) = (&request.group, request.epoch < 0);
         let not_found = |message| Err(Refused::new(ErrorCode::GroupIdNotFound, message));
         let (group, response) = match self.groups.get_mut(name) {
-            Some(Group::Consumer(group)) if leaves => return group.heartbeat_of_leaver(context, request),
+            Some(Group::Consumer(group)) if leaves => return group.leave_heartbeat(context, request),
             Some(Group::Consumer(group)) => return group.heartbeat(context, heartbeat),
             Some(Group::Share(_)) => return not_found(format!("Group {name} is not a consumer group.")),
             Some(Group::Classic(_)) if leaves => {

@@ -8,18 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::classic::{CONSUMER, ClassicGroup};
 use super::command::{
-    AlterStartOffsets, Answer, Command, ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, DeleteGroup,
+    AlterStartOffsets, Command, ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, DeleteGroup,
     DeleteStartOffsets, DescribeClassic, DescribeConsumer, DescribeShare, DescribedConsumerGroup,
     DescribedGroup, DescribedShareGroup, EndTransaction, FetchedGroup, GroupKind, GroupState, Heartbeat,
     InitializedPartitions, JoinGroup, JoinGroupResponse, LeaveGroup, LeaveGroupResponse, List, ListedGroup,
     Name, OffsetCommit, OffsetDelete, OffsetDeleteResponse, OffsetFetch, PartitionErrors, Partitions,
-    ShareGroupHeartbeat, StateChange, SyncGroup, SyncGroupResponse, TransactionOffsetCommit,
-    TransactionOffsetCommitAnswer,
+    Response, ShareGroupHeartbeat, StateChange, SyncGroup, SyncGroupResponse, TransactionOffsetCommit,
+    TransactionOffsetCommitResult,
 };
 use super::consumer::ConsumerGroup;
 use super::context::{Context, Ticket};
 use super::heartbeats::Refused;
-use super::offsets::{FORGOTTEN_PER_TURN_MAX, Offsets};
+use super::offsets::{Offsets, STEP_TOMBSTONES_MAX};
 use super::records::{ConsumerRecord, Record};
 use super::share::ShareGroup;
 use super::timers::TimerKey;
@@ -74,7 +74,7 @@ ask! {
     LeaveGroup => Leave -> LeaveGroupResponse;
     ConsumerHeartbeat => ConsumerHeartbeat -> ConsumerGroupHeartbeatResponse;
     OffsetCommit => CommitOffsets -> PartitionErrors;
-    TransactionOffsetCommit => CommitInTransaction -> TransactionOffsetCommitAnswer;
+    TransactionOffsetCommit => CommitInTransaction -> TransactionOffsetCommitResult;
     EndTransaction => EndTransaction -> ErrorCode;
     OffsetFetch => FetchOffsets -> FetchedGroup;
     OffsetDelete => DeleteOffsets -> OffsetDeleteResponse;
@@ -92,7 +92,7 @@ ask! {
 impl Shard for GroupShard {
     type Record = Record;
     type Command = Command;
-    type Answer = Answer;
+    type Response = Response;
     type Timer = TimerKey;
     type Task = (Name, StateChange);
     type Settings = GroupConfig;
@@ -175,38 +175,40 @@ impl Shard for GroupShard {
             Command::Join(request) => return self.join(context, request, ticket),
             Command::Sync(request) => match self.groups.get_mut(&request.group) {
                 Some(Group::Classic(group)) => return group.sync(context, request, ticket),
-                Some(Group::Consumer(group)) => Answer::Sync(group.sync(context, request)),
+                Some(Group::Consumer(group)) => Response::Sync(group.sync(context, request)),
                 Some(Group::Share(_)) | None => {
-                    Answer::Sync(SyncGroupResponse::with_error(ErrorCode::UnknownMemberId))
+                    Response::Sync(SyncGroupResponse::with_error(ErrorCode::UnknownMemberId))
                 }
             },
-            Command::Heartbeat(request) => Answer::Heartbeat(match self.groups.get_mut(&request.group) {
+            Command::Heartbeat(request) => Response::Heartbeat(match self.groups.get_mut(&request.group) {
                 Some(Group::Classic(group)) => group.heartbeat(context, &request),
                 Some(Group::Consumer(group)) => {
                     group.heartbeat_classic(context, &request).err().unwrap_or_default()
                 }
                 Some(Group::Share(_)) | None => ErrorCode::UnknownMemberId,
             }),
-            Command::Leave(request) => Answer::Leave(self.leave(context, &request)),
+            Command::Leave(request) => Response::Leave(self.leave(context, &request)),
             Command::ConsumerHeartbeat(heartbeat) => {
-                Answer::ConsumerHeartbeat(self.consumer_heartbeat(context, &heartbeat))
+                Response::ConsumerHeartbeat(self.consumer_heartbeat(context, &heartbeat))
             }
-            Command::CommitOffsets(request) => Answer::CommitOffsets(self.commit(context, &request)),
+            Command::CommitOffsets(request) => Response::CommitOffsets(self.commit(context, &request)),
             Command::CommitInTransaction(request) => {
-                Answer::CommitInTransaction(self.commit_in_transaction(context, &request))
+                Response::CommitInTransaction(self.commit_in_transaction(context, &request))
             }
             Command::EndTransaction(request) => {
-                Answer::EndTransaction(self.offsets.end_transaction(context, &request))
+                Response::EndTransaction(self.offsets.end_transaction(context, &request))
             }
-            Command::FetchOffsets(request) => Answer::FetchOffsets(self.fetch_offsets(context, &request)),
-            Command::DeleteOffsets(request) => Answer::DeleteOffsets(self.delete_offsets(context, &request)),
-            Command::List(_) => Answer::List(self.listed().collect()),
-            Command::DescribeClassic(name) => Answer::DescribeClassic(match self.groups.get(&name) {
+            Command::FetchOffsets(request) => Response::FetchOffsets(self.fetch_offsets(context, &request)),
+            Command::DeleteOffsets(request) => {
+                Response::DeleteOffsets(self.delete_offsets(context, &request))
+            }
+            Command::List(_) => Response::List(self.listed().collect()),
+            Command::DescribeClassic(name) => Response::DescribeClassic(match self.groups.get(&name) {
                 Some(Group::Classic(group)) => group.described(),
                 Some(_) => DescribedGroup::not_found(&name, format!("Group {name} is not a classic group.")),
                 None => DescribedGroup::not_found(&name, format!("Group {name} not found.")),
             }),
-            Command::DescribeConsumer(name) => Answer::DescribeConsumer(match self.groups.get(&name) {
+            Command::DescribeConsumer(name) => Response::DescribeConsumer(match self.groups.get(&name) {
                 Some(Group::Consumer(group)) => group.described(context),
                 Some(_) => {
                     DescribedConsumerGroup::not_found(&name, format!("Group {name} is not a consumer group."))
@@ -216,29 +218,29 @@ impl Shard for GroupShard {
             Command::DeleteGroup(name) => {
                 match self.share_group(&name).map(|group| group.delete(context, ticket)) {
                     Ok(Ok(())) => return,
-                    Ok(Err(error)) => Answer::DeleteGroup(error),
-                    Err(_) => Answer::DeleteGroup(self.delete_group(context, &name)),
+                    Ok(Err(error)) => Response::DeleteGroup(error),
+                    Err(_) => Response::DeleteGroup(self.delete_group(context, &name)),
                 }
             }
-            Command::ShareHeartbeat(request) => Answer::ShareHeartbeat(
+            Command::ShareHeartbeat(request) => Response::ShareHeartbeat(
                 self.share_heartbeat(context, &request).unwrap_or_else(Refused::into_response),
             ),
-            Command::DescribeShare(name) => Answer::DescribeShare(match self.share_group(&name) {
+            Command::DescribeShare(name) => Response::DescribeShare(match self.share_group(&name) {
                 Ok(group) => group.described(context.image),
                 Err(refused) => DescribedShareGroup::refused(&name, refused),
             }),
-            Command::InitializedPartitions(name) => Answer::InitializedPartitions(
+            Command::InitializedPartitions(name) => Response::InitializedPartitions(
                 self.share_group(&name).map(|group| group.initialized().clone()).unwrap_or_default(),
             ),
             Command::AlterStartOffsets(request) => match self.alter_start_offsets(context, ticket, request) {
                 Ok(()) => return,
-                Err(error) => Answer::AlterStartOffsets(Err(error)),
+                Err(error) => Response::AlterStartOffsets(Err(error)),
             },
             Command::DeleteStartOffsets(request) => {
                 let group = self.share_group(&request.group).map_err(ErrorCode::from);
                 match group.and_then(|group| group.delete_offsets(context, ticket, &request.topics)) {
                     Ok(()) => return,
-                    Err(error) => Answer::DeleteStartOffsets(Err(error)),
+                    Err(error) => Response::DeleteStartOffsets(Err(error)),
                 }
             }
             Command::StatesChanged(name, done) => return self.states_changed(context, &name, done),
@@ -328,17 +330,17 @@ impl GroupShard {
         let mut gone = Vec::new();
         let mut is_full = false;
         for (name, group) in &mut self.groups {
-            let aging = match group {
-                Group::Classic(group) => group.aging(),
-                Group::Consumer(group) => group.aging(),
+            let offset_expiration = match group {
+                Group::Classic(group) => group.offset_expiration(),
+                Group::Consumer(group) => group.offset_expiration(),
                 Group::Share(_) => continue,
             };
-            let none_left = self.offsets.expire(context, name, aging, |topic| group.reads(topic));
+            let none_left = self.offsets.expire(context, name, offset_expiration, |topic| group.reads(topic));
             if none_left && group.state() == GroupState::Empty {
                 any_kind!(group, group => group.write_tombstones(context));
                 gone.push(name.clone());
             }
-            is_full = context.turn.records.len() >= FORGOTTEN_PER_TURN_MAX;
+            is_full = context.turn.records.len() >= STEP_TOMBSTONES_MAX;
             if is_full {
                 break;
             }

@@ -4,7 +4,7 @@ use super::{Group, GroupShard};
 use crate::coordinator::group::classic::ClassicGroup;
 use crate::coordinator::group::command::{
     CommitPartition, CommitTopic, FetchedGroup, Name, OffsetCommit, OffsetDelete, OffsetDeleteResponse,
-    OffsetFetch, PartitionError, PartitionErrors, TransactionOffsetCommit, TransactionOffsetCommitAnswer,
+    OffsetFetch, PartitionError, PartitionErrors, TransactionOffsetCommit, TransactionOffsetCommitResult,
 };
 use crate::coordinator::group::context::Context;
 use crate::protocol::error::ErrorCode;
@@ -38,14 +38,14 @@ impl GroupShard {
         &mut self,
         context: &mut Context<'_>,
         request: &TransactionOffsetCommit,
-    ) -> TransactionOffsetCommitAnswer {
+    ) -> TransactionOffsetCommitResult {
         let TransactionOffsetCommit { commit, producer, verification } = request;
         let checked = match self.offsets.verify(*producer, *verification) {
-            Ok(Some(number)) => return TransactionOffsetCommitAnswer::Unverified(number),
+            Ok(Some(number)) => return TransactionOffsetCommitResult::Unverified(number),
             Ok(None) => self.check_in_transaction(context, commit),
             Err(code) => Err(code),
         };
-        TransactionOffsetCommitAnswer::Answered(match checked {
+        TransactionOffsetCommitResult::Answered(match checked {
             Ok(()) => {
                 let answer = self.offsets.commit_in_transaction(context, commit, *producer);
                 self.add_group_of_offsets(context, &commit.group);

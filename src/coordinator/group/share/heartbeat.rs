@@ -9,7 +9,7 @@ use crate::coordinator::group::command::{
 };
 use crate::coordinator::group::context::Context;
 use crate::coordinator::group::heartbeats::{
-    Refused, assignment_wait_ms, hurried, sorted_names, unknown_member,
+    Refused, assignment_wait_ms, short_interval, sorted_names, unknown_member,
 };
 use crate::coordinator::group::records::{
     ShareAssignmentValue, ShareMemberValue, ShareRecord, TargetAssignmentEpochValue,
@@ -74,7 +74,7 @@ impl ShareGroup {
         Ok(Response {
             member: Some(id.clone()),
             epoch: self.assignment.epoch,
-            heartbeat_interval_ms: if is_settled { interval_ms } else { hurried(interval_ms) },
+            heartbeat_interval_ms: if is_settled { interval_ms } else { short_interval(interval_ms) },
             assignment: assignment.map(|current| MemberAssignment { partitions: current.assigned.clone() }),
             ..Response::default()
         })

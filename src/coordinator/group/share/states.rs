@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::ShareGroup;
 use crate::coordinator::group::command::{
-    Answer, DescribedPartitions, Name, Partitions, StartOffsets, StateChange,
+    DescribedPartitions, Name, Partitions, Response, StartOffsets, StateChange,
 };
 use crate::coordinator::group::context::{Context, Ticket};
 use crate::coordinator::group::records::{ShareRecord, ShareStatesValue};
@@ -120,11 +120,11 @@ impl ShareGroup {
             self.write_tombstones(context);
         }
         let answer = match (purpose, change) {
-            (Purpose::DeleteGroup, _) => Answer::DeleteGroup(done.err().unwrap_or_default()),
+            (Purpose::DeleteGroup, _) => Response::DeleteGroup(done.err().unwrap_or_default()),
             (_, StateChange::Delete(partitions)) => {
-                Answer::DeleteStartOffsets(done.map(|()| partitions.into_keys().collect()))
+                Response::DeleteStartOffsets(done.map(|()| partitions.into_keys().collect()))
             }
-            (_, StateChange::Initialize { .. }) => Answer::AlterStartOffsets(done),
+            (_, StateChange::Initialize { .. }) => Response::AlterStartOffsets(done),
         };
         context.answer(ticket, answer);
         is_deleted

@@ -4,7 +4,7 @@ use futures_util::FutureExt as _;
 
 use super::memory::MemoryLog;
 use super::*;
-use crate::coordinator::runtime::LogRefused;
+use crate::coordinator::runtime::ShardLogError;
 use crate::coordinator::runtime::batches::{self, Replayed};
 
 /// The values in the log, oldest first.
@@ -78,7 +78,7 @@ async fn failed_append_drops_and_reloads_the_shard() {
     let coordinator = coordinator(&log);
     assert_eq!(in_time(set(&coordinator, "a", 1)).await, Ok(()));
     let parked = next(&coordinator, "other");
-    log.fail_next(LogRefused::Unusable("the disk is full".into()));
+    log.fail_next(ShardLogError::Unusable("the disk is full".into()));
     assert_eq!(in_time(set(&coordinator, "a", 2)).await, Err(ErrorCode::NotCoordinator));
     assert_eq!(in_time(parked).await, Err(ErrorCode::NotCoordinator));
     assert_eq!(in_time(get(&coordinator, "a")).await, Err(ErrorCode::CoordinatorLoadInProgress));
@@ -91,7 +91,7 @@ async fn failed_append_drops_and_reloads_the_shard() {
 async fn too_few_replicas_return_coordinator_not_available() {
     let log = MemoryLog::new();
     let coordinator = coordinator(&log);
-    log.fail_next(LogRefused::NotEnoughReplicas);
+    log.fail_next(ShardLogError::NotEnoughReplicas);
     assert_eq!(in_time(set(&coordinator, "a", 2)).await, Err(ErrorCode::CoordinatorNotAvailable));
 }
 
@@ -172,7 +172,7 @@ async fn shard_that_was_dropped_is_loaded_again_with_the_next_image() {
     let log = MemoryLog::new();
     let coordinator = coordinator(&log);
     assert_eq!(in_time(set(&coordinator, "a", 1)).await, Ok(()));
-    log.fail_next(LogRefused::NotLeader(LeaderEpoch(1)));
+    log.fail_next(ShardLogError::NotLeader(LeaderEpoch(1)));
     assert_eq!(in_time(set(&coordinator, "a", 2)).await, Err(ErrorCode::NotCoordinator));
     assert_eq!(in_time(get(&coordinator, "a")).await, Err(ErrorCode::NotCoordinator));
     lead(&coordinator, &log, 1);

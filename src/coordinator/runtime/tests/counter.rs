@@ -54,7 +54,7 @@ pub enum Command {
     Published(Ticket),
 }
 
-pub enum Answer {
+pub enum Response {
     Set(()),
     Get(i64),
     Next(i64),
@@ -98,7 +98,7 @@ impl LogRecord for Counter {
 impl Shard for Counters {
     type Record = Counter;
     type Command = Command;
-    type Answer = Answer;
+    type Response = Response;
     type Timer = Arc<str>;
     type Task = Task;
     /// How long [`Next`] waits.
@@ -129,9 +129,9 @@ impl Shard for Counters {
         match command {
             Command::Set(Set(counter)) => {
                 self.set(context, counter);
-                context.answer(ticket, Answer::Set(()));
+                context.answer(ticket, Response::Set(()));
             }
-            Command::Get(Get(name)) => context.answer(ticket, Answer::Get(self.get(&name))),
+            Command::Get(Get(name)) => context.answer(ticket, Response::Get(self.get(&name))),
             Command::Next(Next(name)) => {
                 context.timers.set(name.clone(), context.now.elapsed_ms + context.settings);
                 self.waiting.entry(name).or_default().push(ticket);
@@ -140,14 +140,14 @@ impl Shard for Counters {
                 context.turn.tasks.push(Task { ticket, value: counter.value, epoch: context.epoch });
                 self.set(context, counter);
             }
-            Command::Published(ticket) => context.answer(ticket, Answer::Publish(())),
-            Command::Count(Count) => context.answer(ticket, Answer::Count(self.values.len())),
+            Command::Published(ticket) => context.answer(ticket, Response::Publish(())),
+            Command::Count(Count) => context.answer(ticket, Response::Count(self.values.len())),
         }
     }
 
     fn on_timer(&mut self, context: &mut Context<'_, Self>, name: Arc<str>) {
         for ticket in self.waiting.remove(&name).unwrap_or_default() {
-            context.answer(ticket, Answer::Next(self.get(&name)));
+            context.answer(ticket, Response::Next(self.get(&name)));
         }
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::memory::MemoryLog;
 use super::*;
-use crate::coordinator::runtime::{Turn, batches};
+use crate::coordinator::runtime::{CoordinatorResult, batches};
 use crate::protocol::records::marker::EndMarker;
 use crate::protocol::records::{BatchBuilder, NewRecord};
 use crate::types::{Producer, ProducerEpoch, ProducerId};
@@ -19,7 +19,8 @@ fn record(name: &str, value: i64) -> Counter {
 }
 
 fn encoded(records: &[Counter], codec: Codec) -> VecDeque<Bytes> {
-    let turn: Turn<Counters> = Turn { records: records.to_vec(), ..Turn::default() };
+    let turn: CoordinatorResult<Counters> =
+        CoordinatorResult { records: records.to_vec(), ..CoordinatorResult::default() };
     batches::encode(&turn, 1, codec, 1 << 20).unwrap()
 }
 
@@ -120,6 +121,6 @@ async fn recreated_topic_is_loaded_again_with_the_same_leader_epoch() {
     let coordinator = coordinator(&old);
     assert_eq!(in_time(set(&coordinator, "a", 5)).await, Ok(()));
     let topic = TopicId::new(uuid::Uuid::from_u128(2)).unwrap();
-    coordinator.lead(1, vec![Led { index: 0, topic, epoch: LeaderEpoch(1), log: Arc::new(new) }]);
+    coordinator.lead(1, vec![OwnedPartition { index: 0, topic, epoch: LeaderEpoch(1), log: Arc::new(new) }]);
     assert_eq!(in_time(get(&coordinator, "a")).await, Ok(-1));
 }

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use bytes::Bytes;
 
 use crate::coordinator::runtime::batches::{self, Replayed};
-use crate::coordinator::runtime::{Context, Now, Shard, Ticket, Timers, Turn};
+use crate::coordinator::runtime::{Context, CoordinatorResult, Now, Shard, Ticket, Timers};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::records::compression::Codec;
 use crate::types::{LeaderEpoch, Millis};
@@ -45,11 +45,11 @@ impl<S: Shard> LoneShard<S> {
     }
 
     /// The batches that the runtime appends for a turn.
-    pub fn encode(turn: &Turn<S>, now: Now) -> Vec<Bytes> {
+    pub fn encode(turn: &CoordinatorResult<S>, now: Now) -> Vec<Bytes> {
         batches::encode(turn, now.wall_ms, Codec::None, usize::MAX).expect("any size fits").into()
     }
 
-    pub fn loaded(&mut self, now: Now, settings: &S::Settings, image: &ClusterImage) -> Turn<S> {
+    pub fn loaded(&mut self, now: Now, settings: &S::Settings, image: &ClusterImage) -> CoordinatorResult<S> {
         self.turn(now, settings, image, S::loaded)
     }
 
@@ -60,15 +60,20 @@ impl<S: Shard> LoneShard<S> {
         image: &ClusterImage,
         ticket: Ticket,
         command: S::Command,
-    ) -> Turn<S> {
+    ) -> CoordinatorResult<S> {
         self.turn(now, settings, image, |shard, context| shard.step(context, ticket, command))
     }
 
-    pub fn tick(&mut self, now: Now, settings: &S::Settings, image: &ClusterImage) -> Turn<S> {
+    pub fn tick(&mut self, now: Now, settings: &S::Settings, image: &ClusterImage) -> CoordinatorResult<S> {
         self.turn(now, settings, image, S::tick)
     }
 
-    pub fn image_changed(&mut self, now: Now, settings: &S::Settings, image: &ClusterImage) -> Turn<S> {
+    pub fn image_changed(
+        &mut self,
+        now: Now,
+        settings: &S::Settings,
+        image: &ClusterImage,
+    ) -> CoordinatorResult<S> {
         self.turn(now, settings, image, S::image_changed)
     }
 
@@ -86,8 +91,8 @@ impl<S: Shard> LoneShard<S> {
         settings: &S::Settings,
         image: &ClusterImage,
         step: impl FnOnce(&mut S, &mut Context<'_, S>),
-    ) -> Turn<S> {
-        let mut turn = Turn::default();
+    ) -> CoordinatorResult<S> {
+        let mut turn = CoordinatorResult::default();
         let (timers, batch_bytes_max) = (&mut self.timers, usize::MAX);
         let mut context: Context<'_, S> =
             Context { now, epoch: LeaderEpoch(1), batch_bytes_max, settings, image, timers, turn: &mut turn };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::coordinator::runtime::{CoordinatorLog, LogRefused};
+use crate::coordinator::runtime::{CoordinatorLog, ShardLogError};
 use crate::protocol::records::batch::BatchHeader;
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
@@ -30,7 +30,7 @@ struct Inner {
     /// Appends wait for [`MemoryLog::let_append`].
     holds_appends: bool,
     held: Vec<oneshot::Sender<()>>,
-    fails: Option<LogRefused>,
+    fails: Option<ShardLogError>,
     lacks_replicas: bool,
 }
 
@@ -105,7 +105,7 @@ impl MemoryLog {
     }
 
     /// The next append fails with `refused`.
-    pub fn fail_next(&self, refused: LogRefused) {
+    pub fn fail_next(&self, refused: ShardLogError) {
         self.0.inner.lock().fails = Some(refused);
     }
 
@@ -147,7 +147,7 @@ impl MemoryLog {
 }
 
 impl CoordinatorLog for MemoryLog {
-    fn ready(&self) -> MaybeFuture<Result<(), LogRefused>> {
+    fn ready(&self) -> MaybeFuture<Result<(), ShardLogError>> {
         MaybeFuture::Ready(Ok(()))
     }
 
@@ -167,13 +167,13 @@ impl CoordinatorLog for MemoryLog {
         !self.0.inner.lock().lacks_replicas
     }
 
-    fn append(&self, batch: Bytes, epoch: LeaderEpoch) -> MaybeFuture<Result<Offset, LogRefused>> {
+    fn append(&self, batch: Bytes, epoch: LeaderEpoch) -> MaybeFuture<Result<Offset, ShardLogError>> {
         if self.0.seen.borrow().1 != epoch {
-            return MaybeFuture::Ready(Err(LogRefused::NotLeader(epoch)));
+            return MaybeFuture::Ready(Err(ShardLogError::NotLeader(epoch)));
         }
         let mut inner = self.0.inner.lock();
         if inner.lacks_replicas {
-            return MaybeFuture::Ready(Err(LogRefused::NotEnoughReplicas));
+            return MaybeFuture::Ready(Err(ShardLogError::NotEnoughReplicas));
         }
         if let Some(refused) = inner.fails.take() {
             return MaybeFuture::Ready(Err(refused));
@@ -196,7 +196,7 @@ impl CoordinatorLog for MemoryLog {
         from: Offset,
         end: Offset,
         max_bytes: usize,
-    ) -> MaybeFuture<Result<Vec<Bytes>, LogRefused>> {
+    ) -> MaybeFuture<Result<Vec<Bytes>, ShardLogError>> {
         let mut chunks: Vec<Bytes> = Vec::new();
         let mut bytes = 0;
         for batch in &self.0.inner.lock().batches {
@@ -212,12 +212,12 @@ impl CoordinatorLog for MemoryLog {
         MaybeFuture::Ready(Ok(chunks))
     }
 
-    fn committed(&self, end: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), LogRefused>> {
+    fn committed(&self, end: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), ShardLogError>> {
         let done = move |(watermark, leads): (i64, LeaderEpoch)| {
             if leads == epoch {
                 (watermark >= end.get()).then_some(Ok(()))
             } else {
-                Some(Err(LogRefused::NotLeader(epoch)))
+                Some(Err(ShardLogError::NotLeader(epoch)))
             }
         };
         let now = *self.0.seen.borrow();

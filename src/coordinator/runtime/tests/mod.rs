@@ -17,7 +17,7 @@ use std::time::Duration;
 use counter::{Command, Count, Counter, Counters, Get, Next, Set, Task};
 use memory::MemoryLog;
 
-use super::{AnyCoordinator as _, Coordinator, InternalTopic, Led, RuntimeOptions, Shard};
+use super::{AnyCoordinator as _, Coordinator, InternalTopic, OwnedPartition, RuntimeOptions, Shard};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::records::compression::Codec;
 use crate::types::{Clock, LeaderEpoch, TopicId};
@@ -59,7 +59,7 @@ pub fn lead<S: Shard>(coordinator: &Coordinator<S>, log: &MemoryLog, epoch: i32)
     let epoch = LeaderEpoch(epoch);
     log.lead_in(epoch);
     let topic = TopicId::new(uuid::Uuid::from_u128(1)).unwrap();
-    coordinator.lead(1, vec![Led { index: 0, topic, epoch, log: Arc::new(log.clone()) }]);
+    coordinator.lead(1, vec![OwnedPartition { index: 0, topic, epoch, log: Arc::new(log.clone()) }]);
 }
 
 type Asked<T> = BoxFuture<'static, Result<T, ErrorCode>>;

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::memory::MemoryLog;
 use crate::coordinator::runtime::active::{Active, Reply, Target, Work};
 use crate::coordinator::runtime::batches::{self, Replayed};
-use crate::coordinator::runtime::{Context, LogRefused, Now, Shard, Ticket, Turn};
+use crate::coordinator::runtime::{Context, CoordinatorResult, Now, Shard, ShardLogError, Ticket};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::records::compression::Codec;
@@ -30,7 +30,7 @@ pub struct Stepped<S: Shard> {
     active: Active<S>,
     pub log: MemoryLog,
     pub epoch: LeaderEpoch,
-    committing: Option<BoxFuture<'static, Result<(), LogRefused>>>,
+    committing: Option<BoxFuture<'static, Result<(), ShardLogError>>>,
     replies: Vec<(Ticket, oneshot::Receiver<Reply<S>>)>,
     tickets: u64,
     /// The records of all turns, until the caller takes them.
@@ -88,7 +88,7 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
     }
 
     fn turn(&mut self, input: Input<'_, S>, step: impl FnOnce(&mut S, &mut Context<'_, S>)) {
-        let mut turn = Turn::default();
+        let mut turn = CoordinatorResult::default();
         let mut context: Context<'_, S> = Context {
             now: input.now,
             epoch: self.epoch,
@@ -101,7 +101,7 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
         step(&mut self.active.shard, &mut context);
         self.written.extend(turn.records.iter().cloned());
         let target = Target { log: &self.log, epoch: self.epoch, now: elapsed(input.now) };
-        let work = self.active.finish_turn(turn, &target, Codec::None, input.now.wall_ms);
+        let work = self.active.finish_step(turn, &target, Codec::None, input.now.wall_ms);
         self.wait_for(work.expect("the log accepts every batch"));
         self.pump(input.now);
     }
@@ -125,7 +125,7 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
     }
 
     /// The answers that were sent since the last call.
-    pub fn answers(&mut self) -> Vec<(Ticket, Result<S::Answer, ErrorCode>)> {
+    pub fn answers(&mut self) -> Vec<(Ticket, Result<S::Response, ErrorCode>)> {
         let mut answers = Vec::new();
         self.replies.retain_mut(|(ticket, receiver)| match receiver.try_recv() {
             Ok(answer) => {

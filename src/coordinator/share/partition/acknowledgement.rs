@@ -11,7 +11,7 @@ pub type Refused = (ErrorCode, &'static str);
 
 /// The type of an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AcknowledgeType {
     /// Compaction has removed it from its batch.
     Gap,
     Accept,
@@ -23,7 +23,7 @@ pub enum Verdict {
 
 /// The well-formed acknowledgements of one request for one partition.
 #[derive(Debug, Clone, Default)]
-pub struct Acknowledgements(Vec<(Range<i64>, Verdict)>);
+pub struct Acknowledgements(Vec<(Range<i64>, AcknowledgeType)>);
 
 impl Acknowledgements {
     /// Reads the batches of a request, which says with `renews` whether it may renew locks.
@@ -44,11 +44,11 @@ impl Acknowledgements {
             next = batch.first_offset;
             for same in batch.types.chunk_by(i8::eq) {
                 let verdict = match same.first() {
-                    Some(0) => Verdict::Gap,
-                    Some(1) => Verdict::Accept,
-                    Some(2) => Verdict::Release,
-                    Some(3) => Verdict::Reject,
-                    Some(4) if renews => Verdict::Renew,
+                    Some(0) => AcknowledgeType::Gap,
+                    Some(1) => AcknowledgeType::Accept,
+                    Some(2) => AcknowledgeType::Release,
+                    Some(3) => AcknowledgeType::Reject,
+                    Some(4) if renews => AcknowledgeType::Renew,
                     _ => return Err(invalid("this request cannot have this type of acknowledgement")),
                 };
                 let first = next;
@@ -60,7 +60,7 @@ impl Acknowledgements {
     }
 
     /// The number of records with this type of acknowledgement.
-    pub fn count(&self, verdict: Verdict) -> i64 {
+    pub fn count(&self, verdict: AcknowledgeType) -> i64 {
         let with_it = self.0.iter().filter(|(_, of_these)| *of_these == verdict);
         with_it.map(|(offsets, _)| offsets.end - offsets.start).sum()
     }
@@ -83,7 +83,7 @@ impl SharePartition {
         Ok(())
     }
 
-    fn check(&self, step: &Step, offsets: &Range<i64>, verdict: Verdict) -> Result<(), Refused> {
+    fn check(&self, step: &Step, offsets: &Range<i64>, verdict: AcknowledgeType) -> Result<(), Refused> {
         let wrong_state = |why| Err((ErrorCode::InvalidRecordState, why));
         // A new leader does not know what the previous one has delivered: there, the request is not at fault.
         if offsets.end > self.end() && !self.locks.is_empty() {
@@ -92,7 +92,7 @@ impl SharePartition {
             wrong_state("a record is not acquired: its lock may have expired")
         } else if self.locks.overlapping(offsets).any(|(_, lock)| lock.holder != step.holder) {
             wrong_state("another member has acquired a record")
-        } else if verdict == Verdict::Renew && !step.rules.may_renew {
+        } else if verdict == AcknowledgeType::Renew && !step.rules.may_renew {
             wrong_state("share.renew.acknowledge.enable is false for this group")
         } else {
             Ok(())

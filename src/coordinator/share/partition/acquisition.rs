@@ -112,7 +112,7 @@ impl SharePartition {
         let mut has_acquired = false;
         for (offsets, delivery) in self.available(offsets).collect::<Vec<_>>() {
             let room = acquisition.wanted.min(limit - offsets.start);
-            let suspects = suspects_at_once(step, delivery, batch);
+            let suspects = throttled_batch_size(step, delivery, batch);
             let most = match suspects {
                 Some(_) if acquisition.has_records() => 0,
                 _ if acquisition.completes_batches && wanted > 0 && (has_acquired || room > 0) => i64::MAX,
@@ -193,7 +193,7 @@ where
 
 /// For records of which half of the deliveries have failed: how many are delivered together, and without others. One of them may make its
 /// consumers fail, and must not take the rest with it. As in Kafka, the number halves with each delivery, and is 1 for the last.
-fn suspects_at_once(step: &Step, delivery: Delivery, batch: &LogBatch) -> Option<i64> {
+fn throttled_batch_size(step: &Step, delivery: Delivery, batch: &LogBatch) -> Option<i64> {
     let deliveries_max = step.rules.deliveries_max;
     if delivery.count > 0 && delivery.count >= deliveries_max - 1 {
         return Some(1);

@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use rangemap::{RangeMap, RangeSet};
 
-pub use self::acknowledgement::{Acknowledgements, Refused, Verdict};
+pub use self::acknowledgement::{AcknowledgeType, Acknowledgements, Refused};
 pub use self::acquisition::{Acquisition, LogBatch};
 use super::progress::{Delivery, Outcome, Progress};
 use crate::config::DeliveryRules;
@@ -22,9 +22,9 @@ use crate::types::Millis;
 
 /// The owner of locks: one share session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Holder(pub u64);
+pub struct LockOwner(pub u64);
 
-impl Holder {
+impl LockOwner {
     /// For steps of the broker itself.
     pub const NONE: Self = Self(u64::MAX);
 }
@@ -32,7 +32,7 @@ impl Holder {
 /// The input of a step: the lock owner, the time and the group's delivery rules.
 #[derive(Debug, Clone, Copy)]
 pub struct Step {
-    pub holder: Holder,
+    pub holder: LockOwner,
     /// Of a monotonic clock.
     pub now_ms: Millis,
     pub rules: DeliveryRules,
@@ -46,7 +46,7 @@ impl Step {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Lock {
-    holder: Holder,
+    holder: LockOwner,
     until_ms: Millis,
 }
 
@@ -68,7 +68,7 @@ pub struct SharePartition {
     pauses: RangeMap<i64, Millis>,
     /// The archiving records that were rejected at this leader. For the others, the reason is inferred from the delivery count.
     rejected: RangeSet<i64>,
-    /// See [`SharePartition::take_given_up`].
+    /// See [`SharePartition::take_discarded`].
     given_up: Vec<Range<i64>>,
     version: u64,
 }
@@ -95,7 +95,7 @@ impl SharePartition {
         self.locks.iter().map(|(_, lock)| lock.until_ms).chain(pauses).min()
     }
 
-    pub fn has_locks(&self, holder: Holder) -> bool {
+    pub fn has_locks(&self, holder: LockOwner) -> bool {
         self.locks.iter().any(|(_, lock)| lock.holder == holder)
     }
 
@@ -147,7 +147,7 @@ impl SharePartition {
     }
 
     /// The records that were discarded since the last call: no member accepted them, and no dead-letter topic has them.
-    pub fn take_given_up(&mut self) -> Vec<Range<i64>> {
+    pub fn take_discarded(&mut self) -> Vec<Range<i64>> {
         std::mem::take(&mut self.given_up)
     }
 
@@ -156,29 +156,29 @@ impl SharePartition {
         let ended: Vec<Range<i64>> = ended.map(|(offsets, _)| offsets.clone()).collect();
         let count = ended.iter().map(|offsets| offsets.end - offsets.start).sum();
         for offsets in ended {
-            self.apply(step, offsets, Verdict::Release);
+            self.apply(step, offsets, AcknowledgeType::Release);
         }
         count
     }
 
     /// Applies an acknowledgement to acquired records.
-    fn apply(&mut self, step: &Step, offsets: Range<i64>, verdict: Verdict) {
-        if verdict == Verdict::Renew {
+    fn apply(&mut self, step: &Step, offsets: Range<i64>, verdict: AcknowledgeType) {
+        if verdict == AcknowledgeType::Renew {
             return self.locks.insert(offsets, step.lock());
         }
         self.locks.remove(offsets.clone());
         for (offsets, before) in self.progress.states(offsets).collect::<Vec<_>>() {
             let count = before.count.saturating_add(1);
             let after = match verdict {
-                Verdict::Accept | Verdict::Gap => Delivery::FINISHED,
-                Verdict::Release if count < step.rules.deliveries_max => {
+                AcknowledgeType::Accept | AcknowledgeType::Gap => Delivery::FINISHED,
+                AcknowledgeType::Release if count < step.rules.deliveries_max => {
                     if let pause_ms @ 1.. = step.rules.pause_ms(count) {
                         self.pauses.insert(offsets.clone(), step.now_ms.saturating_add(pause_ms));
                     }
                     Delivery { outcome: Outcome::Unfinished, count }
                 }
                 _ if step.rules.has_dead_letter_topic => {
-                    self.rejected.extend((verdict == Verdict::Reject).then(|| offsets.clone()));
+                    self.rejected.extend((verdict == AcknowledgeType::Reject).then(|| offsets.clone()));
                     Delivery { outcome: Outcome::Archiving, count }
                 }
                 _ => {

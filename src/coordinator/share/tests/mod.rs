@@ -9,13 +9,13 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::ShareKey;
-use super::partition::{Acknowledgements, Acquisition, Holder, LogBatch, SharePartition, Step};
+use super::partition::{Acknowledgements, Acquisition, LockOwner, LogBatch, SharePartition, Step};
 use super::progress::Progress;
 use super::records::Record;
 use super::shard::ShareShard;
 use crate::config::{DeliveryRules, ShareConfig};
 use crate::coordinator::runtime::tests::lone::LoneShard;
-use crate::coordinator::runtime::{Ask, LogRecord, Now, Ticket, Turn};
+use crate::coordinator::runtime::{CoordinatorResult, IntoCommand, LogRecord, Now, Ticket};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_fetch::{AcknowledgementBatch, AcquiredRecords};
@@ -34,7 +34,7 @@ fn rules() -> DeliveryRules {
 }
 
 fn step(holder: u64, now_ms: Millis) -> Step {
-    Step { holder: Holder(holder), now_ms, rules: rules() }
+    Step { holder: LockOwner(holder), now_ms, rules: rules() }
 }
 
 /// What the broker does for a fetch.
@@ -105,17 +105,17 @@ impl Store {
         store
     }
 
-    fn ask<Q>(&mut self, question: Q) -> <(ShareKey, Q) as Ask<ShareShard>>::Answer
+    fn ask<Q>(&mut self, question: Q) -> <(ShareKey, Q) as IntoCommand<ShareShard>>::Response
     where
-        (ShareKey, Q): Ask<ShareShard>,
+        (ShareKey, Q): IntoCommand<ShareShard>,
     {
         let mut turn =
             self.shard.step(Now::default(), &(), &self.image, Ticket(0), (key(), question).into_command());
         self.append(&turn);
-        <(ShareKey, Q)>::from_answer(turn.answers.remove(0).1).unwrap()
+        <(ShareKey, Q)>::from_response(turn.answers.remove(0).1).unwrap()
     }
 
-    fn append(&mut self, turn: &Turn<ShareShard>) {
+    fn append(&mut self, turn: &CoordinatorResult<ShareShard>) {
         self.log.extend(LoneShard::encode(turn, Now::default()));
     }
 
@@ -218,7 +218,7 @@ fn finished_records_are_one_range_and_markers_are_stored_with_the_next_acknowled
         assert_eq!((core.version(), core.progress().batches().len()), (number, 1));
     }
     assert_eq!((fetch_all(&mut core, &step, &log), core.version()), (vec![], 6), "the last marker is stored");
-    assert_eq!(core.take_given_up(), [4..5, 8..9]);
+    assert_eq!(core.take_discarded(), [4..5, 8..9]);
 }
 
 #[test]
@@ -268,7 +268,7 @@ fn records_wait_for_the_dead_letter_topic_up_to_the_limit_of_locks_also_if_the_l
     let letters: Vec<_> = core.dead_letters(&step.rules).collect();
     assert_eq!(letters.iter().map(|letter| letter.offset).collect::<Vec<_>>(), [0, 5]);
     core.finish_dead_letters(&letters, true);
-    assert_eq!((fetch_all(&mut core, &step, &log), core.take_given_up()), (vec![(7..9, 1)], vec![]));
+    assert_eq!((fetch_all(&mut core, &step, &log), core.take_discarded()), (vec![(7..9, 1)], vec![]));
 }
 
 #[test]

@@ -252,7 +252,7 @@ impl World {
     ) -> T {
         let core = &mut self.leaders[leader].core;
         let before = core.version();
-        let taken = take(core, &Step { holder: Holder(member), now_ms: self.now_ms, rules: self.rules });
+        let taken = take(core, &Step { holder: LockOwner(member), now_ms: self.now_ms, rules: self.rules });
         if core.version() != before {
             self.writes.push(Write { leader, version: core.version(), progress: core.progress().clone() });
         }

@@ -199,7 +199,7 @@ fn hole_above_recovery_point_after_power_failure_is_a_missing_end() {
     // When all logs are recovered, such a hole is damage again.
     fixture.dirs().registered().unwrap();
     log.accept_damage(None).wait_blocking().unwrap();
-    fixture.dirs().all_known_are_open();
+    fixture.dirs().finish_loading();
     fixture.storage.settle();
     fixture.dirs().housekeep();
     let proof = fs::read_to_string(&proof).unwrap();
@@ -235,7 +235,7 @@ fn repair_removes_damaged_batch_and_keeps_offsets() {
     let holes = repair::holes(&volume, "t-0").unwrap();
     let lost: Vec<_> = holes.iter().map(|hole| (hole.from, hole.to)).collect();
     assert_eq!(lost, [(at(5), at(6)), (at(8), at(9))]);
-    repair::mend(&volume, "t-0", &holes).unwrap();
+    repair::repair_holes(&volume, "t-0", &holes).unwrap();
     assert_eq!(repair::holes(&volume, "t-0").unwrap(), []);
     fixture.open();
     let log = fixture.log(config());
@@ -258,11 +258,11 @@ fn repair_that_was_interrupted_at_any_step_can_be_repeated() {
         let volume = crate::sys::Volume::open(&fixture.path()).unwrap();
         let holes = repair::holes(&volume, "t-0").unwrap();
         volume.faults().set_steps_left(Some(steps));
-        let is_done = repair::mend(&volume, "t-0", &holes).is_ok();
+        let is_done = repair::repair_holes(&volume, "t-0", &holes).is_ok();
         volume.faults().set_steps_left(None);
         assert!(fixture.file(LOG).exists(), "after {steps} steps");
         let left = repair::holes(&volume, "t-0").unwrap();
-        repair::mend(&volume, "t-0", &left).unwrap();
+        repair::repair_holes(&volume, "t-0", &left).unwrap();
         fixture.open();
         let log = fixture.log(config());
         log.ready().wait_blocking().unwrap();

@@ -87,7 +87,7 @@ fn log_whose_restart_failed_does_not_look_like_one_after_retention() {
 #[test]
 fn files_of_deleted_segments_stay_until_the_log_start_is_on_the_disk() {
     let mut fixture = Fixture::new();
-    fixture.dirs().all_known_are_open();
+    fixture.dirs().finish_loading();
     let log = three_segments(&fixture);
     fixture.dirs().housekeep();
     assert_eq!(log.apply_retention(NOW + 1_000_000).wait_blocking().unwrap(), 3);

@@ -28,7 +28,7 @@ fn leave_log(fixture: &mut Fixture, clean: bool) {
     }
     log.update_high_watermark(at(RECORDS));
     log.flush().wait_blocking().unwrap();
-    fixture.dirs().all_known_are_open();
+    fixture.dirs().finish_loading();
     fixture.dirs().housekeep();
     drop(log);
     if clean { fixture.close() } else { fixture.crash() }
@@ -202,7 +202,7 @@ fn index_is_built_from_map_longer_than_file() {
     let size = u32::try_from(fs::metadata(&path).unwrap().len()).unwrap();
     fixture.open();
     let log = fixture.log(small_segments());
-    let file = log.home().volume.open_file(&format!("t-0/{:020}.log", 0)).unwrap();
+    let file = log.log_dir().volume.open_file(&format!("t-0/{:020}.log", 0)).unwrap();
     // A reader may hold such a map from before the segment was sealed.
     let map = file.map(1 << 20).unwrap();
     let (entries, times) = index_of(&map, 0, size, 100);

@@ -1,6 +1,6 @@
 //! Applies etcd events to a cluster image. Pure: the same events on the same image give the same image.
 //!
-//! An unreadable value does not stop the application: it becomes a [`Fact`], which the caller counts and logs. It must not delete records or
+//! An unreadable value does not stop the application: it becomes a [`Anomaly`], which the caller counts and logs. It must not delete records or
 //! grant access: the last readable value stays, and where ACLs never were readable, everything is denied.
 
 #[cfg(test)]
@@ -46,11 +46,11 @@ pub enum Change {
 
 /// An irregularity found while events were applied, for logs, metrics and tests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fact {
+pub enum Anomaly {
     /// Events that the image already contains; ignored.
     AlreadyApplied { events: usize },
     /// A key under the prefix that is not ketcd's.
-    AlienKey(KeyError),
+    UnknownKey(KeyError),
     /// A value that cannot be read.
     UnreadableValue {
         key: Key,
@@ -69,7 +69,7 @@ pub enum Fact {
 pub struct Applied {
     pub image: ClusterImage,
     /// The irregularities.
-    pub facts: Vec<Fact>,
+    pub facts: Vec<Anomaly>,
 }
 
 /// Builds the image of all keys at `revision`.
@@ -108,7 +108,7 @@ impl<'k> Loading<'k> {
             match self.keys.parse(&key) {
                 Ok(key @ Key::Partition(..)) => self.partitions.push((key, mod_revision, change)),
                 Ok(key) => self.builder.change(key, mod_revision, &change),
-                Err(error) => self.builder.facts.push(Fact::AlienKey(error)),
+                Err(error) => self.builder.facts.push(Anomaly::UnknownKey(error)),
             }
         }
     }
@@ -158,7 +158,7 @@ struct Builder<'k> {
     image: ClusterImage,
     /// The last image before a full read. Events need none: they change the last image itself.
     known: Option<&'k ClusterImage>,
-    facts: Vec<Fact>,
+    facts: Vec<Anomaly>,
 }
 
 impl Builder<'_> {
@@ -173,11 +173,11 @@ impl Builder<'_> {
             }
             match keys.parse(&event.key) {
                 Ok(key) => parsed.push((key, event)),
-                Err(error) => self.facts.push(Fact::AlienKey(error)),
+                Err(error) => self.facts.push(Anomaly::UnknownKey(error)),
             }
         }
         if old > 0 {
-            self.facts.push(Fact::AlreadyApplied { events: old });
+            self.facts.push(Anomaly::AlreadyApplied { events: old });
         }
         parsed
     }
@@ -192,7 +192,7 @@ impl Builder<'_> {
             self.image.unreadable.insert(key.clone());
             self.keep_last_readable(&key, *create_revision);
             self.replace_unreadable(&key);
-            self.facts.push(Fact::UnreadableValue { key, mod_revision, error });
+            self.facts.push(Anomaly::UnreadableValue { key, mod_revision, error });
         }
     }
 
@@ -412,7 +412,7 @@ impl Builder<'_> {
         mod_revision: i64,
     ) -> Result<(), ValueError> {
         let Some(present) = self.image.partition(topic, partition) else {
-            self.facts.push(Fact::OrphanPartition { topic, partition });
+            self.facts.push(Anomaly::OrphanPartition { topic, partition });
             return Ok(());
         };
         let partition_epoch = PartitionEpoch(mod_revision);
@@ -423,7 +423,7 @@ impl Builder<'_> {
         let has_record = present.partition_epoch.get() > 0;
         match Record::<PartitionImage>::decode(value) {
             Ok(record) if has_record && record.value.leader_epoch < present.leader_epoch => {
-                self.facts.push(Fact::StalePartition { topic, partition });
+                self.facts.push(Anomaly::StalePartition { topic, partition });
                 Ok(())
             }
             Ok(record) => {

@@ -117,7 +117,7 @@ fn events_already_applied_are_ignored_and_counted() {
     let back_in_time = [delete("topics/name/t", 4), delete("topics/name/t", 5)];
     let applied = apply(&keys(), &image, &back_in_time, 0);
     assert_eq!(applied.image, image);
-    assert_eq!(applied.facts, [Fact::AlreadyApplied { events: 2 }]);
+    assert_eq!(applied.facts, [Anomaly::AlreadyApplied { events: 2 }]);
 }
 
 #[test]
@@ -208,8 +208,8 @@ fn unreadable_entries_are_isolated() {
     ];
     let Applied { image, facts } = apply(&keys(), &image, &events, 0);
     assert_eq!(facts.len(), 5, "{facts:?}");
-    assert!(facts.iter().any(|fact| matches!(fact, Fact::AlienKey(_))));
-    assert!(facts.contains(&Fact::OrphanPartition { topic: topic_id(), partition: 9 }));
+    assert!(facts.iter().any(|fact| matches!(fact, Anomaly::UnknownKey(_))));
+    assert!(facts.contains(&Anomaly::OrphanPartition { topic: topic_id(), partition: 9 }));
     assert_eq!(image.brokers.keys().collect::<Vec<_>>(), [&BrokerId(2)]);
     // A partition whose record cannot be read has no leader.
     let partition = &image.topic("t").unwrap().partitions[1];
@@ -278,7 +278,7 @@ fn an_older_leader_epoch_is_ignored_and_counted() {
     let record = format!("partitions/{TOPIC}/0000000000");
     let image = step(&image, &[put(&record, 6, 6, &partition_value(4))]);
     let applied = apply(&keys(), &image, &[put(&record, 6, 7, &partition_value(3))], 0);
-    assert_eq!(applied.facts, [Fact::StalePartition { topic: topic_id(), partition: 0 }]);
+    assert_eq!(applied.facts, [Anomaly::StalePartition { topic: topic_id(), partition: 0 }]);
     assert_eq!(applied.image.topic("t").unwrap().partitions[0].leader_epoch.get(), 4);
 }
 

@@ -7,7 +7,7 @@ use crate::replication::tests::world::{LAG_MAX, World, at, guarded, id, ids, sec
 // N8.
 #[test]
 fn follower_joins_isr_only_after_fetch_in_this_epoch() {
-    guarded(&[Bug::L5NotThisEpoch], || {
+    guarded(&[Mutation::L5NotThisEpoch], || {
         let (world, mut leader) = two_of_three();
         assert_eq!(world.wants(&leader, NOW), None);
         fetch(&world, &mut leader, 3, 10, NOW);
@@ -17,7 +17,7 @@ fn follower_joins_isr_only_after_fetch_in_this_epoch() {
 
 #[test]
 fn follower_joins_isr_only_at_or_above_high_watermark() {
-    guarded(&[Bug::L5BelowHighWatermark], || {
+    guarded(&[Mutation::L5BelowHighWatermark], || {
         let world = World::with(&[1, 2, 3], |state| state.isr.truncate(2));
         let mut leader = world.leader(1, 1, 10, 5);
         leader.appended(at(20));
@@ -35,7 +35,7 @@ fn follower_joins_isr_only_at_or_above_high_watermark() {
 // N7.
 #[test]
 fn follower_joins_isr_only_at_or_above_epoch_start() {
-    guarded(&[Bug::L5BelowEpochStart], || {
+    guarded(&[Mutation::L5BelowEpochStart], || {
         let world = World::with(&[1, 2, 3], |state| state.isr.truncate(2));
         let mut leader = world.leader(1, 1, 10, 5);
         fetch(&world, &mut leader, 3, 9, NOW);
@@ -48,7 +48,7 @@ fn follower_joins_isr_only_at_or_above_epoch_start() {
 // N9.
 #[test]
 fn addition_to_isr_compares_registration_of_follower() {
-    guarded(&[Bug::E4NoEpoch], || {
+    guarded(&[Mutation::E4NoEpoch], || {
         for stopping in [false, true] {
             let (mut world, mut leader) = two_of_three();
             fetch(&world, &mut leader, 3, 10, NOW);
@@ -67,7 +67,7 @@ fn addition_to_isr_compares_registration_of_follower() {
 // N10.
 #[test]
 fn stopping_broker_leaves_isr_and_cannot_join_again() {
-    guarded(&[Bug::U5TakenBack], || {
+    guarded(&[Mutation::U5TakenBack], || {
         let (mut world, mut leader) = two_of_three();
         fetch(&world, &mut leader, 3, 10, NOW);
         world.flags(3, false, true);
@@ -107,7 +107,7 @@ fn follower_does_not_lag_if_nothing_is_produced() {
 
 #[test]
 fn former_member_must_fetch_again_before_it_joins_isr() {
-    guarded(&[Bug::L5NotThisEpoch], || {
+    guarded(&[Mutation::L5NotThisEpoch], || {
         let (mut world, mut leader) = two_of_three();
         leader.appended(at(20));
         world.changes(&mut leader, 1, secs(32));
@@ -143,7 +143,7 @@ fn new_member_far_behind_leader_has_full_lag_time() {
 
 #[test]
 fn leader_does_not_remove_itself_from_isr() {
-    guarded(&[Bug::L6RemovesItself], || {
+    guarded(&[Mutation::L6RemovesItself], || {
         let mut world = World::new(&[1, 2]);
         world.flags(1, true, true);
         let leader = world.leader(1, 1, 10, 5);
@@ -153,7 +153,7 @@ fn leader_does_not_remove_itself_from_isr() {
 
 #[test]
 fn isr_change_compares_leader_registration_and_every_kept_entry() {
-    guarded(&[Bug::E10NoIntact], || {
+    guarded(&[Mutation::E10NoIntact], || {
         let mut world = World::with(&[1, 2, 3], |_| {});
         let mut leader = world.leader(1, 3, 10, 5);
         fetch(&world, &mut leader, 2, 10, secs(40));
@@ -180,7 +180,7 @@ fn isr_change_compares_leader_registration_and_every_kept_entry() {
 
 #[test]
 fn isr_grows_only_after_recovery_is_recorded() {
-    guarded(&[Bug::L13ExpandBeforeRecovered], || {
+    guarded(&[Mutation::L13ExpandBeforeRecovered], || {
         let mut world = World::with(&[1, 2], |state| {
             state.isr.truncate(1);
             state.recovering = true;
@@ -199,11 +199,11 @@ fn leader_is_at_rest_while_its_isr_has_all_records() {
     let world = World::new(&[1, 2, 3]);
     let mut leader = world.leader(1, 1, 10, 10);
     fetch(&world, &mut leader, 2, 10, NOW);
-    assert!(!leader.is_at_rest(), "broker 3 has not fetched");
+    assert!(!leader.is_idle(), "broker 3 has not fetched");
     fetch(&world, &mut leader, 3, 10, NOW);
-    assert!(leader.is_at_rest());
+    assert!(leader.is_idle());
     leader.appended(at(11));
-    assert!(!leader.is_at_rest());
+    assert!(!leader.is_idle());
 }
 
 // Rule L6.
@@ -214,7 +214,7 @@ fn followers_have_time_to_fetch_first_append_after_a_rest() {
     fetch(&world, &mut leader, 2, 10, NOW);
     fetch(&world, &mut leader, 3, 10, NOW);
     let appended_at = secs(1_000);
-    leader.end_rest(appended_at);
+    leader.end_idle(appended_at);
     leader.appended(at(11));
     assert_eq!(world.wants(&leader, appended_at + LAG_MAX / 4), None);
     fetch(&world, &mut leader, 2, 11, appended_at + LAG_MAX / 4);

@@ -45,7 +45,7 @@ impl Leader {
 
 #[test]
 fn new_leader_ignores_followers_that_have_not_fetched_in_its_epoch() {
-    guarded(&[Bug::L1NoReset, Bug::L3LocalIsr], || {
+    guarded(&[Mutation::L1NoReset, Mutation::L3LocalIsr], || {
         let world = World::new(&[1, 2, 3]);
         let mut leader = world.leader(1, 2, 10, 5);
         assert_eq!(leader.advance(NOW), at(5));
@@ -72,7 +72,7 @@ fn new_leader_limits_high_watermark_to_its_log_end() {
 
 #[test]
 fn high_watermark_stays_while_isr_is_below_min_isr() {
-    guarded(&[Bug::L3NoMinIsr], || {
+    guarded(&[Mutation::L3NoMinIsr], || {
         let world = World::with(&[1, 2, 3], |state| state.isr.truncate(1));
         let mut leader = world.leader(1, 2, 10, 5);
         assert_eq!(leader.advance(NOW), at(5));
@@ -93,7 +93,7 @@ fn min_isr_is_limited_to_number_of_replicas() {
 // N43.
 #[test]
 fn member_that_may_have_lost_data_blocks_high_watermark_and_does_not_count_for_min_isr() {
-    guarded(&[Bug::U2RefutedCounts], || {
+    guarded(&[Mutation::U2RefutedCounts], || {
         let mut world = World::new(&[1, 2]);
         let mut leader = world.leader(1, 2, 10, 5);
         fetch(&world, &mut leader, 2, 8, NOW);
@@ -144,7 +144,7 @@ fn only_replica_counts_for_min_isr_even_after_data_loss() {
 
 #[test]
 fn leader_forgets_position_of_follower_that_registers_again() {
-    guarded(&[Bug::E3Aba], || {
+    guarded(&[Mutation::E3Aba], || {
         let (mut world, mut leader) = two_of_three();
         leader.appended(at(12));
         fetch(&world, &mut leader, 2, 12, NOW);
@@ -159,11 +159,11 @@ fn leader_forgets_position_of_follower_that_registers_again() {
 // N6.
 #[test]
 fn fetch_with_another_broker_epoch_does_not_count() {
-    guarded(&[Bug::L3NoReplicaEpoch], || {
+    guarded(&[Mutation::L3NoReplicaEpoch], || {
         let world = World::new(&[1, 2]);
         let mut leader = world.leader(1, 2, 10, 5);
         let old = entry(2, world.me(2).epoch.get() - 1);
-        assert_eq!(leader.fetched(old, at(10), NOW), Err(FetchRefusal::StaleBrokerEpoch));
+        assert_eq!(leader.fetched(old, at(10), NOW), Err(FollowerFetchError::StaleBrokerEpoch));
         let new = entry(2, 99);
         assert_eq!(leader.fetched(new, at(10), NOW), Ok(false));
         assert_eq!(leader.advance(NOW), at(5));
@@ -181,12 +181,16 @@ fn fetch_of_broker_without_replica_is_rejected() {
     let mut world = World::new(&[1, 2]);
     let other = world.register(7, true);
     let mut leader = world.leader(1, 2, 10, 5);
-    assert_eq!(leader.fetched(other, at(10), NOW), Err(FetchRefusal::NotAReplica));
-    assert_eq!(leader.fetched(world.me(1), at(10), NOW), Err(FetchRefusal::NotAReplica), "nor is the leader");
+    assert_eq!(leader.fetched(other, at(10), NOW), Err(FollowerFetchError::NotAReplica));
+    assert_eq!(
+        leader.fetched(world.me(1), at(10), NOW),
+        Err(FollowerFetchError::NotAReplica),
+        "nor is the leader"
+    );
     // A reassignment removes 2 (rule E1: in a new epoch; this test checks only the followers).
     world.write(|state| state.replicas = vec![id(1), id(7)]);
     world.show(&mut leader, 2, NOW);
-    assert_eq!(leader.fetched(world.me(2), at(10), NOW), Err(FetchRefusal::NotAReplica));
+    assert_eq!(leader.fetched(world.me(2), at(10), NOW), Err(FollowerFetchError::NotAReplica));
     assert_eq!(leader.fetched(other, at(10), NOW), Ok(true));
     let change = world.wants(&leader, NOW).unwrap();
     assert_eq!((isr_of(&change), elr_of(&change)), (vec![1, 7], vec![]));
@@ -195,7 +199,7 @@ fn fetch_of_broker_without_replica_is_rejected() {
 // N14.
 #[test]
 fn member_counts_until_its_removal_is_committed() {
-    guarded(&[Bug::L4ShrinkEarly], || {
+    guarded(&[Mutation::L4ShrinkEarly], || {
         let (mut world, mut leader) = two_of_three();
         leader.appended(at(12));
         world.leaves(2);
@@ -330,7 +334,7 @@ fn follower_that_keeps_up_can_join_although_high_watermark_moves() {
 
 #[test]
 fn follower_that_may_not_join_does_not_hold_high_watermark_back() {
-    guarded(&[Bug::L3IneligibleHolds], || {
+    guarded(&[Mutation::L3IneligibleHolds], || {
         let (mut world, mut leader) = two_of_three();
         fetch(&world, &mut leader, 3, 10, NOW);
         world.flags(3, false, true);
@@ -353,7 +357,7 @@ fn follower_that_may_not_join_does_not_hold_high_watermark_back() {
 
 #[test]
 fn acks_all_needs_min_isr() {
-    guarded(&[Bug::L7NoMinIsr], || {
+    guarded(&[Mutation::L7NoMinIsr], || {
         let world = World::with(&[1, 2, 3], |state| state.isr.truncate(1));
         assert!(!world.leader(1, 2, 10, 5).has_min_isr());
         assert!(world.leader(1, 1, 10, 5).has_min_isr());
@@ -363,7 +367,7 @@ fn acks_all_needs_min_isr() {
 // N41.
 #[test]
 fn unknown_outcome_is_not_treated_as_rejection() {
-    guarded(&[Bug::E9UnknownIsRejected], || {
+    guarded(&[Mutation::E9UnknownIsRejected], || {
         let mut world = World::with(&[1, 2], |state| state.isr.truncate(1));
         let mut leader = world.leader(1, 1, 10, 10);
         fetch(&world, &mut leader, 2, 10, NOW);
@@ -445,7 +449,7 @@ fn unknown_outcome_is_settled_although_a_member_lost_data_meanwhile() {
 
 #[test]
 fn member_that_leaves_small_isr_stays_in_elr_until_isr_is_large_enough() {
-    guarded(&[Bug::U2NoElr, Bug::U2NoClear], || {
+    guarded(&[Mutation::U2NoElr, Mutation::U2NoClear], || {
         let mut world = World::new(&[1, 2, 3]);
         let mut leader = world.leader(1, 2, 10, 5);
         fetch(&world, &mut leader, 2, 10, secs(20));
@@ -462,7 +466,7 @@ fn member_that_leaves_small_isr_stays_in_elr_until_isr_is_large_enough() {
 
 #[test]
 fn lowered_min_isr_commits_nothing_before_elr_is_cleared() {
-    guarded(&[Bug::U2NoClear], || {
+    guarded(&[Mutation::U2NoClear], || {
         let mut world = World::with(&[1, 2], |state| {
             state.elr = state.isr.split_off(1);
         });

@@ -4,10 +4,10 @@ use super::Replica;
 use crate::log::AppendOptions;
 use crate::log::tests::support::{NOW, at, batch, build};
 use crate::protocol::records::BatchBuilder;
-use crate::replication::follower::FetchFrom;
+use crate::replication::follower::FetchPosition;
 use crate::replication::partition::{Acks, Appended, PartitionError, Role};
 use crate::types::LeaderEpoch;
-use crate::types::mutation::{Bug, guarded};
+use crate::types::mutation::{Mutation, guarded};
 
 impl Replica {
     fn epoch(&self) -> LeaderEpoch {
@@ -22,7 +22,7 @@ impl Replica {
 
     /// Broker 2 fetches after the first record, in `epoch`.
     fn is_fetched_in(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
-        let position = FetchFrom { offset: at(1), last_fetched_epoch: Some(LeaderEpoch(0)) };
+        let position = FetchPosition { offset: at(1), last_fetched_epoch: Some(LeaderEpoch(0)) };
         let diverging = self.partition.fetched_by_follower(self.world.me(2), position, at(0), Some(epoch))?;
         assert_eq!(diverging, None);
         Ok(())
@@ -44,7 +44,7 @@ fn assert_not_leader(appended: &Appended) {
 
 #[test]
 fn broker_does_not_lead_by_the_record_of_its_earlier_registration() {
-    guarded(&[Bug::E3LeadsOn], || {
+    guarded(&[Mutation::E3LeadsOn], || {
         let mut replica = Replica::leading(&[1, 2]);
         replica.world.restarts(1, true);
         replica.restart();
@@ -54,7 +54,7 @@ fn broker_does_not_lead_by_the_record_of_its_earlier_registration() {
 
 #[test]
 fn leader_stops_appending_when_it_registers_again_in_a_restored_etcd() {
-    guarded(&[Bug::E3LeadsOn], || {
+    guarded(&[Mutation::E3LeadsOn], || {
         let mut replica = Replica::leading(&[1, 2]);
         let backup = replica.world.clone();
         replica.begin_epoch(1);
@@ -67,7 +67,7 @@ fn leader_stops_appending_when_it_registers_again_in_a_restored_etcd() {
 
 #[test]
 fn registered_broker_leads_only_when_the_record_shows_that_its_ballot_has_won() {
-    guarded(&[Bug::E5LeaseIsProof], || {
+    guarded(&[Mutation::E5LeaseIsProof], || {
         let mut replica = Replica::leading(&[1, 2]);
         replica.begin_epoch(2);
         replica.world.leaves(2);
@@ -82,7 +82,7 @@ fn registered_broker_leads_only_when_the_record_shows_that_its_ballot_has_won() 
 
 #[test]
 fn leader_refuses_acks_1_after_the_deadline_of_its_session() {
-    guarded(&[Bug::E6NoDeadline], || {
+    guarded(&[Mutation::E6NoDeadline], || {
         let leader = Replica::leading(&[1, 2]);
         let acks = Acks { lease_over: true, ..Acks::LEADER };
         let appended = leader.partition.append_as_leader(batch(NOW, &[b"v"]), acks, AppendOptions::default());
@@ -93,7 +93,7 @@ fn leader_refuses_acks_1_after_the_deadline_of_its_session() {
 
 #[test]
 fn replica_does_not_lead_in_an_older_epoch_than_its_log_has() {
-    guarded(&[Bug::E13Believes], || {
+    guarded(&[Mutation::E13Believes], || {
         let mut replica = Replica::leading(&[1, 2]);
         let backup = replica.world.clone();
         replica.begin_epoch(1);
@@ -107,7 +107,7 @@ fn replica_does_not_lead_in_an_older_epoch_than_its_log_has() {
 
 #[test]
 fn fetch_of_another_leader_epoch_commits_nothing() {
-    guarded(&[Bug::L8NoEpochCheck], || {
+    guarded(&[Mutation::L8NoEpochCheck], || {
         let mut leader = Replica::leading(&[1, 2]);
         leader.begin_epoch(1);
         let (older, newer) = (leader.is_fetched_in(LeaderEpoch(0)), leader.is_fetched_in(LeaderEpoch(2)));
@@ -121,7 +121,7 @@ fn fetch_of_another_leader_epoch_commits_nothing() {
 
 #[test]
 fn record_that_the_next_leader_has_replaced_is_not_acknowledged() {
-    guarded(&[Bug::L11LateAck], || {
+    guarded(&[Mutation::L11LateAck], || {
         let mut replica = Replica::leading(&[1, 2]);
         let committed = replica.partition.committed(at(1), replica.epoch());
         replica.begin_epoch(2);
@@ -137,7 +137,7 @@ fn record_that_the_next_leader_has_replaced_is_not_acknowledged() {
 
 #[test]
 fn follower_drops_records_from_the_leader_of_an_earlier_epoch() {
-    guarded(&[Bug::F1OtherEpoch], || {
+    guarded(&[Mutation::F1OtherEpoch], || {
         let mut follower = Replica::leading(&[1, 2, 3]);
         follower.begin_epoch(2);
         let earlier = follower.epoch();
@@ -151,7 +151,7 @@ fn follower_drops_records_from_the_leader_of_an_earlier_epoch() {
 
 #[test]
 fn replaced_leader_does_not_lead_again_by_an_older_record() {
-    guarded(&[Bug::F7OldEpoch], || {
+    guarded(&[Mutation::F7OldEpoch], || {
         let mut replica = Replica::leading(&[1, 2]);
         let older = replica.world.clone();
         replica.begin_epoch(2);
@@ -163,7 +163,7 @@ fn replaced_leader_does_not_lead_again_by_an_older_record() {
 
 #[test]
 fn latest_offset_is_unknown_until_the_high_watermark_reaches_the_start_of_the_epoch() {
-    guarded(&[Bug::C2Early], || {
+    guarded(&[Mutation::C2Early], || {
         let mut leader = Replica::leading(&[1, 2]);
         leader.begin_epoch(2);
         // Broker 2 may have committed the record, and told a client so.

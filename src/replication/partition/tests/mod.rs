@@ -11,7 +11,7 @@ use super::*;
 use crate::log::tests::support::{Fixture, NOW, at, batch, config, hold_recoveries, idempotent};
 use crate::log::{AppendOptions, Origin};
 use crate::protocol::records::marker::EndMarker;
-use crate::replication::follower::{FetchFrom, divergence};
+use crate::replication::follower::{FetchPosition, divergence};
 use crate::replication::tests::world::{World, guarded, id, rules, topic};
 use crate::types::{MaybeFuture, Producer, ProducerEpoch, ProducerId, TopicName};
 
@@ -112,7 +112,7 @@ impl Drop for Replica {
 
 #[test]
 fn epoch_begins_after_last_append_of_earlier_epoch() {
-    guarded(&[Bug::L1Unsettled], || {
+    guarded(&[Mutation::L1Unsettled], || {
         for replicas in [&[1, 2][..], &[1]] {
             let mut leader = Replica::leading(replicas);
             let earlier = leader.partition.role().epoch();
@@ -125,7 +125,7 @@ fn epoch_begins_after_last_append_of_earlier_epoch() {
             let log = leader.partition.log();
             assert_eq!(log.latest_epoch(), Some(leader.partition.role().epoch()));
             // Without it, a follower that has the record diverges, truncates, and fetches it again.
-            let follower = FetchFrom { offset: at(2), last_fetched_epoch: Some(earlier) };
+            let follower = FetchPosition { offset: at(2), last_fetched_epoch: Some(earlier) };
             assert_eq!(divergence(log.as_ref(), follower), None);
             leader.append(1).wait_blocking().unwrap();
         }
@@ -147,7 +147,7 @@ async fn time_limit_of_acknowledgement_begins_with_append() {
 
 #[test]
 fn follower_does_not_fetch_before_its_last_append_as_leader_is_written() {
-    guarded(&[Bug::L1Unsettled], || {
+    guarded(&[Mutation::L1Unsettled], || {
         let mut replica = Replica::leading(&[1, 2]);
         let appended = replica.append_and_hold();
         replica.next_epoch(2);
@@ -194,7 +194,7 @@ fn isr_change_on_its_way_holds_back_the_high_watermark_after_a_withdrawal() {
     leader.apply();
     let epoch = leader.partition.role().epoch();
     let fetch = |leader: &Replica, broker, offset| {
-        let position = FetchFrom { offset: at(offset), last_fetched_epoch: Some(epoch) };
+        let position = FetchPosition { offset: at(offset), last_fetched_epoch: Some(epoch) };
         let from = leader.world.me(broker);
         assert_eq!(leader.partition.fetched_by_follower(from, position, at(0), Some(epoch)).unwrap(), None);
     };
@@ -203,7 +203,7 @@ fn isr_change_on_its_way_holds_back_the_high_watermark_after_a_withdrawal() {
     let (change, _) = leader.partition.take_isr_change(&leader.world.image).unwrap();
     assert_eq!(change.value.value.isr.len(), 3);
     // etcd applies the change, but the response is lost.
-    drop(leader.partition.withdraw(Withdrawal::Offline));
+    drop(leader.partition.take_offline(OfflineReason::Offline));
     leader.partition.ready().wait_blocking().unwrap();
     leader.partition.rejoin();
     leader.apply();
@@ -238,14 +238,14 @@ fn append_of_a_coordinator_waits_while_its_partition_gets_a_second_replica() {
 #[tokio::test]
 async fn append_that_waited_too_long_for_recovery_is_not_stored_and_neither_are_those_behind_it() {
     let (leader, recovery) = Replica::recovering(&[1]);
-    let append = |begins_within| {
-        let acks = Acks { begins_within, ..Acks::LEADER };
+    let append = |role_timeout| {
+        let acks = Acks { role_timeout, ..Acks::LEADER };
         leader.partition.append_as_leader(batch(NOW, &[b"v"]), acks, AppendOptions::default())
     };
     let late = append(Duration::from_millis(1));
     let behind = append(Duration::from_secs(3_600));
     for refused in [late.await, behind.await] {
-        assert!(matches!(refused, Err(PartitionError::NotBegun { .. })), "{refused:?}");
+        assert!(matches!(refused, Err(PartitionError::RoleNotReady { .. })), "{refused:?}");
     }
     let in_time = append(Duration::from_secs(3_600));
     drop(recovery);
@@ -257,15 +257,15 @@ async fn append_that_waited_too_long_for_recovery_is_not_stored_and_neither_are_
 async fn append_whose_time_ended_behind_others_is_not_stored() {
     let (leader, recovery) = Replica::recovering(&[1]);
     let limits = [3_600, 1].map(Duration::from_secs);
-    let [first, second] = limits.map(|begins_within| {
-        let acks = Acks { begins_within, ..Acks::LEADER };
+    let [first, second] = limits.map(|role_timeout| {
+        let acks = Acks { role_timeout, ..Acks::LEADER };
         leader.partition.append_as_leader(batch(NOW, &[b"v"]), acks, AppendOptions::default())
     });
     leader.fixture.clock.advance(Duration::from_secs(2));
     drop(recovery);
     assert_eq!(first.await.unwrap().first_offset, at(1));
     let refused = second.await;
-    assert!(matches!(refused, Err(PartitionError::NotBegun { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(PartitionError::RoleNotReady { .. })), "{refused:?}");
     assert_eq!(leader.partition.log().log_end_offset(), at(2));
 }
 
@@ -274,7 +274,7 @@ async fn requests_that_wait_for_recovery_leave_one_job_in_the_queue() {
     let (leader, recovery) = Replica::recovering(&[1]);
     for _ in 0..100 {
         let ready = leader.partition.ready_before(tokio::time::Instant::now()).await;
-        assert!(matches!(ready, Err(PartitionError::NotBegun { .. })), "{ready:?}");
+        assert!(matches!(ready, Err(PartitionError::RoleNotReady { .. })), "{ready:?}");
     }
     assert_eq!(leader.partition.log().jobs(), 1);
     drop(recovery);
@@ -296,7 +296,7 @@ async fn marker_does_not_wait_for_the_next_batch_of_its_producer() {
 /// An append of producer 7 whose confirmation never comes.
 fn append_without_confirmation(replica: &Replica) -> MaybeFuture<Appended> {
     let confirmed = || Box::pin(std::future::pending()) as BoxFuture<'static, Result<_, PartitionError>>;
-    replica.partition.append_in_turn(idempotent(7, 0, 0, 1).into(), Acks::LEADER, confirmed)
+    replica.partition.append_in_order(idempotent(7, 0, 0, 1).into(), Acks::LEADER, confirmed)
 }
 
 #[tokio::test]
@@ -318,12 +318,12 @@ fn producer_does_not_wait_for_a_cancelled_append_on_a_blocked_thread_which_is_ne
     let confirmed = || Box::pin(async { Ok(AppendOptions::default()) }) as BoxFuture<'static, _>;
     let first: MaybeFuture<Appended> = {
         let _inside = blocked.enter();
-        replica.partition.append_in_turn(idempotent(7, 0, 0, 1).into(), Acks::LEADER, confirmed)
+        replica.partition.append_in_order(idempotent(7, 0, 0, 1).into(), Acks::LEADER, confirmed)
     };
     replica.partition.cancel_waiting_appends();
     let again =
         replica.partition.append_as_leader(idempotent(7, 0, 0, 1), Acks::LEADER, AppendOptions::default());
     assert_eq!(again.wait_blocking().unwrap().first_offset, at(1));
     let refused = blocked.block_on(first.into_future());
-    assert!(matches!(refused, Err(PartitionError::NotBegun { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(PartitionError::RoleNotReady { .. })), "{refused:?}");
 }

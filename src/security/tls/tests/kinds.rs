@@ -17,12 +17,12 @@ fn read(name: &str) -> String {
 fn verdicts(identity: &str, trust: &str) -> Vec<Result<(), String>> {
     let authority = Authority::new();
     let in_version = |version: &str| {
-        let keys = |identity: &str, trust: &str| TlsKeys {
+        let keys = |identity: &str, trust: &str| TlsSettings {
             identity: text(identity),
             trust: text(trust),
             client_auth: ClientAuth::Required,
             versions: vec![version.to_owned()],
-            ..TlsKeys::default()
+            ..TlsSettings::default()
         };
         let (tested, ordinary) = (keys(identity, &authority.pem), keys(&authority.identity("a"), trust));
         [handshake(tested.clone(), ordinary.clone(), "localhost"), handshake(ordinary, tested, "localhost")]
@@ -96,12 +96,12 @@ fn version_1_has_chains_and_revocation_and_signs_nothing() {
 /// What a server says to a client that presents `certificate` and signs with the key in `key`.
 fn verdict_without_own_check(certificate: CertificateDer<'static>, key: &str, version: &str) -> String {
     let trust = read("ca.crt") + &read("self-signed.pem");
-    let keys = TlsKeys {
+    let keys = TlsSettings {
         identity: fixture("common-name.pem"),
         trust: text(&trust),
         client_auth: ClientAuth::Required,
         versions: vec![version.to_owned()],
-        ..TlsKeys::default()
+        ..TlsSettings::default()
     };
     let key = PrivateKeyDer::from_pem_slice(read(key).as_bytes()).unwrap();
     let own =
@@ -147,7 +147,8 @@ fn common_name_is_a_host_name_only_where_no_alternative_name_is_one() {
             new.distinguished_name.push(DnType::CommonName, common_name);
             new.subject_alt_names = names;
         });
-        let keys = TlsKeys { identity: text(&identity), trust: text(&authority.pem), ..TlsKeys::default() };
+        let keys =
+            TlsSettings { identity: text(&identity), trust: text(&authority.pem), ..TlsSettings::default() };
         let verdict = handshake(keys.clone(), keys, host);
         assert_eq!(verdict.is_ok(), is_accepted, "{common_name} {alternative:?} {host}: {verdict:?}");
     }
@@ -155,10 +156,10 @@ fn common_name_is_a_host_name_only_where_no_alternative_name_is_one() {
 
 #[test]
 fn name_constraints_apply_to_the_common_name() {
-    let keys = TlsKeys {
+    let keys = TlsSettings {
         identity: fixture("version-1-limited.pem"),
         trust: fixture("ca.crt"),
-        ..TlsKeys::default()
+        ..TlsSettings::default()
     };
     let error = handshake(keys.clone(), keys, "localhost").unwrap_err();
     assert!(error.contains("NameConstraintViolation"), "{error}");
@@ -168,7 +169,8 @@ fn name_constraints_apply_to_the_common_name() {
 fn algorithms_that_cannot_be_verified_are_named() {
     assert_refused("sha512.pem", &read("ca.crt"), "signed with ECDSA with SHA-512, which cannot be verified");
     assert_refused("signed-by-p521.pem", &read("ca-p521.crt"), "signed with a key of the type P-521");
-    let error = Tls::<ServerConfig>::load(TlsKeys { identity: fixture("p521.pem"), ..TlsKeys::default() })
-        .unwrap_err();
+    let error =
+        Tls::<ServerConfig>::load(TlsSettings { identity: fixture("p521.pem"), ..TlsSettings::default() })
+            .unwrap_err();
     assert!(error.to_string().contains("p521.pem: the private key (P-521) is not supported"), "{error}");
 }

@@ -54,7 +54,7 @@ fn text(pem: &str) -> Option<Pem> {
 #[test]
 fn text_with_spaces_instead_of_line_ends_is_accepted() {
     let identity = Authority::new().identity("alice").replace('\n', " ");
-    let keys = TlsKeys { identity: text(&identity), ..TlsKeys::default() };
+    let keys = TlsSettings { identity: text(&identity), ..TlsSettings::default() };
     Tls::<ServerConfig>::load(keys).unwrap();
 }
 
@@ -66,7 +66,7 @@ fn pem_files_of_windows_are_accepted() {
     for bytes in [identity.clone().into_bytes(), identity.encode_utf16().flat_map(u16::to_le_bytes).collect()]
     {
         std::fs::write(&path, bytes).unwrap();
-        let keys = TlsKeys { identity: Some(Pem::File(path.clone())), ..TlsKeys::default() };
+        let keys = TlsSettings { identity: Some(Pem::File(path.clone())), ..TlsSettings::default() };
         Tls::<ServerConfig>::load(keys).unwrap();
     }
 }
@@ -75,22 +75,29 @@ fn pem_files_of_windows_are_accepted() {
 fn server_without_a_usable_certificate_is_an_error() {
     let authority = Authority::new();
     let identity = authority.identity("a");
-    let error = |keys: TlsKeys| Tls::<ServerConfig>::load(keys).unwrap_err().to_string();
-    assert_eq!(error(TlsKeys::default()), "there is no certificate");
+    let error = |keys: TlsSettings| Tls::<ServerConfig>::load(keys).unwrap_err().to_string();
+    assert_eq!(error(TlsSettings::default()), "there is no certificate");
     assert_eq!(
-        error(TlsKeys { identity: text(&authority.pem), ..TlsKeys::default() }),
+        error(TlsSettings { identity: text(&authority.pem), ..TlsSettings::default() }),
         "there is no private key"
     );
-    let needs_trust =
-        TlsKeys { identity: text(&identity), client_auth: ClientAuth::Required, ..TlsKeys::default() };
+    let needs_trust = TlsSettings {
+        identity: text(&identity),
+        client_auth: ClientAuth::Required,
+        ..TlsSettings::default()
+    };
     assert_eq!(error(needs_trust), "there is no certificate to check clients with");
     let other_key = format!(
         "{}{}",
         KeyPair::generate().unwrap().serialize_pem(),
         identity.split_once("-----BEGIN C").map(|(_, rest)| format!("-----BEGIN C{rest}")).unwrap()
     );
-    assert!(error(TlsKeys { identity: text(&other_key), ..TlsKeys::default() }).contains("does not belong"));
-    let old = TlsKeys { identity: text(&identity), versions: vec!["TLSv1.1".into()], ..TlsKeys::default() };
+    assert!(
+        error(TlsSettings { identity: text(&other_key), ..TlsSettings::default() })
+            .contains("does not belong")
+    );
+    let old =
+        TlsSettings { identity: text(&identity), versions: vec!["TLSv1.1".into()], ..TlsSettings::default() };
     assert!(error(old).contains("TLSv1.2, TLSv1.3"));
 }
 
@@ -104,7 +111,7 @@ fn fixture(name: &str) -> Option<Pem> {
 }
 
 /// Whether a client accepts the server, and the server the client.
-fn handshake(server: TlsKeys, client: TlsKeys, name: &str) -> Result<(), String> {
+fn handshake(server: TlsSettings, client: TlsSettings, name: &str) -> Result<(), String> {
     let (server, client) = (Tls::load(server).unwrap().config(), Tls::load(client).unwrap().config());
     handshake::attempt(&server, &client, name).map_err(|failure| failure.to_string())
 }
@@ -127,11 +134,11 @@ fn both_sides_refuse_revoked_certificates() {
         key_identifier_method: KeyIdMethod::Sha256,
     };
     let trust = authority.pem.clone() + &list.signed_by(&authority.issuer).unwrap().pem().unwrap();
-    let keys = |name: &str| TlsKeys {
+    let keys = |name: &str| TlsSettings {
         identity: text(&authority.identity(name)),
         trust: text(&trust),
         client_auth: ClientAuth::Required,
-        ..TlsKeys::default()
+        ..TlsSettings::default()
     };
     assert_eq!(handshake(keys("valid"), keys("valid"), "localhost"), Ok(()));
     for (server, client) in [("stolen", "valid"), ("valid", "stolen")] {
@@ -144,11 +151,11 @@ fn both_sides_refuse_revoked_certificates() {
 fn both_sides_refuse_expired_certificates() {
     let authority = Authority::new();
     let [valid, expired] = [4096, 2001].map(|year| authority.identity_until("a", year));
-    let keys = |identity: &str| TlsKeys {
+    let keys = |identity: &str| TlsSettings {
         identity: text(identity),
         trust: text(&authority.pem),
         client_auth: ClientAuth::Required,
-        ..TlsKeys::default()
+        ..TlsSettings::default()
     };
     assert_eq!(handshake(keys(&valid), keys(&valid), "localhost"), Ok(()));
     for (server, client) in [(&expired, &valid), (&valid, &expired)] {
@@ -161,16 +168,16 @@ fn both_sides_refuse_expired_certificates() {
 fn both_sides_check_certificates_and_names() {
     let (ours, theirs) = (Authority::new(), Authority::new());
     let identity = ours.identity("server");
-    let server = |client_auth| TlsKeys {
+    let server = |client_auth| TlsSettings {
         identity: text(&identity),
         trust: text(&ours.pem),
         client_auth,
-        ..TlsKeys::default()
+        ..TlsSettings::default()
     };
-    let client = |authority: &Authority, identity: Option<&str>| TlsKeys {
+    let client = |authority: &Authority, identity: Option<&str>| TlsSettings {
         trust: text(&authority.pem),
         identity: identity.and_then(text),
-        ..TlsKeys::default()
+        ..TlsSettings::default()
     };
     let own = ours.identity("client");
     assert_eq!(handshake(server(ClientAuth::None), client(&ours, None), "localhost"), Ok(()));
@@ -184,7 +191,7 @@ fn both_sides_check_certificates_and_names() {
             .unwrap_err()
             .contains("not valid for name")
     );
-    let any_name = TlsKeys { checks_name: false, ..client(&ours, None) };
+    let any_name = TlsSettings { checks_name: false, ..client(&ours, None) };
     assert_eq!(handshake(server(ClientAuth::None), any_name, "example"), Ok(()));
     assert_eq!(handshake(server(ClientAuth::Requested), client(&ours, None), "localhost"), Ok(()));
     assert!(handshake(server(ClientAuth::Required), client(&ours, None), "localhost").is_err());
@@ -202,7 +209,7 @@ fn indented_files_and_comments_in_latin_1_are_accepted() {
         [pem.replace('\n', "\n  ").into_bytes(), [b"friendlyName: M\xfcller\n", pem.as_bytes()].concat()]
     {
         std::fs::write(&path, bytes).unwrap();
-        let keys = TlsKeys { identity: Some(Pem::File(path.clone())), ..TlsKeys::default() };
+        let keys = TlsSettings { identity: Some(Pem::File(path.clone())), ..TlsSettings::default() };
         Tls::<ServerConfig>::load(keys).unwrap();
     }
 }

@@ -22,9 +22,9 @@ fn changed_files_are_read_again_and_invalid_ones_keep_the_old_settings() {
         std::fs::write(folder.path().join("tls.crt"), &identity[at..]).unwrap();
     };
     write(&authority.identity("a"));
-    let tls = Tls::<ServerConfig>::load(TlsKeys {
+    let tls = Tls::<ServerConfig>::load(TlsSettings {
         identity: Some(Pem::File(folder.path().to_owned())),
-        ..TlsKeys::default()
+        ..TlsSettings::default()
     })
     .unwrap();
     let first = tls.config();
@@ -43,9 +43,10 @@ fn handshakes_succeed_while_certificates_are_replaced() {
     let authority = Authority::new();
     let path = folder.path().join("broker.pem");
     std::fs::write(&path, authority.identity("0")).unwrap();
-    let keys = TlsKeys { identity: Some(Pem::File(path.clone())), ..TlsKeys::default() };
+    let keys = TlsSettings { identity: Some(Pem::File(path.clone())), ..TlsSettings::default() };
     let server = Tls::<ServerConfig>::load(keys).unwrap();
-    let client = Tls::<ClientConfig>::load(TlsKeys { trust: text(&authority.pem), ..TlsKeys::default() });
+    let client =
+        Tls::<ClientConfig>::load(TlsSettings { trust: text(&authority.pem), ..TlsSettings::default() });
     let client = client.unwrap().config();
     std::thread::scope(|scope| {
         let replacing = scope.spawn(|| {
@@ -61,11 +62,11 @@ fn handshakes_succeed_while_certificates_are_replaced() {
 }
 
 /// Settings with the identity `first`, whose file then has `second`.
-fn changed<S: Side>(first: &str, second: &str, keys: TlsKeys) -> (Tls<S>, tempfile::TempDir) {
+fn changed<S: Side>(first: &str, second: &str, keys: TlsSettings) -> (Tls<S>, tempfile::TempDir) {
     let folder = harness::directory();
     let path = folder.path().join("broker.pem");
     std::fs::write(&path, first).unwrap();
-    let tls = Tls::load(TlsKeys { identity: Some(Pem::File(path.clone())), ..keys }).unwrap();
+    let tls = Tls::load(TlsSettings { identity: Some(Pem::File(path.clone())), ..keys }).unwrap();
     std::fs::write(&path, second).unwrap();
     (tls, folder)
 }
@@ -90,7 +91,7 @@ fn certificate_that_cannot_work_never_replaces_one_that_does() {
         (other[..other.len() - 100].to_owned(), "malformed"),
         (String::new(), "there is no private key"),
     ] {
-        let (tls, _folder) = changed::<ServerConfig>(&good, &new, TlsKeys::default());
+        let (tls, _folder) = changed::<ServerConfig>(&good, &new, TlsSettings::default());
         let before = tls.config();
         let error = tls.reload(NOW_MS).unwrap_err().to_string();
         assert!(error.contains("broker.pem: ") && error.contains(why), "{error}");
@@ -102,7 +103,7 @@ fn certificate_that_cannot_work_never_replaces_one_that_does() {
 fn certificate_is_used_when_it_becomes_valid() {
     let authority = Authority::new();
     let early = authority.identity_with("early", |new| new.not_before = date_time_ymd(2031, 1, 1));
-    let (tls, _folder) = changed::<ServerConfig>(&authority.identity("old"), &early, TlsKeys::default());
+    let (tls, _folder) = changed::<ServerConfig>(&authority.identity("old"), &early, TlsSettings::default());
     assert!(tls.reload(NOW_MS).is_err());
     assert_eq!(tls.reload(NOW_MS + YEAR_MS), Ok(true));
     assert!(tls.certificate().unwrap().subject.contains("CN=early"));
@@ -112,7 +113,7 @@ fn certificate_is_used_when_it_becomes_valid() {
 fn expired_certificate_is_loaded_at_the_start_and_blocks_no_change() {
     let authority = Authority::new();
     let [first, second] = [2001, 2002].map(|year| authority.identity_until("a", year));
-    let (tls, _folder) = changed::<ServerConfig>(&first, &second, TlsKeys::default());
+    let (tls, _folder) = changed::<ServerConfig>(&first, &second, TlsSettings::default());
     assert!(tls.certificate().unwrap().days_left(NOW_MS) < 0.0);
     assert_eq!(tls.reload(NOW_MS), Ok(true));
 }
@@ -122,7 +123,7 @@ fn client_keeps_its_certificate_if_the_new_one_is_for_servers_only_and_brokers_a
     let authority = Authority::new();
     let new = authority.identity_with("new", |new| new.extended_key_usages = vec![ForServers]);
     let reload = |client_auth| {
-        let keys = TlsKeys { client_auth, trust: text(&authority.pem), ..TlsKeys::default() };
+        let keys = TlsSettings { client_auth, trust: text(&authority.pem), ..TlsSettings::default() };
         let (tls, _folder) = changed::<ClientConfig>(&authority.identity("old"), &new, keys);
         tls.reload(NOW_MS)
     };
@@ -139,6 +140,6 @@ fn certificate_expires_with_the_intermediate_that_signed_it() {
     let pem = params.signed_by(&key, &root.issuer).unwrap().pem();
     let middle = Authority { pem, issuer: Issuer::new(params, key) };
     let new = middle.identity("new") + &middle.pem;
-    let (tls, _folder) = changed::<ServerConfig>(&root.identity("old"), &new, TlsKeys::default());
+    let (tls, _folder) = changed::<ServerConfig>(&root.identity("old"), &new, TlsSettings::default());
     assert!(tls.reload(NOW_MS).unwrap_err().to_string().contains("expired at 2029-01-01"));
 }

@@ -14,8 +14,8 @@ fn store(name: &str) -> Option<Pem> {
     fixture(&format!("stores/{name}"))
 }
 
-fn with_key_store(name: &str, of_store: Option<&str>, of_key: Option<&str>) -> TlsKeys {
-    TlsKeys {
+fn with_key_store(name: &str, of_store: Option<&str>, of_key: Option<&str>) -> TlsSettings {
+    TlsSettings {
         identity: store(name),
         trust: fixture("ca.crt"),
         passwords: Passwords {
@@ -24,21 +24,21 @@ fn with_key_store(name: &str, of_store: Option<&str>, of_key: Option<&str>) -> T
             trust_store: None,
         },
         client_auth: ClientAuth::Required,
-        ..TlsKeys::default()
+        ..TlsSettings::default()
     }
 }
 
-fn with_trust_store(name: &str, password: Option<&str>) -> TlsKeys {
-    let mut keys = TlsKeys { trust: store(name), ..with_key_store("keytool.jks", STORE, None) };
+fn with_trust_store(name: &str, password: Option<&str>) -> TlsSettings {
+    let mut keys = TlsSettings { trust: store(name), ..with_key_store("keytool.jks", STORE, None) };
     keys.passwords.trust_store = password.map(Into::into);
     keys
 }
 
-fn with_itself(keys: TlsKeys) -> Result<(), String> {
+fn with_itself(keys: TlsSettings) -> Result<(), String> {
     handshake(keys.clone(), keys, "localhost")
 }
 
-fn error(keys: TlsKeys) -> String {
+fn error(keys: TlsSettings) -> String {
     Tls::<ServerConfig>::load(keys).unwrap_err().to_string()
 }
 
@@ -92,7 +92,10 @@ fn trust_stores_of_each_format_serve_both_sides() {
 fn encrypted_key_in_one_line_is_accepted() {
     for name in ["pkcs8-aes.pem", "traditional-aes.pem"] {
         let pem = std::fs::read_to_string(fixture_path("stores").join(name)).unwrap().replace('\n', " ");
-        assert_eq!(with_itself(TlsKeys { identity: text(&pem), ..with_key_store(name, None, KEY) }), Ok(()));
+        assert_eq!(
+            with_itself(TlsSettings { identity: text(&pem), ..with_key_store(name, None, KEY) }),
+            Ok(())
+        );
     }
 }
 
@@ -136,21 +139,23 @@ fn certificate_in_a_format_that_is_no_trust_store_is_refused_with_the_command_th
     for content in [der, pem.replace(" CERTIFICATE", " TRUSTED CERTIFICATE").into_bytes()] {
         let path = folder.path().join("trust");
         std::fs::write(&path, content).unwrap();
-        let error = error(TlsKeys { trust: Some(Pem::File(path)), ..with_trust_store("trust.jks", STORE) });
+        let error =
+            error(TlsSettings { trust: Some(Pem::File(path)), ..with_trust_store("trust.jks", STORE) });
         assert!(error.contains(": openssl x509 -in"), "{error}");
     }
 }
 
 #[test]
 fn key_store_as_trust_store_trusts_its_certificate_and_neither_its_issuers_nor_what_it_signs() {
-    let own = TlsKeys { identity: store("self-signed.p12"), ..with_trust_store("self-signed.p12", STORE) };
+    let own =
+        TlsSettings { identity: store("self-signed.p12"), ..with_trust_store("self-signed.p12", STORE) };
     assert_eq!(with_itself(own.clone()), Ok(()));
-    let signed = TlsKeys { identity: fixture("signed-by-peer.pem"), ..own.clone() };
+    let signed = TlsSettings { identity: fixture("signed-by-peer.pem"), ..own.clone() };
     assert!(handshake(own, signed, "localhost").unwrap_err().contains("server refuses"));
     for name in ["keytool.jks", "openssl.p12"] {
         let own = with_trust_store(name, STORE);
         assert_eq!(with_itself(own.clone()), Ok(()));
-        let of_same_root = TlsKeys { identity: fixture("version-1.pem"), ..own.clone() };
+        let of_same_root = TlsSettings { identity: fixture("version-1.pem"), ..own.clone() };
         assert!(handshake(own, of_same_root, "localhost").unwrap_err().contains("server refuses"));
     }
 }

@@ -10,7 +10,7 @@ impl Process {
         context.topic = context.topic.configured(&self.image);
         if let Session::Held(held) = &mut self.session {
             let me = ReplicaEntry { id: self.id, epoch: held.epoch };
-            if self.image.is_registered(me) || seeded(Bug::B3TooEarly) {
+            if self.image.is_registered(me) || mutated(Mutation::B3TooEarly) {
                 self.me = Some(me);
             }
             if !held.candidate && self.image.is_registered(me) {
@@ -45,7 +45,7 @@ impl Process {
                 continue;
             }
             if replica.is_out_of_service() {
-                let change = replica.withdraw(&image, me, context);
+                let change = replica.take_offline(&image, me, context);
                 changes.extend(change.map(|change| (change, Purpose::Withdrawal)));
                 continue;
             }
@@ -73,7 +73,7 @@ impl Process {
                     crate::tests::sim::stopping::hand_over(&image, partition, me, to, leaving, context.topic)
                 {
                     leading.handing_over = true;
-                    changes.push((change, Purpose::HandOver));
+                    changes.push((change, Purpose::LeaderTransfer));
                 }
             }
         }
@@ -114,12 +114,12 @@ impl Process {
                 gone.step_down(context);
                 if self.departing.insert(partition) {
                     let epoch = state.partition_epoch;
-                    let txn = partitions_stand(keys(), topic_id(), &[(partition, epoch)]);
+                    let txn = partitions_unchanged(keys(), topic_id(), &[(partition, epoch)]);
                     self.ask(Pending::Departure(partition, epoch), Request::Txn(txn), context);
                 }
                 continue;
             }
-            let is_taken = self.deletions.contains_key(&partition) && !seeded(Bug::S10NameTooEarly);
+            let is_taken = self.deletions.contains_key(&partition) && !mutated(Mutation::S10NameTooEarly);
             let ready_at = if is_taken { NAME_IS_TAKEN } else { now };
             let replica = self
                 .replicas
@@ -162,7 +162,7 @@ impl Process {
             if next.ready_at == NAME_IS_TAKEN {
                 next.ready_at = context.now;
             } else {
-                // The fault [`Bug::S10NameTooEarly`]: the new log used these files.
+                // The fault [`Mutation::S10NameTooEarly`]: the new log used these files.
                 next.log = Log::default();
                 next.high_watermark = next.log.end();
             }
@@ -273,11 +273,11 @@ impl Process {
             Purpose::Ballot => {
                 replica.campaign.under_way = false;
                 replica.campaign.not_before = now + 30 + context.random.below(40);
-                if unknown && seeded(Bug::E5LeaseIsProof) {
+                if unknown && mutated(Mutation::E5LeaseIsProof) {
                     self.lead_on_trust(change, context);
                 }
             }
-            Purpose::HandOver => {
+            Purpose::LeaderTransfer => {
                 if let Role::Leader(leading) = &mut replica.role {
                     leading.handing_over = false;
                 }
@@ -287,7 +287,7 @@ impl Process {
         }
     }
 
-    /// The fault [`Bug::E5LeaseIsProof`]: a ballot without an answer counts as won while the lease is valid.
+    /// The fault [`Mutation::E5LeaseIsProof`]: a ballot without an answer counts as won while the lease is valid.
     pub(super) fn lead_on_trust(&mut self, change: &PartitionChange, context: &mut Context<'_>) {
         let Some(me) = self.me.filter(|_| !self.is_fenced(context.now)) else { return };
         let value = &change.value.value;
@@ -342,7 +342,7 @@ fn campaign(
     now: u64,
 ) -> Option<PartitionChange> {
     let state = election_of(image, replica.partition)?;
-    if !election::is_vacant(image, state) {
+    if !election::is_leaderless(image, state) {
         replica.campaign.vacant_since = None;
         return None;
     }

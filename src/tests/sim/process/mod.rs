@@ -26,12 +26,12 @@ use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry};
 use crate::metadata::keys::{BrokerImage, Key, Record};
 use crate::metadata::txn::Outcome;
 use crate::metadata::txn::partitions::{
-    PartitionChange, change_partitions, has_failed_guard, pack, partitions_stand,
+    PartitionChange, change_partitions, has_failed_guard, pack, partitions_unchanged,
 };
 use crate::metadata::txn::shapes::{self, ClusterKey};
 use crate::replication::election::{self, ElectionRules};
 use crate::replication::leader::Rules;
-use crate::types::mutation::{Bug, seeded};
+use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 
 /// How long before the end of the lease the session deadline is (rule E6).
@@ -135,7 +135,7 @@ enum Pending {
 pub enum Purpose {
     Isr(LeaderEpoch),
     Ballot,
-    HandOver,
+    LeaderTransfer,
     /// The replica's log directory failed, or its log is damaged.
     Withdrawal,
     /// As the controller, fenced by its candidate key.
@@ -152,7 +152,7 @@ impl Purpose {
         match self {
             Self::Isr(_) => 0,
             Self::Ballot => 1,
-            Self::HandOver => 2,
+            Self::LeaderTransfer => 2,
             Self::Controller { .. } => 3,
             Self::Asked => 4,
             Self::Withdrawal => 5,
@@ -324,7 +324,7 @@ impl Process {
             }
             _ => {}
         }
-        if self.cursor.is_none() || now >= self.next_resync && !seeded(Bug::E7NoResync) {
+        if self.cursor.is_none() || now >= self.next_resync && !mutated(Mutation::E7NoResync) {
             self.read_all(context);
         }
         if now >= self.next_remember {
@@ -458,7 +458,7 @@ impl Process {
 
     /// The watch cannot continue from its position (rule E7).
     pub fn watch_lost(&mut self, end: usize, generation: u64, context: &mut Context<'_>) {
-        if seeded(Bug::E7NoResync) {
+        if mutated(Mutation::E7NoResync) {
             self.watches(end, generation);
         } else {
             self.cursor = None;

@@ -6,7 +6,7 @@ use crate::metadata::image::compare::older_record;
 use crate::tests::sim::node::Disk;
 
 /// After this many consecutive reads of an older state the process stops using the etcd (rule E13).
-const SUSPICIONS_MAX: u32 = 5;
+const STALE_READS_MAX: u32 = 5;
 
 impl Process {
     pub(super) fn live_value(&self, draining: bool, stopping: bool) -> Record<BrokerImage> {
@@ -25,14 +25,14 @@ impl Process {
         let lease = i64::try_from(context.id()).unwrap();
         // Write the lease to the disk first: the next process must be able to end this registration (rule B7).
         disk.lease = lease;
-        if seeded(Bug::B2ProofEarly) {
+        if mutated(Mutation::B2ProofEarly) {
             (disk.proof, disk.error) = (disk.proof.map(|(_, epoch)| (self.boot, epoch)), false);
         }
         let stopping = self.stop.as_ref().is_some_and(Stop::is_stopping);
         let value = self.live_value(self.draining || self.stop.is_some(), stopping);
-        let cluster = ClusterKey::Stands(context.cluster_record());
+        let cluster = ClusterKey::Unchanged(context.cluster_record());
         let txn = shapes::register(keys(), self.id, &value, lease, self.data_may_be_lost, cluster);
-        let accepts_rollback = self.accepts || seeded(Bug::E13Believes);
+        let accepts_rollback = self.accepts || mutated(Mutation::E13Believes);
         let seen = if accepts_rollback { 0 } else { self.seen.max(self.image.revision) };
         self.session = Session::Registering;
         self.ask(
@@ -70,7 +70,7 @@ impl Process {
                 let value = Record::<BrokerImage>::decode(&holder.value).unwrap().value;
                 // End the session of an earlier process of this broker at once (rule B7). Wait for the end of any other session.
                 let now = self.live_value(false, false).value;
-                if value.is_past_of(&now, holder.lease, self.old_lease) {
+                if value.is_predecessor_of(&now, holder.lease, self.old_lease) {
                     self.ask(Pending::Revoke, Request::Revoke { lease: holder.lease }, context);
                 }
             }
@@ -111,7 +111,7 @@ impl Process {
 
     /// Whether a full read can be accepted (rule E13): revisions and leader epochs only grow, unless etcd was rolled back.
     pub(super) fn believes(&mut self, fresh: &ClusterImage) -> bool {
-        if self.accepts || seeded(Bug::E13Believes) || seeded(Bug::F7OldEpoch) {
+        if self.accepts || mutated(Mutation::E13Believes) || mutated(Mutation::F7OldEpoch) {
             return true;
         }
         let older = fresh.revision < self.image.revision || older_record(&self.image, fresh).is_some();
@@ -123,6 +123,6 @@ impl Process {
 
     fn suspect(&mut self) {
         self.suspicions += 1;
-        self.refused |= self.suspicions >= SUSPICIONS_MAX;
+        self.refused |= self.suspicions >= STALE_READS_MAX;
     }
 }

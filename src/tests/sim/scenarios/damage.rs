@@ -4,11 +4,11 @@ use super::super::node::Loss;
 use super::super::world::World;
 use super::guarded;
 use crate::types::BrokerId;
-use crate::types::mutation::Bug;
+use crate::types::mutation::Mutation;
 
 #[test]
 fn n35_leader_with_a_flipped_bit_in_its_log_is_replaced_after_restart() {
-    guarded(&[Bug::S9CutAndGoOn], || {
+    guarded(&[Mutation::S9CutAndGoOn], || {
         for others_first in [false, true] {
             let mut world = World::new(3).topic(3, 2);
             let acked = [world.acked(1), world.acked(1), world.acked(1)];
@@ -30,7 +30,7 @@ fn n35_leader_with_a_flipped_bit_in_its_log_is_replaced_after_restart() {
 
 #[test]
 fn damaged_last_copy_stays_electable() {
-    guarded(&[Bug::S9LastCopyLeaves], || {
+    guarded(&[Mutation::S9LastCopyLeaves], || {
         let mut world = World::new(2).topic(2, 1);
         world.kill(2, Loss::Nothing);
         world.run(600);
@@ -47,7 +47,7 @@ fn damaged_last_copy_stays_electable() {
 
 #[test]
 fn leader_is_replaced_before_its_damaged_log_is_truncated() {
-    guarded(&[Bug::S9CutInService], || {
+    guarded(&[Mutation::S9CutInService], || {
         let mut world = World::new(3).topic(3, 2);
         let acked = [world.acked(1), world.acked(1), world.acked(1)];
         world.scrub(BrokerId(1));

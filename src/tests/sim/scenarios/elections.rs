@@ -6,75 +6,85 @@ use super::super::world::{Event, World};
 use super::{changes_partition, guarded};
 use crate::metadata::keys::Key;
 use crate::types::BrokerId;
-use crate::types::mutation::Bug;
+use crate::types::mutation::Mutation;
 
 #[test]
 fn n11_last_isr_member_is_not_elected_after_losing_records() {
-    guarded(&[Bug::U2NoElr, Bug::B2Ignored, Bug::L3NoMinIsr, Bug::U1UnknownIgnored], || {
-        let mut world = World::new(3).topic(3, 2);
-        let acked = world.acked(1);
-        world.kill(3, Loss::Nothing);
-        world.run(300);
-        world.kill(2, Loss::Nothing);
-        let alone = world.produce(1, true);
-        world.run(300);
-        assert_eq!((world.isr(), world.elr()), (vec![1], vec![2]));
-        assert!(!world.is_acked(alone));
-        world.unsynced(1);
-        world.kill(1, Loss::Unsynced);
-        world.start_broker(1);
-        world.run(3_000);
-        assert!(world.process(1).held().is_some());
-        assert_eq!((world.record().leader_epoch.get(), world.breach()), (0, None), "2 may have all records");
-        world.start_broker(2);
-        world.run(1_500);
-        assert_eq!(world.leader(), Some(2));
-        world.ends_well();
-        assert_eq!(world.values(1), [acked]);
-    });
+    guarded(
+        &[Mutation::U2NoElr, Mutation::B2Ignored, Mutation::L3NoMinIsr, Mutation::U1UnknownIgnored],
+        || {
+            let mut world = World::new(3).topic(3, 2);
+            let acked = world.acked(1);
+            world.kill(3, Loss::Nothing);
+            world.run(300);
+            world.kill(2, Loss::Nothing);
+            let alone = world.produce(1, true);
+            world.run(300);
+            assert_eq!((world.isr(), world.elr()), (vec![1], vec![2]));
+            assert!(!world.is_acked(alone));
+            world.unsynced(1);
+            world.kill(1, Loss::Unsynced);
+            world.start_broker(1);
+            world.run(3_000);
+            assert!(world.process(1).held().is_some());
+            assert_eq!(
+                (world.record().leader_epoch.get(), world.breach()),
+                (0, None),
+                "2 may have all records"
+            );
+            world.start_broker(2);
+            world.run(1_500);
+            assert_eq!(world.leader(), Some(2));
+            world.ends_well();
+            assert_eq!(world.values(1), [acked]);
+        },
+    );
 }
 
 #[test]
 fn n12_intact_elr_member_is_elected_after_all_isr_members_lost_records() {
-    guarded(&[Bug::U1UnknownIgnored, Bug::U1LastKnownFirst, Bug::U2NoElr, Bug::B2Ignored], || {
-        let mut world = World::new(3).topic(3, 3);
-        let acked = world.acked(1);
-        world.kill(3, Loss::Nothing);
-        world.run(300);
-        assert_eq!((world.isr(), world.elr()), (vec![1, 2], vec![3]));
-        for broker in [1, 2] {
-            world.unsynced(broker);
-            world.kill(broker, Loss::Unsynced);
-        }
-        world.run(1_500);
-        world.start_broker(1);
-        world.start_broker(2);
-        world.run(1_500);
-        assert_eq!(
-            (world.record().leader_epoch.get(), world.breach()),
-            (0, None),
-            "3 is away and may come back"
-        );
-        // It is back and registered, but idle: its entry still counts.
-        world.start_broker(3);
-        let live = keys().bytes(&Key::BrokerLive(BrokerId(3)));
-        while !world.etcd.state.keys.contains_key(&live) {
-            assert!(world.step(world.now + 1_000));
-        }
-        world.pause(BrokerId(3));
-        world.run(400);
-        assert_eq!((world.record().leader_epoch.get(), world.breach()), (0, None), "3 has everything");
-        world.resume(BrokerId(3));
-        world.run(1_500);
-        assert_eq!(world.leader(), Some(3));
-        world.ends_well();
-        assert_eq!(world.values(1), [acked]);
-    });
+    guarded(
+        &[Mutation::U1UnknownIgnored, Mutation::U1LastKnownFirst, Mutation::U2NoElr, Mutation::B2Ignored],
+        || {
+            let mut world = World::new(3).topic(3, 3);
+            let acked = world.acked(1);
+            world.kill(3, Loss::Nothing);
+            world.run(300);
+            assert_eq!((world.isr(), world.elr()), (vec![1, 2], vec![3]));
+            for broker in [1, 2] {
+                world.unsynced(broker);
+                world.kill(broker, Loss::Unsynced);
+            }
+            world.run(1_500);
+            world.start_broker(1);
+            world.start_broker(2);
+            world.run(1_500);
+            assert_eq!(
+                (world.record().leader_epoch.get(), world.breach()),
+                (0, None),
+                "3 is away and may come back"
+            );
+            // It is back and registered, but idle: its entry still counts.
+            world.start_broker(3);
+            let live = keys().bytes(&Key::BrokerLive(BrokerId(3)));
+            while !world.etcd.state.keys.contains_key(&live) {
+                assert!(world.step(world.now + 1_000));
+            }
+            world.pause(BrokerId(3));
+            world.run(400);
+            assert_eq!((world.record().leader_epoch.get(), world.breach()), (0, None), "3 has everything");
+            world.resume(BrokerId(3));
+            world.run(1_500);
+            assert_eq!(world.leader(), Some(3));
+            world.ends_well();
+            assert_eq!(world.values(1), [acked]);
+        },
+    );
 }
 
 #[test]
 fn n19_paused_leader_does_not_acknowledge_waiting_produces_after_it_resumes() {
-    guarded(&[Bug::L11LateAck, Bug::E6NoDeadline], || {
+    guarded(&[Mutation::L11LateAck, Mutation::E6NoDeadline], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
         world.cut(1, 2);
@@ -103,7 +113,7 @@ fn n19_paused_leader_does_not_acknowledge_waiting_produces_after_it_resumes() {
 
 #[test]
 fn n24_simultaneous_end_of_all_leases_causes_no_unclean_election() {
-    guarded(&[Bug::U2NoElr, Bug::U1UnknownIgnored, Bug::B2Ignored], || {
+    guarded(&[Mutation::U2NoElr, Mutation::U1UnknownIgnored, Mutation::B2Ignored], || {
         let mut world = World::new(3).topic(3, 2);
         let acked = world.acked(1);
         for broker in 1..=3 {
@@ -144,7 +154,7 @@ fn n24_simultaneous_end_of_all_leases_causes_no_unclean_election() {
 
 #[test]
 fn n42_absent_intact_follower_blocks_election_of_last_known_leader() {
-    guarded(&[Bug::U1UnknownIgnored, Bug::U2NoElr], || {
+    guarded(&[Mutation::U1UnknownIgnored, Mutation::U2NoElr], || {
         let mut world = World::new(2).topic(2, 2);
         let acked = world.acked(1);
         world.cut_etcd(2);
@@ -166,7 +176,7 @@ fn n42_absent_intact_follower_blocks_election_of_last_known_leader() {
 
 #[test]
 fn n44_ballot_on_stale_image_keeps_no_broker_that_lost_data() {
-    guarded(&[Bug::E10NoIntact], || {
+    guarded(&[Mutation::E10NoIntact], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
         world.hold(|event| changes_partition(event, 2) || changes_partition(event, 3));
@@ -188,7 +198,7 @@ fn n44_ballot_on_stale_image_keeps_no_broker_that_lost_data() {
 
 #[test]
 fn n46_restarted_leader_does_not_continue_in_its_old_epoch() {
-    guarded(&[Bug::E3LeadsOn], || {
+    guarded(&[Mutation::E3LeadsOn], || {
         for loss in [Loss::Nothing, Loss::IoError] {
             let mut world = World::new(2).topic(2, 1);
             world.acked(1);

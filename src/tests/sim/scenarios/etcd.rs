@@ -6,7 +6,7 @@ use super::super::process::Topic;
 use super::super::world::{Event, World};
 use super::guarded;
 use crate::types::BrokerId;
-use crate::types::mutation::Bug;
+use crate::types::mutation::Mutation;
 
 /// Four brokers: 1 is the controller and has no replica, 3 leads, 2 is preferred. The change of 1 that elects 2 is held back.
 fn change_of_the_controller_is_held() -> World {
@@ -28,7 +28,7 @@ fn change_of_the_controller_is_held() -> World {
 
 #[test]
 fn n20_deposed_controller_writes_nothing() {
-    guarded(&[Bug::E2NoFence], || {
+    guarded(&[Mutation::E2NoFence], || {
         let mut world = change_of_the_controller_is_held();
         world.pause(BrokerId(1));
         world.end_session(1);
@@ -43,7 +43,7 @@ fn n20_deposed_controller_writes_nothing() {
 
 #[test]
 fn n21_change_that_timed_out_has_no_effect_after_its_retry() {
-    guarded(&[Bug::E1NoCompare], || {
+    guarded(&[Mutation::E1NoCompare], || {
         let mut world = change_of_the_controller_is_held();
         // No answer: the controller decides again, and the second attempt succeeds.
         world.run(300);
@@ -65,7 +65,7 @@ fn n21_change_that_timed_out_has_no_effect_after_its_retry() {
 
 #[test]
 fn n25_gap_in_watch_causes_full_read() {
-    guarded(&[Bug::E7NoResync], || {
+    guarded(&[Mutation::E7NoResync], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
         world.net.no_answers.insert(BrokerId(3));
@@ -84,7 +84,7 @@ fn n25_gap_in_watch_causes_full_read() {
 
 #[test]
 fn n25_older_image_is_rejected() {
-    guarded(&[Bug::F7OldEpoch], || {
+    guarded(&[Mutation::F7OldEpoch], || {
         let topic = Topic { min_isr: 2, unclean: false, resync: 100 };
         let mut world = World::with(3, topic, 0).topic(3, 2);
         world.acked(1);

@@ -4,12 +4,12 @@ use super::super::message::{Body, ClientAnswer, Refusal};
 use super::super::node::Loss;
 use super::super::world::World;
 use super::{fetch_of, fetched_by, guarded, tells_high_watermark};
-use crate::types::mutation::Bug;
+use crate::types::mutation::Mutation;
 use crate::types::{LeaderEpoch, Offset};
 
 #[test]
 fn n2_follower_with_stale_high_watermark_keeps_its_records() {
-    guarded(&[Bug::F2ToHighWatermark], || {
+    guarded(&[Mutation::F2ToHighWatermark], || {
         let mut world = World::new(2).topic(2, 2);
         world.hold(|event| tells_high_watermark(event, 2, 1));
         world.acked(1);
@@ -31,7 +31,7 @@ fn n2_follower_with_stale_high_watermark_keeps_its_records() {
 
 #[test]
 fn n3_replicas_with_different_records_at_one_offset_become_equal() {
-    guarded(&[Bug::L10NoDivergence, Bug::F2OneRound, Bug::F2ToHighWatermark], || {
+    guarded(&[Mutation::L10NoDivergence, Mutation::F2OneRound, Mutation::F2ToHighWatermark], || {
         let mut world = World::new(2).topic(2, 1).unclean();
         let both = world.acked(1);
         world.acked(1);
@@ -58,7 +58,7 @@ fn n3_replicas_with_different_records_at_one_offset_become_equal() {
 
 #[test]
 fn n4_truncation_after_two_quick_failovers_takes_two_rounds() {
-    guarded(&[Bug::F2OneRound, Bug::L10NoDivergence], || {
+    guarded(&[Mutation::F2OneRound, Mutation::L10NoDivergence], || {
         let mut world = World::new(2).topic(2, 1).unclean();
         let both = world.acked(1);
         // 1 leads alone in epoch 0.
@@ -96,7 +96,7 @@ fn n4_truncation_after_two_quick_failovers_takes_two_rounds() {
 
 #[test]
 fn n5_answer_from_leader_of_another_epoch_truncates_nothing() {
-    guarded(&[Bug::F1OtherEpoch], || {
+    guarded(&[Mutation::F1OtherEpoch], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
         // 1 has two records that no other broker has, and then follows.
@@ -134,7 +134,7 @@ fn n5_answer_from_leader_of_another_epoch_truncates_nothing() {
 
 #[test]
 fn n6_fetch_with_older_leader_epoch_does_not_advance_high_watermark() {
-    guarded(&[Bug::L8NoEpochCheck], || {
+    guarded(&[Mutation::L8NoEpochCheck], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
         world.cut(1, 2);
@@ -162,7 +162,7 @@ fn n6_fetch_with_older_leader_epoch_does_not_advance_high_watermark() {
 
 #[test]
 fn n6_fetch_with_older_broker_epoch_does_not_advance_high_watermark() {
-    guarded(&[Bug::L3NoReplicaEpoch], || {
+    guarded(&[Mutation::L3NoReplicaEpoch], || {
         let mut world = World::new(3).topic(3, 2);
         world.hold(|event| fetch_of(event, 3).is_some_and(|fetch| fetch.position.offset.get() == 1));
         world.produce(1, true);
@@ -183,7 +183,7 @@ fn n6_fetch_with_older_broker_epoch_does_not_advance_high_watermark() {
 
 #[test]
 fn n18_consumer_that_reads_on_after_failover_does_not_get_out_of_range() {
-    guarded(&[Bug::C3OutOfRange], || {
+    guarded(&[Mutation::C3OutOfRange], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
         world.run(50);
@@ -211,7 +211,7 @@ fn n18_consumer_that_reads_on_after_failover_does_not_get_out_of_range() {
 
 #[test]
 fn n18_lagging_follower_sends_consumer_back_to_leader() {
-    guarded(&[Bug::C3OutOfRange], || {
+    guarded(&[Mutation::C3OutOfRange], || {
         let mut world = World::new(3).topic(3, 2);
         let first = world.acked(1);
         world.run(50);
@@ -236,7 +236,7 @@ fn n18_lagging_follower_sends_consumer_back_to_leader() {
 
 #[test]
 fn n17_latest_offset_is_not_returned_before_it_is_known() {
-    guarded(&[Bug::C2Early], || {
+    guarded(&[Mutation::C2Early], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
         world.run(50);

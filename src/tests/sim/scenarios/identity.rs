@@ -7,11 +7,11 @@ use super::super::world::{Event, World};
 use super::guarded;
 use crate::metadata::keys::Key;
 use crate::types::BrokerId;
-use crate::types::mutation::Bug;
+use crate::types::mutation::Mutation;
 
 #[test]
 fn n9_registration_reports_data_that_may_be_lost() {
-    guarded(&[Bug::B2Ignored], || {
+    guarded(&[Mutation::B2Ignored], || {
         let mut world = World::new(2).topic(2, 2);
         let acked = world.acked(1);
         world.cut_both(1, 2);
@@ -58,7 +58,7 @@ fn late_registration_does_not_report_data_loss_of_a_later_process() {
 
 #[test]
 fn n13_broker_that_restarts_within_its_lease_registers_again() {
-    guarded(&[Bug::E3Aba], || {
+    guarded(&[Mutation::E3Aba], || {
         let mut world = World::new(2).topic(2, 2);
         world.acked(1);
         // The other brokers get no fetches from it, and do not see its port refuse.
@@ -78,7 +78,7 @@ fn n13_broker_that_restarts_within_its_lease_registers_again() {
 
 #[test]
 fn n40_copy_of_a_disk_neither_ends_nor_replaces_its_original() {
-    guarded(&[Bug::B7AnyLease, Bug::B2Ignored], || {
+    guarded(&[Mutation::B7AnyLease, Mutation::B2Ignored], || {
         // The copy is on another host, or in another directory of a host that looks the same.
         for same_host in [false, true] {
             let mut world = World::new(2).topic(2, 2);
@@ -117,7 +117,7 @@ fn n40_copy_of_a_disk_neither_ends_nor_replaces_its_original() {
 
 #[test]
 fn n45_start_without_registration_does_not_prove_intact_data() {
-    guarded(&[Bug::B2ProofEarly], || {
+    guarded(&[Mutation::B2ProofEarly], || {
         let mut world = World::new(2).topic(2, 2);
         let acked = world.acked(1);
         world.cut_both(1, 2);

@@ -6,7 +6,7 @@ use super::super::node::Loss;
 use super::super::world::{Event, World};
 use super::{changes_partition, fetched_by, guarded, tells_high_watermark};
 use crate::types::BrokerId;
-use crate::types::mutation::Bug;
+use crate::types::mutation::Mutation;
 
 /// Broker 3 is about to stop and has left the ISR. It does not notice that, and keeps fetching.
 fn stops_and_fetches_on(world: &mut World) {
@@ -23,7 +23,7 @@ fn stops_and_fetches_on(world: &mut World) {
 #[test]
 fn n1_records_of_a_leader_without_followers_are_not_lost() {
     // min.insync.replicas = 1: records that it acknowledges alone are available again when it returns.
-    guarded(&[Bug::U1Unclean], || {
+    guarded(&[Mutation::U1Unclean], || {
         let mut world = World::new(3).topic(3, 1);
         world.cut_off(1);
         let first = world.produce(1, true);
@@ -37,7 +37,7 @@ fn n1_records_of_a_leader_without_followers_are_not_lost() {
         assert_eq!(world.values(2), [first, alone]);
     });
     // min.insync.replicas = 2: the leader alone acknowledges nothing.
-    guarded(&[Bug::L7NoMinIsr], || {
+    guarded(&[Mutation::L7NoMinIsr], || {
         let mut world = World::new(3).topic(3, 2);
         world.cut_off(1);
         world.produce(1, false);
@@ -52,7 +52,7 @@ fn n1_records_of_a_leader_without_followers_are_not_lost() {
 
 #[test]
 fn n7_follower_below_epoch_start_does_not_join_isr_on_stale_high_watermark() {
-    guarded(&[Bug::L5BelowEpochStart], || {
+    guarded(&[Mutation::L5BelowEpochStart], || {
         let mut world = World::new(3).topic(3, 2);
         let first = world.acked(1);
         world.run(50);
@@ -75,7 +75,7 @@ fn n7_follower_below_epoch_start_does_not_join_isr_on_stale_high_watermark() {
 
 #[test]
 fn n8_follower_that_left_and_rejoined_isr_must_fetch_in_this_epoch() {
-    guarded(&[Bug::L5NotThisEpoch], || {
+    guarded(&[Mutation::L5NotThisEpoch], || {
         let mut world = World::new(3).topic(3, 2);
         world.falls_behind(3, 1);
         world.acked(1);
@@ -89,7 +89,7 @@ fn n8_follower_that_left_and_rejoined_isr_must_fetch_in_this_epoch() {
 
 #[test]
 fn n9_follower_that_lost_its_disk_is_not_added_to_isr() {
-    guarded(&[Bug::E4NoEpoch], || {
+    guarded(&[Mutation::E4NoEpoch], || {
         let mut world = World::new(2).topic(2, 1);
         world.falls_behind(2, 1);
         world.acked(1);
@@ -112,7 +112,7 @@ fn n9_follower_that_lost_its_disk_is_not_added_to_isr() {
 
 #[test]
 fn n10_stopping_broker_is_not_added_back_to_isr() {
-    guarded(&[Bug::U5TakenBack], || {
+    guarded(&[Mutation::U5TakenBack], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
         stops_and_fetches_on(&mut world);
@@ -124,7 +124,7 @@ fn n10_stopping_broker_is_not_added_back_to_isr() {
 
 #[test]
 fn n14_proposed_isr_shrink_does_not_advance_high_watermark() {
-    guarded(&[Bug::L4ShrinkEarly], || {
+    guarded(&[Mutation::L4ShrinkEarly], || {
         let mut world = World::new(3).topic(3, 2);
         world.hold(|event| changes_partition(event, 1));
         world.cut_off(3);
@@ -141,7 +141,7 @@ fn n14_proposed_isr_shrink_does_not_advance_high_watermark() {
 
 #[test]
 fn n15_answer_to_isr_change_may_arrive_after_newer_image() {
-    guarded(&[Bug::L4OtherOutcome], || {
+    guarded(&[Mutation::L4OtherOutcome], || {
         let mut world = World::new(4).topic(3, 2);
         world.falls_behind(3, 1);
         world.acked(1);
@@ -171,7 +171,7 @@ fn n15_answer_to_isr_change_may_arrive_after_newer_image() {
 
 #[test]
 fn n16_follower_that_may_not_join_isr_does_not_hold_back_high_watermark() {
-    guarded(&[Bug::L3IneligibleHolds], || {
+    guarded(&[Mutation::L3IneligibleHolds], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
         let epoch = world.record().leader_epoch;
@@ -188,7 +188,7 @@ fn n16_follower_that_may_not_join_isr_does_not_hold_back_high_watermark() {
 
 #[test]
 fn n41_isr_change_without_answer_may_take_effect_later() {
-    guarded(&[Bug::E9UnknownIsRejected], || {
+    guarded(&[Mutation::E9UnknownIsRejected], || {
         let mut world = World::new(2).topic(2, 1);
         world.falls_behind(2, 1);
         world.acked(1);
@@ -211,7 +211,7 @@ fn n41_isr_change_without_answer_may_take_effect_later() {
 
 #[test]
 fn lower_min_insync_replicas_takes_effect_once_elr_is_empty() {
-    guarded(&[Bug::U2NoClear], || {
+    guarded(&[Mutation::U2NoClear], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
         world.kill(3, Loss::Nothing);
@@ -243,7 +243,7 @@ fn lower_min_insync_replicas_takes_effect_once_elr_is_empty() {
 
 #[test]
 fn n43_isr_entry_that_may_have_lost_data_does_not_count_for_min_insync_replicas() {
-    guarded(&[Bug::U2RefutedCounts], || {
+    guarded(&[Mutation::U2RefutedCounts], || {
         let mut world = World::new(2).topic(2, 2);
         world.acked(1);
         world.hold(|event| changes_partition(event, 1));

@@ -4,11 +4,11 @@ use super::super::message::Refusal;
 use super::super::node::Loss;
 use super::super::world::World;
 use super::guarded;
-use crate::types::mutation::Bug;
+use crate::types::mutation::Mutation;
 
 #[test]
 fn n22_no_record_is_acknowledged_when_a_follower_dies_while_etcd_is_away() {
-    guarded(&[Bug::L4ShrinkEarly, Bug::E6NoDeadline], || {
+    guarded(&[Mutation::L4ShrinkEarly, Mutation::E6NoDeadline], || {
         let mut world = World::new(3).topic(3, 2);
         world.etcd.down = true;
         world.run(5_000);
@@ -32,7 +32,7 @@ fn n22_no_record_is_acknowledged_when_a_follower_dies_while_etcd_is_away() {
 
 #[test]
 fn n22_leader_that_is_cut_off_from_etcd_is_replaced() {
-    guarded(&[Bug::E6NoDeadline], || {
+    guarded(&[Mutation::E6NoDeadline], || {
         let mut world = World::new(3).topic(3, 2);
         world.cut_etcd(1);
         world.run(100);

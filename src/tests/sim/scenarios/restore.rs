@@ -5,7 +5,7 @@ use super::super::node::Loss;
 use super::super::world::World;
 use super::guarded;
 use crate::types::BrokerId;
-use crate::types::mutation::Bug;
+use crate::types::mutation::Mutation;
 
 /// Broker 2 leads and has acknowledged records in an epoch that the restored etcd lacks: there, 1 leads in the previous epoch.
 fn led_in_an_epoch_that_is_forgotten() -> (World, Vec<u64>) {
@@ -26,7 +26,7 @@ fn led_in_an_epoch_that_is_forgotten() -> (World, Vec<u64>) {
 
 #[test]
 fn n23_brokers_refuse_restored_etcd_until_operator_accepts_it() {
-    guarded(&[Bug::E13Believes, Bug::E13NotRaised], || {
+    guarded(&[Mutation::E13Believes, Mutation::E13NotRaised], || {
         let (mut world, acked) = led_in_an_epoch_that_is_forgotten();
         world.run(2_000);
         let leader_only = world.produce(2, false);
@@ -55,7 +55,7 @@ fn n23_brokers_refuse_restored_etcd_until_operator_accepts_it() {
 /// The disks do not record the revision, as if a snapshot was restored with a higher one.
 #[test]
 fn n23_logs_elect_the_leader_if_no_broker_detects_the_restore() {
-    guarded(&[Bug::E13OldIsr], || {
+    guarded(&[Mutation::E13OldIsr], || {
         let (mut world, acked) = led_in_an_epoch_that_is_forgotten();
         for broker in 1..=3 {
             world.kill(broker, Loss::Nothing);
@@ -76,7 +76,7 @@ fn n23_logs_elect_the_leader_if_no_broker_detects_the_restore() {
 /// In the backup, the broker that starts first is in sync, but it lacks an acknowledged record.
 #[test]
 fn n23_most_complete_log_leads_after_a_restore() {
-    guarded(&[Bug::E13NotRaised, Bug::E13OldIsr], || {
+    guarded(&[Mutation::E13NotRaised, Mutation::E13OldIsr], || {
         let mut world = World::new(2).topic(2, 1);
         let both = world.acked(1);
         world.moves_from(1);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::network::{Answer, Offsets, Place, Produce, Request};
+use super::network::{Offsets, Place, Produce, Request, Response};
 use super::{GROUP, TOPIC, topic_id};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::group::command::{
@@ -195,9 +195,9 @@ impl Client {
     }
 
     /// Handles the answer to the last attempt.
-    pub fn answered(&mut self, answer: &Answer) -> After {
+    pub fn answered(&mut self, answer: &Response) -> After {
         let code = match answer {
-            Answer::Continue(next) => {
+            Response::Continue(next) => {
                 if *next != self.producer {
                     self.sequences.clear();
                 }
@@ -205,7 +205,7 @@ impl Client {
                 self.first.get_or_insert(*next);
                 ErrorCode::None
             }
-            Answer::Code(code) => *code,
+            Response::Code(code) => *code,
         };
         if code.is_none() {
             if let Some(Step::Produce { partition, .. }) = self.steps.pop_front() {

@@ -8,7 +8,7 @@ use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::runtime::tests::lone::LoneShard;
 use crate::coordinator::runtime::tests::memory::MemoryLog;
 use crate::coordinator::runtime::tests::stepped::{Input, Stepped};
-use crate::coordinator::runtime::{Now, Shard, Ticket, Turn};
+use crate::coordinator::runtime::{CoordinatorResult, Now, Shard, Ticket};
 use crate::coordinator::transaction::shard::TransactionShard;
 use crate::protocol::error::ErrorCode;
 use crate::types::LeaderEpoch;
@@ -52,7 +52,7 @@ impl<S: Simulated> Led<S> {
     /// A partition with these records.
     pub fn new(records: Vec<S::Record>) -> Self {
         let log = MemoryLog::new();
-        let turn = Turn::<S> { records, ..Turn::default() };
+        let turn = CoordinatorResult::<S> { records, ..CoordinatorResult::default() };
         LoneShard::encode(&turn, time(0)).iter().for_each(|batch| log.put(batch));
         log.hold_commits();
         let mut led = Self { leader: None, log, epoch: 1, callers: BTreeMap::new() };
@@ -113,7 +113,7 @@ impl<S: Simulated> Led<S> {
         self.log.is_committed()
     }
 
-    pub fn answers(&mut self) -> Vec<(Caller, Result<S::Answer, ErrorCode>)> {
+    pub fn answers(&mut self) -> Vec<(Caller, Result<S::Response, ErrorCode>)> {
         let answers = self.leader.as_mut().map(Stepped::answers).unwrap_or_default();
         let callers = &mut self.callers;
         answers.into_iter().filter_map(|(ticket, answer)| Some((callers.remove(&ticket)?, answer))).collect()

@@ -49,7 +49,7 @@ pub enum Request {
 }
 
 #[derive(Debug, Clone)]
-pub enum Answer {
+pub enum Response {
     /// To InitProducerId and EndTxn.
     Continue(Producer),
     Code(ErrorCode),

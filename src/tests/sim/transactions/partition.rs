@@ -12,7 +12,7 @@ use crate::types::{LeaderEpoch, ProducerId};
 /// What the leader does next for a producer.
 pub enum Next {
     /// Answer at once.
-    Answer(Caller, ErrorCode),
+    Response(Caller, ErrorCode),
     /// Ask the transaction coordinator.
     Confirm(Produce, VerificationGuard),
 }
@@ -83,7 +83,7 @@ impl Partition {
         let mut next = if code.is_none() {
             self.append(&produce, caller, Some(guard)).into_iter().collect()
         } else {
-            vec![Next::Answer(caller, code)]
+            vec![Next::Response(caller, code)]
         };
         next.extend(self.next_in_line(producer));
         next
@@ -136,7 +136,7 @@ impl Partition {
             Err(AppendError::UnverifiedTransaction) => ErrorCode::CoordinatorNotAvailable,
             Err(_) => ErrorCode::UnknownServerError,
         };
-        Some(Next::Answer(caller, code))
+        Some(Next::Response(caller, code))
     }
 
     /// The replicas have everything that was appended so far. Returns who gets an answer.

@@ -2,7 +2,7 @@
 
 use super::checker::Fate;
 use super::client::Client;
-use super::network::{Answer, Caller, Place, Request};
+use super::network::{Caller, Place, Request, Response};
 use super::world::{Catch, Catches, Event, World};
 use crate::coordinator::transaction::command::Command;
 
@@ -171,7 +171,7 @@ fn markers_are_not_sent_any_more_after_a_success() {
     // The answers to the first markers are lost.
     let mut answers = 0;
     world.catches = Some(Box::new(move |event| match event {
-        Event::Answer { caller: Caller::Marker { .. }, .. } => {
+        Event::Response { caller: Caller::Marker { .. }, .. } => {
             answers += 1;
             if answers <= 2 { Catch::Hold } else { Catch::Pass }
         }
@@ -208,7 +208,7 @@ fn transaction_goes_on_after_a_failover_before_its_first_record() {
 fn batch_repeated_after_a_failover_is_found_in_the_log() {
     let mut world = one_producer(true);
     world.catches = holds(|event| {
-        matches!(event, Event::Answer { caller: Caller::Client { .. }, answer: Answer::Code(_) })
+        matches!(event, Event::Response { caller: Caller::Client { .. }, answer: Response::Code(_) })
     });
     let first = transaction(&mut world, &[0], false, true);
     assert_eq!((world.data[0].log.batches.len(), world.caught.len()), (1, 1));

@@ -9,7 +9,7 @@ use super::checker::Counters;
 use super::network::{Place, Weather};
 use super::world::{CALM_MS, END_MS, Event, World};
 use crate::types::Clock;
-use crate::types::mutation::{Bug, sow};
+use crate::types::mutation::{Mutation, set_mutation};
 
 /// The seeds of `make test`.
 const FIRST_SEEDS: Range<u64> = 0..10;
@@ -17,21 +17,21 @@ const FIRST_SEEDS: Range<u64> = 0..10;
 const LATER_SEEDS: Range<u64> = FIRST_SEEDS.end..150;
 
 /// The seeded bugs that this simulation must find, each with a seed that is known to find it.
-pub const BUGS: &[(Bug, u64)] = &[
-    (Bug::T1SameEpoch, 0),
-    (Bug::T1NotRepeated, 0),
-    (Bug::T2Unverified, 17),
-    (Bug::T2OldGuard, 17),
-    (Bug::T3AddsToDecided, 0),
-    (Bug::T4Early, 2),
-    (Bug::T5Forgotten, 0),
-    (Bug::T6AnyCoordinator, 123),
-    (Bug::T6OffsetsOfAnyCoordinator, 4_346),
-    (Bug::T7EndsNext, 97),
-    (Bug::T8NotApplied, 0),
-    (Bug::T9OnlyInMemory, 3),
-    (Bug::T10NotRebuilt, 0),
-    (Bug::T11Repeated, 33),
+pub const BUGS: &[(Mutation, u64)] = &[
+    (Mutation::T1SameEpoch, 0),
+    (Mutation::T1NotRepeated, 0),
+    (Mutation::T2Unverified, 17),
+    (Mutation::T2OldGuard, 17),
+    (Mutation::T3AddsToDecided, 0),
+    (Mutation::T4Early, 2),
+    (Mutation::T5Forgotten, 0),
+    (Mutation::T6AnyCoordinator, 123),
+    (Mutation::T6OffsetsOfAnyCoordinator, 4_346),
+    (Mutation::T7EndsNext, 97),
+    (Mutation::T8NotApplied, 0),
+    (Mutation::T9OnlyInMemory, 3),
+    (Mutation::T10NotRebuilt, 0),
+    (Mutation::T11Repeated, 33),
 ];
 
 fn world_of(seed: u64) -> World {
@@ -84,15 +84,15 @@ fn world_of(seed: u64) -> World {
     world
 }
 
-fn run(seed: u64, bug: Option<Bug>, prints: bool) -> (Result<(), String>, Counters) {
-    sow(bug);
+fn run(seed: u64, bug: Option<Mutation>, prints: bool) -> (Result<(), String>, Counters) {
+    set_mutation(bug);
     let outcome = std::panic::catch_unwind(|| {
         let mut world = world_of(seed);
         world.prints = prints;
         let result = world.run(END_MS).and_then(|()| world.check_end());
         (result, world.checker.counters)
     });
-    sow(None);
+    set_mutation(None);
     outcome.unwrap_or_else(|panic| (Err(reason(panic.as_ref())), Counters::default()))
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ketcd::client::messages::metadata_request::MetadataRequestTopic;
 use ketcd::client::messages::{BrokerId, MetadataRequest};
-use ketcd::client::{Peer, PeerError};
+use ketcd::client::{BrokerConn, ClientError};
 
 use super::{named, try_connect};
 use crate::Wait;
@@ -51,12 +51,12 @@ impl View {
 }
 
 /// Requests the metadata of a topic from a broker that must answer.
-pub async fn ask(bootstrap: &str, topic: &str) -> Result<View, PeerError> {
+pub async fn ask(bootstrap: &str, topic: &str) -> Result<View, ClientError> {
     ask_on(&mut try_connect(bootstrap).await?, topic).await
 }
 
 /// [`ask`] on an open connection.
-pub async fn ask_on(peer: &mut Peer, topic: &str) -> Result<View, PeerError> {
+pub async fn ask_on(peer: &mut BrokerConn, topic: &str) -> Result<View, ClientError> {
     let topic = MetadataRequestTopic::default().with_name(Some(named(topic)));
     let request =
         MetadataRequest::default().with_allow_auto_topic_creation(false).with_topics(Some(vec![topic]));

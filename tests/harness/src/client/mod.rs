@@ -8,7 +8,7 @@ mod topics;
 mod transactions;
 
 use ketcd::client::messages::TopicName;
-use ketcd::client::{Peer, PeerError, StrBytes};
+use ketcd::client::{BrokerConn, ClientError, StrBytes};
 use ketcd::protocol::error::ErrorCode;
 use ketcd::types::Clock;
 
@@ -28,12 +28,12 @@ pub use transactions::begin_transaction;
 use crate::TIMEOUT;
 
 /// A connection to a broker that must be there.
-pub async fn connect(address: &str) -> Peer {
+pub async fn connect(address: &str) -> BrokerConn {
     try_connect(address).await.expect("the broker serves")
 }
 
-pub async fn try_connect(address: &str) -> Result<Peer, PeerError> {
-    Peer::connect(address, "tests", TIMEOUT).await
+pub async fn try_connect(address: &str) -> Result<BrokerConn, ClientError> {
+    BrokerConn::connect(address, "tests", TIMEOUT).await
 }
 
 pub fn text(text: &str) -> StrBytes {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ketcd::client::messages::{InitProducerIdRequest, ProduceRequest};
-use ketcd::client::{Peer, PeerError, encode_frame};
+use ketcd::client::{BrokerConn, ClientError, encode_frame};
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 
@@ -18,7 +18,7 @@ const PRODUCE_VERSION: i16 = 12;
 const FETCH_VERSION: i16 = 12;
 
 /// A new producer id, or the broker's error code.
-pub async fn producer_id(peer: &mut Peer) -> Result<Result<i64, ErrorCode>, PeerError> {
+pub async fn producer_id(peer: &mut BrokerConn) -> Result<Result<i64, ErrorCode>, ClientError> {
     let request =
         InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(60_000);
     let answer = peer.call(&request).await?;
@@ -36,7 +36,7 @@ pub struct Producer {
     pub id: i64,
     pub next_number: i32,
     record_bytes: usize,
-    peer: Option<Peer>,
+    peer: Option<BrokerConn>,
     /// Timestamp of all records; `None`: the time of sending.
     pub timestamp: Option<i64>,
     /// Acknowledged batches: first offset, first number, records.
@@ -100,7 +100,7 @@ impl Producer {
     }
 
     /// Sends one batch once, also if this broker is not the leader. After an error the next batch has the same record numbers.
-    pub async fn try_send(&mut self, records: i32) -> Result<ErrorCode, PeerError> {
+    pub async fn try_send(&mut self, records: i32) -> Result<ErrorCode, ClientError> {
         let batch = self.batch(records);
         let (code, offset) = self.attempt(&batch).await?;
         if code == ErrorCode::None {
@@ -147,7 +147,7 @@ impl Producer {
         writer.send(&encode_frame(&request, PRODUCE_VERSION, 1, "tests").unwrap()).await.unwrap();
     }
 
-    async fn attempt(&mut self, batch: &Bytes) -> Result<(ErrorCode, i64), PeerError> {
+    async fn attempt(&mut self, batch: &Bytes) -> Result<(ErrorCode, i64), ClientError> {
         if self.peer.is_none() {
             self.peer = Some(try_connect(&self.bootstrap).await?);
         }
@@ -169,12 +169,12 @@ pub struct Numbered {
 
 /// Sends one fetch from `offset`, which waits at most `wait` for data.
 pub async fn fetch_numbered(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     topic: &str,
     partition: i32,
     offset: i64,
     wait: Duration,
-) -> Result<Result<(Vec<Numbered>, i64), ErrorCode>, PeerError> {
+) -> Result<Result<(Vec<Numbered>, i64), ErrorCode>, ClientError> {
     let request = fetch_request(topic, vec![fetch_partition(partition, offset)])
         .with_max_wait_ms(wait.as_millis() as i32);
     let answer = peer.call_within(&request, FETCH_VERSION, wait + TIMEOUT).await?;

@@ -1,7 +1,7 @@
 //! Writes and reads the records of one partition.
 
 use bytes::Bytes;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::fetch_request::{FetchPartition, FetchTopic};
 use ketcd::client::messages::fetch_response::PartitionData;
 use ketcd::client::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -49,7 +49,7 @@ pub fn produce_request(topic: &str, partition: i32, acks: i16, records: Option<B
 
 /// Produces to one partition with acks=all and returns its response.
 pub async fn produce(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     topic: &str,
     partition: i32,
     records: Bytes,
@@ -60,7 +60,7 @@ pub async fn produce(
 }
 
 /// Produces values, which must succeed; returns their base offset.
-pub async fn produce_values(peer: &mut Peer, topic: &str, partition: i32, values: &[&str]) -> i64 {
+pub async fn produce_values(peer: &mut BrokerConn, topic: &str, partition: i32, values: &[&str]) -> i64 {
     let answer = produce(peer, topic, partition, batch(values)).await;
     assert_eq!(answer.error_code, 0, "{answer:?}");
     answer.base_offset
@@ -89,7 +89,7 @@ pub fn fetch_request(topic: &str, partitions: Vec<FetchPartition>) -> FetchReque
 }
 
 /// Fetches one partition without waiting and without a session.
-pub async fn fetch(peer: &mut Peer, topic: &str, partition: i32, offset: i64) -> PartitionData {
+pub async fn fetch(peer: &mut BrokerConn, topic: &str, partition: i32, offset: i64) -> PartitionData {
     let request = fetch_request(topic, vec![fetch_partition(partition, offset)]);
     let mut response = peer.call_at(&request, 12).await.unwrap();
     assert_eq!(response.error_code, 0);
@@ -98,7 +98,7 @@ pub async fn fetch(peer: &mut Peer, topic: &str, partition: i32, offset: i64) ->
 
 /// Sends ListOffsets v10 for one partition; returns error code, timestamp, offset and leader epoch.
 pub async fn list_offset(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     topic: &str,
     partition: i32,
     timestamp: i64,

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ketcd::client::messages::{FindCoordinatorRequest, MetadataRequest};
-use ketcd::client::{Peer, StrBytes};
+use ketcd::client::{BrokerConn, StrBytes};
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::messages::consumer_group::ConsumerGroupHeartbeatResponse;
 use ketcd::protocol::messages::share_fetch::{
@@ -24,9 +24,9 @@ pub const REJECT: i8 = 3;
 
 /// It reads the first partition of its assignment.
 pub struct ShareMember {
-    pub coordinator: Peer,
+    pub coordinator: BrokerConn,
     /// The connection to the leader of its partition.
-    pub peer: Peer,
+    pub peer: BrokerConn,
     heartbeat: ShareGroupHeartbeat,
     pub topic: TopicId,
     /// The partition that its requests name.
@@ -52,7 +52,7 @@ pub fn acquired(answer: &ShareFetchResponse) -> Vec<(Range<i64>, i16)> {
 }
 
 /// The start offset and the lag of a group in each of its partitions, from its coordinator.
-pub async fn lags(coordinator: &mut Peer, group: &str) -> Vec<(i64, i64)> {
+pub async fn lags(coordinator: &mut BrokerConn, group: &str) -> Vec<(i64, i64)> {
     let request = DescribeShareGroupOffsets {
         groups: vec![DescribeOffsetsOfGroup { group: group.into(), topics: None }],
     };
@@ -64,7 +64,7 @@ pub async fn lags(coordinator: &mut Peer, group: &str) -> Vec<(i64, i64)> {
 pub async fn join(
     address: &str,
     heartbeat: &mut ShareGroupHeartbeat,
-) -> (Peer, ConsumerGroupHeartbeatResponse) {
+) -> (BrokerConn, ConsumerGroupHeartbeatResponse) {
     let find = FindCoordinatorRequest::default()
         .with_coordinator_keys(vec![StrBytes::from_string(heartbeat.group.to_string())]);
     let mut first = connect(address).await;

@@ -4,7 +4,7 @@ use ketcd::client::messages::create_topics_request::{CreatableTopic, CreatableTo
 use ketcd::client::messages::create_topics_response::CreatableTopicResult;
 use ketcd::client::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ketcd::client::messages::{CreateTopicsRequest, IncrementalAlterConfigsRequest};
-use ketcd::client::{Peer, PeerError};
+use ketcd::client::{BrokerConn, ClientError};
 use ketcd::protocol::error::ErrorCode;
 
 use super::{View, code, connect, named, text, try_connect, until_all, view};
@@ -29,9 +29,9 @@ pub fn new_topic(name: &str, partitions: i32, replicas: i16, configs: &[(&str, &
 
 /// Sends one CreateTopics request.
 pub async fn request_topic(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     topic: CreatableTopic,
-) -> Result<CreatableTopicResult, PeerError> {
+) -> Result<CreatableTopicResult, ClientError> {
     let timeout_ms = REQUEST_TIMEOUT.as_millis() as i32;
     let request = CreateTopicsRequest::default().with_timeout_ms(timeout_ms).with_topics(vec![topic]);
     Ok(peer.call_at(&request, 7).await?.topics.remove(0))
@@ -43,7 +43,7 @@ pub async fn try_create_topic(
     name: &str,
     partitions: i32,
     configs: &[(&str, &str)],
-) -> Result<(ErrorCode, String), PeerError> {
+) -> Result<(ErrorCode, String), ClientError> {
     let result =
         request_topic(&mut try_connect(bootstrap).await?, new_topic(name, partitions, -1, configs)).await?;
     Ok((code(result.error_code), result.error_message.as_deref().unwrap_or_default().to_owned()))
@@ -83,7 +83,7 @@ pub async fn alter_config(
     (kind, name): (i8, &str),
     key: &str,
     value: Option<&str>,
-) -> Result<(ErrorCode, String), PeerError> {
+) -> Result<(ErrorCode, String), ClientError> {
     let config =
         AlterableConfig::default().with_name(text(key)).with_config_operation(i8::from(value.is_none()));
     let resource = AlterConfigsResource::default()

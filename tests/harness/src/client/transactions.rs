@@ -1,6 +1,6 @@
 //! Transactions.
 
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::client::messages::{
     FindCoordinatorRequest, InitProducerIdRequest, InitProducerIdResponse, TransactionalId,
 };
@@ -13,7 +13,7 @@ use crate::eventually;
 
 /// Begins a transaction with one record, whose value is the transactional id.
 pub async fn begin_transaction(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     topic: &str,
     id: &str,
     timeout_ms: i32,

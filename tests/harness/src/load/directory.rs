@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use parking_lot::Mutex;
 
 use super::history::{History, Op};
@@ -28,7 +28,7 @@ pub struct Directory {
 struct Asking {
     next: usize,
     last: Option<Instant>,
-    peers: BTreeMap<usize, Peer>,
+    peers: BTreeMap<usize, BrokerConn>,
 }
 
 impl Directory {
@@ -72,7 +72,8 @@ impl Directory {
             let number = asking.next % self.bootstraps.len();
             let mut peer = match asking.peers.remove(&number) {
                 Some(peer) => peer,
-                None => match Peer::connect(&self.bootstraps[number], "directory", self.patience).await {
+                None => match BrokerConn::connect(&self.bootstraps[number], "directory", self.patience).await
+                {
                     Ok(peer) => peer,
                     Err(_) => continue,
                 },
@@ -118,7 +119,7 @@ impl Directory {
 
     async fn end(&self, partition: i32, isolation: Isolation) -> Option<i64> {
         let (_, address, epoch) = self.leader(partition)?;
-        let mut peer = Peer::connect(&address, "directory", self.patience).await.ok()?;
+        let mut peer = BrokerConn::connect(&address, "directory", self.patience).await.ok()?;
         super::reader::end(&mut peer, &self.topic, partition, epoch, isolation).await.ok()?.ok()
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ketcd::client::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use ketcd::client::messages::{FindCoordinatorRequest, GroupId, OffsetFetchRequest};
-use ketcd::client::{Peer, PeerError};
+use ketcd::client::{BrokerConn, ClientError};
 use ketcd::protocol::error::ErrorCode;
 
 use super::TOPIC;
@@ -57,8 +57,8 @@ pub async fn coordinator_of(cluster: &Cluster, kind: Kind, name: &str) -> i32 {
     }
 }
 
-async fn find(bootstrap: &str, kind: Kind, name: &str) -> Result<Option<(i32, String)>, PeerError> {
-    let mut peer = Peer::connect(bootstrap, "groups", ANSWER).await?;
+async fn find(bootstrap: &str, kind: Kind, name: &str) -> Result<Option<(i32, String)>, ClientError> {
+    let mut peer = BrokerConn::connect(bootstrap, "groups", ANSWER).await?;
     let request =
         FindCoordinatorRequest::default().with_key_type(kind as i8).with_coordinator_keys(vec![text(name)]);
     let answer = peer.call_at(&request, FIND_COORDINATOR_VERSION).await?;
@@ -114,8 +114,8 @@ pub async fn caught_up(bootstraps: Vec<String>, history: Arc<History>, directory
     }
 }
 
-async fn committed(coordinator: &str) -> Result<Option<BTreeMap<i32, i64>>, PeerError> {
-    let mut peer = Peer::connect(coordinator, "groups", ANSWER).await?;
+async fn committed(coordinator: &str) -> Result<Option<BTreeMap<i32, i64>>, ClientError> {
+    let mut peer = BrokerConn::connect(coordinator, "groups", ANSWER).await?;
     let topic = OffsetFetchRequestTopics::default()
         .with_name(named(TOPIC))
         .with_partition_indexes((0..PARTITIONS).collect());

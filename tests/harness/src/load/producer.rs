@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ketcd::client::Peer;
+use ketcd::client::BrokerConn;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 
@@ -60,7 +60,7 @@ pub struct Producer {
     id: i64,
     sequence: i32,
     next: i64,
-    peer: Option<(String, Peer)>,
+    peer: Option<(String, BrokerConn)>,
 }
 
 /// The result of one attempt.
@@ -162,7 +162,8 @@ impl Producer {
         loop {
             let broker = self.directory.some_broker().await;
             let ask = async {
-                producer_id(&mut Peer::connect(&broker, &self.client, self.sending.patience).await?).await
+                producer_id(&mut BrokerConn::connect(&broker, &self.client, self.sending.patience).await?)
+                    .await
             };
             match ask.await {
                 Ok(Ok(id)) => {
@@ -208,7 +209,7 @@ impl Producer {
             return Attempt::Refused(ErrorCode::LeaderNotAvailable);
         };
         if self.peer.as_ref().is_none_or(|(to, _)| *to != address) {
-            match Peer::connect(&address, &self.client, self.sending.patience).await {
+            match BrokerConn::connect(&address, &self.client, self.sending.patience).await {
                 Ok(peer) => self.peer = Some((address, peer)),
                 Err(_) => return Attempt::Refused(ErrorCode::NetworkException),
             }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ketcd::client::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ketcd::client::messages::{BrokerId, ListOffsetsRequest};
-use ketcd::client::{Peer, PeerError};
+use ketcd::client::{BrokerConn, ClientError};
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::batch;
 use ketcd::protocol::records::walk;
@@ -34,7 +34,7 @@ pub struct Reader {
     partition: i32,
     directory: Arc<Directory>,
     history: Arc<History>,
-    peer: Option<(String, Peer)>,
+    peer: Option<(String, BrokerConn)>,
     next: i64,
 }
 
@@ -110,19 +110,19 @@ impl Reader {
         }
     }
 
-    async fn latest(&mut self) -> Result<Result<i64, ErrorCode>, PeerError> {
+    async fn latest(&mut self) -> Result<Result<i64, ErrorCode>, ClientError> {
         let epoch = self.connect().await?;
         let (_, peer) = self.peer.as_mut().expect("just connected");
         end(peer, &self.directory.topic, self.partition, epoch, Isolation::ReadUncommitted).await
     }
 
     /// Connects to the leader and returns its leader epoch.
-    async fn connect(&mut self) -> Result<i32, PeerError> {
+    async fn connect(&mut self) -> Result<i32, ClientError> {
         let Some((_, address, epoch)) = self.directory.leader(self.partition) else {
-            return Err(PeerError::NotServed { address: "no broker".into(), api: "a leader" });
+            return Err(ClientError::NotServed { address: "no broker".into(), api: "a leader" });
         };
         if self.peer.as_ref().is_none_or(|(to, _)| *to != address) {
-            let peer = Peer::connect(&address, &self.client, ANSWER).await?;
+            let peer = BrokerConn::connect(&address, &self.client, ANSWER).await?;
             self.peer = Some((address, peer));
         }
         Ok(epoch)
@@ -138,12 +138,12 @@ pub enum Isolation {
 
 /// The latest offset or the last stable offset of a partition, from the leader of `epoch`.
 pub async fn end(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     topic: &str,
     partition: i32,
     epoch: i32,
     isolation: Isolation,
-) -> Result<Result<i64, ErrorCode>, PeerError> {
+) -> Result<Result<i64, ErrorCode>, ClientError> {
     let partition = ListOffsetsPartition::default()
         .with_partition_index(partition)
         .with_current_leader_epoch(epoch)
@@ -163,12 +163,12 @@ pub async fn end(
 
 /// The records from `offset` on. The checksums of the batches are verified.
 async fn fetch(
-    peer: &mut Peer,
+    peer: &mut BrokerConn,
     topic: &str,
     partition: i32,
     offset: i64,
     epoch: i32,
-) -> Result<Result<Vec<Record>, ErrorCode>, PeerError> {
+) -> Result<Result<Vec<Record>, ErrorCode>, ClientError> {
     let partition = fetch_partition(partition, offset).with_current_leader_epoch(epoch);
     let request = fetch_request(topic, vec![partition]).with_max_wait_ms(FETCH_WAIT.as_millis() as i32);
     let answer = peer.call_within(&request, FETCH_VERSION, FETCH_WAIT + ANSWER).await?;

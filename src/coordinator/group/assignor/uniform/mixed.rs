@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Range;
 
-use super::super::layout::{Layout, MemberIndex, Place};
+use super::super::layout::{Layout, MemberIndex, PartitionPos};
 use super::super::racks::Racks;
-use super::super::subscriptions::Audience;
+use super::super::subscriptions::Subscriptions;
 use super::super::{Assignment, GroupSpec};
 use super::Kept;
 
@@ -15,7 +15,7 @@ const ROUNDS_MAX: usize = 64;
 
 /// Gives free partitions to their least loaded subscribers, starting with topics that have few subscribers. Then moves
 /// partitions of a topic from its most to its least loaded subscriber while that reduces the difference.
-pub(super) fn assign(spec: &GroupSpec<'_>, audience: &Audience) -> Assignment {
+pub(super) fn assign(spec: &GroupSpec<'_>, audience: &Subscriptions) -> Assignment {
     let layout = Layout::new(spec, |topic| audience.reads(topic));
     let mut state = State::new(spec, &layout);
     for (members, topics) in audience.kinds() {
@@ -75,11 +75,11 @@ impl State {
         self.loads.get(member).copied().unwrap_or_default()
     }
 
-    fn owner(&self, place: Place) -> Option<MemberIndex> {
+    fn owner(&self, place: PartitionPos) -> Option<MemberIndex> {
         self.owners.get(place).copied().flatten()
     }
 
-    fn give(&mut self, place: Place, to: MemberIndex) {
+    fn give(&mut self, place: PartitionPos, to: MemberIndex) {
         if let Some(load) = self.owner(place).and_then(|from| self.loads.get_mut(from)) {
             *load -= 1;
         }
@@ -92,7 +92,7 @@ impl State {
     }
 
     /// Gives the free partitions among `places` to their least loaded subscribers.
-    fn fill(&mut self, places: impl Iterator<Item = Place>, subscribers: &[MemberIndex]) {
+    fn fill(&mut self, places: impl Iterator<Item = PartitionPos>, subscribers: &[MemberIndex]) {
         let free: Vec<_> = places.filter(|place| self.owner(*place).is_none()).collect();
         if free.is_empty() {
             return;
@@ -108,13 +108,13 @@ impl State {
 
     /// Moves partitions of a topic from its most to its least loaded subscriber until their counts differ by less than
     /// two. Returns the number of moves.
-    fn level(&mut self, topic: Range<Place>, subscribers: &[MemberIndex]) -> usize {
+    fn level(&mut self, topic: Range<PartitionPos>, subscribers: &[MemberIndex]) -> usize {
         let least = subscribers.iter().map(|m| self.load(*m)).min().unwrap_or_default();
         let most = topic.clone().filter_map(|place| self.owner(place)).map(|m| self.load(m)).max();
         if most.unwrap_or_default() < least + 2 {
             return 0;
         }
-        let mut owned: BTreeMap<MemberIndex, Vec<Place>> = BTreeMap::new();
+        let mut owned: BTreeMap<MemberIndex, Vec<PartitionPos>> = BTreeMap::new();
         for place in topic {
             if let Some(owner) = self.owner(place) {
                 owned.entry(owner).or_default().push(place);
@@ -148,7 +148,7 @@ impl State {
     }
 
     /// Swaps the new owners of moved partitions of a topic so that more of them are in the rack of a replica.
-    fn exchange(&mut self, topic: Range<Place>, racks: &Racks<'_>) {
+    fn exchange(&mut self, topic: Range<PartitionPos>, racks: &Racks<'_>) {
         let changed = topic.filter(|p| self.before.get(*p).copied().flatten() != self.owner(*p));
         let (places, seats): (Vec<_>, Vec<_>) =
             changed.filter_map(|place| Some((place, self.owner(place)?))).unzip();

@@ -4,9 +4,9 @@
 //! members subscribe to the same topics, their counts differ by at most one and the number of moves is minimal.
 //! Otherwise no single move could give a partition to a member that has at least two fewer.
 
-use super::layout::{Layout, MemberIndex, Place};
+use super::layout::{Layout, MemberIndex, PartitionPos};
 use super::racks::Racks;
-use super::subscriptions::Audience;
+use super::subscriptions::Subscriptions;
 use super::{Assignment, GroupSpec};
 
 mod mixed;
@@ -20,12 +20,16 @@ pub const NAME: &str = "uniform";
 /// O((partitions + members) log topics) if all members subscribe to the same topics. Otherwise each round costs
 /// O(partitions log members + topics x subscribers); more than two rounds are rare.
 pub fn assign(spec: &GroupSpec<'_>) -> Assignment {
-    let audience = Audience::new(spec.members.values());
-    if audience.is_alike() { assign_alike(spec, &audience) } else { mixed::assign(spec, &audience) }
+    let audience = Subscriptions::new(spec.members.values());
+    if audience.is_homogeneous() {
+        assign_homogeneous(spec, &audience)
+    } else {
+        mixed::assign(spec, &audience)
+    }
 }
 
 /// Assigns when all members subscribe to the same topics.
-fn assign_alike(spec: &GroupSpec<'_>, audience: &Audience) -> Assignment {
+fn assign_homogeneous(spec: &GroupSpec<'_>, audience: &Subscriptions) -> Assignment {
     let layout = Layout::new(spec, |topic| audience.reads(topic));
     let racks = Racks::new(spec, &layout);
     let mut kept = Kept::new(spec, &layout, |_, _| true);
@@ -52,12 +56,16 @@ fn assign_alike(spec: &GroupSpec<'_>, audience: &Audience) -> Assignment {
 
 /// The partitions that members have and may keep. If two members claim a partition, the first one keeps it.
 struct Kept {
-    owned: Vec<Vec<Place>>,
+    owned: Vec<Vec<PartitionPos>>,
     taken: Taken,
 }
 
 impl Kept {
-    fn new(spec: &GroupSpec<'_>, layout: &Layout<'_>, may_keep: impl Fn(MemberIndex, Place) -> bool) -> Self {
+    fn new(
+        spec: &GroupSpec<'_>,
+        layout: &Layout<'_>,
+        may_keep: impl Fn(MemberIndex, PartitionPos) -> bool,
+    ) -> Self {
         let mut taken = Taken(vec![false; layout.len()]);
         let owned = spec.members.values().enumerate().map(|(index, member)| {
             let mine = layout.places_of(member.current).filter(|place| may_keep(index, *place));
@@ -72,18 +80,18 @@ struct Taken(Vec<bool>);
 
 impl Taken {
     /// Returns whether the value changed.
-    fn set(&mut self, place: Place, taken: bool) -> bool {
+    fn set(&mut self, place: PartitionPos, taken: bool) -> bool {
         self.0.get_mut(place).is_some_and(|now| std::mem::replace(now, taken) != taken)
     }
 
-    fn free(&self) -> Vec<Place> {
+    fn free(&self) -> Vec<PartitionPos> {
         self.0.iter().enumerate().filter(|(_, taken)| !**taken).map(|(place, _)| place).collect()
     }
 }
 
 /// Number of partitions per member. The remainder goes first to members that would otherwise give a partition up, then
 /// to the first members.
-fn quotas(owned: &[Vec<Place>], partitions: usize) -> Vec<usize> {
+fn quotas(owned: &[Vec<PartitionPos>], partitions: usize) -> Vec<usize> {
     let members = owned.len().max(1);
     let (least, mut extra) = (partitions / members, partitions % members);
     let mut quotas = vec![least; owned.len()];
@@ -100,7 +108,11 @@ fn quotas(owned: &[Vec<Place>], partitions: usize) -> Vec<usize> {
 
 /// Removes the partitions beyond `quota` from `owned`: first those in other racks, then evenly spread over the layout,
 /// so that the member keeps some of each topic.
-fn take_excess(owned: &mut Vec<Place>, quota: usize, near: impl Fn(Place) -> bool) -> Vec<Place> {
+fn take_excess(
+    owned: &mut Vec<PartitionPos>,
+    quota: usize,
+    near: impl Fn(PartitionPos) -> bool,
+) -> Vec<PartitionPos> {
     let surplus = owned.len().saturating_sub(quota);
     if surplus == 0 {
         return Vec::new();
@@ -131,9 +143,10 @@ impl Spread {
 }
 
 /// The members below their quota, round robin, one entry per missing partition.
-fn seats(owned: &[Vec<Place>], quotas: &[usize]) -> Vec<MemberIndex> {
-    let missing =
-        |(member, (owned, quota)): (_, (&Vec<Place>, &usize))| (member, quota.saturating_sub(owned.len()));
+fn seats(owned: &[Vec<PartitionPos>], quotas: &[usize]) -> Vec<MemberIndex> {
+    let missing = |(member, (owned, quota)): (_, (&Vec<PartitionPos>, &usize))| {
+        (member, quota.saturating_sub(owned.len()))
+    };
     let mut open: Vec<_> = owned.iter().zip(quotas).enumerate().map(missing).collect();
     let mut seats = Vec::new();
     loop {

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use crate::coordinator::group::command::{
-    Answer, Command, Heartbeat, JoinGroup, JoinGroupResponse, LeaveGroup, Leaver, Name, Protocol, SyncGroup,
+    Command, Heartbeat, JoinGroup, JoinGroupResponse, LeaveGroup, MemberIdentity, Name, Protocol, Response,
+    SyncGroup,
 };
 use crate::coordinator::group::context::Ticket;
 use crate::coordinator::group::tests::transcripts::world::subscription;
@@ -130,32 +131,32 @@ impl Client {
     }
 
     pub(super) fn leaving(&self) -> Command {
-        let leaver = Leaver { member: self.member.clone(), instance: self.instance(), reason: None };
+        let leaver = MemberIdentity { member: self.member.clone(), instance: self.instance(), reason: None };
         Command::Leave(LeaveGroup { group: "g".into(), members: vec![leaver], ..LeaveGroup::default() })
     }
 
     /// Handles the answer to its last request. Answers to requests from before a restart must not be passed in.
-    pub(super) fn answered(&mut self, answer: &Answer) {
+    pub(super) fn answered(&mut self, answer: &Response) {
         let error = match answer {
-            Answer::Join(joined) if joined.error == ErrorCode::None => {
+            Response::Join(joined) if joined.error == ErrorCode::None => {
                 self.member = joined.member.clone();
                 self.generation = joined.generation;
                 self.doing = Doing::Joined(joined.clone());
                 return;
             }
-            Answer::Join(joined) => {
+            Response::Join(joined) => {
                 if joined.error == ErrorCode::MemberIdRequired {
                     self.member = joined.member.clone();
                 }
                 joined.error
             }
-            Answer::Sync(synced) if synced.error == ErrorCode::None => {
+            Response::Sync(synced) if synced.error == ErrorCode::None => {
                 self.doing = Doing::Inside(synced.assignment.clone());
                 return;
             }
-            Answer::Sync(synced) => synced.error,
-            Answer::Heartbeat(ErrorCode::None) => return,
-            Answer::Heartbeat(error) => *error,
+            Response::Sync(synced) => synced.error,
+            Response::Heartbeat(ErrorCode::None) => return,
+            Response::Heartbeat(error) => *error,
             other => panic!("unexpected answer {other:?}"),
         };
         self.doing = Doing::Outside;

@@ -10,9 +10,9 @@ use super::{ClassicGroup, Phase, Waiting};
 use crate::config::GroupConfig;
 use crate::coordinator::group::LoneShard;
 use crate::coordinator::group::command::{
-    Answer, Command, JoinGroup, LeaveGroup, Leaver, Name, Protocol, SyncGroup,
+    Command, JoinGroup, LeaveGroup, MemberIdentity, Name, Protocol, Response, SyncGroup,
 };
-use crate::coordinator::group::context::{Now, Ticket, Turn};
+use crate::coordinator::group::context::{CoordinatorResult, Now, Ticket};
 use crate::coordinator::group::shard::Group;
 use crate::coordinator::group::timers::TimerKey;
 use crate::metadata::image::ClusterImage;
@@ -37,19 +37,19 @@ impl Crowd {
         Self { shard, settings, now: Now::default(), tickets: 0 }
     }
 
-    fn ask(&mut self, command: Command) -> Vec<Answer> {
+    fn ask(&mut self, command: Command) -> Vec<Response> {
         self.tickets += 1;
         let image = ClusterImage::default();
         let turn = self.shard.step(self.now, &self.settings, &image, Ticket(self.tickets), command);
         turn.answers.into_iter().map(|(_, answer)| answer).collect()
     }
 
-    fn at(&mut self, ms: i64) -> Turn {
+    fn at(&mut self, ms: i64) -> CoordinatorResult {
         self.now = Now { wall_ms: ms, elapsed_ms: ms };
         self.shard.tick(self.now, &self.settings, &ClusterImage::default())
     }
 
-    fn joins(&mut self, number: u64, must_know_member: bool) -> Vec<Answer> {
+    fn joins(&mut self, number: u64, must_know_member: bool) -> Vec<Response> {
         self.ask(Command::Join(JoinGroup {
             group: "g".into(),
             protocol_type: "consumer".into(),
@@ -80,7 +80,7 @@ fn group_of_50000_members_forms_a_generation_and_leaves() {
     assert_eq!(answers.len() as u64, CROWD, "all members receive the generation");
     let leaders: usize = answers
         .iter()
-        .map(|(_, a)| matches!(a, Answer::Join(j) if !j.members.is_empty()))
+        .map(|(_, a)| matches!(a, Response::Join(j) if !j.members.is_empty()))
         .map(usize::from)
         .sum();
     assert_eq!(leaders, 1, "only the leader receives the members");
@@ -104,13 +104,13 @@ fn group_of_50000_members_forms_a_generation_and_leaves() {
     assert_eq!(synced, CROWD);
 
     for member in members {
-        let leaver = Leaver { member, ..Leaver::default() };
+        let leaver = MemberIdentity { member, ..MemberIdentity::default() };
         let answer = crowd.ask(Command::Leave(LeaveGroup {
             group: "g".into(),
             members: vec![leaver],
             ..LeaveGroup::default()
         }));
-        assert!(matches!(&answer[..], [Answer::Leave(left)] if left.members[0].error == ErrorCode::None));
+        assert!(matches!(&answer[..], [Response::Leave(left)] if left.members[0].error == ErrorCode::None));
     }
     assert_eq!(crowd.group().phase, Phase::Empty);
     assert_eq!(crowd.shard.timers().iter().count(), 1, "only the deadline for expired offsets is left");
@@ -120,7 +120,7 @@ fn group_of_50000_members_forms_a_generation_and_leaves() {
 fn joins_refused_by_a_full_group_use_no_memory() {
     let settings = GroupConfig { max_size: 100, ..GroupConfig::default() };
     let mut crowd = Crowd::new(settings);
-    let refused = |answers: &[Answer]| matches!(answers, [Answer::Join(joined)] if joined.error == ErrorCode::GroupMaxSizeReached);
+    let refused = |answers: &[Response]| matches!(answers, [Response::Join(joined)] if joined.error == ErrorCode::GroupMaxSizeReached);
     for number in 0..CROWD {
         let answers = crowd.joins(number, number.is_multiple_of(2));
         assert_eq!(refused(&answers), number >= 200, "{number}");
@@ -143,7 +143,7 @@ fn group_that_changes_its_kind_leaves_no_deadlines() {
     for (key, at_ms) in crowd.shard.timers().iter() {
         timers.set(key.clone(), at_ms);
     }
-    let mut turn = Turn::default();
+    let mut turn = CoordinatorResult::default();
     let mut group = ClassicGroup::new("g".into(), Now::default());
     group.add("m-1".into(), super::Member { waiting: Waiting::Join(Ticket(1)), ..super::Member::default() });
     group.pending.insert("m-2".into());
@@ -160,7 +160,7 @@ fn group_that_changes_its_kind_leaves_no_deadlines() {
     assert_eq!(timers.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>(), [TimerKey::Expiry]);
     assert!(matches!(
         &turn.answers[..],
-        [(Ticket(1), Answer::Join(joined))] if joined.error == ErrorCode::RebalanceInProgress
+        [(Ticket(1), Response::Join(joined))] if joined.error == ErrorCode::RebalanceInProgress
     ));
 }
 
@@ -197,7 +197,7 @@ impl ClassicGroup {
         }
         assert_eq!(self.supported, recounted.supported, "protocols are counted");
         if !self.members.is_empty() {
-            assert!(self.most_wanted_protocol().is_some(), "no common protocol");
+            assert!(self.select_protocol().is_some(), "no common protocol");
         }
     }
 }

@@ -10,10 +10,10 @@ use proptest::prelude::*;
 use super::clients::{Client, Doing, PARTITIONS, SESSION_MS};
 use crate::coordinator::group::classic::{ClassicGroup, Waiting};
 use crate::coordinator::group::command::{
-    Answer, Command, CommitPartition, CommitTopic, GroupState, JoinGroup, LeaveGroup, Leaver, Name,
-    OffsetCommit, Protocol, SyncGroup,
+    Command, CommitPartition, CommitTopic, GroupState, JoinGroup, LeaveGroup, MemberIdentity, Name,
+    OffsetCommit, Protocol, Response, SyncGroup,
 };
-use crate::coordinator::group::context::{Now, Ticket, Turn};
+use crate::coordinator::group::context::{CoordinatorResult, Now, Ticket};
 use crate::coordinator::group::shard::Group;
 use crate::coordinator::group::tests::transcripts::world::World;
 use crate::protocol::error::ErrorCode;
@@ -197,20 +197,20 @@ impl Model {
         self.world.now = Now { wall_ms: to_ms, elapsed_ms: to_ms };
     }
 
-    fn turn(&mut self, turn: Turn) {
+    fn turn(&mut self, turn: CoordinatorResult) {
         self.world.log.extend(turn.records);
         for (ticket, answer) in turn.answers {
             let sender = self.open.remove(&ticket).expect("an answer without a request, or a second one");
             let Some(client) = sender else { continue };
             let client = &mut self.clients[client];
-            if let Answer::Sync(synced) = &answer
+            if let Response::Sync(synced) = &answer
                 && synced.error == ErrorCode::None
             {
                 let place = (client.generation, client.member.clone());
                 let before = self.assignments.insert(place, synced.assignment.clone());
                 assert!(before.is_none_or(|before| before == synced.assignment), "a second assignment");
             }
-            if !matches!(answer, Answer::Leave(_) | Answer::CommitOffsets(_)) {
+            if !matches!(answer, Response::Leave(_) | Response::CommitOffsets(_)) {
                 client.answered(&answer);
             }
         }
@@ -238,7 +238,7 @@ impl Model {
         let (ticket, _) = self.fresh();
         let world = &mut self.world;
         let turn = world.shard.step(world.now, &world.settings, &world.image, ticket, commit);
-        let Some((_, Answer::CommitOffsets(topics))) = turn.answers.first() else {
+        let Some((_, Response::CommitOffsets(topics))) = turn.answers.first() else {
             panic!("{:?}", turn.answers)
         };
         if topics[0].1[0].error == ErrorCode::None {
@@ -276,7 +276,7 @@ impl Model {
                 Command::Sync(SyncGroup { group: "g".into(), generation, member, ..SyncGroup::default() })
             }
             Disturbance::SendsThemAway => {
-                let leaver = Leaver { member, ..Leaver::default() };
+                let leaver = MemberIdentity { member, ..MemberIdentity::default() };
                 Command::Leave(LeaveGroup {
                     group: "g".into(),
                     members: vec![leaver],

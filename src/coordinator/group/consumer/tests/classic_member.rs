@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::client::{Client, subscription};
 use super::world::{GROUP, World, topic_id};
 use crate::coordinator::group::command::{
-    Answer, Command, JoinGroup, JoinGroupResponse, LeaveGroup, Leaver, Protocol,
+    Command, JoinGroup, JoinGroupResponse, LeaveGroup, MemberIdentity, Protocol, Response,
 };
 use crate::protocol::error::ErrorCode;
 
@@ -39,7 +39,7 @@ fn joins(world: &mut World, member: &str, fresh: &str) -> JoinGroupResponse {
         can_skip_assignment: true,
     };
     match world.ask(Command::Join(join)).1.answers.remove(0).1 {
-        Answer::Join(answer) => answer,
+        Response::Join(answer) => answer,
         other => panic!("{other:?}"),
     }
 }
@@ -59,7 +59,7 @@ fn member_id_is_new_only_once() {
     let mut world = world();
     joins(&mut world, "", "new");
     assert_eq!(joins(&mut world, "new", "unused").error, ErrorCode::None);
-    let leaver = Leaver { member: "new".into(), ..Leaver::default() };
+    let leaver = MemberIdentity { member: "new".into(), ..MemberIdentity::default() };
     world.ask(Command::Leave(LeaveGroup {
         group: GROUP.into(),
         members: vec![leaver],

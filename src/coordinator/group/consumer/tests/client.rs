@@ -6,8 +6,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::world::{GROUP, topic_id};
 use crate::coordinator::group::command::{
-    Answer, Command, ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse, Heartbeat, JoinGroup,
-    JoinGroupResponse, JoinedMember, LeaveGroup, Leaver, Name, Partitions, Protocol, SyncGroup,
+    Command, ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse, Heartbeat, JoinGroup, JoinGroupResponse,
+    JoinedMember, LeaveGroup, MemberIdentity, Name, Partitions, Protocol, Response, SyncGroup,
 };
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
@@ -201,7 +201,7 @@ impl Client {
             return Some(Command::ConsumerHeartbeat(leave.into()));
         }
         // Static classic members do not leave.
-        let leaver = Leaver { member: self.member.clone(), ..Leaver::default() };
+        let leaver = MemberIdentity { member: self.member.clone(), ..MemberIdentity::default() };
         let leave = LeaveGroup { group: GROUP.into(), members: vec![leaver], ..LeaveGroup::default() };
         self.instance.is_none().then_some(Command::Leave(leave))
     }
@@ -215,11 +215,11 @@ impl Client {
         }
     }
 
-    pub(super) fn receive(&mut self, answer: Answer) {
+    pub(super) fn receive(&mut self, answer: Response) {
         match answer {
-            Answer::ConsumerHeartbeat(answer) if !self.is_classic => self.receive_heartbeat(answer),
-            Answer::Join(answer) if self.is_classic => self.receive_join(answer),
-            Answer::Sync(answer) if self.is_classic => match answer.error {
+            Response::ConsumerHeartbeat(answer) if !self.is_classic => self.receive_heartbeat(answer),
+            Response::Join(answer) if self.is_classic => self.receive_join(answer),
+            Response::Sync(answer) if self.is_classic => match answer.error {
                 ErrorCode::None => {
                     self.phase = Phase::In;
                     let (assigned, _) = codec::assignment(&answer.assignment).unwrap_or_default();
@@ -230,9 +230,9 @@ impl Client {
                 }
                 error => self.refused(error),
             },
-            Answer::Heartbeat(ErrorCode::None) => self.phase = Phase::In,
-            Answer::Heartbeat(error) => self.refused(error),
-            Answer::Leave(_) | Answer::ConsumerHeartbeat(_) | Answer::Join(_) | Answer::Sync(_) => {}
+            Response::Heartbeat(ErrorCode::None) => self.phase = Phase::In,
+            Response::Heartbeat(error) => self.refused(error),
+            Response::Leave(_) | Response::ConsumerHeartbeat(_) | Response::Join(_) | Response::Sync(_) => {}
             other => panic!("{other:?}"),
         }
     }

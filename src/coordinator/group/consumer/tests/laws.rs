@@ -7,8 +7,8 @@ use proptest::prelude::*;
 
 use super::client::{Client, Partition, Phase};
 use super::world::World;
-use crate::coordinator::group::command::{Answer, DescribedPartitions, GroupKind, GroupState, Name};
-use crate::coordinator::group::context::{Ticket, Turn};
+use crate::coordinator::group::command::{DescribedPartitions, GroupKind, GroupState, Name, Response};
+use crate::coordinator::group::context::{CoordinatorResult, Ticket};
 use crate::protocol::error::ErrorCode;
 use crate::types::Millis;
 
@@ -170,7 +170,7 @@ impl Model {
         }
     }
 
-    fn deliver(&mut self, turn: Turn, lost: Option<Ticket>) {
+    fn deliver(&mut self, turn: CoordinatorResult, lost: Option<Ticket>) {
         for (ticket, answer) in turn.answers {
             let of = self.parked.remove(&ticket).expect("an answer without a request, or a second one");
             let Some(Some(client)) = self.clients.get_mut(of) else { continue };
@@ -419,7 +419,7 @@ fn errors_do_not_change_a_group() {
     stale.epoch += 5;
     let (_, turn) = model.world.ask(stale.request(&model.world.image).unwrap());
     assert!(
-        matches!(&turn.answers[0].1, Answer::ConsumerHeartbeat(a) if a.error == ErrorCode::FencedMemberEpoch)
+        matches!(&turn.answers[0].1, Response::ConsumerHeartbeat(a) if a.error == ErrorCode::FencedMemberEpoch)
     );
     assert_eq!(model.world.log.len(), written);
 }

@@ -6,7 +6,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::client::Client;
 use super::world::World;
-use crate::coordinator::group::command::{Answer, Command, GroupState};
+use crate::coordinator::group::command::{Command, GroupState, Response};
 use crate::protocol::error::ErrorCode;
 
 fn joined(world: &mut World, members: usize) -> Vec<Client> {
@@ -23,7 +23,10 @@ fn beat(world: &mut World, client: &mut Client) -> usize {
     client.carry_out();
     let (_, turn) = world.ask(client.request(&world.image).unwrap());
     for (_, answer) in turn.answers {
-        assert!(matches!(&answer, Answer::ConsumerHeartbeat(a) if a.error == ErrorCode::None), "{answer:?}");
+        assert!(
+            matches!(&answer, Response::ConsumerHeartbeat(a) if a.error == ErrorCode::None),
+            "{answer:?}"
+        );
         client.receive(answer);
     }
     turn.records.len()
@@ -98,7 +101,7 @@ fn group_refuses_members_beyond_its_max_size() {
     late.topics = vec!["t".into()];
     let Command::ConsumerHeartbeat(request) = late.request(&world.image).unwrap() else { panic!() };
     let (_, turn) = world.ask(Command::ConsumerHeartbeat(request));
-    let Answer::ConsumerHeartbeat(answer) = &turn.answers[0].1 else { panic!() };
+    let Response::ConsumerHeartbeat(answer) = &turn.answers[0].1 else { panic!() };
     assert_eq!(answer.error, ErrorCode::GroupMaxSizeReached);
     assert_eq!(
         answer.message.as_deref(),

@@ -7,9 +7,9 @@ use uuid::Uuid;
 use crate::config::{GroupConfig, Range};
 use crate::coordinator::group::LoneShard;
 use crate::coordinator::group::command::{
-    Answer, Command, DescribedConsumerGroup, DescribedGroup, List, ListedGroup, Name,
+    Command, DescribedConsumerGroup, DescribedGroup, List, ListedGroup, Name, Response,
 };
-use crate::coordinator::group::context::{Now, Ticket, Turn};
+use crate::coordinator::group::context::{CoordinatorResult, Now, Ticket};
 use crate::coordinator::group::records::Record;
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::types::{BrokerId, Millis, TopicId, TopicName};
@@ -60,7 +60,7 @@ impl World {
     }
 
     /// Sets the number of partitions of a topic; 0 deletes it.
-    pub(super) fn set_topic(&mut self, name: &str, partitions: usize) -> Turn {
+    pub(super) fn set_topic(&mut self, name: &str, partitions: usize) -> CoordinatorResult {
         let id = topic_id(name);
         self.image.revision += 1;
         let name = TopicName::new(name).unwrap();
@@ -84,12 +84,12 @@ impl World {
         self.written(turn)
     }
 
-    fn written(&mut self, turn: Turn) -> Turn {
+    fn written(&mut self, turn: CoordinatorResult) -> CoordinatorResult {
         self.log.extend(turn.records.iter().cloned());
         turn
     }
 
-    pub(super) fn ask(&mut self, command: Command) -> (Ticket, Turn) {
+    pub(super) fn ask(&mut self, command: Command) -> (Ticket, CoordinatorResult) {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         let turn = self.shard.step(self.now, &self.settings, &self.image, ticket, command);
@@ -97,7 +97,7 @@ impl World {
     }
 
     /// Advances the clock and handles the deadlines on the way.
-    pub(super) fn advance(&mut self, by_ms: Millis) -> Vec<Turn> {
+    pub(super) fn advance(&mut self, by_ms: Millis) -> Vec<CoordinatorResult> {
         let until = self.now.elapsed_ms + by_ms;
         let mut turns = Vec::new();
         while let Some(at) = self.shard.next_deadline().filter(|at| *at <= until) {
@@ -124,7 +124,7 @@ impl World {
     }
 
     /// Another broker becomes coordinator: state that is not in the log is lost.
-    pub(super) fn reload(&mut self) -> Turn {
+    pub(super) fn reload(&mut self) -> CoordinatorResult {
         self.shard = self.replayed();
         let turn = self.shard.loaded(self.now, &self.settings, &self.image);
         self.written(turn)
@@ -139,14 +139,14 @@ impl World {
 
     pub(super) fn described_classic(&mut self) -> DescribedGroup {
         match self.ask(Command::DescribeClassic(GROUP.into())).1.answers.remove(0).1 {
-            Answer::DescribeClassic(described) => described,
+            Response::DescribeClassic(described) => described,
             other => panic!("{other:?}"),
         }
     }
 
     pub(super) fn listed(&mut self) -> Option<ListedGroup> {
         match self.ask(Command::List(List)).1.answers.remove(0).1 {
-            Answer::List(mut listed) => listed.pop(),
+            Response::List(mut listed) => listed.pop(),
             other => panic!("{other:?}"),
         }
     }
@@ -165,7 +165,7 @@ fn described(shard: &mut LoneShard, world: &World) -> DescribedConsumerGroup {
     let mut turn = shard.step(world.now, &world.settings, &world.image, Ticket(0), command);
     assert_eq!(turn.records, [], "a read request wrote records");
     match turn.answers.remove(0).1 {
-        Answer::DescribeConsumer(described) => described,
+        Response::DescribeConsumer(described) => described,
         other => panic!("{other:?}"),
     }
 }

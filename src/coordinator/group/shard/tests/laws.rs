@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use super::world::{World, commit_of, heartbeat, member_commit, producer};
 use crate::coordinator::group::LoneShard;
 use crate::coordinator::group::command::{
-    Answer, Command, GroupState, Heartbeat, LeaveGroup, Leaver, Name, OffsetDelete, SyncGroup,
+    Command, GroupState, Heartbeat, LeaveGroup, MemberIdentity, Name, OffsetDelete, Response, SyncGroup,
 };
 use crate::coordinator::group::context::Ticket;
 use crate::coordinator::group::shard::Group;
@@ -142,7 +142,10 @@ impl Model {
                 self.send(client, Command::Heartbeat(heartbeat));
             }
             Act::Leave { client } => {
-                let leaver = Leaver { member: self.clients[client].member.clone(), ..Leaver::default() };
+                let leaver = MemberIdentity {
+                    member: self.clients[client].member.clone(),
+                    ..MemberIdentity::default()
+                };
                 let leave = LeaveGroup {
                     group: group_of(client).into(),
                     members: vec![leaver],
@@ -263,18 +266,18 @@ impl Model {
             };
             client.waits = None;
             match answer {
-                Answer::Join(joined) => {
+                Response::Join(joined) => {
                     client.leads = joined.error == ErrorCode::None && joined.leader == joined.member;
                     client.members = joined.members.into_iter().map(|one| one.member).collect();
                     client.member = joined.member;
                     client.generation = joined.generation;
                 }
-                Answer::ConsumerHeartbeat(received) if received.error == ErrorCode::None => {
+                Response::ConsumerHeartbeat(received) if received.error == ErrorCode::None => {
                     client.member = received.member.unwrap_or_else(|| client.member.clone());
                     client.generation = received.epoch;
                 }
-                Answer::ConsumerHeartbeat(_) => {}
-                Answer::Sync(received) if received.error == ErrorCode::UnknownMemberId => {
+                Response::ConsumerHeartbeat(_) => {}
+                Response::Sync(received) if received.error == ErrorCode::UnknownMemberId => {
                     *client = Client::default();
                 }
                 _ => {}
@@ -368,7 +371,8 @@ fn generation_of(world: &mut World, group: &str, member: &str) -> Option<i32> {
         Group::Classic(group) => group.members.contains_key(member).then_some(group.generation),
         Group::Share(_) => None,
         Group::Consumer(_) => {
-            let Answer::DescribeConsumer(described) = world.command(Command::DescribeConsumer(group.into()))
+            let Response::DescribeConsumer(described) =
+                world.command(Command::DescribeConsumer(group.into()))
             else {
                 panic!("another answer")
             };

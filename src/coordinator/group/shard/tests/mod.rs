@@ -9,10 +9,10 @@ mod world;
 use self::world::{World, commit_of, member_commit, topic};
 use super::*;
 use crate::coordinator::group::command::{
-    ConsumerGroupHeartbeat, ConsumerHeartbeat, FetchedGroup, Heartbeat, LeaveGroup, Leaver, LeftMember,
-    OffsetCommit, OffsetDelete, OffsetFetch, Partitions, SyncGroup,
+    ConsumerGroupHeartbeat, ConsumerHeartbeat, FetchedGroup, Heartbeat, LeaveGroup, MemberIdentity,
+    MemberResponse, OffsetCommit, OffsetDelete, OffsetFetch, Partitions, SyncGroup,
 };
-use crate::coordinator::group::offsets::FORGOTTEN_PER_TURN_MAX;
+use crate::coordinator::group::offsets::STEP_TOMBSTONES_MAX;
 
 const DAY_MS: Millis = 86_400_000;
 
@@ -29,16 +29,16 @@ fn unknown_group_has_no_members_and_no_offsets() {
     assert_eq!(world.ask(heartbeat), ErrorCode::UnknownMemberId);
     let sync = SyncGroup { group: "g".into(), generation: 1, member: "m".into(), ..SyncGroup::default() };
     assert_eq!(world.ask(sync).error, ErrorCode::UnknownMemberId);
-    let leaver = Leaver { member: "m".into(), ..Leaver::default() };
+    let leaver = MemberIdentity { member: "m".into(), ..MemberIdentity::default() };
     let left = world.ask(LeaveGroup { group: "g".into(), members: vec![leaver], ..LeaveGroup::default() });
-    let not_left = LeftMember { member: "m".into(), instance: None, error: ErrorCode::UnknownMemberId };
+    let not_left = MemberResponse { member: "m".into(), instance: None, error: ErrorCode::UnknownMemberId };
     assert_eq!((left.error, left.members), (ErrorCode::None, vec![not_left]));
     assert_eq!(world.joins("g", "m").error, ErrorCode::UnknownMemberId);
     assert_eq!(world.delete_group("g"), ErrorCode::GroupIdNotFound);
     let topics = vec![("t".into(), vec![0])];
     let delete = OffsetDelete { group: "g".into(), topics };
     assert_eq!(world.ask(delete).error, ErrorCode::GroupIdNotFound);
-    let Answer::DescribeClassic(described) = world.command(Command::DescribeClassic("g".into())) else {
+    let Response::DescribeClassic(described) = world.command(Command::DescribeClassic("g".into())) else {
         panic!()
     };
     assert_eq!((described.error, &*described.state), (ErrorCode::GroupIdNotFound, "Dead"));
@@ -183,7 +183,7 @@ fn only_empty_groups_can_be_deleted() {
     let mut world = World::default();
     let (member, _) = world.lone_member("g");
     assert_eq!(world.delete_group("g"), ErrorCode::NonEmptyGroup);
-    let leaver = Leaver { member, ..Leaver::default() };
+    let leaver = MemberIdentity { member, ..MemberIdentity::default() };
     world.ask(LeaveGroup { group: "g".into(), members: vec![leaver], ..LeaveGroup::default() });
     assert_eq!(world.delete_group("g"), ErrorCode::None);
     world.consumer_joins("h", "m");
@@ -197,12 +197,12 @@ fn describe_finds_only_groups_of_its_own_kind() {
     let mut world = World::default();
     world.commit(commit_of("old", 1));
     world.consumer_joins("new", "m");
-    let Answer::DescribeClassic(old) = world.command(Command::DescribeClassic("new".into())) else {
+    let Response::DescribeClassic(old) = world.command(Command::DescribeClassic("new".into())) else {
         panic!()
     };
     assert_eq!(old.error, ErrorCode::GroupIdNotFound);
     assert_eq!(old.message.as_deref(), Some("Group new is not a classic group."));
-    let Answer::DescribeConsumer(new) = world.command(Command::DescribeConsumer("old".into())) else {
+    let Response::DescribeConsumer(new) = world.command(Command::DescribeConsumer("old".into())) else {
         panic!()
     };
     assert_eq!(new.error, ErrorCode::GroupIdNotFound);
@@ -214,14 +214,14 @@ fn other_requests_run_between_the_turns_of_a_long_expiry() {
     let mut world = World::default();
     let mut commit = commit_of("g", 1);
     let one = commit.topics[0].partitions[0].clone();
-    let many = 0..i32::try_from(FORGOTTEN_PER_TURN_MAX).unwrap() + 5;
+    let many = 0..i32::try_from(STEP_TOMBSTONES_MAX).unwrap() + 5;
     commit.topics[0].partitions = many
         .map(|index| crate::coordinator::group::command::CommitPartition { index, ..one.clone() })
         .collect();
     world.commit(commit);
     world.jump(8 * DAY_MS);
     let turn = world.tick();
-    assert_eq!(turn.records.len(), FORGOTTEN_PER_TURN_MAX);
+    assert_eq!(turn.records.len(), STEP_TOMBSTONES_MAX);
     assert_eq!(world.shard.next_deadline(), Some(world.now.elapsed_ms + SOON_MS));
     world.advance(SOON_MS);
     assert_eq!(world.listed(), []);
@@ -265,8 +265,8 @@ fn group_refuses_members_before_its_record_gets_too_large() {
     while world.answers.is_empty() {
         world.next_deadline();
     }
-    let leads = |answer: &Answer| match answer {
-        Answer::Join(joined) if joined.leader == joined.member => Some(joined.clone()),
+    let leads = |answer: &Response| match answer {
+        Response::Join(joined) if joined.leader == joined.member => Some(joined.clone()),
         _ => None,
     };
     let leader = world.answers.values().find_map(leads).unwrap();

@@ -7,8 +7,8 @@ use proptest::prelude::*;
 
 use super::world::World;
 use crate::coordinator::group::command::{
-    AlterStartOffsets, Answer, Command, ConsumerGroupHeartbeatResponse, DescribeShare, InitializedPartitions,
-    ShareGroupHeartbeat, StateChange,
+    AlterStartOffsets, Command, ConsumerGroupHeartbeatResponse, DescribeShare, InitializedPartitions,
+    Response, ShareGroupHeartbeat, StateChange,
 };
 use crate::coordinator::group::context::Ticket;
 use crate::metadata::features;
@@ -36,7 +36,7 @@ impl World {
         change
     }
 
-    fn alter(&mut self, offset: i64) -> (Ticket, Option<Answer>) {
+    fn alter(&mut self, offset: i64) -> (Ticket, Option<Response>) {
         let offsets = [((self.image.topic("t").unwrap().id, 0), offset)].into();
         self.asks_as(Command::AlterStartOffsets(AlterStartOffsets { group: "g".into(), offsets }))
     }
@@ -119,9 +119,12 @@ fn nobody_joins_while_offsets_are_altered_and_a_failure_keeps_the_partition() {
     world.beat("a", -1);
     let (ticket, None) = world.alter(7) else { panic!("answered before the task") };
     assert_eq!(world.beat("a", 0).error, ErrorCode::CoordinatorLoadInProgress);
-    assert_eq!(world.alter(8).1, Some(Answer::AlterStartOffsets(Err(ErrorCode::CoordinatorLoadInProgress))));
+    assert_eq!(
+        world.alter(8).1,
+        Some(Response::AlterStartOffsets(Err(ErrorCode::CoordinatorLoadInProgress)))
+    );
     world.end_task(FAILED);
-    assert_eq!(world.answers.remove(&ticket), Some(Answer::AlterStartOffsets(FAILED)));
+    assert_eq!(world.answers.remove(&ticket), Some(Response::AlterStartOffsets(FAILED)));
     assert_eq!((world.shares("a"), &world.tasks), (vec![0, 1, 2, 3], &Vec::new()));
 }
 
@@ -135,7 +138,7 @@ fn group_is_deleted_only_after_its_state_also_if_the_coordinator_changes() {
     assert!(world.ask(InitializedPartitions("g".into())).is_empty(), "their state may be gone");
     let (ticket, _) = world.asks_as(Command::DeleteGroup("g".into()));
     assert_eq!((world.listed().len(), world.end_task(Ok(()))), (1, deletion));
-    assert_eq!(world.answers.remove(&ticket), Some(Answer::DeleteGroup(ErrorCode::None)));
+    assert_eq!(world.answers.remove(&ticket), Some(Response::DeleteGroup(ErrorCode::None)));
     assert_eq!(world.listed(), []);
     world.reload();
     assert_eq!(world.listed(), []);

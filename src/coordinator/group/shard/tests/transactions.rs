@@ -4,7 +4,7 @@ use super::world::{World, commit_of, member_commit, producer};
 use super::*;
 use crate::coordinator::group::command::{
     CommitPartition, EndTransaction, OffsetCommit, OffsetDelete, TransactionOffsetCommit,
-    TransactionOffsetCommitAnswer,
+    TransactionOffsetCommitResult,
 };
 use crate::protocol::records::marker::EndMarker;
 
@@ -18,8 +18,8 @@ fn request(producer: Producer, verification: Option<u64>) -> TransactionOffsetCo
 /// The number of the verification that [`request`] needs; `None` if it was written.
 fn needed(world: &mut World, producer: Producer, verification: Option<u64>) -> Option<u64> {
     match world.ask(request(producer, verification)) {
-        TransactionOffsetCommitAnswer::Unverified(number) => Some(number),
-        TransactionOffsetCommitAnswer::Answered(topics) => {
+        TransactionOffsetCommitResult::Unverified(number) => Some(number),
+        TransactionOffsetCommitResult::Answered(topics) => {
             assert_eq!((topics.len(), &*topics[0].0), (1, "t"));
             assert_eq!(topics[0].1, [(0, ErrorCode::None)]);
             None

@@ -9,14 +9,15 @@ use uuid::Uuid;
 use crate::config::GroupConfig;
 use crate::coordinator::group::LoneShard;
 use crate::coordinator::group::command::{
-    Answer, Command, CommitPartition, CommitTopic, ConsumerGroupHeartbeat, ConsumerHeartbeat, EndTransaction,
+    Command, CommitPartition, CommitTopic, ConsumerGroupHeartbeat, ConsumerHeartbeat, EndTransaction,
     JoinGroup, JoinGroupResponse, List, ListedGroup, Name, OffsetCommit, OffsetFetch, OffsetFetchTopic,
-    Partitions, Protocol, StateChange, SyncGroup, TransactionOffsetCommit, TransactionOffsetCommitAnswer,
+    Partitions, Protocol, Response, StateChange, SyncGroup, TransactionOffsetCommit,
+    TransactionOffsetCommitResult,
 };
-use crate::coordinator::group::context::{Now, Ticket, Turn};
+use crate::coordinator::group::context::{CoordinatorResult, Now, Ticket};
 use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::group::tests::transcripts::world::subscription;
-use crate::coordinator::runtime::Ask;
+use crate::coordinator::runtime::IntoCommand;
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::records::marker::EndMarker;
@@ -31,7 +32,7 @@ pub(super) struct World {
     /// Tickets without an answer.
     pub(super) parked: BTreeSet<Ticket>,
     /// Answers of later turns that the test has not read yet.
-    pub(super) answers: BTreeMap<Ticket, Answer>,
+    pub(super) answers: BTreeMap<Ticket, Response>,
     /// Tasks that the test has not ended yet.
     pub(super) tasks: Vec<(Name, StateChange)>,
     tickets: u64,
@@ -58,7 +59,7 @@ impl Default for World {
 
 impl World {
     /// The ticket of a command, and its answer if it came at once.
-    pub(super) fn asks_as(&mut self, command: Command) -> (Ticket, Option<Answer>) {
+    pub(super) fn asks_as(&mut self, command: Command) -> (Ticket, Option<Response>) {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         self.parked.insert(ticket);
@@ -67,26 +68,26 @@ impl World {
         (ticket, self.answers.remove(&ticket))
     }
 
-    pub(super) fn asks(&mut self, command: Command) -> Option<Answer> {
+    pub(super) fn asks(&mut self, command: Command) -> Option<Response> {
         self.asks_as(command).1
     }
 
-    pub(super) fn command(&mut self, command: Command) -> Answer {
+    pub(super) fn command(&mut self, command: Command) -> Response {
         self.asks(command).expect("an answer at once")
     }
 
-    pub(super) fn ask<A: Ask<GroupShard>>(&mut self, question: A) -> A::Answer {
-        A::from_answer(self.command(question.into_command())).expect("the answer to this question")
+    pub(super) fn ask<A: IntoCommand<GroupShard>>(&mut self, question: A) -> A::Response {
+        A::from_response(self.command(question.into_command())).expect("the answer to this question")
     }
 
     /// Checks that every command is answered once.
-    fn take(&mut self, turn: Turn) {
+    fn take(&mut self, turn: CoordinatorResult) {
         self.log.extend(LoneShard::encode(&turn, self.now));
         self.take_answers(turn.answers);
         self.tasks.extend(turn.tasks);
     }
 
-    fn take_answers(&mut self, answers: Vec<(Ticket, Answer)>) {
+    fn take_answers(&mut self, answers: Vec<(Ticket, Response)>) {
         for (ticket, answer) in answers {
             assert!(self.parked.remove(&ticket), "{ticket:?} got a second answer: {answer:?}");
             self.answers.insert(ticket, answer);
@@ -118,7 +119,7 @@ impl World {
         self.now.wall_ms += by_ms;
     }
 
-    pub(super) fn tick(&mut self) -> Turn {
+    pub(super) fn tick(&mut self) -> CoordinatorResult {
         let turn = self.shard.tick(self.now, &self.settings, &self.image);
         self.log.extend(LoneShard::encode(&turn, self.now));
         turn
@@ -201,7 +202,7 @@ impl World {
         }
         loop {
             match self.answers.remove(&ticket) {
-                Some(Answer::Join(joined)) => return joined,
+                Some(Response::Join(joined)) => return joined,
                 Some(other) => panic!("{other:?}"),
                 None => self.next_deadline(),
             }
@@ -240,14 +241,14 @@ impl World {
         let commit = OffsetCommit { topics: self.with_ids(commit.topics), ..commit };
         let request = TransactionOffsetCommit { commit, producer, verification: None };
         let answer = match self.ask(request.clone()) {
-            TransactionOffsetCommitAnswer::Unverified(number) => {
+            TransactionOffsetCommitResult::Unverified(number) => {
                 self.ask(TransactionOffsetCommit { verification: Some(number), ..request })
             }
             answer => answer,
         };
         match answer {
-            TransactionOffsetCommitAnswer::Answered(topics) => topics[0].1[0].error,
-            TransactionOffsetCommitAnswer::Unverified(_) => panic!("verified but forgotten"),
+            TransactionOffsetCommitResult::Answered(topics) => topics[0].1[0].error,
+            TransactionOffsetCommitResult::Unverified(_) => panic!("verified but forgotten"),
         }
     }
 
@@ -288,14 +289,14 @@ impl World {
 
     pub(super) fn delete_group(&mut self, group: &str) -> ErrorCode {
         match self.command(Command::DeleteGroup(group.into())) {
-            Answer::DeleteGroup(error) => error,
+            Response::DeleteGroup(error) => error,
             other => panic!("{other:?}"),
         }
     }
 
     pub(super) fn listed(&mut self) -> Vec<ListedGroup> {
         match self.command(Command::List(List)) {
-            Answer::List(listed) => listed,
+            Response::List(listed) => listed,
             other => panic!("{other:?}"),
         }
     }

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use super::world::{World, subscription, topic_id};
 use crate::config::{GroupConfig, Range};
 use crate::coordinator::group::command::{
-    Command, CommitPartition, CommitTopic, ConsumerGroupHeartbeat, Heartbeat, JoinGroup, LeaveGroup, Leaver,
-    List, Name, OffsetCommit, OffsetDelete, OffsetFetch, OffsetFetchTopic, Partitions, PartitionsByName,
-    Protocol, SyncGroup,
+    Command, CommitPartition, CommitTopic, ConsumerGroupHeartbeat, Heartbeat, JoinGroup, LeaveGroup, List,
+    MemberIdentity, Name, OffsetCommit, OffsetDelete, OffsetFetch, OffsetFetchTopic, Partitions,
+    PartitionsByName, Protocol, SyncGroup,
 };
 use crate::protocol::messages::consumer_protocol::encode_assignment;
 
@@ -158,7 +158,11 @@ fn command(world: &mut World, label: &str, what: &str, of: &Arguments<'_>) -> Re
             // `member`, `@instance` or `member@instance`.
             let leaver = |word: &str| {
                 let (member, instance) = word.split_once('@').map_or((word, None), |(m, i)| (m, Some(i)));
-                Leaver { member: member.into(), instance: instance.map(Name::from), reason: reason.clone() }
+                MemberIdentity {
+                    member: member.into(),
+                    instance: instance.map(Name::from),
+                    reason: reason.clone(),
+                }
             };
             Command::Leave(LeaveGroup {
                 group,

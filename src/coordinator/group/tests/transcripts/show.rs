@@ -5,8 +5,8 @@ use std::fmt::Display;
 
 use crate::coordinator::group::classic::ClassicGroup;
 use crate::coordinator::group::command::{
-    Answer, ConsumerGroupHeartbeatResponse, DescribedAssignment, DescribedConsumerGroup, DescribedGroup,
-    JoinGroupResponse, LeftMember, Name, PartitionError, PartitionErrors, Partitions,
+    ConsumerGroupHeartbeatResponse, DescribedAssignment, DescribedConsumerGroup, DescribedGroup,
+    JoinGroupResponse, MemberResponse, Name, PartitionError, PartitionErrors, Partitions, Response,
 };
 use crate::coordinator::group::records::{
     ConsumerMemberValue, ConsumerRecord, CurrentAssignmentValue, GroupValue, OffsetCommitValue,
@@ -214,19 +214,19 @@ fn current(image: &ClusterImage, line: Line, value: &CurrentAssignmentValue) -> 
         .list("revoking", owned(&value.pending_revocation))
 }
 
-pub(super) fn answer(image: &ClusterImage, answer: &Answer) -> String {
+pub(super) fn answer(image: &ClusterImage, answer: &Response) -> String {
     let errors = |topics: &PartitionErrors| -> Vec<String> {
         let one = |topic: &Name, of: &PartitionError| format!("{topic}/{}:{}", of.index, of.error.name());
         topics.iter().flat_map(|(topic, of)| of.iter().map(move |partition| one(topic, partition))).collect()
     };
     match answer {
-        Answer::ShareHeartbeat(_)
-        | Answer::DescribeShare(_)
-        | Answer::InitializedPartitions(_)
-        | Answer::AlterStartOffsets(_)
-        | Answer::DeleteStartOffsets(_) => panic!("transcripts have no share groups: {answer:?}"),
-        Answer::Join(joined) => join(joined).0,
-        Answer::Sync(synced) => {
+        Response::ShareHeartbeat(_)
+        | Response::DescribeShare(_)
+        | Response::InitializedPartitions(_)
+        | Response::AlterStartOffsets(_)
+        | Response::DeleteStartOffsets(_) => panic!("transcripts have no share groups: {answer:?}"),
+        Response::Join(joined) => join(joined).0,
+        Response::Sync(synced) => {
             Line::new("sync")
                 .error(synced.error)
                 .name("type", synced.protocol_type.as_ref())
@@ -234,16 +234,16 @@ pub(super) fn answer(image: &ClusterImage, answer: &Answer) -> String {
                 .field("assignment", bytes(&synced.assignment))
                 .0
         }
-        Answer::Heartbeat(error) => format!("heartbeat {}", error.name()),
-        Answer::Leave(left) => {
-            let one = |left: &LeftMember| {
+        Response::Heartbeat(error) => format!("heartbeat {}", error.name()),
+        Response::Leave(left) => {
+            let one = |left: &MemberResponse| {
                 format!("{}:{}", id(&left.member, left.instance.as_ref()), left.error.name())
             };
             Line::new("leave").error(left.error).list("members", left.members.iter().map(one)).0
         }
-        Answer::ConsumerHeartbeat(beat) => consumer_heartbeat(image, beat).0,
-        Answer::CommitOffsets(topics) => Line::new("commit").list("offsets", errors(topics)).0,
-        Answer::FetchOffsets(fetched) => {
+        Response::ConsumerHeartbeat(beat) => consumer_heartbeat(image, beat).0,
+        Response::CommitOffsets(topics) => Line::new("commit").list("offsets", errors(topics)).0,
+        Response::FetchOffsets(fetched) => {
             let mut offsets = Vec::new();
             for topic in &fetched.topics {
                 for partition in &topic.partitions {
@@ -255,21 +255,21 @@ pub(super) fn answer(image: &ClusterImage, answer: &Answer) -> String {
             }
             Line::new("fetch").error(fetched.error).list("offsets", offsets).0
         }
-        Answer::DeleteOffsets(deleted) => {
+        Response::DeleteOffsets(deleted) => {
             Line::new("delete-offsets").error(deleted.error).list("offsets", errors(&deleted.topics)).0
         }
-        Answer::List(groups) => {
+        Response::List(groups) => {
             let one = |listed: &crate::coordinator::group::command::ListedGroup| {
                 let kind = if listed.protocol_type.is_empty() { "-" } else { &listed.protocol_type };
                 format!("{}({kind} {} {})", listed.group, listed.kind.name(), listed.state.name())
             };
             Line::new("list").list("groups", groups.iter().map(one)).0
         }
-        Answer::DescribeClassic(described) => described_classic(described).0,
-        Answer::DescribeConsumer(described) => described_consumer(described).0,
+        Response::DescribeClassic(described) => described_classic(described).0,
+        Response::DescribeConsumer(described) => described_consumer(described).0,
         // No transcript has them.
-        Answer::CommitInTransaction(_) | Answer::EndTransaction(_) => format!("{answer:?}"),
-        Answer::DeleteGroup(error) => format!("delete {}", error.name()),
+        Response::CommitInTransaction(_) | Response::EndTransaction(_) => format!("{answer:?}"),
+        Response::DeleteGroup(error) => format!("delete {}", error.name()),
     }
 }
 

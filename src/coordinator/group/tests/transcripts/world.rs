@@ -9,8 +9,8 @@ use uuid::Uuid;
 use super::show;
 use crate::config::GroupConfig;
 use crate::coordinator::group::LoneShard;
-use crate::coordinator::group::command::{Answer, Command, GroupState, Name, OffsetFetch};
-use crate::coordinator::group::context::{Now, Ticket, Turn};
+use crate::coordinator::group::command::{Command, GroupState, Name, OffsetFetch, Response};
+use crate::coordinator::group::context::{CoordinatorResult, Now, Ticket};
 use crate::coordinator::group::records::Record;
 use crate::coordinator::group::shard::Group;
 use crate::coordinator::group::timers::TimerKey;
@@ -127,7 +127,7 @@ impl World {
         shard
     }
 
-    fn effects(&mut self, turn: Turn) -> Vec<String> {
+    fn effects(&mut self, turn: CoordinatorResult) -> Vec<String> {
         let mut effects: Vec<String> =
             turn.records.iter().map(|record| show::record(&self.image, record)).collect();
         self.log.extend(turn.records);
@@ -186,7 +186,7 @@ impl World {
     fn quietly(&mut self, command: Command) -> Option<String> {
         let turn = self.shard.step(self.now, &self.settings, &self.image, Ticket(0), command);
         assert!(turn.records.is_empty(), "a read request wrote records");
-        let (_, answer): (Ticket, Answer) = turn.answers.into_iter().next()?;
+        let (_, answer): (Ticket, Response) = turn.answers.into_iter().next()?;
         Some(show::answer(&self.image, &answer))
     }
 }

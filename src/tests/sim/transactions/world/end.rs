@@ -7,7 +7,7 @@ use super::super::network::Caller;
 use super::super::{GROUP, TOPIC};
 use super::World;
 use crate::coordinator::group::command::{OffsetFetch, OffsetFetchTopic};
-use crate::coordinator::transaction::command::{Answer, Command, List};
+use crate::coordinator::transaction::command::{Command, List, Response};
 use crate::coordinator::transaction::state::State;
 use crate::metadata::image::ClusterImage;
 
@@ -60,7 +60,7 @@ impl World {
             return Err("no coordinator".to_owned());
         }
         let answer = self.transactions.answers().pop();
-        let Some((_, Ok(Answer::List(all)))) = answer else { return Err(format!("no list: {answer:?}")) };
+        let Some((_, Ok(Response::List(all)))) = answer else { return Err(format!("no list: {answer:?}")) };
         let ends = [State::Empty, State::CompleteCommit, State::CompleteAbort].map(State::name);
         if let Some(one) = all.iter().find(|one| !ends.contains(&&*one.state)) {
             return Err(format!("a transaction does not end: {one:?}"));

@@ -16,9 +16,9 @@ use super::checker::Checker;
 use super::client::{Client, transactional_id};
 use super::led::{Led, time};
 use super::markers::Senders;
-use super::network::{Answer, Caller, Lane, Network, Place, Produce, Request, Weather};
+use super::network::{Caller, Lane, Network, Place, Produce, Request, Response, Weather};
 use super::partition::{Next, Partition};
-use crate::coordinator::group::command::{self as groups, TransactionOffsetCommitAnswer};
+use crate::coordinator::group::command::{self as groups, TransactionOffsetCommitResult};
 use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::transaction::command::{self as transactions, Command};
 use crate::coordinator::transaction::records::Record;
@@ -41,9 +41,9 @@ pub enum Event {
         request: Request,
         caller: Caller,
     },
-    Answer {
+    Response {
         caller: Caller,
-        answer: Answer,
+        answer: Response,
     },
     /// The replicas of a partition have everything that its leader of this epoch has appended.
     Replicated {
@@ -184,9 +184,9 @@ impl World {
         self.events
     }
 
-    fn answer(&mut self, caller: Caller, answer: Answer) {
+    fn answer(&mut self, caller: Caller, answer: Response) {
         if !matches!(caller, Caller::Simulation) {
-            self.send(None, &Event::Answer { caller, answer });
+            self.send(None, &Event::Response { caller, answer });
         }
     }
 
@@ -228,7 +228,7 @@ impl World {
     fn handle(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Request { place, request, caller } => self.requested(place, request, caller),
-            Event::Answer { caller, answer } => return self.answered(caller, answer),
+            Event::Response { caller, answer } => return self.answered(caller, answer),
             Event::Replicated { place, epoch } => return self.replicated(place, epoch),
             Event::Crash(place) => self.crash(place),
             Event::Begins { place, epoch } => match place {
@@ -293,7 +293,7 @@ impl World {
             (place, request) => panic!("{place:?} has no {request:?}"),
         };
         if !accepted {
-            self.answer(caller, Answer::Code(ErrorCode::NotCoordinator));
+            self.answer(caller, Response::Code(ErrorCode::NotCoordinator));
         }
     }
 
@@ -306,7 +306,7 @@ impl World {
         let epoch = self.partition(index).epoch;
         for next in next {
             match next {
-                Next::Answer(caller, code) => self.answer(caller, Answer::Code(code)),
+                Next::Response(caller, code) => self.answer(caller, Response::Code(code)),
                 Next::Confirm(Produce { add, .. }, guard) => {
                     let producer = add.producer.id;
                     let call = self.call();
@@ -318,9 +318,9 @@ impl World {
         }
     }
 
-    fn answered(&mut self, caller: Caller, answer: Answer) -> Result<(), String> {
+    fn answered(&mut self, caller: Caller, answer: Response) -> Result<(), String> {
         let code = match &answer {
-            Answer::Code(code) => *code,
+            Response::Code(code) => *code,
             _ => ErrorCode::None,
         };
         match caller {
@@ -336,7 +336,7 @@ impl World {
                     return Ok(());
                 }
                 if !code.is_none() {
-                    self.answer(*client, Answer::Code(code));
+                    self.answer(*client, Response::Code(code));
                 } else if self.groups.epoch == epoch {
                     let command = groups::Command::CommitInTransaction(offsets.commit.clone());
                     self.groups.ask(self.now, command, Caller::Offsets { offsets, epoch, client });
@@ -357,10 +357,10 @@ impl World {
     fn settle(&mut self) -> Result<(), String> {
         for (caller, answer) in self.transactions.answers() {
             let answer = match answer {
-                Ok(transactions::Answer::Init(ended) | transactions::Answer::End(ended)) => {
-                    ended.map_or_else(|refusal| Answer::Code(refusal.code()), Answer::Continue)
+                Ok(transactions::Response::Init(ended) | transactions::Response::End(ended)) => {
+                    ended.map_or_else(|refusal| Response::Code(refusal.code()), Response::Continue)
                 }
-                Ok(transactions::Answer::Add(code)) | Err(code) => Answer::Code(code),
+                Ok(transactions::Response::Add(code)) | Err(code) => Response::Code(code),
                 Ok(other) => return Err(format!("an answer that no request expects: {other:?}")),
             };
             self.answer(caller, answer);
@@ -392,19 +392,19 @@ impl World {
         Ok(())
     }
 
-    fn answer_of_groups(&mut self, caller: Caller, answer: Result<groups::Answer, ErrorCode>) {
+    fn answer_of_groups(&mut self, caller: Caller, answer: Result<groups::Response, ErrorCode>) {
         let answer = match answer {
             Ok(answer) => answer,
-            Err(code) => return self.answer(caller, Answer::Code(code)),
+            Err(code) => return self.answer(caller, Response::Code(code)),
         };
         match (caller, answer) {
             (
                 Caller::Offsets { mut offsets, epoch, client },
-                groups::Answer::CommitInTransaction(TransactionOffsetCommitAnswer::Unverified(number)),
+                groups::Response::CommitInTransaction(TransactionOffsetCommitResult::Unverified(number)),
             ) => {
                 if offsets.commit.verification.is_some() {
                     // The transaction ended meanwhile.
-                    return self.answer(*client, Answer::Code(ErrorCode::CoordinatorLoadInProgress));
+                    return self.answer(*client, Response::Code(ErrorCode::CoordinatorLoadInProgress));
                 }
                 offsets.commit.verification = Some(number);
                 let request = Request::Transaction(Command::Add(offsets.add.clone()));
@@ -413,9 +413,9 @@ impl World {
             }
             (
                 Caller::Offsets { client, .. },
-                groups::Answer::CommitInTransaction(TransactionOffsetCommitAnswer::Answered(topics)),
-            ) => self.answer(*client, Answer::Code(topics[0].1[0].error)),
-            (caller, groups::Answer::EndTransaction(code)) => self.answer(caller, Answer::Code(code)),
+                groups::Response::CommitInTransaction(TransactionOffsetCommitResult::Answered(topics)),
+            ) => self.answer(*client, Response::Code(topics[0].1[0].error)),
+            (caller, groups::Response::EndTransaction(code)) => self.answer(caller, Response::Code(code)),
             (caller, answer) => panic!("{caller:?} got {answer:?}"),
         }
     }
@@ -438,7 +438,7 @@ impl World {
             }
             Place::Data(index) if self.partition(index).epoch == epoch => {
                 for caller in self.partition(index).commit() {
-                    self.answer(caller, Answer::Code(ErrorCode::None));
+                    self.answer(caller, Response::Code(ErrorCode::None));
                 }
                 let read = self.partition(index).read()?;
                 self.checker.reads(&read)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::super::checker::{Expected, Fate};
 use super::super::client::{After, Client, Step, transactional_id};
-use super::super::network::{Answer, Caller};
+use super::super::network::{Caller, Response};
 use super::{ANSWER_MS, Event, LAST_MS, World};
 use crate::protocol::error::ErrorCode;
 
@@ -37,7 +37,7 @@ impl World {
         &mut self,
         client: usize,
         attempt: u64,
-        answer: &Answer,
+        answer: &Response,
     ) -> Result<(), String> {
         let this = &mut self.clients[client];
         if this.attempt != attempt || this.is_dead {
@@ -47,12 +47,12 @@ impl World {
         let step = this.steps.front().copied();
         let after = this.answered(answer);
         let (slot, transaction, producer) = (this.slot, this.transaction, this.producer);
-        if let Answer::Code(ErrorCode::ProducerFenced) = answer
+        if let Response::Code(ErrorCode::ProducerFenced) = answer
             && let (Some(Step::Init { .. }), Some(first)) = (step, this.first)
         {
             self.checker.fenced(&transactional_id(slot), first)?;
         }
-        if matches!(answer, Answer::Continue(_)) {
+        if matches!(answer, Response::Continue(_)) {
             match step {
                 Some(Step::Init { .. }) => self.checker.started(slot, producer),
                 Some(Step::End) if this.commits => {
