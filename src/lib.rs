@@ -1,4 +1,6 @@
 #![doc = include_str!("ARCHITECTURE.md")]
+// On another system the library is empty, so that `main.rs` gives the only error.
+#![cfg(target_os = "linux")]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 #![cfg_attr(

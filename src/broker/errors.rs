@@ -1,4 +1,4 @@
-//! The error of a request, or of a part of it. Code that knows the reason builds a [`ApiError`]; errors of lower layers get their Kafka
+//! The error of a request, or of a part of it. Code that knows the reason builds an [`ApiError`]; errors of lower layers get their Kafka
 //! error code here. Each match is exhaustive, so a new variant does not compile without a code.
 
 use kafka_protocol::protocol::StrBytes;

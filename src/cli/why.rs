@@ -2,9 +2,10 @@
 
 use super::client::security::ClientSecurityArgs;
 use super::meta::etcd::EtcdArgs;
-use crate::broker::reports::why::{CONFIG_ENTRY, Report, report};
+use crate::broker::reports::why::{Report, report};
 use crate::cli::prelude::*;
 use crate::client::admin::configs::{self, Resource};
+use crate::client::reports::WHY_ENTRY;
 
 /// Options of `ketcd why`.
 #[derive(Debug, clap::Args)]
@@ -58,7 +59,7 @@ pub async fn from_broker(cluster: &mut Cluster, name: &str, index: usize) -> Out
     if index >= partitions {
         return Err(no_such_partition(name, partitions));
     }
-    let key = format!("{CONFIG_ENTRY}{index}");
+    let key = format!("{WHY_ENTRY}{index}");
     let values =
         configs::describe_one(&mut cluster.first, &Resource::Topic(name.to_owned()), Some(&[&key])).await?;
     let report =

@@ -13,6 +13,7 @@ mod halves;
 pub mod inter_broker;
 mod login;
 pub mod replica_fetch;
+pub mod reports;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -18,12 +18,12 @@ use super::dispatch::wire::{config_entity, keep_first, text};
 use crate::broker::Broker;
 use crate::broker::admin::configs::entries;
 use crate::broker::admin::topics::not_found;
-use crate::broker::admin::undelete;
-use crate::broker::controller::rebalance_preview;
-use crate::broker::election::after_restore;
 use crate::broker::errors::ApiError;
-use crate::broker::replicas::strays;
-use crate::broker::reports::{problems, status, warnings, why};
+use crate::broker::reports::why;
+use crate::client::reports::{
+    DELETED_TOPICS_ENTRY, PREVIEW_ENTRY, PROBLEMS_ENTRY, RESTORED_LOGS_ENTRY, RESTORED_REPLICAS_ENTRY,
+    STATUS_ENTRY, STRAYS_ENTRY, WARNINGS_ENTRY, WHY_ENTRY,
+};
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
 use crate::metadata::image::ConfigEntity;
@@ -95,49 +95,49 @@ struct Report {
 
 const REPORTS: &[Report] = &[
     Report {
-        name: problems::CONFIG_ENTRY,
+        name: PROBLEMS_ENTRY,
         only_by_name: false,
         value: |broker| serde_json::to_string(&broker.problems()),
         documentation: "Problems of this broker that an operator should solve, as JSON; not a setting",
     },
     Report {
-        name: warnings::CONFIG_ENTRY,
+        name: WARNINGS_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&broker.warnings()),
         documentation: "Risks that this broker sees and that are not yet failures, as JSON; not a setting",
     },
     Report {
-        name: status::CONFIG_ENTRY,
+        name: STATUS_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&broker.status()),
         documentation: "Version of this broker and its traffic in the last ten minutes, as JSON; not a setting",
     },
     Report {
-        name: strays::CONFIG_ENTRY,
+        name: STRAYS_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&broker.stray_logs()),
         documentation: "Logs on this broker whose topic is not in etcd, as JSON; not a setting",
     },
     Report {
-        name: undelete::CONFIG_ENTRY,
+        name: DELETED_TOPICS_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&broker.deleted_topics()),
         documentation: "Deleted topics that can be undeleted, as JSON; not a setting",
     },
     Report {
-        name: after_restore::report::CONFIG_ENTRY,
+        name: RESTORED_LOGS_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&[broker.report_logs()]),
         documentation: "All logs on this broker that a restore of etcd concerns, as JSON; not a setting",
     },
     Report {
-        name: after_restore::report::REPLICAS_ENTRY,
+        name: RESTORED_REPLICAS_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&broker.report_replicas()),
         documentation: "Logs on this broker that elect leaders after a restore of etcd, as JSON; not a setting",
     },
     Report {
-        name: rebalance_preview::PREVIEW_ENTRY,
+        name: PREVIEW_ENTRY,
         only_by_name: true,
         value: |broker| serde_json::to_string(&broker.preview()),
         documentation: "What a rebalance of the cluster would move now, as JSON; not a setting",
@@ -206,7 +206,7 @@ async fn without_keys(
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<(String, String)>, ApiError> {
     let mut keys = resource.configuration_keys.iter().flatten();
-    let asked = keys.find_map(|key| Some((key, key.strip_prefix(why::CONFIG_ENTRY)?.parse::<usize>().ok()?)));
+    let asked = keys.find_map(|key| Some((key, key.strip_prefix(WHY_ENTRY)?.parse::<usize>().ok()?)));
     let image = context.broker.image();
     match (entity(access, resource)?, asked) {
         (ConfigEntity::Applied(name), _) if name == stored::OBJECT => {

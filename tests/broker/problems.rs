@@ -2,10 +2,10 @@
 
 use harness::client::{connect, now_ms, produce_values, text};
 use harness::eventually;
-use ketcd::broker::reports::problems::CONFIG_ENTRY;
 use ketcd::client::BrokerConn;
 use ketcd::client::messages::DescribeConfigsRequest;
 use ketcd::client::messages::describe_configs_request::DescribeConfigsResource;
+use ketcd::client::reports::PROBLEMS_ENTRY;
 use ketcd::config::CleanerConfig;
 use ketcd::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
@@ -20,7 +20,7 @@ async fn problems(peer: &mut BrokerConn) -> Vec<(String, u64)> {
         DescribeConfigsResource::default().with_resource_type(BROKER).with_resource_name(text("0"));
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let answer = peer.call(&request).await.unwrap();
-    let entry = answer.results[0].configs.iter().find(|entry| entry.name.as_str() == CONFIG_ENTRY).unwrap();
+    let entry = answer.results[0].configs.iter().find(|entry| entry.name.as_str() == PROBLEMS_ENTRY).unwrap();
     assert!(entry.read_only);
     let problems: Vec<serde_json::Value> = serde_json::from_str(entry.value.as_ref().unwrap()).unwrap();
     let of =

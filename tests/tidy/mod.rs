@@ -1,4 +1,4 @@
-//! Source rules that the compiler does not check. Each check has a test with a snippet that breaks it.
+//! Source rules that neither the compiler nor clippy checks. Each check has a test with a snippet that breaks it.
 //!
 //! - **Layers**: a file uses only modules of lower layers, or its own module (`src/ARCHITECTURE.md`).
 //! - **Access rules**: some crates and functions may be used in certain modules only. Tests are exempt.
@@ -48,8 +48,6 @@ struct AccessRule {
     names: &'static [&'static str],
     /// Prefixes of the paths under `src/` that may use them.
     owners: &'static [&'static str],
-    /// Longer paths that are allowed everywhere.
-    except: &'static [&'static str],
     /// What to use instead; part of the error message.
     instead: &'static str,
 }
@@ -58,42 +56,23 @@ const ACCESS_RULES: &[AccessRule] = &[
     AccessRule {
         names: &["etcd_client"],
         owners: &["metadata/", "embedded_etcd/"],
-        except: &[],
         instead: "use the Metadata handle",
     },
     AccessRule {
         names: &["kafka_protocol::messages"],
         owners: &["handlers/", "client/"],
-        except: &[],
         instead: "only handlers use wire types: take plain arguments",
     },
-    AccessRule { names: &["memmap2"], owners: &["sys/"], except: &[], instead: "map through sys" },
-    AccessRule {
-        names: &["unsafe"],
-        owners: &["sys/"],
-        except: &[],
-        instead: "unsafe code lives in sys, with a SAFETY comment",
-    },
+    AccessRule { names: &["memmap2"], owners: &["sys/"], instead: "map through sys" },
     AccessRule {
         names: &["std::fs", "tokio::fs", "rustix::fs"],
         // telemetry/process.rs reads /proc only.
         owners: &["sys/", "telemetry/process.rs"],
-        except: &[],
         instead: "use the file functions of sys",
     },
     AccessRule {
-        names: &[
-            "Instant::now",
-            "SystemTime::now",
-            "Utc::now",
-            "clock_gettime",
-            "Uuid::new_v4",
-            "Uuid::now_v7",
-            "getrandom",
-        ],
+        names: &["Utc::now", "clock_gettime", "Uuid::new_v4", "Uuid::now_v7", "getrandom"],
         owners: &["types/"],
-        // Tokio's timers use tokio's own clock.
-        except: &["tokio::time::Instant::now"],
         instead: "use types::clock and types::random",
     },
     AccessRule {
@@ -117,13 +96,11 @@ const ACCESS_RULES: &[AccessRule] = &[
             // Measures this machine's loopback without a broker.
             "cli/perf/",
         ],
-        except: &[],
         instead: "only the server, net and the embedded store open sockets",
     },
     AccessRule {
         names: &["TcpStream::connect", "lookup_host", "Client::connect"],
         owners: &["net/"],
-        except: &[],
         instead: "connect through net, which copes with slow name servers and with several addresses",
     },
 ];
@@ -133,7 +110,7 @@ const COMMENT_WORDS: &[&str] =
     &["TODO", "FIXME", "XXX", "HACK", "language model", "AI assistant", "previous session", "the brief"];
 
 /// Code that marks unfinished work.
-const CODE_WORDS: &[&str] = &["todo!", "unimplemented!", "#[ignore", "dbg!"];
+const CODE_WORDS: &[&str] = &["#[ignore"];
 
 /// Fields of log lines whose `Debug` format is not Rust code: times, and lists of numbers or ids.
 const DEBUG_FIELDS: &[&str] = &["elapsed", "partitions", "directories"];
@@ -192,7 +169,7 @@ fn access_broken(source: &Source) -> Vec<String> {
             continue;
         }
         for name in rule.names {
-            for line in source.code_lines_with_but(name, rule.except) {
+            for line in source.code_lines_with(name) {
                 broken.push(format!("{}:{line}: {name} is not for this file: {}", source.path, rule.instead));
             }
         }
@@ -413,13 +390,10 @@ fn access_check_finds_every_restricted_name() {
         "use kafka_protocol::messages::FetchRequest;",
         "use kafka_protocol::{messages::FetchRequest, protocol::Decodable};",
         "use memmap2::Mmap;",
-        "fn f() { unsafe { g() } }",
         "use std::fs;",
         "use std::{fs, io};",
         "use std::{\n    io,\n    fs::File,\n};",
         "fn f() { tokio::fs::read(p) }",
-        "let now = Instant::now();",
-        "let now = std::time::SystemTime::now();",
         "Uuid::new_v4()",
         "use tokio::net::TcpStream;",
         "use std::net::{SocketAddr, TcpListener};",
@@ -434,7 +408,7 @@ fn access_check_accepts_owners_tests_comments_and_strings() {
         ("src/metadata/txn.rs", "use etcd_client::Txn;"),
         ("src/handlers/fetch.rs", "use kafka_protocol::messages::FetchRequest;"),
         ("src/sys/map.rs", "use memmap2::Mmap; fn f() { unsafe { g() } } use std::fs::File;"),
-        ("src/types/clock.rs", "Instant::now()"),
+        ("src/types/random.rs", "Uuid::new_v4()"),
         ("src/server/x.rs", "use tokio::net::TcpStream;"),
         (
             "src/broker/x.rs",
@@ -446,7 +420,6 @@ fn access_check_accepts_owners_tests_comments_and_strings() {
         ),
         ("src/broker/x.rs", "#[cfg(test)]\nfn only_for_tests() { std::fs::read(p); }\n"),
         ("src/broker/x.rs", "use std::fsync_like; use std::{fmt, io}; let fs = 1;"),
-        ("src/broker/x.rs", "let at = tokio::time::Instant::now();"),
         ("tests/broker/x.rs", "use std::fs;"),
     ] {
         assert_eq!(access_broken(&snippet(path, text)), Vec::<String>::new(), "{text}");
@@ -479,8 +452,6 @@ fn words_check_finds_unfinished_code() {
     for (path, text) in [
         ("src/log/x.rs", "// TODO later"),
         ("src/log/x.rs", "/* FIXME */"),
-        ("src/log/x.rs", "fn f() { todo!() }"),
-        ("src/log/x.rs", "fn f() { unimplemented!(\"x\") }"),
         ("tests/broker/x.rs", "#[ignore]\n#[test]\nfn f() {}"),
         ("tests/broker/x.rs", "#[ignore = \"slow\"]\n#[test]\nfn f() {}"),
     ] {

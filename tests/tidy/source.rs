@@ -47,16 +47,10 @@ impl Source {
 
     /// Lines of code outside of tests that contain `name` (a name or a path).
     pub fn code_lines_with(&self, name: &str) -> Vec<usize> {
-        self.code_lines_with_but(name, &[])
-    }
-
-    /// Like [`Source::code_lines_with`], but skips paths that contain one of `but`.
-    pub fn code_lines_with_but(&self, name: &str, but: &[&str]) -> Vec<usize> {
         let mut lines: Vec<usize> = self
             .paths
             .iter()
             .filter(|(at, path)| !self.is_test(*at) && has_words(path, name))
-            .filter(|(_, path)| !but.iter().any(|longer| has_words(path, longer)))
             .map(|(at, _)| self.line(*at))
             .collect();
         lines.dedup();

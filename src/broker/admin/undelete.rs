@@ -22,9 +22,6 @@ use crate::metadata::image::{ClusterImage, SelectedTopics};
 use crate::metadata::keys::{TopicValue, Undo};
 use crate::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
 
-/// The entry of a broker's configuration that lists these topics: a JSON array of [`DeletedTopic`]. Returned only if it is requested by name.
-pub const CONFIG_ENTRY: &str = "ketcd.deleted.topics";
-
 /// Interval between checks for expiry and disk space. It lets the removal of files begin first, because one topic may free enough space.
 const PAUSE: Duration = Duration::from_secs(2);
 /// How long a request waits for brokers that are still renaming logs.

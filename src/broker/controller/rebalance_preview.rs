@@ -10,9 +10,7 @@ use crate::metadata::image::ClusterImage;
 use crate::replication::reassignment;
 use crate::types::BrokerId;
 
-/// The broker configuration entry that shows what a rebalance would move: an [`RebalancePreview`] as JSON. Returned only if requested by name.
-pub const PREVIEW_ENTRY: &str = "ketcd.rebalance.plan";
-/// Most bytes of the moves in an [`RebalancePreview`]: strings in Kafka's protocol hold at most 32,767.
+/// Most bytes of the moves in a [`RebalancePreview`]: strings in Kafka's protocol hold at most 32,767.
 const MOVES_BYTES_MAX: usize = 24_000;
 
 /// The moves that a rebalance would make, or still has to make.

@@ -9,6 +9,7 @@ use tracing::{debug, warn};
 
 use crate::broker::Broker;
 use crate::broker::partitions::PartitionId;
+use crate::broker::peers::pool::Newest;
 use crate::client::StrBytes;
 use crate::controller::balance::{BrokerPolicy, Member, PartitionAssignment};
 use crate::metadata::image::{ClusterImage, PartitionImage};
@@ -16,7 +17,6 @@ use crate::protocol::messages::log_dirs::{DescribeLogDirsRequest, DescribedLogDi
 use crate::replication::election;
 use crate::types::BrokerId;
 
-const CLIENT_ID: &str = "ketcd-replacement";
 /// Most partitions whose sizes one round asks for. The others wait.
 const MEASURED_MAX: usize = 1_000;
 
@@ -73,12 +73,9 @@ impl Space {
         let asked = copied()
             .chain(next)
             .map(|(topic, index, _)| (StrBytes::from(topic.name.to_string()), vec![index]));
-        let request = &DescribeLogDirsRequest { topics: Some(asked.collect()) };
-        let answers = image.brokers.keys().map(|id| async move {
-            let answer =
-                async { broker.connect(*id, CLIENT_ID).await.transpose()?.ok()?.call(request).await.ok() };
-            (*id, answer.await)
-        });
+        let request = &Newest(DescribeLogDirsRequest { topics: Some(asked.collect()) });
+        let answers =
+            image.brokers.keys().map(|id| async move { (*id, broker.ask_broker(*id, request).await.ok()) });
         let mut space = Self::default();
         for (id, answer) in join_all(answers).await {
             match answer {

@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 
 use crate::broker::Broker;
 use crate::broker::peers::RESPONSE_TIMEOUT;
-use crate::client::ClientError;
+use crate::broker::peers::pool::BrokerRequest;
 use crate::client::inter_broker::{Partitions, Range};
+use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::command::{GroupKind, GroupState, Name};
 use crate::coordinator::share::progress::Progress;
 use crate::replication::election;
@@ -19,8 +20,6 @@ use crate::types::BrokerId;
 
 /// Most committed offsets that one scrape reports: it must stay small however many groups there are.
 pub const OFFSETS_MAX: usize = 10_000;
-/// Client id of these connections.
-const CLIENT_ID: &str = "ketcd-lag";
 
 /// Ranges that the leaders returned at the last scrape, by topic and partition.
 #[derive(Debug, Default)]
@@ -124,22 +123,11 @@ impl Broker {
             }
         }
         let answers = remote.iter().map(|(leader, partitions)| async {
-            let answer = tokio::time::timeout(RESPONSE_TIMEOUT, self.ranges_of(*leader, partitions)).await;
+            let answer = tokio::time::timeout(RESPONSE_TIMEOUT, self.ask_broker(*leader, partitions)).await;
             answer.ok()?.ok()
         });
         let answers = join_all(answers).await.into_iter().flatten().flatten();
         answers.chain(partitions.iter().filter_map(|one| Some((one.clone(), self.own_range(one)?)))).collect()
-    }
-
-    async fn ranges_of(
-        &self,
-        leader: BrokerId,
-        partitions: &Partitions,
-    ) -> Result<BTreeMap<(String, i32), Range>, ClientError> {
-        match self.connect(leader, CLIENT_ID).await? {
-            Some(mut peer) => peer.ranges(partitions).await,
-            None => Ok(BTreeMap::new()),
-        }
     }
 
     /// `None` unless this broker leads the partition.
@@ -147,5 +135,13 @@ impl Broker {
         let topic = self.partitions().topic(topic)?;
         let log = topic.partition(*index).filter(|partition| partition.check_leader(None).is_ok())?.log();
         Some(Range { start: log.log_start_offset().get(), end: log.high_watermark().get() })
+    }
+}
+
+impl BrokerRequest for Partitions {
+    type Response = BTreeMap<(String, i32), Range>;
+
+    async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {
+        peer.ranges(self).await
     }
 }

@@ -9,8 +9,6 @@ use crate::broker::Broker;
 use crate::client::{BrokerConn, ClientError, Request};
 use crate::types::{BrokerEpoch, BrokerId};
 
-/// Other brokers see this name in their logs and metrics.
-pub(in crate::broker) const CLIENT_ID: &str = "ketcd-coordinators";
 /// Idle connections kept for each broker. More requests at the same time open more.
 const IDLE_MAX: usize = 64;
 
@@ -94,7 +92,7 @@ impl Broker {
         if let Some(answer) = self.links.ask_idle(registered, request).await? {
             return Ok(answer);
         }
-        let mut peer = self.connect(to, CLIENT_ID).await?.ok_or(None)?;
+        let mut peer = self.connect(to).await?.ok_or(None)?;
         let answer = request.send(&mut peer).await?;
         self.links.put_back(registered, peer);
         Ok(answer)

@@ -9,6 +9,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use crate::broker::Broker;
+use crate::broker::peers::pool::BrokerRequest;
 use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::group::command::{GroupKind, Name};
@@ -20,8 +21,6 @@ use crate::types::Offset;
 
 /// Pause before a partition is checked again whose change was rejected or has an unknown outcome.
 pub(in crate::broker) const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// Client id of connections to other coordinators.
-const CLIENT_ID: &str = "ketcd-lost-log";
 /// How long to wait for coordinators: the offsets that groups committed show how far a lost log reached.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait until this broker has applied the written changes.
@@ -108,10 +107,9 @@ async fn largest_committed(broker: &Broker, replica: &Partition) -> Offset {
         largest = of_this.map(|(.., offset)| offset).fold(largest, i64::max);
         share_groups.extend(shard.listed().filter(|it| it.kind == GroupKind::Share).map(|it| it.group));
     });
-    let peers = broker.connect_to_others(CLIENT_ID).await;
-    let answers = join_all(peers.into_iter().map(|(_, peer)| async move {
-        let answer = committed_there(peer.ok()?, topic, index);
-        tokio::time::timeout(GROUPS_TIMEOUT, answer).await.ok()?.ok()
+    let request = &LargestCommitted(topic, index);
+    let answers = join_all(broker.others().into_iter().map(|id| async move {
+        tokio::time::timeout(GROUPS_TIMEOUT, broker.ask_broker(id, request)).await.ok()?.ok()
     }));
     for answer in answers.await {
         is_complete &= answer.is_some();
@@ -133,17 +131,19 @@ async fn largest_committed(broker: &Broker, replica: &Partition) -> Offset {
     Offset::new(largest).unwrap_or_default()
 }
 
-/// Returns the largest committed offset and the share groups, once the coordinator has loaded its groups.
-async fn committed_there(
-    mut coordinator: BrokerConn,
-    topic: &str,
-    partition: i32,
-) -> Result<(i64, Vec<Name>), ClientError> {
-    loop {
-        if let Some(offset) = coordinator.largest_committed(topic, partition).await? {
-            return Ok((offset, coordinator.share_groups().await?));
+/// Asks for the largest committed offset of a partition and for the share groups, until the coordinator has loaded its groups.
+struct LargestCommitted<'a>(&'a str, i32);
+
+impl BrokerRequest for LargestCommitted<'_> {
+    type Response = (i64, Vec<Name>);
+
+    async fn send(&self, coordinator: &mut BrokerConn) -> Result<Self::Response, ClientError> {
+        loop {
+            if let Some(offset) = coordinator.largest_committed(self.0, self.1).await? {
+                return Ok((offset, coordinator.share_groups().await?));
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
         }
-        tokio::time::sleep(RETRY_AFTER).await;
     }
 }
 

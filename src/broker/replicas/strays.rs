@@ -1,6 +1,6 @@
 //! Stray logs: logs whose topic is not in etcd. An operator can adopt or delete them.
 //!
-//! Every broker lists its stray logs in the read-only entry [`CONFIG_ENTRY`] of its configuration. A topic that is created with the
+//! Every broker lists its stray logs in the read-only entry [`STRAYS_ENTRY`] of its configuration. A topic that is created with the
 //! configuration [`TOPIC_ID_CONFIG`] adopts the logs of that topic id ([`Broker::adoption`]); a deletion of that topic id deletes them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,16 +12,13 @@ use tokio::sync::OnceCell;
 use crate::broker::Broker;
 use crate::broker::admin::undelete;
 use crate::broker::errors::ApiError;
+use crate::client::reports::STRAYS_ENTRY;
 use crate::log::{Extent, Stray};
 use crate::metadata::image::ClusterImage;
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicName};
 
-/// The entry of a broker's configuration that lists its strays: a JSON array of [`StrayLog`]. Returned only if it is requested by name.
-pub const CONFIG_ENTRY: &str = "ketcd.strays";
 /// In the configuration of a CreateTopics request: the new topic gets this id and adopts the logs that brokers have of it. Not stored.
 pub const TOPIC_ID_CONFIG: &str = "ketcd.topic.id";
-/// `client.id` of the connections to other brokers.
-const CLIENT_ID: &str = "ketcd-strays";
 
 /// A stray log, as brokers report it to each other and to the command line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,7 +157,7 @@ impl Broker {
         let own = self.log_dirs().on_storage_thread(move || here.stray_logs()).await;
         let mut found = ClusterStrays::default();
         found.logs.extend(own.into_iter().map(|stray| (self.id(), stray)));
-        for (id, strays) in self.lists_of_others::<StrayLog>(CLIENT_ID, CONFIG_ENTRY).await {
+        for (id, strays) in self.lists_of_others::<StrayLog>(STRAYS_ENTRY).await {
             match strays {
                 Ok(strays) => found.logs.extend(strays.into_iter().map(|stray| (id, stray))),
                 Err(why) => found.incomplete = Some(why),

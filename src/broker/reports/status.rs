@@ -12,8 +12,6 @@ use crate::broker::Broker;
 use crate::telemetry::metrics::{Flow, total};
 use crate::types::Millis;
 
-/// The entry of the broker's configuration that holds its [`Status`].
-pub const CONFIG_ENTRY: &str = "ketcd.status";
 /// Samples are taken at multiples of this, so that those of several brokers can be added.
 const INTERVAL_MS: Millis = 5_000;
 const SAMPLES_MAX: usize = 120;

@@ -12,9 +12,6 @@ use crate::broker::Broker;
 use crate::metadata::EtcdDatabase;
 use crate::types::enumeration;
 
-/// The entry of the broker's configuration that lists its warnings: a JSON array of [`Warning`]. Returned only if it is requested by name.
-pub const CONFIG_ENTRY: &str = "ketcd.warnings";
-
 enumeration! {
     /// A kind of warning. Its name is stable, because alerts use it.
     #[derive(Serialize)]

@@ -9,9 +9,6 @@ use crate::metadata::keys::AuditValue;
 use crate::replication::election;
 use crate::types::BrokerId;
 
-/// Followed by a partition index, this names the entry of a topic's configuration that holds the partition's [`Report`]. It is returned
-/// only if it is requested by name.
-pub const CONFIG_ENTRY: &str = "ketcd.why.";
 /// Maximum number of entries from the audit trail.
 const AUDIT_MAX: usize = 10;
 

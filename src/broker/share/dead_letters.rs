@@ -171,7 +171,7 @@ impl Broker {
         let response = self.ask_broker(leader, &Newest(request.with_topic_data(vec![data]))).await.ok();
         let answer = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
         let answer = answer
-            .ok_or_else(|| ApiError::invalid(format!("its leader, broker {leader}, does not answer")))?;
+            .ok_or_else(|| ApiError::invalid(format!("its leader, broker {leader}, does not respond")))?;
         match ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => Ok(()),
             code => Err(ApiError::new(code, answer.error_message.as_deref().unwrap_or(code.message()))),

@@ -13,10 +13,11 @@ use tokio_util::sync::CancellationToken;
 use super::request::{Limits, ShareRequest};
 use super::sessions::ShareConnection;
 use crate::broker::Broker;
-use crate::broker::peers::pool::CLIENT_ID;
+use crate::broker::peers::pool::BrokerRequest;
+use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
-use crate::protocol::messages::share_fetch::{AcknowledgedPartition, ShareFetch};
+use crate::protocol::messages::share_fetch::{AcknowledgedPartition, CLOSES, ShareFetch};
 use crate::protocol::messages::share_state::by_topic;
 use crate::replication::election;
 use crate::types::BrokerId;
@@ -62,7 +63,7 @@ impl Broker {
         futures_util::stream::iter(requests).for_each_concurrent(REQUESTS_MAX, send).await;
     }
 
-    /// Opens a share session with a fetch of no records. The session ends with its connection.
+    /// A fetch of no records that opens a session loads its partitions.
     async fn fetch_nothing(self: &Arc<Self>, leader: BrokerId, group: Name, mut request: ShareFetch) {
         let member = Name::from(format!("broker-{}", self.id()));
         if leader == self.id() {
@@ -71,9 +72,19 @@ impl Broker {
             let _ = self
                 .share(ShareRequest { id: (group, member), request, limits, rights: None, connection })
                 .await;
-        } else if let Ok(Some(mut peer)) = self.connect(leader, CLIENT_ID).await {
+        } else {
             (request.group, request.member) = (Some(group), Some(member));
-            let _ = peer.call(&request).await;
+            let _ = self.ask_broker(leader, &request).await;
         }
+    }
+}
+
+/// Opens a session and closes it.
+impl BrokerRequest for ShareFetch {
+    type Response = ();
+
+    async fn send(&self, peer: &mut BrokerConn) -> Result<(), ClientError> {
+        peer.call(self).await?;
+        peer.call(&Self { session_epoch: CLOSES, topics: Vec::new(), ..self.clone() }).await.map(drop)
     }
 }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use crate::broker::controller::balance::REBALANCE;
-use crate::broker::controller::rebalance_preview::{PREVIEW_ENTRY, RebalancePreview};
+use crate::broker::controller::rebalance_preview::RebalancePreview;
 use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
+use crate::client::reports::PREVIEW_ENTRY;
 
 /// Options of `ketcd cluster rebalance`.
 #[derive(Debug, clap::Args)]

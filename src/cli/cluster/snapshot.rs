@@ -8,12 +8,12 @@ use serde::Deserialize;
 use super::traffic::status_of;
 use crate::broker::admin::undelete::DeletedTopic;
 use crate::broker::reports::status::Status;
-use crate::broker::reports::{problems, warnings};
 use crate::cli::prelude::*;
 use crate::cli::topic::list::is_under_replicated;
 use crate::cli::topic::reassign::running::running;
 use crate::cli::topic::undelete::deleted;
 use crate::client::admin::configs::Resource;
+use crate::client::reports::{PROBLEMS_ENTRY, WARNINGS_ENTRY};
 
 /// Topics in one DescribeConfigs request.
 const TOPICS_PER_REQUEST: usize = 1_000;
@@ -143,9 +143,7 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
     }
     if peer.serves::<DescribeConfigsRequest>() {
         // Older brokers and Apache Kafka have no such entries.
-        for (entry, all) in
-            [(problems::CONFIG_ENTRY, &mut seen.problems), (warnings::CONFIG_ENTRY, &mut seen.warnings)]
-        {
+        for (entry, all) in [(PROBLEMS_ENTRY, &mut seen.problems), (WARNINGS_ENTRY, &mut seen.warnings)] {
             let listed = peer.broker_config_entry(id, entry).await?;
             let listed = listed.map(|value| read_problems(&value)).unwrap_or_default();
             all.extend(listed.into_iter().map(|problem| BrokerProblem { broker: id, ..problem }));

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::broker::reports::status::{CONFIG_ENTRY, Sample, Status};
+use crate::broker::reports::status::{Sample, Status};
 use crate::cli::prelude::*;
+use crate::client::reports::STATUS_ENTRY;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -49,7 +50,7 @@ pub async fn traffic(cluster: &mut Cluster) -> Outcome<Vec<Sample>> {
 
 /// `None` if the broker does not report it.
 pub async fn status_of(cluster: &mut Cluster, id: i32) -> Outcome<Option<Status>> {
-    let entry = cluster.broker(id).await?.broker_config_entry(id, CONFIG_ENTRY).await?;
+    let entry = cluster.broker(id).await?.broker_config_entry(id, STATUS_ENTRY).await?;
     Ok(entry.and_then(|entry| serde_json::from_str(&entry).ok()))
 }
 

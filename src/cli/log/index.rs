@@ -1,11 +1,11 @@
-//! The entries of `.index` and `.timeindex` files (`org.apache.kafka.storage.internals.log.OffsetIndex`, `TimeIndex`).
+//! The entries of `.index` and `.timeindex` files as commands show them: unchecked, and with absolute offsets.
 
 use std::io;
 use std::path::Path;
 
-use bytes::Buf as _;
 use serde::Serialize;
 
+use crate::log::format::index;
 use crate::sys::files::read;
 
 /// Kafka's largest index file is 10 MiB by default; files larger than this limit are not read to the end.
@@ -26,22 +26,22 @@ pub struct TimeEntry {
     pub offset: i64,
 }
 
-/// Reads an `.index`: relative offsets and positions.
+/// Reads an `.index`.
 pub fn offsets(path: &Path, base_offset: i64) -> io::Result<Vec<OffsetEntry>> {
-    let entry = |mut bytes: &[u8]| {
-        let offset = base_offset + i64::from(bytes.get_u32());
-        OffsetEntry { offset, position: u64::from(bytes.get_u32()) }
+    let absolute = |it: index::OffsetEntry| OffsetEntry {
+        offset: base_offset + i64::from(it.relative_offset),
+        position: it.position.into(),
     };
-    Ok(entries::<8>(path)?.iter().map(|bytes| entry(bytes)).collect())
+    Ok(entries(path)?.iter().map(index::offset_entry).map(absolute).collect())
 }
 
-/// Reads a `.timeindex`: timestamps and relative offsets.
+/// Reads a `.timeindex`.
 pub fn times(path: &Path, base_offset: i64) -> io::Result<Vec<TimeEntry>> {
-    let entry = |mut bytes: &[u8]| {
-        let timestamp = bytes.get_i64();
-        TimeEntry { timestamp, offset: base_offset + i64::from(bytes.get_u32()) }
+    let absolute = |it: index::TimeEntry| TimeEntry {
+        timestamp: it.timestamp,
+        offset: base_offset + i64::from(it.relative_offset),
     };
-    Ok(entries::<12>(path)?.iter().map(|bytes| entry(bytes)).collect())
+    Ok(entries(path)?.iter().map(index::time_entry).map(absolute).collect())
 }
 
 /// The entries of a file; none if it does not exist. The file is preallocated with zeros. A real entry of zeros (first offset, first byte)

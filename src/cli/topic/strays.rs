@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::create::create;
 use super::undelete;
-use crate::broker::replicas::strays::{CONFIG_ENTRY, StrayLog, TOPIC_ID_CONFIG};
+use crate::broker::replicas::strays::{StrayLog, TOPIC_ID_CONFIG};
 use crate::cli::prelude::*;
 use crate::client::admin::topics::new_topic;
+use crate::client::reports::STRAYS_ENTRY;
 use crate::types::TopicId;
 
 /// Options of `ketcd topic strays`.
@@ -97,7 +98,7 @@ async fn find(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
 pub(super) async fn all(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
     let mut strays = Vec::new();
     for broker in cluster.brokers().await? {
-        let logs: Vec<StrayLog> = cluster.listed_by(broker, CONFIG_ENTRY, "stray logs").await?;
+        let logs: Vec<StrayLog> = cluster.listed_by(broker, STRAYS_ENTRY, "stray logs").await?;
         strays.extend(logs.into_iter().map(|log| StrayOfBroker { broker, log }));
     }
     Ok(strays)

@@ -3,10 +3,11 @@
 use jiff::Timestamp;
 
 use super::create::create;
-use crate::broker::admin::undelete::{CONFIG_ENTRY, DeletedTopic, KeptLogs};
+use crate::broker::admin::undelete::{DeletedTopic, KeptLogs};
 use crate::broker::replicas::strays::TOPIC_ID_CONFIG;
 use crate::cli::prelude::*;
 use crate::client::admin::topics::new_topic;
+use crate::client::reports::DELETED_TOPICS_ENTRY;
 use crate::types::TopicId;
 
 /// Options of `ketcd topic undelete`.
@@ -138,7 +139,7 @@ pub async fn deleted(cluster: &mut Cluster) -> Outcome<Vec<DeletedTopic>> {
     let mut listed = Err(CliError::new(Exit::Temporary, "the cluster has no brokers"));
     for broker in cluster.brokers().await? {
         let answer: Outcome<Vec<DeletedTopic>> =
-            cluster.listed_by(broker, CONFIG_ENTRY, "deleted topics").await;
+            cluster.listed_by(broker, DELETED_TOPICS_ENTRY, "deleted topics").await;
         // During an upgrade, another broker may know where the logs are.
         let is_complete = answer.as_ref().is_ok_and(|topics| topics.iter().all(|topic| topic.logs.is_some()));
         if answer.is_ok() || listed.is_err() {

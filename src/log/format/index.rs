@@ -125,9 +125,14 @@ impl OffsetIndex {
     }
 }
 
-fn offset_entry(bytes: &[u8; OFFSET_ENTRY_BYTES]) -> OffsetEntry {
+pub fn offset_entry(bytes: &[u8; OFFSET_ENTRY_BYTES]) -> OffsetEntry {
     let mut bytes = bytes.as_slice();
     OffsetEntry { relative_offset: bytes.get_u32(), position: bytes.get_u32() }
+}
+
+pub fn time_entry(bytes: &[u8; TIME_ENTRY_BYTES]) -> TimeEntry {
+    let mut bytes = bytes.as_slice();
+    TimeEntry { timestamp: bytes.get_i64(), relative_offset: bytes.get_u32() }
 }
 
 /// The position of a batch before `offset` in a segment of `size` bytes, from its `.index` file; 0 if the index has none. Waits for the disk.
@@ -164,9 +169,7 @@ pub fn encode_times(entries: &[TimeEntry]) -> Vec<u8> {
 pub fn decode_times(bytes: &[u8], end_relative_offset: u32) -> Option<Vec<TimeEntry>> {
     let (chunks, rest) = bytes.as_chunks::<TIME_ENTRY_BYTES>();
     let mut entries: Vec<TimeEntry> = Vec::with_capacity(chunks.len());
-    for chunk in chunks {
-        let mut chunk = chunk.as_slice();
-        let entry = TimeEntry { timestamp: chunk.get_i64(), relative_offset: chunk.get_u32() };
+    for entry in chunks.iter().map(time_entry) {
         let grows = entries.last().is_none_or(|last| {
             last.timestamp < entry.timestamp && last.relative_offset <= entry.relative_offset
         });

@@ -102,7 +102,7 @@ fn frozen_disk_loses_its_replicas_until_it_thaws_and_the_other_directory_goes_on
         for topic in ["led-a", "followed-a", "led-b", "followed-b", "only-b"] {
             until_written(&cluster, topic, "meanwhile").await;
         }
-        until_health_says(&cluster, &format!("log directory {} does not answer", frozen_path.display()))
+        until_health_says(&cluster, &format!("log directory {} does not respond", frozen_path.display()))
             .await;
         for (topic, leader) in [("led-b", 1), ("followed-b", 2), ("only-a", 1)] {
             let view = cluster.view(topic).await;
@@ -135,7 +135,7 @@ fn nothing_moves_while_all_disks_are_frozen_and_those_that_thaw_take_over() {
         let mut frozen: Vec<_> = disks.iter().map(Disk::freeze).collect();
         write(&cluster, "t", "blocks").await;
         for id in 1..=3 {
-            until_health_says(&cluster, &format!("{}/{id}/logs does not answer", folder.path().display()))
+            until_health_says(&cluster, &format!("{}/{id}/logs does not respond", folder.path().display()))
                 .await;
         }
         let view = cluster.view("t").await;

@@ -8,19 +8,13 @@ use tracing::debug;
 
 use crate::broker::Broker;
 use crate::broker::partitions::PartitionId;
-use crate::broker::replicas::strays::{self, StrayLog};
+use crate::broker::replicas::strays::StrayLog;
+use crate::client::reports::{RESTORED_LOGS_ENTRY, RESTORED_REPLICAS_ENTRY, STRAYS_ENTRY};
 use crate::log::Extent;
 use crate::metadata::image::ClusterImage;
 use crate::replication::restored::{ComparedLog, ComparedLogs};
 use crate::replication::{OfflineReason, Partition, Role};
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId};
-
-/// The entry with a JSON array that has the broker's [`Report`], or `null` while it cannot give one. Earlier versions lack the entry.
-pub const CONFIG_ENTRY: &str = "ketcd.restored.report";
-/// The entry that earlier versions write and read: a JSON array with the [`HeldLog`] of each replica whose record comes from a backup.
-pub const REPLICAS_ENTRY: &str = "ketcd.restored";
-/// Name of this client in requests to other brokers.
-const CLIENT_ID: &str = "ketcd-restored";
 
 /// A log that may decide an election.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -132,7 +126,7 @@ impl Broker {
         Some(report)
     }
 
-    /// The value of [`REPLICAS_ENTRY`].
+    /// The value of [`RESTORED_REPLICAS_ENTRY`].
     pub fn report_replicas(&self) -> Vec<HeldLog> {
         let logs = self.logs_of_replicas(&self.image()).into_iter().filter(|_| !self.metadata().is_fenced());
         logs.filter_map(|(partition, log)| Some(HeldLog::new(partition, log?))).collect()
@@ -149,7 +143,7 @@ impl Broker {
     pub(in crate::broker) async fn reports(&self, image: &Arc<ClusterImage>) -> Reports {
         let here = self.me.clone();
         let own = self.log_dirs().on_storage_thread(move || here.upgrade()?.report_logs()).await;
-        let others = self.lists_of_others::<Option<Report>>(CLIENT_ID, CONFIG_ENTRY).await;
+        let others = self.lists_of_others::<Option<Report>>(RESTORED_LOGS_ENTRY).await;
         let mut reports = Reports::default();
         for (broker, list) in others.into_iter().chain([(self.id(), Ok(vec![own]))]) {
             match list.map(|mut list| list.pop()) {
@@ -170,8 +164,8 @@ impl Broker {
     /// Makes reports of what brokers of earlier versions list: their replicas and their strays.
     async fn add_earlier_versions(&self, image: &Arc<ClusterImage>, reports: &mut Reports) {
         let mut strays: BTreeMap<_, _> =
-            self.lists_of_others::<StrayLog>(CLIENT_ID, strays::CONFIG_ENTRY).await.into_iter().collect();
-        let mut replicas = self.lists_of_others::<HeldLog>(CLIENT_ID, REPLICAS_ENTRY).await;
+            self.lists_of_others::<StrayLog>(STRAYS_ENTRY).await.into_iter().collect();
+        let mut replicas = self.lists_of_others::<HeldLog>(RESTORED_REPLICAS_ENTRY).await;
         replicas.retain(|(broker, _)| reports.of_earlier_versions.contains(broker));
         for (broker, replicas) in replicas {
             let (Ok(replicas), Some(Ok(strays))) = (replicas, strays.remove(&broker)) else { continue };

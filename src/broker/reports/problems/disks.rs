@@ -16,7 +16,7 @@ fn of_directory(directory: &DirectoryInfo) -> Option<Problem> {
         DirectoryInfo { hang: Some(Hang::Pending(call, time)), .. } => (
             Kind::LogDirectoryHangs,
             format!(
-                "does not answer ({call} has not returned for {} s): check its disk or volume, and whether its file system is frozen; \
+                "does not respond ({call} has not returned for {} s): check its disk or volume, and whether its file system is frozen; \
                  it comes back by itself",
                 time.as_secs()
             ),

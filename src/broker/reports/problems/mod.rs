@@ -1,6 +1,6 @@
 //! Problems of this broker that an operator should know and solve. They are collected on request.
 //!
-//! `/readyz?verbose` and the metric `ketcd_problems{kind=...}` show them. Kafka clients get them as the read-only entry [`CONFIG_ENTRY`] of
+//! `/readyz?verbose` and the metric `ketcd_problems{kind=...}` show them. Kafka clients get them as the read-only entry [`crate::client::reports::PROBLEMS_ENTRY`] of
 //! this broker's configuration (DescribeConfigs): `ketcd cluster health` reads it from every broker.
 //!
 //! To add a problem, add a [`Kind`] and a function that [`Broker::problems`] calls. It may read a disk, but must not use the network:
@@ -25,9 +25,6 @@ use crate::metadata::keys::Key;
 use crate::metadata::{EtcdDatabase, SessionState};
 use crate::replication::{OfflineReason, Partition, Role, Stage};
 use crate::types::enumeration;
-
-/// The entry of the broker's configuration that lists its problems: a JSON array of objects with `kind`, `count` and `text`.
-pub const CONFIG_ENTRY: &str = "ketcd.problems";
 
 /// A failure of replication is a problem when it has lasted this long. A change of leaders takes less.
 pub(in crate::broker) const LASTING: Duration = Duration::from_secs(10);
