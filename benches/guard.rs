@@ -7,8 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use criterion::{Criterion, criterion_group, criterion_main};
 use kafka_protocol::messages::{FetchRequest as TheirFetch, ProduceRequest as TheirProduce};
 use kafka_protocol::protocol::Decodable;
-use ketcd::protocol::codec::guard;
-use ketcd::protocol::codec::header;
+use ketcd::protocol::codec::{guard, header};
 use ketcd::protocol::messages::fetch_request::FetchRequest;
 use ketcd::protocol::messages::produce::ProduceRequest;
 

@@ -23,9 +23,8 @@ mod table;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use harness::Broker;
-use harness::Ports;
 use harness::measure::start_broker;
+use harness::{Broker, Ports};
 use loads::Load;
 use table::Table;
 

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::initial_topics;
 use super::merge::Settings;
 use super::problem::Problem;
 use super::registry::{BrokerConfig, EtcdConfig, EtcdEndpoints, ReplicationConfig, connection_overrides};
 use super::sources::machine;
 use super::sources::origin::{Origin, ReadText};
 use super::sources::template::Pod;
-use super::{checks, listeners, security};
+use super::{checks, initial_topics, listeners, security};
 use crate::types::BrokerId;
 use crate::types::memory::MemoryPool;
 

@@ -8,8 +8,7 @@ use super::dynamic::Dynamic;
 use super::key::{Key, Kind, Update};
 use super::load::Config;
 use super::registry::{BROKER_KEYS, GROUP_KEYS, TOPIC_KEYS};
-use crate::types::BrokerId;
-use crate::types::enumeration;
+use crate::types::{BrokerId, enumeration};
 
 enumeration! {
     /// Where a value comes from, by Kafka's numbers (`DescribeConfigsResponse.ConfigSource`).

@@ -10,9 +10,8 @@ use super::merge::{Merger, Setting, Settings};
 use super::problem::{ConfigErrors, Problem, Severity};
 use super::registry::{AdvertisedListener, BROKER_KEYS, BrokerConfig};
 use super::security::unused;
-use super::sources::advertised;
 use super::sources::origin::{Entry, Mode, Origin, ReadText};
-use super::sources::{environment, machine, properties, toml_file};
+use super::sources::{advertised, environment, machine, properties, toml_file};
 use super::{broker, listeners, value};
 
 /// The sources of a configuration.

@@ -14,8 +14,7 @@ use crate::broker::Broker;
 use crate::broker::reports::{problems, warnings};
 use crate::config::BrokerConfig;
 use crate::metadata::image::Endpoint;
-use crate::security::tls::handshake;
-use crate::security::tls::{Summary, TlsError};
+use crate::security::tls::{Summary, TlsError, handshake};
 use crate::telemetry::metrics::{Scrape, on_scrape, report};
 use crate::types::{Clock, Millis};
 

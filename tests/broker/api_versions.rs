@@ -2,8 +2,7 @@
 
 use bytes::{Buf, Bytes};
 use harness::client::text;
-use ketcd::client::messages::MetadataRequest;
-use ketcd::client::messages::{ApiVersionsRequest, ApiVersionsResponse, ResponseHeader};
+use ketcd::client::messages::{ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, ResponseHeader};
 use ketcd::client::{Decodable, encode_frame};
 use ketcd::handlers::REGISTRY;
 use ketcd::protocol::error::ErrorCode;

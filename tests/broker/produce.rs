@@ -8,9 +8,8 @@ use harness::client::{
 use harness::in_time;
 use ketcd::client::messages::produce_request::PartitionProduceData;
 use ketcd::client::{BrokerConn, encode_frame};
-use ketcd::protocol::records::batch;
 use ketcd::protocol::records::compression::Codec;
-use ketcd::protocol::records::{BatchBuilder, NewRecord};
+use ketcd::protocol::records::{BatchBuilder, NewRecord, batch};
 
 use crate::broker::fixture::{LONG_MS, Topic, peer, shared, topic, topic_with};
 use crate::broker::wire;

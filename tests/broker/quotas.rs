@@ -12,8 +12,7 @@ use ketcd::client::messages::{
 };
 
 use crate::broker::fixture::{LONG_MS, OwnBroker, topic};
-use crate::broker::share;
-use crate::broker::wire;
+use crate::broker::{share, wire};
 
 const WINDOWS: [&str; 4] = [
     "quota.window.num=1",

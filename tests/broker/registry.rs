@@ -26,12 +26,8 @@ use ketcd::types::TopicId;
 use uuid::Uuid;
 
 use crate::broker::fixture::{self, Topic, fresh_name, peer, topic};
-use crate::broker::registry_security;
-use crate::broker::registry_share;
-use crate::broker::registry_transactions;
 use crate::broker::sample::{self, Subject};
-use crate::broker::transactions;
-use crate::broker::wire;
+use crate::broker::{registry_security, registry_share, registry_transactions, transactions, wire};
 use ketcd::protocol::records::BatchBuilder;
 
 const UNKNOWN_MEMBER_ID: i16 = 25;

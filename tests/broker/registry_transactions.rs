@@ -5,8 +5,7 @@ use ketcd::client::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest,
     ListTransactionsRequest, TxnOffsetCommitRequest,
 };
-use ketcd::protocol::messages::transactions::TxnOffsetCommit;
-use ketcd::protocol::messages::transactions::WriteTxnMarkers;
+use ketcd::protocol::messages::transactions::{TxnOffsetCommit, WriteTxnMarkers};
 
 use crate::broker::registry::body;
 

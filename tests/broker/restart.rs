@@ -10,9 +10,8 @@ use harness::client::{
 use harness::eventually;
 use harness::process::command;
 use ketcd::broker::reports::problems::Kind;
-use ketcd::client::messages::DescribeClusterRequest;
 use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use ketcd::client::messages::{DeleteRecordsRequest, InitProducerIdRequest};
+use ketcd::client::messages::{DeleteRecordsRequest, DescribeClusterRequest, InitProducerIdRequest};
 use ketcd::protocol::records::BatchBuilder;
 
 use crate::broker::configs::{TOPIC, alter};

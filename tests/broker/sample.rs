@@ -53,8 +53,7 @@ use ketcd::protocol::messages::offsets::{
 use ketcd::types::TopicId;
 
 use crate::broker::fixture::{LONG_MS, Topic, fresh_name};
-use crate::broker::sample_share;
-use crate::broker::{sample_security, sample_transactions};
+use crate::broker::{sample_security, sample_share, sample_transactions};
 
 /// The resources that the requests refer to.
 pub struct Subject {

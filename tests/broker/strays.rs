@@ -8,9 +8,8 @@ use ketcd::client::messages::delete_topics_request::DeleteTopicState;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::types::TopicId;
 
-use crate::broker::delete_records;
 use crate::broker::fixture::{LONG_MS, OwnBroker, create_topic, topic};
-use crate::broker::problems;
+use crate::broker::{delete_records, problems};
 
 /// etcd is empty, the operator accepted that, and a client creates a topic with the old name: the old log belongs to another topic and is
 /// never removed.

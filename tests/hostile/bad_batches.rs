@@ -3,9 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use harness::client::{build, fetch, list_offset, now_ms, produce, produce_values, records_of, values_of};
 use ketcd::client::BrokerConn;
-use ketcd::protocol::records::BatchBuilder;
-use ketcd::protocol::records::batch;
 use ketcd::protocol::records::compression::Codec;
+use ketcd::protocol::records::{BatchBuilder, batch};
 
 use crate::broker::fixture::{Topic, topic, topic_with};
 use crate::hostile::shared::peer;

@@ -3,9 +3,8 @@
 use std::time::Instant;
 
 use harness::client;
-use harness::load::Target as _;
 use harness::load::history::now_ms;
-use harness::load::{Load, TOPIC, Work};
+use harness::load::{Load, TOPIC, Target as _, Work};
 
 use crate::kubernetes::cluster::{Cluster, create_login};
 use crate::kubernetes::commands::{print_time, script, until_says};

@@ -3,8 +3,7 @@
 use std::time::Instant;
 
 use harness::client;
-use harness::load::Target as _;
-use harness::load::{Load, TOPIC, Work};
+use harness::load::{Load, TOPIC, Target as _, Work};
 
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::commands::{LIMIT, kubectl, print_time};

@@ -5,9 +5,8 @@ use harness::client::{Producer, connect, fetch, list_offset, produce, read_all};
 use harness::{Broker, eventually_blocking};
 use ketcd::log::{LogDirs, LogDirsOptions, LogOptions, Storage};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::records::batch;
 use ketcd::protocol::records::compression::Codec;
-use ketcd::protocol::records::{BatchBuilder, NewRecord};
+use ketcd::protocol::records::{BatchBuilder, NewRecord, batch};
 use ketcd::types::{BrokerId, Clock};
 use serde_json::{Value, json};
 

@@ -11,11 +11,10 @@ use std::path::Path;
 use std::process::Output;
 
 use etcd_client::{Client, DeleteOptions, GetOptions};
-use harness::Broker;
 use harness::client::Producer;
 use harness::process::command;
 use harness::program::{self, ketcd};
-use harness::{client, eventually_blocking, skip};
+use harness::{Broker, client, eventually_blocking, skip};
 use ketcd::client::ClientError;
 use ketcd::client::messages::DeleteTopicsRequest;
 use ketcd::client::messages::delete_topics_request::DeleteTopicState;

@@ -10,8 +10,7 @@ use ketcd::config::{CleanerConfig, TopicConfig};
 use ketcd::log::{
     AppendError, AppendOptions, Log, LogDirs, LogDirsOptions, LogOptions, OpenError, ReadOptions, Storage,
 };
-use ketcd::protocol::records::batch;
-use ketcd::protocol::records::{BatchBuilder, NewRecord, walk};
+use ketcd::protocol::records::{BatchBuilder, NewRecord, batch, walk};
 use ketcd::types::{BrokerId, Clock, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition};
 use tempfile::TempDir;
 

@@ -68,7 +68,7 @@ impl Fetch<'_> {
 
     /// Whether a partition that is not ready has just joined the session, and nothing has failed yet.
     fn is_in_first_load(&self, held: &CachedPartition) -> bool {
-        self.broker.clock.elapsed() < held.since + GRACE && !held.slot.state_failures.are_any()
+        self.broker.clock.elapsed() < held.since + GRACE && !held.slot.load_has_failed()
     }
 
     /// The source of a partition, if it is ready. The session watches it from now on.

@@ -145,10 +145,7 @@ impl Broker {
         time: Time,
     ) -> Result<LeaderPartition, FetchError> {
         let source = || self.readable_source(asked, held).transpose();
-        held.slot
-            .until(time, source, || held.slot.state_failures.are_any())
-            .await
-            .unwrap_or(Err(NO_STATE.into()))
+        held.slot.until(time, source, || held.slot.load_has_failed()).await.unwrap_or(Err(NO_STATE.into()))
     }
 
     async fn acknowledge(

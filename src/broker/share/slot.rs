@@ -35,6 +35,8 @@ pub(super) struct Slot {
     pub key: ShareKey,
     pub loaded: ArcSwapOption<Loaded>,
     is_loading: AtomicBool,
+    /// The last load or comparison has failed, perhaps because the group has no state here.
+    load_has_failed: AtomicBool,
     /// When the last load or comparison began that has succeeded.
     checked_at: Mutex<Duration>,
     /// Sessions that wait for records to become available.
@@ -48,13 +50,27 @@ pub(super) struct Slot {
 impl Slot {
     pub fn new(key: ShareKey) -> Self {
         let (loaded, is_loading, checked_at, watches, changed) = Default::default();
-        let (state_failures, letter_failures) = Default::default();
-        Self { key, loaded, is_loading, checked_at, watches, changed, state_failures, letter_failures }
+        let (load_has_failed, state_failures, letter_failures) = Default::default();
+        Self {
+            key,
+            loaded,
+            is_loading,
+            load_has_failed,
+            checked_at,
+            watches,
+            changed,
+            state_failures,
+            letter_failures,
+        }
     }
 
     /// The share partition, if it was loaded in this leader epoch and is not dropped.
     fn usable(&self, epoch: LeaderEpoch) -> Option<Arc<Loaded>> {
         self.loaded.load_full().filter(|loaded| loaded.leader_epoch == epoch && !loaded.is_dropped())
+    }
+
+    pub fn load_has_failed(&self) -> bool {
+        self.load_has_failed.load(Ordering::SeqCst)
     }
 
     /// Wakes all requests that wait for this share partition.
@@ -111,9 +127,14 @@ impl Broker {
     /// Makes one attempt. After a failure, the requests that it wakes start the next one.
     async fn try_to_load(self: Arc<Self>, slot: Arc<Slot>, partition: Arc<Partition>) {
         let began = self.clock.elapsed();
-        match self.load(&slot, &partition).await {
+        let loaded = self.load(&slot, &partition).await;
+        slot.load_has_failed.store(loaded.is_err(), Ordering::SeqCst);
+        match loaded {
             Ok(()) => *slot.checked_at.lock() = began,
-            Err(refusal) => tokio::time::sleep(self.note_not_loaded(&slot, refusal)).await,
+            Err(refusal) => {
+                slot.wake();
+                tokio::time::sleep(self.note_not_loaded(&slot, refusal)).await;
+            }
         }
         slot.is_loading.store(false, Ordering::SeqCst);
         slot.wake();

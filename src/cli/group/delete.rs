@@ -1,9 +1,8 @@
 //! `ketcd group delete`: DeleteGroups, or OffsetDelete of some topics.
 
 use super::committed::Offsets;
-use super::group_id;
 use super::members::describe_existing;
-use super::share;
+use super::{group_id, share};
 use crate::cli::client::coordinators::Kind;
 use crate::cli::prelude::*;
 

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::assignment;
 use super::committed::{Offsets, committed};
-use super::group_id;
 use super::share::start_offsets;
+use super::{assignment, group_id};
 use crate::cli::client::coordinators::Kind;
 use crate::cli::prelude::*;
 use crate::protocol::messages::consumer_group::{

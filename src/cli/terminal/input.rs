@@ -1,7 +1,6 @@
 //! What users enter: the values of options, and confirmations.
 
-use std::io::Read as _;
-use std::io::{BufRead as _, IsTerminal as _};
+use std::io::{BufRead as _, IsTerminal as _, Read as _};
 
 use crate::cli::exit::{CliError, Outcome};
 use crate::protocol::records::compression::Codec;

@@ -1,8 +1,6 @@
 //! Creates, extends, moves and deletes topics.
 
 use super::{AdminError, text, topic_name};
-use crate::client::BrokerConn;
-use crate::client::ClientError;
 use crate::client::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -15,6 +13,7 @@ use crate::client::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
     CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ListPartitionReassignmentsRequest,
 };
+use crate::client::{BrokerConn, ClientError};
 use crate::types::TopicId;
 
 /// The first version of DeleteTopics with topic ids.

@@ -5,9 +5,8 @@
 use std::sync::Arc;
 
 use crate::protocol::error::ErrorCode;
-use crate::types::enumeration;
 use crate::types::mutation::{Mutation, mutated};
-use crate::types::{Millis, Producer, ProducerEpoch, ProducerId};
+use crate::types::{Millis, Producer, ProducerEpoch, ProducerId, enumeration};
 
 pub use crate::protocol::messages::transactions::Partitions;
 

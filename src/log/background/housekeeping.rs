@@ -13,10 +13,9 @@ use crate::types::Millis;
 
 use super::io_threads::join;
 use super::stop_signal::Stop;
-use crate::log::dirs::LogDirsInner;
-use crate::log::dirs::hang;
 use crate::log::dirs::log_dir::LogDir;
 use crate::log::dirs::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
+use crate::log::dirs::{LogDirsInner, hang};
 use crate::log::error::Unusable;
 use crate::log::partition_log::Log;
 use crate::log::recovery::scrub;

@@ -17,16 +17,15 @@ use crate::log::write::writer_queue::WriterState;
 use crate::protocol::records::batch::BatchHeader;
 use crate::types::TopicPartition;
 
-use super::Stopped;
 use super::choose::CleaningPlan;
 use super::filter::{self, BatchRetention, Filter, LastRecord};
 use super::offset_map::OffsetMap;
 use super::source::{IoThrottle, Source, has_segment};
-use super::space;
 use super::swap::{self, DeleteWhen};
 use super::target::Target;
 use super::threads::Control;
 use super::transactions::CleanedTransactions;
+use super::{Stopped, space};
 
 /// The result of a cleaning.
 #[derive(Debug, Clone, PartialEq, Eq)]

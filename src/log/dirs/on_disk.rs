@@ -6,11 +6,10 @@ use std::sync::Arc;
 use crate::sys::Volume;
 use crate::types::{Offset, TopicId, TopicPartition};
 
-use super::LogDirs;
 use super::deleting::Disposal;
 use super::log_dir::LogDir;
 use super::offset_checkpoints::{Checkpoint, offset};
-use super::strays;
+use super::{LogDirs, strays};
 use crate::log::format::checkpoint;
 use crate::log::format::clean_shutdown::LogEnd;
 use crate::log::format::names::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};

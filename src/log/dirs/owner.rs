@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::LogDirs;
-use super::identity;
+use super::{LogDirs, identity};
 use crate::log::error::OpenError;
 use crate::log::format::checkpoint::MetaProperties;
 use crate::log::format::names::META_PROPERTIES;

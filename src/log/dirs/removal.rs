@@ -14,12 +14,11 @@ use std::sync::atomic::Ordering;
 use crate::sys::files::small_file::if_present;
 use crate::types::{MaybeFuture, Millis, TopicPartition, random};
 
-use super::LogDirs;
 use super::deleting::{Disposal, Removal};
 use super::log_dir::LogDir;
 use super::offset_checkpoints::Checkpoint;
 use super::on_disk::Found;
-use super::strays;
+use super::{LogDirs, strays};
 use crate::log::background::io_threads::Work;
 use crate::log::error::Unusable;
 use crate::log::format::names::{DELETE_DIRECTORY_SUFFIX, aside_directory_name};

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::log::dirs::log_dir::LogDir;
-use crate::log::dirs::log_dir::RenamedStray;
+use crate::log::dirs::log_dir::{LogDir, RenamedStray};
 use crate::log::dirs::offset_checkpoints::offset;
 use crate::log::dirs::on_disk::{Found, read_topic_id};
 use crate::log::dirs::strays::{Extent, extent_on_disk};

@@ -14,8 +14,7 @@ use etcd_client::{
 use parking_lot::Mutex;
 
 use super::call_error::{AUTH_DISABLED, AUTH_REQUIRED, CallError};
-use super::channel;
-use super::tls;
+use super::{channel, tls};
 use crate::metadata::error::MetadataError;
 use crate::metadata::keys::prefix_end;
 use crate::metadata::options::ConnectionOptions;

@@ -6,8 +6,7 @@ use uuid::Uuid;
 
 use super::export::{Directories, Release, export, is_exported};
 use super::import::import;
-use super::log;
-use super::{KafkaMetadata, TOPIC};
+use super::{KafkaMetadata, TOPIC, log};
 use crate::metadata::backup::Backup;
 use crate::metadata::image::ConfigEntity;
 use crate::metadata::keys::{AclsValue, ClusterValue, ConfigValue, Key, TopicNameValue, TopicValue};

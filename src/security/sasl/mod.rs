@@ -9,8 +9,7 @@ pub mod tokens;
 use std::fmt;
 
 use self::scram::{ClientFirst, Hash, Verifier};
-use super::Secret;
-use super::oauth;
+use super::{Secret, oauth};
 
 /// A supported mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,13 +13,12 @@ use std::sync::{Arc, LazyLock};
 pub use context::{Context, Fact, Reply};
 pub use deciding::election_of;
 
-use super::controller;
 use super::etcd::{Answer, Request, TTL};
 use super::log::Log;
 use super::message::{ClientAnswer, Message, Refusal};
 use super::replica::{Applied, Replica, Role};
 use super::stopping::Stop;
-use super::{duration, keys, topic_id, topic_name};
+use super::{controller, duration, keys, topic_id, topic_name};
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::apply::{self, KeyEvent};
 use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry};

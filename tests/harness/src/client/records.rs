@@ -8,8 +8,7 @@ use ketcd::client::messages::list_offsets_request::{ListOffsetsPartition, ListOf
 use ketcd::client::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ketcd::client::messages::produce_response::PartitionProduceResponse;
 use ketcd::client::messages::{FetchRequest, ListOffsetsRequest, ProduceRequest};
-use ketcd::protocol::records::{self, BatchBuilder, NewRecord};
-use ketcd::protocol::records::{batch, compression};
+use ketcd::protocol::records::{self, BatchBuilder, NewRecord, batch, compression};
 
 use super::{named, now_ms};
 use crate::REQUEST_TIMEOUT;

@@ -8,8 +8,7 @@ use ketcd::client::messages::list_offsets_request::{ListOffsetsPartition, ListOf
 use ketcd::client::messages::{BrokerId, ListOffsetsRequest};
 use ketcd::client::{BrokerConn, ClientError};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::records::batch;
-use ketcd::protocol::records::walk;
+use ketcd::protocol::records::{batch, walk};
 
 use super::directory::Directory;
 use super::history::{History, Op, runs};

@@ -1,8 +1,7 @@
 //! The invariants of the protocol hold for random sequences of events, and clients that follow it end up in a stable
 //! group.
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
