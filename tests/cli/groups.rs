@@ -1,7 +1,7 @@
 //! `ketcd group` on a running broker, with groups of all types.
 
 use bytes::Bytes;
-use harness::client::share_member::{ACCEPT, ShareMember, from_earliest};
+use harness::client::share_member::{ACCEPT, ShareMember, from_earliest, lags};
 use harness::program::run;
 use harness::{Broker, block_on, eventually};
 use serde_json::json;
@@ -216,4 +216,17 @@ fn share_group_is_listed_described_moved_and_deleted() {
     assert_eq!(json(&["lag", group])[0]["partitions"], json!([]));
     json(&["delete", group, "--yes"]);
     assert_eq!(json(&["list"]), json!([]));
+}
+
+#[tokio::test]
+async fn offsets_of_a_share_group_are_deleted_also_if_it_has_no_start_offset() {
+    let broker = start();
+    let (topic, group) = (topic_of_ten(&broker, "never-read"), "never-read");
+    let mut member = ShareMember::join(&broker.bootstrap(), group, "m", topic).await;
+    member.leave().await;
+    assert_eq!(lags(&mut member.coordinator, group).await.first(), Some(&(-1, -1)));
+    for _ in 0..2 {
+        broker.run(&["group", "delete", group, "--topic", topic, "--yes"]).ok();
+        assert_eq!(lags(&mut member.coordinator, group).await, []);
+    }
 }

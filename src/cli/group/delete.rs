@@ -98,10 +98,10 @@ async fn delete_offsets(
     }
     let mut committed = group.offsets(cluster).await?;
     committed.retain(|topic, _| topics.contains(topic));
-    match (dry_run || committed.is_empty(), group.is_share()) {
-        (true, _) => {}
-        (false, true) => share::delete(cluster, name, &committed).await?,
-        (false, false) => delete_committed(cluster, name, &committed).await?,
+    if !dry_run && group.is_share() {
+        share::delete(cluster, name, topics).await?;
+    } else if !dry_run && !committed.is_empty() {
+        delete_committed(cluster, name, &committed).await?;
     }
     let rows = topics.iter().map(|topic| Deleted {
         group: name.to_owned(),

@@ -58,13 +58,13 @@ pub async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Out
     Ok(())
 }
 
-/// Deletes what a group without members has in the topics of `offsets`.
-pub async fn delete(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
-    let topics = offsets.keys().map(|topic| NamedTopic { name: topic.as_str().into() });
+/// Deletes what a group without members has in these topics, which may be a state without a start offset.
+pub async fn delete(cluster: &mut Cluster, group: &str, topics: &[String]) -> Outcome {
+    let topics = topics.iter().map(|topic| NamedTopic { name: topic.as_str().into() });
     let request = |_| DeleteShareGroupOffsets { group: group.into(), topics: topics.clone().collect() };
     let answer = cluster.call_coordinator(Kind::Group, group, request, |answer| answer.error.code()).await?;
     check(cluster, format!("offsets of group {group:?} were not deleted"), answer.error, answer.message)?;
-    for topic in answer.topics {
+    for topic in answer.topics.into_iter().filter(|it| it.error != ErrorCode::UnknownTopicOrPartition) {
         check(
             cluster,
             format!("the offsets of {} were not deleted", topic.name),

@@ -139,6 +139,20 @@ fn state_that_an_unclean_election_has_lost_is_in_health_until_a_seek() {
 }
 
 #[test]
+fn seek_of_a_topic_fails_while_one_of_its_partitions_has_no_leader() {
+    scenario::run(async {
+        let Some(mut cluster) = cluster(Options::default()).await else { return };
+        cluster.create_topic("jobs", 3, 1, &[]).await;
+        cluster.stop(3);
+        let brokers = cluster.answering().join(",");
+        let seek =
+            || run(&["group", "seek", "g", "--topic", "jobs", "--to-earliest", "--dry-run", "-b", &brokers]);
+        eventually("the seek names the partition", async || seek().stderr.contains("has no leader now"))
+            .await;
+    });
+}
+
+#[test]
 fn partitions_load_over_few_connections_and_those_without_a_coordinator_do_not_stop_the_others() {
     scenario::run(async {
         const PARTITIONS: i32 = 200;
