@@ -51,10 +51,11 @@ impl Queues {
         }
     }
 
-    /// Stops the senders of the load. Checks that each group got every record, none after its acknowledgement, and that the dead-letter topic
+    /// Stops the producers of the load. Checks that each group got every record, none after its acknowledgement, and that the dead-letter topic
     /// has those that it rejected.
     pub async fn finish(self, cluster: &Cluster, load: &mut Load) {
         load.senders_stop().await;
+        load.clients_stop().await;
         for (group, worker) in GROUPS.iter().zip(&self.0) {
             // A long run leaves more records than one wait has time for.
             let got = || worker.seen.lock().got.len();
