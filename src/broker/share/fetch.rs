@@ -57,12 +57,8 @@ impl Fetch<'_> {
                     .into_iter()
                     .for_each(|(held, error)| answered.failed(held.id(), error).error = error.code);
             }
-            self.wait(all_due.min(if has_passed(self.time.deadline) {
-                deadline
-            } else {
-                self.time.deadline
-            }))
-            .await;
+            let wakes_at = if has_passed(self.time.deadline) { deadline } else { self.time.deadline };
+            self.wait(wakes_at.min(all_due)).await;
         }
     }
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::partition::DeadLetter;
-use crate::protocol::records::batch::{self, BATCH_HEADER_BYTES};
-use crate::protocol::records::compression::{DECOMPRESSED_BYTES_MAX, decompress};
+use crate::protocol::records::batch;
 use crate::protocol::records::{self, BatchBuilder, NewRecord};
 use crate::types::{Millis, TopicPartition};
 
@@ -32,33 +31,34 @@ impl DeadLetters {
     ///
     /// Errors: why the records cannot be read.
     pub fn first_batch(&self, bytes_max: usize) -> Result<(Bytes, usize), String> {
-        let (mut built, mut letters) = (BatchBuilder::new(), self.letters.iter().peekable());
-        'batches: for batch in self.records.iter().flat_map(batch::split) {
+        let mut built = BatchBuilder::new();
+        self.fill(&mut built, bytes_max)?;
+        let count = usize::try_from(built.record_count()).unwrap_or_default();
+        Ok((built.build(), count))
+    }
+
+    /// Adds letters until one has no room.
+    fn fill(&self, built: &mut BatchBuilder, bytes_max: usize) -> Result<(), String> {
+        let mut letters = self.letters.iter().peekable();
+        for batch in self.records.iter().flat_map(batch::split) {
             let (header, bytes) = batch.map_err(|error| error.to_string())?;
-            if header.record_count == 0
-                || letters.peek().is_none_or(|next| next.offset > header.last_offset())
-            {
+            if letters.peek().is_none_or(|next| next.offset > header.last_offset()) {
                 continue;
             }
-            let codec = header.codec().ok_or("a batch has an unknown codec")?;
-            let body = bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
-            let plain = decompress(codec, body, DECOMPRESSED_BYTES_MAX).map_err(|error| error.to_string())?;
-            for record in records::walk(&plain, header.record_count) {
+            for record in records::walk(&records::plain(&header, &bytes)?, header.record_count) {
                 let record = record.map_err(|error| error.to_string())?;
                 let offset = header.base_offset + i64::from(record.offset_delta);
                 while let Some(letter) = letters.next_if(|letter| letter.offset <= offset) {
                     let content =
                         if letter.offset == offset { (record.key, record.value) } else { (None, None) };
-                    if !self.add(&mut built, letter, content, bytes_max) {
-                        letters = [].iter().peekable();
-                        break 'batches;
+                    if !self.add(built, letter, content, bytes_max) {
+                        return Ok(());
                     }
                 }
             }
         }
-        letters.all(|letter| self.add(&mut built, letter, (None, None), bytes_max));
-        let count = usize::try_from(built.record_count()).unwrap_or_default();
-        Ok((built.build(), count))
+        letters.all(|letter| self.add(built, letter, (None, None), bytes_max));
+        Ok(())
     }
 
     /// Returns whether the dead letter fits. The first one of a batch always does: if it is too large, it loses its value, then its key.

@@ -5,8 +5,8 @@
 use std::collections::HashMap;
 
 use crate::protocol::codec::varint;
-use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use crate::protocol::records::compression::{self, Codec, Decompressed};
+use crate::protocol::records::batch::BatchHeader;
+use crate::protocol::records::compression::{self, Codec};
 use crate::protocol::records::marker::Marker;
 use crate::protocol::records::{self, RecordView};
 use crate::types::Millis;
@@ -51,16 +51,6 @@ pub enum BatchRetention {
     Part(Box<BatchHeader>, Vec<u8>),
 }
 
-/// The uncompressed records of a batch.
-pub fn plain<'a>(header: &BatchHeader, bytes: &'a [u8]) -> Result<Decompressed<'a>, String> {
-    let codec = header.codec().ok_or("the codec is unknown")?;
-    let body = bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
-    // An emptied batch has no compressed data.
-    let codec = if header.record_count == 0 { Codec::None } else { codec };
-    compression::decompress(codec, body, compression::DECOMPRESSED_BYTES_MAX)
-        .map_err(|error| error.to_string())
-}
-
 /// Reads the marker of a control batch; `None` if its record was removed.
 pub fn marker(header: &BatchHeader, plain: &[u8]) -> Result<Option<Marker>, String> {
     match records::walk(plain, header.record_count).next() {
@@ -76,7 +66,7 @@ impl Filter<'_> {
         if header.last_offset() >= self.upper {
             return Ok(BatchRetention::Whole);
         }
-        let plain = plain(header, bytes)?;
+        let plain = records::plain(header, bytes)?;
         let is_control = header.is_control();
         let discardable = if is_control {
             self.transactions.marker(header, marker(header, &plain)?) && !self.has_left_records

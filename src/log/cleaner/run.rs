@@ -14,6 +14,7 @@ use crate::log::format::names::SegmentFile;
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
 use crate::log::write::writer_queue::WriterState;
+use crate::protocol::records;
 use crate::protocol::records::batch::BatchHeader;
 use crate::types::TopicPartition;
 
@@ -246,11 +247,11 @@ impl Run<'_> {
                     return Ok(false);
                 }
                 let bad = |reason: String| source.bad(position, reason);
-                let plain = filter::plain(header, bytes).map_err(bad)?;
+                let plain = records::plain(header, bytes).map_err(bad)?;
                 if header.is_control() {
                     transactions.marker(header, filter::marker(header, &plain).map_err(bad)?);
                 } else if !transactions.batch(header) && header.last_offset() >= first_dirty {
-                    for record in crate::protocol::records::walk(&plain, header.record_count) {
+                    for record in records::walk(&plain, header.record_count) {
                         let record = record.map_err(|error| bad(error.to_string()))?;
                         let offset = header.base_offset + i64::from(record.offset_delta);
                         if let Some(key) = record.key.filter(|_| offset >= first_dirty)

@@ -13,7 +13,8 @@ pub mod marker;
 pub mod segment_reader;
 mod snappy;
 
-use self::batch::BatchHeader;
+use self::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use self::compression::{Codec, DECOMPRESSED_BYTES_MAX, Decompressed, decompress};
 use super::codec::varint;
 
 pub use self::batch_builder::{BatchBuilder, BatchFull, NewRecord};
@@ -22,6 +23,15 @@ pub use self::batch_builder::{BatchBuilder, BatchFull, NewRecord};
 pub const RECORD_BYTES_MIN: usize = 7;
 /// Minimum size of a header: an empty key and a null value.
 const HEADER_BYTES_MIN: usize = 2;
+
+/// The uncompressed records of a batch in a log.
+pub fn plain<'a>(header: &BatchHeader, bytes: &'a [u8]) -> Result<Decompressed<'a>, String> {
+    let codec = header.codec().ok_or("the codec is unknown")?;
+    let body = bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
+    // An emptied batch has no compressed data.
+    let codec = if header.record_count == 0 { Codec::None } else { codec };
+    decompress(codec, body, DECOMPRESSED_BYTES_MAX).map_err(|error| error.to_string())
+}
 
 /// Why bytes are not valid records of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
