@@ -52,7 +52,7 @@ pub struct Log {
     latest_epoch: AtomicI32,
     /// Why the last attempt to open or write the log's files failed.
     pub(super) failure: Mutex<Option<Box<Failure>>>,
-    /// Whether that failure is that the file of the active segment is missing for good.
+    /// Whether that failure is that the file of the active segment is permanently missing.
     pub(super) lacks_active_file: AtomicBool,
     /// Whether housekeeping checks the log each second: see [`Log::activate`].
     pub(super) is_active: AtomicBool,

@@ -96,8 +96,8 @@ impl Broker {
                 } else {
                     best(at, state, rules)
                 };
-                let nobody = "none of the live replicas can be elected";
-                elected.ok_or_else(|| ApiError::new(ErrorCode::EligibleLeadersNotAvailable, nobody))
+                let why = "none of the live replicas can be elected";
+                elected.ok_or_else(|| ApiError::new(ErrorCode::EligibleLeadersNotAvailable, why))
             }
         }
     }

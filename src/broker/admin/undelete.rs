@@ -169,7 +169,7 @@ fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &Undo), ApiE
         let why = if is_away && kept_logs::is_needed_for(image, value, *broker) {
             "is offline, and the others may lack some of their records: start it".to_owned()
         } else if is_away {
-            format!("is offline: start it, or if it is gone for good: ketcd cluster unregister {broker}")
+            format!("is offline: start it, or if it is permanently gone: ketcd cluster unregister {broker}")
         } else if !value.remaining.contains(broker) {
             "has deleted them: it ran an earlier version".to_owned()
         } else if !has_kept(value, *broker) {

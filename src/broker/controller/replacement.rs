@@ -1,4 +1,4 @@
-//! Finds the brokers that are gone for good, and the room that others have for their replicas. [`super::balance`] moves these like the replicas
+//! Finds the brokers that are permanently gone, and the room that others have for their replicas. [`super::balance`] moves these like the replicas
 //! of a broker that leaves. The absences are not stored: a broker that comes back keeps what it still has, and gets the rest back.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -465,7 +465,7 @@ mod tests {
 
     #[test]
     fn partition_is_examined_again_when_configuration_allows_unclean_election() {
-        // Broker 2 is no longer in sync, and the only in-sync one is away.
+        // Broker 2 is no longer in sync, and the only in-sync one is offline.
         let before = topic(1, &[&[1, 2]]);
         let mut topic = TopicImage::clone(&before);
         topic.partitions[0] =

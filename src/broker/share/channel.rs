@@ -1,7 +1,7 @@
-//! Sends questions to the share coordinators of other brokers, in batches and over few connections.
+//! Sends partition requests to the share coordinators of other brokers, in batches and over few connections.
 //!
-//! A request can only have one kind of question, of one group. While it is under way, the next ones of that kind and group collect in a
-//! queue. Repeated questions have their own queues and connections: a state partition that does not answer delays the others only once.
+//! A request can only have one kind of them, of one group. While it is under way, the next ones of that kind and group collect in a
+//! queue. Retries have their own queues and connections: a state partition that does not respond delays the others only once.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use crate::types::{BrokerId, TopicId};
 
 /// Most requests that are under way in one channel.
 const REQUESTS_MAX: usize = 4;
-/// Most questions in a request.
+/// The most partitions in a request.
 const BATCH_MAX: usize = 1_000;
 /// How long a response may take beyond the time that the coordinator waits for its replicas.
 const TRANSFER: Duration = Duration::from_secs(1);
@@ -39,13 +39,13 @@ type Queue<Q> = Vec<(TopicId, Q, oneshot::Sender<<Q as PartitionRequest>::Respon
 
 #[derive(Default)]
 pub(super) struct Channels {
-    /// The [`Queue`] for the question of each API key. A queue exists as long as its task runs.
+    /// The [`Queue`] of each API key. A queue exists as long as its task runs.
     queues: Mutex<BTreeMap<QueueId, Box<dyn Any + Send>>>,
     requests: Mutex<BTreeMap<Channel, Arc<Semaphore>>>,
 }
 
 impl Channels {
-    /// The questions for the next request, sorted by partition. `None` removes the queue, which is empty.
+    /// The partitions for the next request, sorted by partition. `None` removes the queue, which is empty.
     fn take<Q: PartitionRequest>(&self, id: &QueueId) -> Option<Queue<Q>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(id)?.downcast_mut::<Queue<Q>>()?;
@@ -64,7 +64,7 @@ impl Channels {
 }
 
 impl Broker {
-    /// Returns the answer; `None` if the other broker cannot be reached.
+    /// Returns the response; `None` if the other broker cannot be reached.
     pub(super) async fn ask_over<Q: PartitionRequest>(
         &self,
         channel: Channel,

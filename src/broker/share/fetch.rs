@@ -1,6 +1,6 @@
 //! The fetch of a share session: it acquires records in its partitions, and waits if there are none.
 //!
-//! It looks only at the partitions in the session's watch, in their order there. One that had records goes to the end, so none starves; one
+//! It checks only the partitions in the session's watch, in their order there. One that had records goes to the end, so none starves; one
 //! that had none leaves the watch until it changes, so idle partitions cost nothing.
 
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(super) struct Fetch<'a> {
     pub time: Time,
 }
 
-/// What one look at the partitions has found.
+/// What one check of the partitions has found.
 #[derive(Default)]
 struct Found {
     records: Vec<(Arc<CachedPartition>, LeaderPartition, AcquireRequest)>,
@@ -34,7 +34,7 @@ struct Found {
 }
 
 impl Fetch<'_> {
-    /// Ends with the first records, or with an error that is new to the member: it would fetch again at once after an old one.
+    /// Ends with the first records, or with an error that is new to the member: it would fetch again immediately after an old one.
     pub async fn run(self, answered: &mut PartitionResponses) {
         while !self.session.ended.is_cancelled() {
             let now = tokio::time::Instant::now();

@@ -4,7 +4,7 @@
 //! records, which `read` takes from the log.
 //!
 //! Requests never talk to a share coordinator. Tasks in the background load the state of a partition (`slot`), store it (`loaded`) and write
-//! its dead letters (`dead_letters`); their questions travel in batches (`channel`). A request serves the partitions that are ready.
+//! its dead letters (`dead_letters`); their requests are sent in batches (`channel`). A request serves the partitions that are ready.
 //!
 //! Partitions that no member fetches are loaded at the request of their share coordinator ([`idle`]).
 //!

@@ -116,7 +116,7 @@ impl Broker {
                 join_all(session.marked().iter().map(|held| self.loaded_source(&asked, held, for_writes)))
                     .await;
             }
-            // Clients try again at once.
+            // Clients try again immediately.
             (Err(ErrorCode::ShareSessionLimitReached), Some(limits)) => {
                 self.fetches_end.run_until_cancelled(tokio::time::sleep(limits.max_wait)).await;
             }

@@ -78,7 +78,7 @@ struct State {
     partitions: BTreeMap<PartitionId, Arc<CachedPartition>>,
     /// These are not fetched, and stay as long as the session has locks in them.
     forgotten: BTreeSet<PartitionId>,
-    /// When all partitions are looked at again, for what no watch reports: retention, settings, and an operator's change of the state.
+    /// When all partitions are checked again, for what no watch reports: retention, settings, and an operator's change of the state.
     all_due: Option<Instant>,
 }
 

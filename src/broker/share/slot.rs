@@ -26,7 +26,7 @@ use crate::replication::fetch_waiter::FetchWaiters;
 use crate::replication::{Acks, Partition};
 use crate::types::LeaderEpoch;
 
-/// How often a share partition in use is compared with its stored state. Nothing tells the leader that an operator has changed that.
+/// How often a share partition in use is compared with its stored state. The leader is not told when a group is deleted.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause before the state of a partition is asked for again in which the group has none.
 const NO_STATE_PAUSE: Duration = Duration::from_millis(500);

@@ -20,16 +20,16 @@ use crate::protocol::messages::share_state::{
 use crate::replication::Partition;
 use crate::types::TopicId;
 
-/// How long a question is repeated: long enough for a failover of the coordinator, and shorter than clients wait.
+/// How long a request is repeated: long enough for a failover of the coordinator, and shorter than clients wait.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Pause before a question is repeated. It doubles up to [`PAUSE_MAX`].
+/// Pause before a request is repeated. It doubles up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// A [`PartitionRequest`] that the share coordinator of this broker answers.
+/// A [`PartitionRequest`] that the share coordinator of this broker handles.
 pub trait StateRequest: PartitionRequest {
-    /// The coordinator takes its step in the call; the future waits until the answer may be sent.
+    /// The coordinator takes its step in the call; the future waits until the response may be sent.
     fn ask(
         &self,
         coordinator: &ShareCoordinator,
@@ -75,7 +75,7 @@ impl Broker {
         }
     }
 
-    /// As [`Broker::ask_once`], and again while no coordinator answers.
+    /// As [`Broker::ask_once`], and again while no coordinator responds.
     async fn ask_with_retries<Q: StateRequest>(&self, key: &ShareKey, question: Q) -> Q::Response {
         let (deadline, mut pause) = (tokio::time::Instant::now() + RESPONSE_TIMEOUT, PAUSE);
         loop {
@@ -89,7 +89,7 @@ impl Broker {
         }
     }
 
-    /// Asks each question at its coordinator, and again while there is none. The answers are in the order of the questions.
+    /// Sends each request to its coordinator, and again while there is none. The responses are in the order of the requests.
     pub async fn ask_share_coordinators<Q: StateRequest>(
         &self,
         group: &Name,
@@ -159,13 +159,13 @@ impl Broker {
     }
 }
 
-/// Whether an error means that no coordinator has answered.
+/// Whether an error means that no coordinator has responded.
 pub(super) const fn is_unanswered(error: ErrorCode) -> bool {
     use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
     matches!(error, CoordinatorNotAvailable | NotCoordinator | CoordinatorLoadInProgress)
 }
 
-/// The answer, or its error.
+/// The response, or its error.
 pub(super) fn checked<Q: PartitionRequest>(answer: Q::Response) -> Result<Q::Response, ErrorCode> {
     if Q::error(&answer).is_none() { Ok(answer) } else { Err(Q::error(&answer)) }
 }

@@ -220,7 +220,7 @@ fn offline_problem(seen: &ClusterSnapshot, broker: &Broker) -> Option<String> {
         _ => format!("drain {id} --replicas --wait"),
     };
     Some(format!(
-        "broker {id} is offline: {known}; start it, or if it is gone for good: ketcd cluster {repair}"
+        "broker {id} is offline: {known}; start it, or if it is permanently gone: ketcd cluster {repair}"
     ))
 }
 
@@ -404,8 +404,8 @@ ID  ADDRESS         RACK  LEADERS  DISK     STATE
 cluster dev-7f3a  NOT HEALTHY  1 broker  1 topic  1 partition  1 under-replicated  1 under min ISR  1 without leader
   ! no controller is elected
   ! broker 0 cannot be reached at localhost:9092
-  ! broker 7 is offline: it has replicas and is not registered; start it, or if it is gone for good: ketcd cluster drain 7 --replicas --wait
-  ! broker 8 is offline: it was last seen at old:9092; start it, or if it is gone for good: ketcd cluster unregister 8
+  ! broker 7 is offline: it has replicas and is not registered; start it, or if it is permanently gone: ketcd cluster drain 7 --replicas --wait
+  ! broker 8 is offline: it was last seen at old:9092; start it, or if it is permanently gone: ketcd cluster unregister 8
   ! broker 0: /a is full
   ! 1 partition without a leader: t-0; see ketcd why t-0
   ! 1 partition under min.insync.replicas: t-0; see ketcd why t-0

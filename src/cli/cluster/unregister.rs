@@ -34,7 +34,7 @@ pub async fn run(args: UnregisterArgs) -> Outcome {
         let drain = format!("ketcd cluster drain {} --replicas", args.broker);
         return Err(CliError::failure(cause)
             .at(cluster.address())
-            .help(format!("give them to other brokers, also if it is gone for good: {drain}"))
+            .help(format!("give them to other brokers, also if it is permanently gone: {drain}"))
             .help("a partition without another replica cannot move: delete its topic"));
     }
     // The first version of ketcd and Apache Kafka have no such list.

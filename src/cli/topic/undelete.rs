@@ -100,7 +100,7 @@ fn check_logs(topic: &str, logs: &KeptLogs) -> Outcome {
     );
     Err(CliError::failure(cause)
         .help(format!("start broker {first} with its disks, then repeat the command"))
-        .help("if those logs are gone for good, --unclean brings back the records that are left")
+        .help("if those logs are permanently gone, --unclean brings back the records that are left")
         .help(format!(
             "an offline broker must be unregistered for that: ketcd cluster unregister {first} --yes"
         )))

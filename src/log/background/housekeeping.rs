@@ -172,7 +172,7 @@ fn pause_after(lines: usize) -> Duration {
     ROUND.saturating_mul(u32::try_from(lines / LINES_PER_ROUND).unwrap_or(u32::MAX))
 }
 
-/// Whether housekeeping must check the log again, even if nobody changes it until then. See [`Log::activate`].
+/// Whether housekeeping must check the log again, even if it does not change until then. See [`Log::activate`].
 fn stays_active(log: &Arc<Log>) -> bool {
     let has_work = || {
         let log_dir = log.log_dir();

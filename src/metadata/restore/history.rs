@@ -76,7 +76,7 @@ pub fn to_compare(copy: Backup, fresh: &ClusterImage, was_restored: bool) -> Clu
 }
 
 /// What shows that `fresh` does not follow from `known`, although no operator has decided so: another etcd, or one that was restored from a
-/// backup. `snapshot_end`: it is known to be restored from a snapshot that ends there, and nobody has noted that in it yet.
+/// backup. `snapshot_end`: it is known to be restored from a snapshot that ends there, and no broker has noted that in it yet.
 pub fn contradiction(
     known: &ClusterImage,
     fresh: &ClusterImage,

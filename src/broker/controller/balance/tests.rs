@@ -97,7 +97,7 @@ fn moving_replicas_count_at_their_target_and_absent_brokers_get_none() {
     put(&mut image, moving.clone());
     assert_eq!(placed(&image)[0].replicas, ids(&[1, 3]));
     assert!(placed(&image)[0].is_moving);
-    assert_eq!(under_way(&image), 0, "broker 3 is away");
+    assert_eq!(under_way(&image), 0, "broker 3 is offline");
     let given_up = unreachable_additions(&image);
     assert_eq!((given_up.len(), &given_up[0].target), (1, &None));
     let parts: Vec<BrokerPolicy> = members(&image, &BTreeSet::new(), &|id| is_leaving(&image, id))
