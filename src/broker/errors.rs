@@ -3,7 +3,6 @@
 
 use kafka_protocol::protocol::StrBytes;
 
-use super::transactions::append::TransactionalAppendError;
 use crate::config::AlterError;
 use crate::controller::placement::PlacementError;
 use crate::log::{AppendError, ReadError, RecordRefusal};
@@ -145,22 +144,6 @@ pub const fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::UnsupportedFeature { .. }
         | MetadataError::InvalidOption { .. }
         | MetadataError::StateFile { .. } => ErrorCode::UnknownServerError,
-    }
-}
-
-/// The code for a batch that was not added to its transaction (`ReplicaManager.handleProduceAppend`). Producers try again after
-/// NOT_ENOUGH_REPLICAS.
-pub fn of_transactional_append(error: &TransactionalAppendError) -> ErrorCode {
-    match error {
-        TransactionalAppendError::Partition(error) => of_partition(error),
-        TransactionalAppendError::NotConfirmed(code) => match code {
-            ErrorCode::ConcurrentTransactions
-            | ErrorCode::CoordinatorLoadInProgress
-            | ErrorCode::CoordinatorNotAvailable
-            | ErrorCode::NotCoordinator => ErrorCode::NotEnoughReplicas,
-            ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-            code => *code,
-        },
     }
 }
 

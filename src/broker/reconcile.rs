@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
-use super::partitions::PartitionId;
+use super::Broker;
+use super::context::partitions::{PartitionId, Topic};
 use super::replicas::removal::{ReplicaRemover, Work, WorkDone};
-use super::{Broker, Topic};
 use crate::config::{Dynamic, TopicConfig};
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, ReplicaEntry, TopicImage};
 use crate::replication::leader::Rules;
@@ -29,7 +29,7 @@ const SWEEP_BATCH: usize = 512;
 
 /// Applies every image until `stop`. The first image is applied before this future first waits.
 pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = broker.metadata().images();
+    let mut images = broker.cx.metadata.images();
     let mut reconciler = Reconciler::new(&broker);
     let mut workers: JoinSet<WorkDone> = JoinSet::new();
     let mut work = reconciler.carry_out(&images.borrow_and_update().clone());
@@ -48,7 +48,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
                 }
                 reconciler.carry_out(&images.borrow_and_update().clone())
             }
-            () = broker.isr_checks.roles_requested() => {
+            () = broker.replicas.isr_checks.roles_requested() => {
                 reconciler.roles_are_due = true;
                 reconciler.carry_out(&images.borrow_and_update().clone())
             }
@@ -60,7 +60,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
                 Vec::new()
             }
             Some(done) = workers.join_next() => match done {
-                Ok(done) => reconciler.remover.done(done, &broker, &reconciler.seen),
+                Ok(done) => reconciler.remover.done(done, &reconciler.seen),
                 // The panic is already logged. The work is not retried until a restart.
                 Err(_) => Vec::new(),
             }
@@ -95,24 +95,24 @@ impl Reconciler {
             broker: Arc::clone(broker),
             seen: Arc::default(),
             me: ReplicaEntry { id: BrokerId(-1), epoch: BrokerEpoch(0) },
-            remover: ReplicaRemover::default(),
+            remover: ReplicaRemover::new(&broker.cx, &broker.strays, &broker.restore),
             roles_are_due: false,
             sweep: None,
             not_opened: BTreeSet::new(),
             in_offline_dir: BTreeSet::new(),
             missing_logs: 0,
-            began: broker.replica_entry().epoch,
+            began: broker.cx.replica_entry().epoch,
         }
     }
 
     /// Brings this broker from the last image to `image`. Costs what has changed, unless the change affects every topic.
     fn carry_out(&mut self, image: &Arc<ClusterImage>) -> Vec<Work> {
-        let me = self.broker.replica_entry();
+        let me = self.broker.cx.replica_entry();
         let brokers_changed = !self.seen.has_same_brokers(image);
         let is_restore =
             self.seen.revision > 0 && self.seen.position().restore() != image.position().restore();
         if is_restore {
-            self.broker.partitions.all().iter().for_each(|partition| partition.note_restore());
+            self.broker.cx.partitions.all().iter().for_each(|partition| partition.note_restore());
             // Revisions may have begun again. No log that is opened from now on was missing at the start.
             self.began = BrokerEpoch(0);
         }
@@ -121,21 +121,24 @@ impl Reconciler {
             || self.seen.intact != image.intact
             || is_restore;
         self.me = me;
-        self.broker.fetchers.set_brokers(image, me);
+        self.broker.replicas.fetchers.set_brokers(image, me);
         let defaults_changed = !self.seen.has_same_defaults(image, me.id);
         if defaults_changed {
-            let dynamic = self.broker.dynamic(image);
-            self.broker.log_dirs.configure_cleaner(self.broker.config().cleaner(&dynamic));
+            let dynamic = self.broker.cx.dynamic(image);
+            self.broker.cx.log_dirs.configure_cleaner(self.broker.cx.config.cleaner(&dynamic));
             configure_log_dirs(&self.broker, &dynamic);
-            self.broker.fetchers.set_copy_rate(self.broker.config().copy_rate(&dynamic));
-            self.broker.leader_throttle.set_rate(self.broker.config().send_rate(&dynamic));
-            self.broker.connection_limits.send_replace(self.broker.config().connection_limits(&dynamic));
-            self.broker.groups().set_settings(self.broker.config().groups(&dynamic));
-            self.broker.transactions().set_settings(self.broker.config().transactions(&dynamic));
+            self.broker.replicas.fetchers.set_copy_rate(self.broker.cx.config.copy_rate(&dynamic));
+            self.broker.fetches.leader_throttle.set_rate(self.broker.cx.config.send_rate(&dynamic));
+            self.broker
+                .auth
+                .connection_limits
+                .send_replace(self.broker.cx.config.connection_limits(&dynamic));
+            self.broker.coordinators.group.set_settings(self.broker.cx.config.groups(&dynamic));
+            self.broker.coordinators.transaction.set_settings(self.broker.cx.config.transactions(&dynamic));
         }
         let changed = image.changed_topics(&self.seen);
         // Deletions come first, because a topic that was created since may have the name of a deleted one.
-        let mut work = self.remover.delete_topics(&self.broker, image, &self.seen, &changed);
+        let mut work = self.remover.delete_topics(image, &self.seen, &changed);
         if is_restore {
             work.extend(self.set_renamed_topics_aside(image));
         }
@@ -161,7 +164,7 @@ impl Reconciler {
             let entity = ConfigEntity::Topic(topic.name.clone());
             let config_changed = defaults_changed || !self.seen.has_same_config(image, &entity);
             if (before != Some(topic) || config_changed || all_changed)
-                && let Some(held) = self.broker.partitions.topic_by_id(topic.id)
+                && let Some(held) = self.broker.cx.partitions.topic_by_id(topic.id)
             {
                 if config_changed {
                     held.set_config(&self.config_of(image, topic));
@@ -169,16 +172,17 @@ impl Reconciler {
                 self.apply(image, topic, &held, me);
             }
         }
-        self.broker.partitions.change(put, &removed);
+        self.broker.cx.partitions.change(put, &removed);
         if let partitions @ 1.. = std::mem::take(&mut self.missing_logs) {
             warn!(
                 partitions,
                 "logs of this broker are missing, as on a new disk: they are copied from other replicas"
             );
         }
-        self.broker.lead_coordinators(image);
+        self.broker.cx.count_brokers(image);
+        self.broker.coordinators.lead_coordinators(image);
         if image.revision > 0 {
-            self.broker.log_dirs.finish_loading();
+            self.broker.cx.log_dirs.finish_loading();
         }
         self.seen = Arc::clone(image);
         if brokers_changed && !all_changed {
@@ -186,10 +190,10 @@ impl Reconciler {
             self.sweep_next();
         }
         if is_restore && !mutated(Mutation::E18Deletes) {
-            work.extend(self.remover.keep(&self.broker, |_| true));
+            work.extend(self.remover.keep(|_| true));
         }
-        work.extend(self.remover.next(&self.broker, image));
-        self.broker.applied.send_replace(image.revision);
+        work.extend(self.remover.next(image));
+        self.broker.cx.applied.send_replace(image.revision);
         work
     }
 
@@ -200,7 +204,7 @@ impl Reconciler {
         let (topics, next) = self.seen.topics_from(from, SWEEP_BATCH);
         let leads = |state: &Arc<PartitionImage>| state.leader.is_some_and(|leader| leader.id == self.me.id);
         for topic in topics.into_iter().filter(|topic| topic.partitions.iter().any(leads)) {
-            if let Some(held) = self.broker.partitions.topic_by_id(topic.id) {
+            if let Some(held) = self.broker.cx.partitions.topic_by_id(topic.id) {
                 self.apply(&self.seen, topic, &held, self.me);
             }
         }
@@ -209,26 +213,26 @@ impl Reconciler {
 
     /// Keeps the logs of topics that a restore has given another name as strays. They are taken back under that name.
     fn set_renamed_topics_aside(&mut self, image: &ClusterImage) -> Vec<Work> {
-        let mut renamed = self.broker.partitions.topics();
+        let mut renamed = self.broker.cx.partitions.topics();
         renamed.retain(|held| image.topic_by_id(held.id).is_some_and(|topic| topic.name != held.name));
         let ids: Vec<TopicId> = renamed.iter().map(|held| held.id).collect();
         renamed.iter().flat_map(|held| held.partitions()).for_each(|partition| self.remover.add(partition));
-        self.broker.partitions.change(Vec::new(), &ids);
+        self.broker.cx.partitions.change(Vec::new(), &ids);
         self.not_opened.extend(&ids);
-        self.remover.keep(&self.broker, |id| ids.contains(&id))
+        self.remover.keep(|id| ids.contains(&id))
     }
 
     /// Topics that this broker holds and that are missing in `image`. They were not marked as deleted, so their logs stay.
     fn lost_topics(&mut self, image: &ClusterImage, changed: &BTreeSet<TopicId>) -> Vec<TopicId> {
         let lost: Vec<_> = changed.iter().filter(|id| !image.topics.contains_key(*id)).copied().collect();
-        for held in lost.iter().filter_map(|id| self.broker.partitions.topic_by_id(*id)) {
+        for held in lost.iter().filter_map(|id| self.broker.cx.partitions.topic_by_id(*id)) {
             held.partitions().for_each(|partition| self.remover.add(partition));
         }
         lost
     }
 
     fn config_of(&self, image: &ClusterImage, topic: &TopicImage) -> Arc<TopicConfig> {
-        self.broker.topic_config(image, &topic.name)
+        self.broker.cx.topic_config(image, &topic.name)
     }
 
     /// Opens new partitions of the topic, keeps those already open, and applies roles.
@@ -240,7 +244,7 @@ impl Reconciler {
         me: ReplicaEntry,
         is_retry: bool,
     ) -> Option<Arc<Topic>> {
-        let held = self.broker.partitions.topic_by_id(source.id);
+        let held = self.broker.cx.partitions.topic_by_id(source.id);
         let config = self.config_of(image, source);
         let mut partitions = Vec::with_capacity(source.partitions.len());
         let mut not_opened = false;
@@ -262,7 +266,7 @@ impl Reconciler {
                 let is_older = source.mod_revision < self.began.get();
                 let existed = !state.adding.contains(&me.id)
                     && (is_older || self.in_offline_dir.contains(&(source.id, index)));
-                if existed && let Some(directory) = self.broker.log_dirs.in_offline_dir(&name) {
+                if existed && let Some(directory) = self.broker.cx.log_dirs.in_offline_dir(&name) {
                     // A new log in another directory would hide the old one.
                     if !is_retry {
                         error!(partition = %name, directory = %directory.display(), "the log of this partition may be in a directory that cannot be used: repair the directory, or remove it from log.dirs to give up its logs");
@@ -271,21 +275,21 @@ impl Reconciler {
                     not_opened = true;
                     return None;
                 }
-                match self.broker.log_dirs.open_log(&name, source.id, Arc::clone(&config)) {
+                match self.broker.cx.log_dirs.open_log(&name, source.id, Arc::clone(&config)) {
                     Ok(log) => {
-                        let clock = self.broker.clock.clone();
-                        let isr_checks = Arc::clone(&self.broker.isr_checks);
+                        let clock = self.broker.cx.clock.clone();
+                        let isr_checks = Arc::clone(&self.broker.replicas.isr_checks);
                         let partition = Partition::new(name, source.id, log, clock, isr_checks);
-                        if self.seen.revision == 0 && self.broker.metadata().is_after_restore() {
+                        if self.seen.revision == 0 && self.broker.cx.metadata.is_after_restore() {
                             partition.note_restore();
                         }
                         // Whether the replica was assigned here before this process started.
                         let was_here = !state.adding.contains(&me.id) && is_older;
-                        if was_here && self.broker.log_dirs.misses_files(partition.log()) {
+                        if was_here && self.broker.cx.log_dirs.misses_files(partition.log()) {
                             drop(partition.take_offline(OfflineReason::Gone));
                             self.missing_logs += 1;
                         } else {
-                            self.broker.log_dirs.create_directory_of(partition.log());
+                            self.broker.cx.log_dirs.create_directory_of(partition.log());
                         }
                         Some(partition)
                     }
@@ -318,8 +322,8 @@ impl Reconciler {
     fn apply(&self, image: &Arc<ClusterImage>, topic: &TopicImage, held: &Topic, me: ReplicaEntry) {
         let rules = Rules {
             min_insync_replicas: usize::try_from(held.config().min_insync_replicas).unwrap_or(usize::MAX),
-            lag_max: self.broker.broker_config().replication.lag_max,
-            followers_serve: self.broker.broker_config().replication.followers_serve,
+            lag_max: self.broker.cx.broker_config().replication.lag_max,
+            followers_serve: self.broker.cx.broker_config().replication.followers_serve,
         };
         for (index, state) in (0..).zip(&topic.partitions) {
             let Some(partition) = held.partition(index) else { continue };
@@ -327,7 +331,7 @@ impl Reconciler {
             if partition.apply(&applied) {
                 begin_in_background(partition);
             }
-            self.broker.fetchers.follow(partition, state);
+            self.broker.replicas.fetchers.follow(partition, state);
         }
     }
 }
@@ -341,9 +345,9 @@ fn has_same_replicas(before: &TopicImage, topic: &TopicImage) -> bool {
 
 /// Applies the configuration of the log directories.
 fn configure_log_dirs(broker: &Broker, dynamic: &Dynamic<'_>) {
-    broker.log_dirs.cordon(&broker.config().cordoned_log_dirs(dynamic));
-    broker.log_dirs.set_move_rate(broker.config().move_rate(dynamic));
-    broker.log_dirs.set_producer_id_expiration(broker.config().producer_id_expiration_ms(dynamic));
+    broker.cx.log_dirs.cordon(&broker.cx.config.cordoned_log_dirs(dynamic));
+    broker.cx.log_dirs.set_move_rate(broker.cx.config.move_rate(dynamic));
+    broker.cx.log_dirs.set_producer_id_expiration(broker.cx.config.producer_id_expiration_ms(dynamic));
 }
 
 /// Starts a role in the background if it cannot begin immediately, because a log needs recovery or operations of an earlier role are still

@@ -11,7 +11,8 @@ use futures_util::FutureExt as _;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
-use super::Broker;
+use super::context::BrokerContext;
+use super::fetch::Fetches;
 use super::fetch::session::FetchPartition;
 use super::fetch::{FetchParams, PartitionData, read_one};
 use super::replicas::repair::repair;
@@ -33,7 +34,7 @@ const NEVER: Duration = Duration::from_secs(600);
 
 /// Broker 1 with an embedded etcd. None of its tasks runs: a test calls their steps on its own thread.
 struct IdleBroker {
-    broker: Arc<Broker>,
+    cx: Arc<BrokerContext>,
     _etcd: EmbeddedEtcd,
     runtime: Runtime,
     _logs: Fixture,
@@ -55,11 +56,11 @@ impl IdleBroker {
         let no_files = Arc::new(|_: &Path| Err(io::ErrorKind::NotFound.into()));
         let defaults = LoadOptions { env: BTreeMap::new(), ..LoadOptions::from_process(Mode::Dev, no_files) };
         let config = Arc::new(config::load(&defaults).unwrap());
-        let broker = runtime.block_on(async {
+        let cx = runtime.block_on(async {
             let metadata = Metadata::connect(options).await.unwrap();
-            Broker::new(config, metadata, Arc::new(logs.dirs().clone()), Arc::default(), Clock::system())
+            BrokerContext::new(config, metadata, Arc::new(logs.dirs().clone()), Clock::system())
         });
-        Self { broker, _etcd: etcd, runtime, _logs: logs }
+        Self { cx, _etcd: etcd, runtime, _logs: logs }
     }
 
     /// Reads as a consumer that knows the leader epoch `epoch`.
@@ -84,14 +85,15 @@ impl IdleBroker {
             near: None,
             rights: None,
         };
-        let read = read_one(&self.broker, partition, &asked, params, (0, Instant::now() + NEVER));
+        let fetches = Fetches::new(&self.cx);
+        let read = read_one(&fetches, partition, &asked, params, (0, Instant::now() + NEVER));
         self.runtime.block_on(read).map_err(|error| error.code)
     }
 }
 
 impl Drop for IdleBroker {
     fn drop(&mut self) {
-        self.runtime.block_on(self.broker.metadata().close());
+        self.runtime.block_on(self.cx.metadata.close());
     }
 }
 
@@ -159,7 +161,7 @@ fn damaged_records_are_not_truncated_while_the_replica_is_in_the_record() {
         let damaged = log.damaged_records().unwrap();
 
         let _timers = broker.runtime.enter();
-        let repaired = repair(&broker.broker, &partition, &damaged).now_or_never();
+        let repaired = repair(&broker.cx, &partition, &damaged).now_or_never();
         fixture.storage.settle();
         assert_eq!(log.log_end_offset(), at(3), "the record after the damage is committed");
         assert_eq!(

@@ -40,7 +40,7 @@ impl AsyncApi for CreateAclsRequest {
         }
         let who = context.who();
         let created = by_resource.into_iter().map(|(resource, entries)| async {
-            let error = context.broker.create_acls(resource.clone(), entries, &who).await.err()?;
+            let error = context.broker.auth.create_acls(resource.clone(), entries, &who).await.err()?;
             Some((resource, error))
         });
         let failed: BTreeMap<_, _> = join_all(created).await.into_iter().flatten().collect();
@@ -116,7 +116,7 @@ async fn delete(
     let codes =
         [filter.resource_type_filter, filter.pattern_type_filter, filter.operation, filter.permission_type];
     let filter = filter_of(names, codes)?;
-    Ok(context.broker.delete_acls(&filter, &context.who()).await?)
+    Ok(context.broker.auth.delete_acls(&filter, &context.who()).await?)
 }
 
 fn matching((resource, entry): &Acl) -> DeleteAclsMatchingAcl {
@@ -153,7 +153,7 @@ impl Api for DescribeAclsRequest {
 }
 
 fn described(context: &RequestContext, filter: &AclFilter) -> Vec<DescribeAclsResource> {
-    let resources = context.broker.acls(filter).into_iter().map(|(resource, entries)| {
+    let resources = context.broker.auth.acls(filter).into_iter().map(|(resource, entries)| {
         let acls = entries.iter().map(|entry| {
             AclDescription::default()
                 .with_principal(text(&entry.principal))

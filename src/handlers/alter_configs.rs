@@ -32,7 +32,7 @@ macro_rules! altered {
                 let entity = config_entity(&$access, Operation::AlterConfigs, named.0, &named.1)?;
                 check_once(&repeated, &named, "resource")?;
                 let (change, who) = ($change(resource)?, $context.who());
-                $context.broker.alter_config(entity, change, $request.validate_only, &who).await
+                $context.broker.admin.alter_config(entity, change, $request.validate_only, &who).await
             };
             let result = <$result>::default().with_error_message(None);
             let result = with_outcome!(result, altered.await);

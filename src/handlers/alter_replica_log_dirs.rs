@@ -60,7 +60,7 @@ fn move_log(
     let name = TopicName::new(topic).map_err(|_| ErrorCode::UnknownTopicOrPartition)?;
     let partition = TopicPartition::new(name, index);
     let broker = &context.broker;
-    broker.log_dirs().move_log(&partition, directory).map_err(|error| {
+    broker.cx.log_dirs.move_log(&partition, directory).map_err(|error| {
         if let Some(kept_back) = context.may_log() {
             let (directory, error) = (directory.to_string_lossy(), error.to_string());
             let [directory, error] = [&*directory, &error].map(|text| shortened(text, LOGGED_CHARS_MAX));

@@ -61,7 +61,7 @@ async fn alter(
         }
         let (of, changes) = (entity.clone(), entry.ops.clone());
         let change = move |current: &BTreeMap<String, String>| changed(&of, current, &changes);
-        context.broker.alter_quotas(entity, change, &context.who()).await
+        context.broker.auth.alter_quotas(entity, change, &context.who()).await
     };
     with_outcome!(result(entry), altered.await)
 }

@@ -54,7 +54,7 @@ async fn create(
     let created = async {
         admitted?;
         let (name, who) = (&topic.name, context.who());
-        context.broker.create_partitions(name, topic.count, added, validate_only, timeout, &who).await
+        context.broker.admin.create_partitions(name, topic.count, added, validate_only, timeout, &who).await
     };
     let outcome = created.await;
     with_outcome!(CreatePartitionsTopicResult::default().with_name(topic.name), outcome)

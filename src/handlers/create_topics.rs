@@ -16,10 +16,10 @@ use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{check_once, timeout};
 use super::dispatch::quotas::Mutations;
 use super::dispatch::wire::{repeated, text, topic_name};
+use crate::broker::admin::adoption::TOPIC_ID_CONFIG;
 use crate::broker::admin::topics::{TopicSpec, invalid_assignment};
 use crate::broker::auth::permissions::Permissions;
 use crate::broker::errors::ApiError;
-use crate::broker::replicas::strays::TOPIC_ID_CONFIG;
 use crate::metadata::{Metadata, NewTopic};
 use crate::protocol::error::ErrorCode;
 use crate::types::BrokerId;
@@ -94,7 +94,7 @@ async fn create(
     validate_only: bool,
     timeout: Duration,
 ) -> CreatableTopicResult {
-    let created = async { context.broker.create_topic(spec?, validate_only, timeout).await };
+    let created = async { context.broker.admin.create_topic(spec?, validate_only, timeout).await };
     match created.await {
         Ok(created) => described(context, access, &created),
         Err(refusal) => CreatableTopicResult::default()
@@ -154,7 +154,11 @@ fn described(context: &RequestContext, access: &Access, created: &NewTopic) -> C
     }
     let image = context.broker.image();
     let rows =
-        context.broker.config().describe_topic(&created.configs, &context.broker.dynamic(&image), |_| true);
+        context
+            .broker
+            .cx
+            .config
+            .describe_topic(&created.configs, &context.broker.cx.dynamic(&image), |_| true);
     let configs = rows
         .into_iter()
         .map(|row| {

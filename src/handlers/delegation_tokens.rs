@@ -42,18 +42,18 @@ impl RequestContext {
     /// Makes a delegation token expire in `period_ms`, or at its maximum timestamp if that is earlier. Returns the new expiry timestamp.
     async fn extend_token(&self, hmac: &Bytes, period_ms: i64) -> Result<i64, ErrorCode> {
         let (user, key) = self.token_user()?;
-        let tokens = self.broker.tokens();
+        let tokens = self.broker.auth.tokens();
         let token = tokens.into_iter().find(|token| DelegationToken::hmac(&token.id, key) == **hmac);
         let token = token.ok_or(ErrorCode::DelegationTokenNotFound)?;
         if !token.is_managed_by(&user) {
             return Err(ErrorCode::DelegationTokenOwnerMismatch);
         }
-        let now_ms = self.broker.clock().now_ms();
+        let now_ms = self.broker.cx.clock.now_ms();
         if token.expires_ms <= now_ms {
             return Err(ErrorCode::DelegationTokenExpired);
         }
         let expires_ms = now_ms.saturating_add(period_ms).min(token.ends_ms);
-        let changed = self.broker.set_token_expiry(&token.id, expires_ms, &self.who()).await;
+        let changed = self.broker.auth.set_token_expiry(&token.id, expires_ms, &self.who()).await;
         if changed.map_err(|error| of_metadata(&error))? {
             Ok(expires_ms)
         } else {
@@ -100,10 +100,10 @@ async fn create(
         return Err(ErrorCode::InvalidPrincipalType);
     }
     let broker = &context.broker;
-    let (now_ms, who) = (broker.clock().now_ms(), context.who());
+    let (now_ms, who) = (broker.cx.clock.now_ms(), context.who());
     // Expired tokens are deleted only when new ones are created, because only then their space matters.
-    broker.delete_expired_tokens().await.map_err(|error| of_metadata(&error))?;
-    let own = broker.tokens().iter().filter(|token| token.requester == requester).count();
+    broker.auth.delete_expired_tokens().await.map_err(|error| of_metadata(&error))?;
+    let own = broker.auth.tokens().iter().filter(|token| token.requester == requester).count();
     if own >= TOKENS_MAX || request.renewers.len() > RENEWERS_MAX {
         return Err(ErrorCode::PolicyViolation);
     }
@@ -120,7 +120,7 @@ async fn create(
         expires_ms: now_ms.saturating_add(millis(keys.token_expiry)).min(ends_ms),
         ends_ms,
     };
-    broker.create_token(&token, &who).await.map_err(|error| of_metadata(&error))?;
+    broker.auth.create_token(&token, &who).await.map_err(|error| of_metadata(&error))?;
     let response = CreateDelegationTokenResponse::default()
         .with_principal_type(text(USER))
         .with_principal_name(text(&token.owner))
@@ -204,8 +204,8 @@ fn tokens(
     let is_asked = |token: &DelegationToken| {
         owners.is_none_or(|owners| owners.iter().any(|owner| *owner.principal_name == *token.owner))
     };
-    let now_ms = context.broker.clock().now_ms();
-    let tokens = context.broker.tokens().into_iter();
+    let now_ms = context.broker.cx.clock.now_ms();
+    let tokens = context.broker.auth.tokens().into_iter();
     let tokens = tokens.filter(|token| token.expires_ms > now_ms && is_asked(token));
     let tokens = tokens.filter(|token| access.quietly(|rights| sees(rights, token)));
     Ok(tokens

@@ -21,7 +21,7 @@ impl Api for DeleteGroups {
             async move {
                 let deleted = async {
                     access.group(Operation::Delete, &group)?;
-                    broker.groups().ask(&group, DeleteGroup(group.clone())).await
+                    broker.coordinators.group.ask(&group, DeleteGroup(group.clone())).await
                 };
                 let error = deleted.await.unwrap_or_else(|code| code);
                 DeletedGroup { group, error, message: (!error.is_none()).then(|| error.message().to_owned()) }

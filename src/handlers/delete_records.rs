@@ -61,7 +61,7 @@ async fn delete(
     timeout: Duration,
 ) -> Result<Offset, ApiError> {
     access.topic(Operation::Delete, topic)?;
-    let partition = broker.replica(topic, asked.partition_index)?;
+    let partition = broker.cx.replica(topic, asked.partition_index)?;
     if is_internal(topic) {
         let message = "records of an internal topic cannot be deleted";
         return Err(ApiError::new(ErrorCode::InvalidTopicException, message));

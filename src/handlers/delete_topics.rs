@@ -60,7 +60,7 @@ async fn delete(
     let image = context.broker.image();
     let deleted = async {
         let id = found?;
-        match context.broker.delete_topic(id, request).await {
+        match context.broker.admin.delete_topic(id, request).await {
             Err(refusal) if refusal.code == ErrorCode::UnknownTopicOrPartition && asked.name.is_none() => {
                 Err(ApiError::new(ErrorCode::UnknownTopicId, format!("no topic has the id {id}")))
             }

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use super::dispatch::access::{Access, CLUSTER, ResourceType};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::{CLUSTER_OPERATIONS, NONE, OPERATIONS_OMITTED, broker_id, endpoint_of, text};
-use crate::broker::controller::balance::has_left;
+use crate::broker::admin::leaving::has_left;
 use crate::metadata::image::Endpoint;
 use crate::protocol::error::ErrorCode;
 use crate::types::{BrokerId, MaybeFuture};

@@ -18,6 +18,7 @@ use super::dispatch::wire::{config_entity, keep_first, text};
 use crate::broker::Broker;
 use crate::broker::admin::configs::entries;
 use crate::broker::admin::topics::not_found;
+use crate::broker::controller::rebalance_preview::RebalancePreview;
 use crate::broker::errors::ApiError;
 use crate::broker::reports::why;
 use crate::client::reports::{
@@ -80,7 +81,7 @@ async fn reports(
     }
     let broker = Arc::clone(&context.broker);
     let rows = move || wanted.into_iter().map(|report| report.row(&broker)).collect();
-    context.broker.log_dirs().describe(rows).await
+    context.broker.cx.log_dirs.describe(rows).await
 }
 
 /// An entry that this broker reports about itself. Every Kafka client can read it.
@@ -97,49 +98,49 @@ const REPORTS: &[Report] = &[
     Report {
         name: PROBLEMS_ENTRY,
         only_by_name: false,
-        value: |broker| serde_json::to_string(&broker.problems()),
+        value: |broker| serde_json::to_string(&broker.reports.problems()),
         documentation: "Problems of this broker that an operator should solve, as JSON; not a setting",
     },
     Report {
         name: WARNINGS_ENTRY,
         only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.warnings()),
+        value: |broker| serde_json::to_string(&broker.reports.warnings()),
         documentation: "Risks that this broker sees and that are not yet failures, as JSON; not a setting",
     },
     Report {
         name: STATUS_ENTRY,
         only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.status()),
+        value: |broker| serde_json::to_string(&broker.reports.status()),
         documentation: "Version of this broker and its traffic in the last ten minutes, as JSON; not a setting",
     },
     Report {
         name: STRAYS_ENTRY,
         only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.stray_logs()),
+        value: |broker| serde_json::to_string(&broker.strays.stray_logs()),
         documentation: "Logs on this broker whose topic is not in etcd, as JSON; not a setting",
     },
     Report {
         name: DELETED_TOPICS_ENTRY,
         only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.deleted_topics()),
+        value: |broker| serde_json::to_string(&broker.admin.deleted_topics()),
         documentation: "Deleted topics that can be undeleted, as JSON; not a setting",
     },
     Report {
         name: RESTORED_LOGS_ENTRY,
         only_by_name: true,
-        value: |broker| serde_json::to_string(&[broker.report_logs()]),
+        value: |broker| serde_json::to_string(&[broker.restore.report_logs()]),
         documentation: "All logs on this broker that a restore of etcd concerns, as JSON; not a setting",
     },
     Report {
         name: RESTORED_REPLICAS_ENTRY,
         only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.report_replicas()),
+        value: |broker| serde_json::to_string(&broker.restore.report_replicas()),
         documentation: "Logs on this broker that elect leaders after a restore of etcd, as JSON; not a setting",
     },
     Report {
         name: PREVIEW_ENTRY,
         only_by_name: true,
-        value: |broker| serde_json::to_string(&broker.preview()),
+        value: |broker| serde_json::to_string(&RebalancePreview::of(&broker.cx)),
         documentation: "What a rebalance of the cluster would move now, as JSON; not a setting",
     },
 ];
@@ -172,18 +173,18 @@ fn rows(
 ) -> Result<Vec<ConfigRow>, ApiError> {
     let broker = &context.broker;
     let image = broker.image();
-    let dynamic = broker.dynamic(&image);
+    let dynamic = broker.cx.dynamic(&image);
     let entity = entity(access, resource)?;
     let entries = entries(&image, &entity);
     match entity {
         ConfigEntity::Topic(name) if image.topic(name.as_str()).is_none() => Err(not_found(name)),
         ConfigEntity::Topic(_) => {
-            Ok(broker.config().describe_topic(entries, &dynamic, |name| is_asked(resource, name)))
+            Ok(broker.cx.config.describe_topic(entries, &dynamic, |name| is_asked(resource, name)))
         }
-        ConfigEntity::Group(_) => Ok(broker.config().describe_group(entries, &dynamic)),
-        ConfigEntity::ClusterDefault => Ok(broker.config().describe_cluster_default(entries)),
+        ConfigEntity::Group(_) => Ok(broker.cx.config.describe_group(entries, &dynamic)),
+        ConfigEntity::ClusterDefault => Ok(broker.cx.config.describe_cluster_default(entries)),
         ConfigEntity::Broker(id) if id == broker.id() => {
-            let mut rows = broker.config().describe_broker(id, &dynamic);
+            let mut rows = broker.cx.config.describe_broker(id, &dynamic);
             rows.extend(reports.iter().cloned());
             Ok(rows)
         }
@@ -222,7 +223,7 @@ async fn without_keys(
             let topic = image.topic(name.as_str()).ok_or_else(|| not_found(&name))?;
             let state = topic.partitions.get(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             // The rest of the report is also useful while etcd is unavailable.
-            let trail = context.broker.metadata().audit_trail().await.unwrap_or_default();
+            let trail = context.broker.cx.metadata.audit_trail().await.unwrap_or_default();
             let report = serde_json::to_string(&why::report(&image, topic, index, state, &trail));
             Ok(vec![(key.to_string(), report.unwrap_or_default())])
         }

@@ -30,7 +30,7 @@ impl Api for DescribeGroups {
             async move {
                 let described = async {
                     access.group(Operation::Describe, &group)?;
-                    context.broker.groups().ask(&group, DescribeClassic(group.clone())).await
+                    context.broker.coordinators.group.ask(&group, DescribeClassic(group.clone())).await
                 };
                 let described = described.await;
                 let refused = |error| DescribedGroup { error, group, ..DescribedGroup::default() };
@@ -104,7 +104,7 @@ async fn describe_share(
 ) -> Result<DescribedShareGroup, ErrorCode> {
     access.group(Operation::Describe, group)?;
     check_share_groups(context).map_err(|refusal| refusal.code)?;
-    let described = context.broker.groups().ask(group, DescribeShare(group.clone())).await?;
+    let described = context.broker.coordinators.group.ask(group, DescribeShare(group.clone())).await?;
     check_topics(access, described.members.iter().map(|member| &member.assignment))?;
     Ok(described)
 }
@@ -121,7 +121,7 @@ async fn describe_consumer(
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
-    let described = context.broker.groups().ask(group, DescribeConsumer(group.clone())).await?;
+    let described = context.broker.coordinators.group.ask(group, DescribeConsumer(group.clone())).await?;
     check_topics(access, described.members.iter().flat_map(|member| [&member.assignment, &member.target]))?;
     Ok(described)
 }

@@ -8,7 +8,7 @@ use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::wire::text;
 use crate::broker::Broker;
-use crate::broker::partitions::Topic;
+use crate::broker::context::partitions::Topic;
 use crate::log::{DirectoryInfo, Log};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::log_dirs::{
@@ -31,7 +31,7 @@ impl AsyncApi for DescribeLogDirsRequest {
             requested
         });
         let broker = Arc::clone(&context.broker);
-        let directories = broker.log_dirs().inspect().await;
+        let directories = broker.cx.log_dirs.inspect().await;
         let results = directories.iter().map(|directory| describe(&broker, directory, requested.as_ref()));
         DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() }
     }
@@ -63,8 +63,8 @@ fn describe(broker: &Broker, directory: &DirectoryInfo, requested: Option<&Reque
         Some((topic.name.clone(), logs.collect::<Vec<_>>())).filter(|(_, logs)| !logs.is_empty())
     };
     let mut topics: BTreeMap<TopicName, _> =
-        broker.partitions().topics().into_iter().filter_map(of_topic).collect();
-    for future in broker.log_dirs().future_logs() {
+        broker.cx.partitions.topics().into_iter().filter_map(of_topic).collect();
+    for future in broker.cx.log_dirs.future_logs() {
         let name = &future.partition;
         if is_wanted(name) && Some(future.directory_id) == directory.id {
             topics.entry(name.topic.clone()).or_default().push(DescribedLog {
@@ -81,7 +81,7 @@ fn describe(broker: &Broker, directory: &DirectoryInfo, requested: Option<&Reque
         topics: topics.into_iter().map(|(name, logs)| (text(name.as_str()), logs)).collect(),
         total_bytes: signed(directory.total_bytes),
         usable_bytes: signed(directory.usable_bytes),
-        is_cordoned: directory.id.is_some_and(|id| broker.log_dirs().cordoned().contains(&id)),
+        is_cordoned: directory.id.is_some_and(|id| broker.cx.log_dirs.cordoned().contains(&id)),
     }
 }
 

@@ -43,7 +43,7 @@ async fn producers(
     index: i32,
 ) -> Result<Vec<ProducerState>, ApiError> {
     access.topic(Operation::Read, topic)?;
-    let partition = broker.replica(topic, index)?;
+    let partition = broker.cx.replica(topic, index)?;
     let producers = partition.log().producers().await.map_err(ReadError::from)?;
     Ok(producers.iter().map(state).collect())
 }

@@ -42,7 +42,7 @@ impl AsyncApi for ElectLeadersRequest {
             }
         };
         let outcomes = match allowed {
-            Ok(()) => context.broker.elect(kind, &asks, timeout(self.timeout_ms), &context.who()).await,
+            Ok(()) => context.broker.admin.elect(kind, &asks, timeout(self.timeout_ms), &context.who()).await,
             Err(code) => vec![Err(code.into()); asks.len()],
         };
         let mut topics: BTreeMap<Arc<str>, Vec<PartitionResult>> = BTreeMap::new();

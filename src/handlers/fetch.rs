@@ -68,7 +68,7 @@ impl RawApi for FetchRequest {
             uses_ids,
             follower: params.follower.is_some(),
         };
-        let now = context.broker.clock().elapsed();
+        let now = context.broker.cx.clock.elapsed();
         let rights = context.rights();
         // A client that poses as a follower must not move the high watermark (rule X10).
         if params.follower.is_some()
@@ -81,7 +81,7 @@ impl RawApi for FetchRequest {
         }
         // Followers may read every topic.
         let rights = rights.filter(|_| params.follower.is_none());
-        let session = match context.broker.sessions().begin(session, partitions, &forgotten, now) {
+        let session = match context.broker.fetches.sessions.begin(session, partitions, &forgotten, now) {
             Ok(session) => session,
             Err(error) => {
                 let body = FetchBody { error: error.code(), ..FetchBody::default() };
@@ -96,7 +96,7 @@ impl RawApi for FetchRequest {
             let place = ClientMetadata { rack: &request.rack_id, listener: &context.connection.listener };
             let near = image.as_ref().map(|image| (place, image.as_ref()));
             let params = FetchParams { near, rights: rights.as_ref(), ..params };
-            let fetched = fetch::fetch(&context.broker, &session, params);
+            let fetched = fetch::fetch(&context.broker.fetches, &session, params);
             let (fetched, pause) = match params.follower {
                 None => context.with_thread_time(fetched).await,
                 Some(_) => (fetched.await, Duration::ZERO),
@@ -189,7 +189,7 @@ fn respond(
         if let Some(partition) = &one.partition {
             match params.follower {
                 None => partition.traffic().fetched(size),
-                Some(_) => context.broker.sent_to_follower(partition, size),
+                Some(_) => context.broker.fetches.sent_to_follower(partition, size),
             }
         }
         if one.outcome.as_ref().is_ok_and(|data| data.is_from_follower) {

@@ -52,7 +52,7 @@ impl Api for FindCoordinatorRequest {
             return MaybeFuture::Ready(find(&context, &coordinator, keys, &Ok(())));
         }
         MaybeFuture::Pending(Box::pin(async move {
-            let created = context.broker.ensure_coordinator_topic(&coordinator).await;
+            let created = context.broker.coordinators.ensure_coordinator_topic(&coordinator).await;
             find(&context, &coordinator, keys, &created)
         }))
     }
@@ -69,7 +69,7 @@ fn find(
 ) -> FindCoordinatorResponse {
     let found = keys.into_iter().map(|(allowed, key)| {
         let allowed = allowed.map_err(ApiError::from).and_then(|()| created.clone());
-        let found = allowed.and_then(|()| context.broker.coordinator_now(coordinator, &key));
+        let found = allowed.and_then(|()| context.broker.coordinators.coordinator_now(coordinator, &key));
         answer(context, key, found)
     });
     response(context.version >= FIRST_BATCHED_VERSION, found.collect())
@@ -78,10 +78,10 @@ fn find(
 /// The coordinator for keys of this type, or the error for all of them.
 fn coordinator_for(context: &RequestContext, key_type: i8) -> Result<Arc<dyn AnyCoordinator>, ApiError> {
     match key_type {
-        KEY_TYPE_GROUP => Ok(context.broker.groups().clone()),
-        KEY_TYPE_TRANSACTION => Ok(context.broker.transactions().clone()),
+        KEY_TYPE_GROUP => Ok(context.broker.coordinators.group.clone()),
+        KEY_TYPE_TRANSACTION => Ok(context.broker.coordinators.transaction.clone()),
         KEY_TYPE_SHARE if context.version >= FIRST_VERSION_WITH_SHARE_KEYS => {
-            Ok(context.broker.shares().clone())
+            Ok(context.broker.coordinators.share.clone())
         }
         other => Err(ApiError::invalid(format!("coordinators of type {other} are unknown"))),
     }

@@ -18,7 +18,7 @@ impl Api for ListGroupsRequest {
     const VERSIONS: Versions = 0..=5;
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
-        let groups = context.broker.groups().clone();
+        let groups = context.broker.coordinators.group.clone();
         poll_in_order(async move {
             let listed = match groups.ask_all(List).await {
                 Ok(listed) => listed,

@@ -67,7 +67,7 @@ async fn look_up(
     asked: &ListOffsetsPartition,
     read_committed: bool,
 ) -> Result<ListedOffset, ApiError> {
-    let partition = broker.replica(topic, asked.index)?;
+    let partition = broker.cx.replica(topic, asked.index)?;
     let epoch = partition.check_leader(leader_epoch(asked.current_leader_epoch))?;
     let begun = partition.ready_before(tokio::time::Instant::now() + ROLE_TIMEOUT).await;
     begun.map_err(|error| {

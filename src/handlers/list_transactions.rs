@@ -35,11 +35,11 @@ impl Api for ListTransactionsRequest {
         };
         let broker = context.broker.clone();
         poll_in_order(async move {
-            let listed = match broker.transactions().ask_all(List).await {
+            let listed = match broker.coordinators.transaction.ask_all(List).await {
                 Ok(listed) => listed,
                 Err(code) => return refused(code),
             };
-            let now = broker.clock().now_ms();
+            let now = broker.cx.clock.now_ms();
             let states: BTreeSet<&str> = self.state_filters.iter().map(|name| name.as_str()).collect();
             let producers: BTreeSet<i64> = self.producer_id_filters.iter().map(|id| id.0).collect();
             let is_long = |started_ms: Millis| now.saturating_sub(started_ms) > self.duration_filter;
@@ -70,7 +70,7 @@ impl Api for DescribeTransactions {
 
     fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         keep_first(&mut self.ids, Clone::clone);
-        let coordinator = context.broker.transactions().clone();
+        let coordinator = context.broker.coordinators.transaction.clone();
         let described = self.ids.into_iter().map(move |id| {
             let (coordinator, access) = (coordinator.clone(), access.clone());
             async move {

@@ -64,12 +64,12 @@ fn handle(mut request: MetadataRequest, context: RequestContext, access: Access)
     let image = context.broker.image();
     let query = Query { context: &context, access: &access, request: &request, image: &image };
     let (missing, asked) = (query.missing_topics(), query.topics_asked());
-    let leaders = context.broker.replaceable_leaders(asked.as_deref());
+    let leaders = context.broker.elections.replaceable_leaders(asked.as_deref());
     if missing.is_empty() && leaders.is_empty() {
         return MaybeFuture::Ready(query.encode(&BTreeMap::new()));
     }
     MaybeFuture::Pending(Box::pin(async move {
-        context.broker.until_leaders_are_known(asked.as_deref(), leaders).await;
+        context.broker.elections.until_leaders_are_known(asked.as_deref(), leaders).await;
         let created = stream::iter(missing).map(|name| async {
             let error = create(&context, &name).await.err()?;
             Some((name, error))
@@ -97,13 +97,13 @@ fn frame(context: &RequestContext, encoded: Encoded, pause: Duration) -> Result<
 
 /// Creates a topic on request. An internal topic is created with the settings that its coordinator needs.
 async fn create(context: &RequestContext, name: &str) -> Result<(), ErrorCode> {
-    let coordinators = context.broker.coordinators();
+    let coordinators = context.broker.coordinators.all();
     if let Some(coordinator) = coordinators.iter().find(|one| one.options().topic.name == name) {
-        let made = context.broker.make_internal_topic(coordinator).await;
+        let made = context.broker.coordinators.make_internal_topic(coordinator).await;
         return made.map_err(|_| ErrorCode::LeaderNotAvailable);
     }
     let spec = TopicSpec { name: name.to_owned(), who: context.who(), ..TopicSpec::default() };
-    match context.broker.create_topic(spec, false, AUTO_CREATE_TIMEOUT).await {
+    match context.broker.admin.create_topic(spec, false, AUTO_CREATE_TIMEOUT).await {
         Ok(_) => Ok(()),
         // Another client created it meanwhile: a retry finds it.
         Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => Err(ErrorCode::LeaderNotAvailable),
@@ -166,13 +166,13 @@ impl Query<'_> {
             return BTreeSet::new();
         }
         let broker = &self.context.broker;
-        let most = broker.auto_creations.admit(missing.len(), broker.clock().elapsed());
+        let most = broker.admin.auto_creations.admit(missing.len(), broker.cx.clock.elapsed());
         missing.into_iter().take(most).map(str::to_owned).collect()
     }
 
     fn encode(&self, failed: &BTreeMap<String, ErrorCode>) -> Encoded {
         let Self { context, access, request, image } = *self;
-        let died = context.broker.brokers_that_died();
+        let died = context.broker.elections.brokers_that_died();
         let encode = || {
             let (response, mut body, mut errors) = (self.answer(&died, failed), BytesMut::new(), Vec::new());
             response.each_error_code(&mut |code| errors.extend((code != 0).then_some(code)));
@@ -192,7 +192,7 @@ impl Query<'_> {
             ),
             died: died.iter().map(|broker| broker.id).collect(),
         };
-        context.broker.listings.get(image, key, encode)
+        context.broker.metadata_responses.get(image, key, encode)
     }
 
     fn answer(&self, died: &[Arc<BrokerImage>], failed: &BTreeMap<String, ErrorCode>) -> MetadataResponse {

@@ -30,7 +30,7 @@ impl Api for OffsetCommit {
             return MaybeFuture::Ready(response);
         }
         self.knows_stale_epoch = context.version >= 9;
-        let committed = context.broker.groups().ask(&self.group.clone(), self);
+        let committed = context.broker.coordinators.group.ask(&self.group.clone(), self);
         poll_in_order(async move {
             fill_topics(&mut response.topics, committed.await);
             response

@@ -64,7 +64,7 @@ async fn ask(broker: &Broker, access: &Access, version: i16, mut fetch: Fetch) -
     let group = fetch.group.clone();
     let fetched = async {
         allowed?;
-        broker.groups().ask(&group, fetch).await
+        broker.coordinators.group.ask(&group, fetch).await
     };
     let fetched = fetched.await;
     let mut fetched = fetched.unwrap_or_else(|error| FetchedGroup { group, error, ..Default::default() });

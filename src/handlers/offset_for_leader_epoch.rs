@@ -53,7 +53,7 @@ async fn end_of(
     if !access.may(|rights| rights.whole_cluster(Operation::ClusterAction)) {
         access.topic(Operation::Describe, topic)?;
     }
-    let partition = broker.replica(topic, asked.partition)?;
+    let partition = broker.cx.replica(topic, asked.partition)?;
     partition.check_leader(leader_epoch(asked.current_leader_epoch))?;
     partition.ready_before(tokio::time::Instant::now() + ROLE_TIMEOUT).await?;
     Ok(leader_epoch(asked.leader_epoch).and_then(|epoch| partition.log().end_offset_for_epoch(epoch)))

@@ -22,10 +22,11 @@ use super::dispatch::reply::{CloseReason, Concurrency, Reply, Response};
 use super::dispatch::wire::{NONE, endpoint_of, is_internal, text};
 use super::errors;
 use super::transactions::known_abortable;
+use crate::broker::Broker;
 use crate::broker::auth::permissions::Permissions;
+use crate::broker::context::partitions::Topic;
 use crate::broker::errors::ApiError;
 use crate::broker::transactions::append::{TransactionalAppendError, TransactionalProducer};
-use crate::broker::{Broker, Topic};
 use crate::coordinator::transaction::state::TransactionalId;
 use crate::log::{AppendError, AppendInfo, AppendOptions, RefusedRecord};
 use crate::protocol::error::ErrorCode;
@@ -119,7 +120,7 @@ fn acknowledgement(context: &RequestContext, acks: i16, timeout_ms: i32) -> Acks
     Acks {
         all_within: (acks == ACKS_ALL).then_some(within),
         role_timeout: within.clamp(ROLE_TIMEOUT_MIN, Acks::ROLE_TIMEOUT_MAX),
-        lease_over: !serves_when_fenced && context.broker.metadata().is_fenced(),
+        lease_over: !serves_when_fenced && context.broker.cx.metadata.is_fenced(),
     }
 }
 
@@ -255,11 +256,11 @@ fn internal(topic: &Topic) -> ApiError {
 
 fn find_topic(broker: &Broker, version: i16, data: &ProducedTopic) -> Result<Arc<Topic>, ApiError> {
     if version >= FIRST_VERSION_WITH_TOPIC_IDS {
-        return TopicId::new(data.id).and_then(|id| broker.partitions().topic_by_id(id)).ok_or_else(|| {
+        return TopicId::new(data.id).and_then(|id| broker.cx.partitions.topic_by_id(id)).ok_or_else(|| {
             ApiError::new(ErrorCode::UnknownTopicId, "this broker has no topic with that id")
         });
     }
-    broker.partitions().topic(&data.name).ok_or_else(|| {
+    broker.cx.partitions.topic(&data.name).ok_or_else(|| {
         ApiError::new(ErrorCode::UnknownTopicOrPartition, "this broker does not have the topic")
     })
 }
@@ -267,9 +268,9 @@ fn find_topic(broker: &Broker, version: i16, data: &ProducedTopic) -> Result<Arc
 /// Returns the error for a partition that other brokers host, by the image. It names the leader for the client.
 fn elsewhere(broker: &Broker, version: i16, name: &str, id: Uuid, index: i32) -> Option<PartitionError> {
     if version >= FIRST_VERSION_WITH_TOPIC_IDS {
-        broker.not_leader_error_by_id(TopicId::new(id)?, index)
+        broker.cx.not_leader_error_by_id(TopicId::new(id)?, index)
     } else {
-        broker.not_leader_error(name, index)
+        broker.cx.not_leader_error(name, index)
     }
 }
 
@@ -284,7 +285,7 @@ fn append(
     let broker = &context.broker;
     let refuse = |code, message| MaybeFuture::Ready(Err(refused(&ApiError::new(code, message))));
     let Some(partition) = topic.partition(index) else {
-        if let Some(error) = broker.not_leader_error_by_id(topic.id, index) {
+        if let Some(error) = broker.cx.not_leader_error_by_id(topic.id, index) {
             return MaybeFuture::Ready(Err(refused_by_partition(error)));
         }
         return refuse(ErrorCode::UnknownTopicOrPartition, "this broker does not have the partition");
@@ -303,14 +304,14 @@ fn append(
         let begins_at = options.begins_at.or(adds_partitions.then_some(0));
         let producer = TransactionalProducer { id: id.clone(), producer: header.producer(), adds_partitions };
         let options = AppendOptions { begins_at, ..options };
-        let appended = broker.append_in_transaction(partition, batch, producer, acks, options);
+        let appended = broker.transactions.append_in_transaction(partition, batch, producer, acks, options);
         let (partition, version) = (Arc::clone(partition), context.version);
         return appended.map(move |outcome| match outcome {
             Err(TransactionalAppendError::Partition(error)) => counted(Err(error), &partition),
             Err(TransactionalAppendError::NotConfirmed(code)) => {
                 let code = known_abortable(code, version, FIRST_VERSION_WITH_TRANSACTION_ABORTABLE);
                 let error = TransactionalAppendError::NotConfirmed(code);
-                Err(refused(&ApiError::new(errors::of_transactional_append(&error), error)))
+                Err(refused(&ApiError::new(error.code(), error)))
             }
             Ok(info) => counted(Ok(info), &partition),
         });

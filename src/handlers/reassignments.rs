@@ -47,7 +47,7 @@ impl AsyncApi for AlterPartitionReassignmentsRequest {
             })
             .collect();
         let reassigned =
-            context.broker.reassign(&asks, allow, timeout(self.timeout_ms), &context.who()).await;
+            context.broker.admin.reassign(&asks, allow, timeout(self.timeout_ms), &context.who()).await;
         let mut outcomes = reassigned.into_iter();
         let topics = self.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|one| {

@@ -92,7 +92,7 @@ fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<Outcome> {
     let image = context.broker.image();
     let verifier = |hash: Hash, first: &ClientFirst| {
         if first.is_token {
-            context.broker.token_verifier(hash, &first.user)
+            context.broker.auth.token_verifier(hash, &first.user)
         } else {
             users::verifier(&image, hash, &first.user)
         }
@@ -105,7 +105,7 @@ fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<Outcome> {
         },
         Ok(Step::Done { user, is_token: false, answer }) => succeed(context, mechanism, &user, answer, None),
         Ok(Step::Done { user: id, answer, .. }) => {
-            let Some(token) = context.broker.token(&id) else {
+            let Some(token) = context.broker.auth.token(&id) else {
                 return fail(context, mechanism, WRONG_PASSWORD);
             };
             succeed(context, mechanism, &token.owner, answer, Some(token.expires_ms))
@@ -159,7 +159,7 @@ fn check_token(context: &RequestContext, bearer: Bearer) -> MaybeFuture<Outcome>
     };
     let context = context.clone();
     MaybeFuture::Pending(Box::pin(async move {
-        match tokens.log_in(&bearer, || context.broker.clock().now_ms() / 1000).await {
+        match tokens.log_in(&bearer, || context.broker.cx.clock.now_ms() / 1000).await {
             Ok(claims) => {
                 let expires_ms = claims.expires_seconds.saturating_mul(1000);
                 succeed(&context, Mechanism::OauthBearer, &claims.user, String::new(), Some(expires_ms)).await
@@ -179,12 +179,12 @@ fn succeed(
 ) -> MaybeFuture<Outcome> {
     // The other tokens are delegation tokens.
     let by_token = expires_ms.is_some() && mechanism != Mechanism::OauthBearer;
-    let left_ms = expires_ms.map(|expires_ms| expires_ms.saturating_sub(context.broker.clock().now_ms()));
+    let left_ms = expires_ms.map(|expires_ms| expires_ms.saturating_sub(context.broker.cx.clock.now_ms()));
     let valid_for = left_ms.map(|left_ms| Duration::from_millis(u64::try_from(left_ms).unwrap_or(0)));
     let sasl = context.listener().and_then(|listener| listener.security.sasl.as_ref());
     let session = sasl.and_then(|sasl| sasl.max_session).into_iter().chain(valid_for).min();
     // The client authenticates again between 85 % and 95 % of this time (KIP-368).
-    let expires = session.map(|session| context.broker.clock().elapsed().saturating_add(session));
+    let expires = session.map(|session| context.broker.cx.clock.elapsed().saturating_add(session));
     let client = Client { by_token, expires, ..Principal::user(user).into() };
     if context.connection.login.succeed(client).is_err() {
         return fail(context, mechanism, "the client wants to become another user");

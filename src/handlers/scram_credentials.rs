@@ -17,8 +17,7 @@ use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::with_outcome;
 use super::dispatch::wire::{repeated, text};
-use crate::broker::auth::users;
-use crate::broker::auth::users::CredentialChange;
+use crate::broker::auth::users::{self, CredentialChange};
 use crate::broker::errors::ApiError;
 use crate::protocol::error::ErrorCode;
 use crate::security::sasl::scram::{Hash, ITERATIONS, Verifier};
@@ -35,7 +34,7 @@ impl AsyncApi for AlterUserScramCredentialsRequest {
         let results = changes.into_iter().map(|(user, changes)| async move {
             let altered = async {
                 access.cluster(Operation::Alter)?;
-                context.broker.alter_user(&user, changes?, &context.who()).await
+                context.broker.auth.alter_user(&user, changes?, &context.who()).await
             };
             let result = AlterUserScramCredentialsResult::default().with_user(text(&user));
             with_outcome!(result, altered.await)

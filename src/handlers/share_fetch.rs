@@ -103,6 +103,7 @@ async fn share(
     let connection = &context.connection.share_sessions;
     let answered = context
         .broker
+        .share_groups
         .share(ShareRequest { id: (group, member), request, limits, rights: rights.as_ref(), connection })
         .await;
     let api = if limits.is_some() { "ShareFetch" } else { "ShareAcknowledge" };

@@ -99,7 +99,7 @@ async fn describe(
 ) -> Result<Vec<OffsetsOfTopic>, ApiError> {
     let (broker, group) = (&context.broker, &asked.group);
     check(context, access, Operation::Describe, group)?;
-    let initialized = broker.groups().ask(group, InitializedPartitions(group.clone())).await?;
+    let initialized = broker.coordinators.group.ask(group, InitializedPartitions(group.clone())).await?;
     let image = broker.image();
     let all = || {
         let named = initialized
@@ -132,8 +132,8 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
             }
         }
     }
-    let summaries = broker.ask_share_coordinators(group, &questions).await;
-    let ranges = broker.ranges(&partitions).await;
+    let summaries = broker.share_groups.ask_share_coordinators(group, &questions).await;
+    let ranges = broker.coordinators.ranges(&partitions).await;
     for (((partition, place), summary), (topic, _)) in places.into_iter().zip(summaries).zip(questions) {
         (place.offset, place.leader_epoch, place.error) =
             (summary.start_offset, summary.leader_epoch, summary.error);
@@ -142,7 +142,7 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
             // The summary does not tell which of the finished records are still in the log.
             if summary.start_offset < range.start {
                 let key = ShareKey { group: group.clone(), topic, index: place.index };
-                if let Ok(progress) = broker.stored_progress(&key).await {
+                if let Ok(progress) = broker.share_groups.stored_progress(&key).await {
                     place.lag = progress.unfinished(range.start..range.end);
                 }
             }
@@ -173,7 +173,8 @@ async fn alter(
     }
     context
         .broker
-        .groups()
+        .coordinators
+        .group
         .ask(&request.group, AlterStartOffsets { group: request.group.clone(), offsets })
         .await??;
     Ok(topics)
@@ -189,7 +190,7 @@ async fn delete(
     let ids: Vec<_> = request.topics.iter().map(|topic| readable(&image, access, &topic.name)).collect();
     let deletion =
         DeleteStartOffsets { group: request.group.clone(), topics: ids.iter().flatten().copied().collect() };
-    let deleted = context.broker.groups().ask(&request.group, deletion).await??;
+    let deleted = context.broker.coordinators.group.ask(&request.group, deletion).await??;
     let topics = request.topics.into_iter().zip(ids).map(|(topic, id)| {
         let (error, message) = match id {
             Ok(id) if deleted.contains(&id) => (ErrorCode::None, None),

@@ -74,8 +74,10 @@ fn answer<Q: StateRequest>(context: RequestContext, group: Arc<str>, mut topics:
             keep_first(&mut questions, Q::index);
             let answers = match allowed {
                 Ok(()) => {
-                    let asked: Vec<_> =
-                        questions.iter().map(|one| one.ask(context.broker.shares(), &group, topic)).collect();
+                    let asked: Vec<_> = questions
+                        .iter()
+                        .map(|one| one.ask(&context.broker.coordinators.share, &group, topic))
+                        .collect();
                     join_all(asked).await
                 }
                 Err(error) => questions.iter().map(|one| one.refused(error)).collect(),

@@ -57,7 +57,7 @@ impl Api for InitProducerId {
         if self.id.is_some() {
             return transactional(&context, self);
         }
-        if let Some(id) = context.broker.metadata().try_next_producer_id() {
+        if let Some(id) = context.broker.cx.metadata.try_next_producer_id() {
             return MaybeFuture::Ready(response(Ok(first(id))));
         }
         let broker = context.broker.clone();
@@ -75,7 +75,7 @@ fn transactional(context: &RequestContext, request: InitProducerId) -> MaybeFutu
     let init = Init { id, timeout_ms: request.timeout_ms, expected, fresh: None };
     let (broker, version) = (context.broker.clone(), context.version);
     poll_in_order(async move {
-        let ask = |fresh| broker.transactions().ask(&init.id, Init { fresh, ..init.clone() });
+        let ask = |fresh| broker.coordinators.transaction.ask(&init.id, Init { fresh, ..init.clone() });
         let given = ended(&broker, ask).await;
         response(given.map_err(|code| known_error(code, version, INIT_KNOWS_FENCED)))
     })
@@ -142,7 +142,7 @@ async fn add(
     let code = if partitions.iter().any(|(topic, index)| refusal(topic, index).is_some()) {
         ErrorCode::OperationNotAttempted
     } else {
-        let code = broker.transactions().ask(&id, transaction).await.unwrap_or_else(|code| code);
+        let code = broker.coordinators.transaction.ask(&id, transaction).await.unwrap_or_else(|code| code);
         known_error(code, version, KNOWS_FENCED)
     };
     let results = partitions.topics().map(|(topic, indexes)| {
@@ -162,9 +162,9 @@ impl Api for AddOffsetsToTxn {
         if let Err(error) = check(&access, &id, &group) {
             return MaybeFuture::Ready(AddOffsetsToTxnResponse::with_error(error));
         }
-        let partitions = context.broker.partition_of_group(&group);
+        let partitions = context.broker.transactions.partition_of_group(&group);
         let add = AddToTransaction { id: id.clone(), producer, verify_only: false, partitions };
-        let added = context.broker.transactions().ask(&id, add);
+        let added = context.broker.coordinators.transaction.ask(&id, add);
         poll_in_order(async move {
             let code = added.await.unwrap_or_else(|code| code);
             let error = known_error(code, version, KNOWS_FENCED);
@@ -183,7 +183,7 @@ impl Api for EndTxn {
         let (broker, version) = (context.broker.clone(), context.version);
         self.bumps_epoch = version >= NEW_EPOCHS;
         poll_in_order(async move {
-            let ask = |fresh| broker.transactions().ask(&self.id, EndTxn { fresh, ..self.clone() });
+            let ask = |fresh| broker.coordinators.transaction.ask(&self.id, EndTxn { fresh, ..self.clone() });
             match ended(&broker, ask).await {
                 Ok(producer) => EndTxnResponse { producer, ..EndTxnResponse::default() },
                 Err(code) => {
@@ -219,7 +219,7 @@ pub fn check(access: &Access, transactional_id: &str, group: &str) -> Result<(),
 
 /// An unused producer id.
 async fn fresh_producer_id(broker: &Broker) -> Result<ProducerId, ErrorCode> {
-    broker.metadata().next_producer_id().await.map_err(|cause| {
+    broker.cx.metadata.next_producer_id().await.map_err(|cause| {
         warn!(%cause, "no producer id is available");
         if cause.remedy() == Remedy::OtherRequest { errors::of_metadata(&cause) } else { RETRY }
     })

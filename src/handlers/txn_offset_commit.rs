@@ -32,7 +32,7 @@ impl Api for TxnOffsetCommit {
         let add = AddToTransaction {
             id: self.id.clone(),
             producer: self.producer,
-            partitions: context.broker.partition_of_group(&self.group),
+            partitions: context.broker.transactions.partition_of_group(&self.group),
             verify_only: !adds_group,
         };
         let allowed = check(&access, &self.id, &self.group);
@@ -65,13 +65,13 @@ async fn commit_in_transaction(
 ) -> Result<PartitionErrors, ErrorCode> {
     let ask = |verification| {
         let commit = TransactionOffsetCommit { commit: commit.clone(), producer: add.producer, verification };
-        broker.groups().ask(&commit.commit.group.clone(), commit)
+        broker.coordinators.group.ask(&commit.commit.group.clone(), commit)
     };
     let verification = match ask(None).await? {
         TransactionOffsetCommitResult::Answered(topics) => return Ok(topics),
         TransactionOffsetCommitResult::Unverified(number) => number,
     };
-    broker.add_to_transaction(add.clone()).await.map_err(known_to_clients)?;
+    broker.transactions.add_to_transaction(add.clone()).await.map_err(known_to_clients)?;
     match ask(Some(verification)).await? {
         TransactionOffsetCommitResult::Answered(topics) => Ok(topics),
         // The transaction ended meanwhile.

@@ -18,7 +18,8 @@ impl AsyncApi for UnregisterBrokerRequest {
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let unregistered = async {
             access.cluster(Operation::Alter)?;
-            let unregistered = context.broker.unregister(BrokerId(self.broker_id.0), &context.who()).await;
+            let unregistered =
+                context.broker.admin.unregister(BrokerId(self.broker_id.0), &context.who()).await;
             unregistered.map_err(|error| match error {
                 MetadataError::NotFound { .. } => ApiError::new(ErrorCode::BrokerIdNotRegistered, error),
                 error => error.into(),

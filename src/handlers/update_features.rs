@@ -47,7 +47,7 @@ async fn update(
     }
     let updates = request.feature_updates.iter().map(|update| read(context.version, update));
     let updates = updates.collect::<Result<Vec<Update>, ApiError>>()?;
-    Ok(context.broker.update_features(updates, request.validate_only, &context.who()).await?)
+    Ok(context.broker.admin.update_features(updates, request.validate_only, &context.who()).await?)
 }
 
 /// Reads one update. The numbers of upgrade types are those of `FeatureUpdate.UpgradeType`.

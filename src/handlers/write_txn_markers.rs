@@ -43,7 +43,7 @@ async fn write(broker: &Broker, marker: &TxnMarker, is_allowed: bool) -> (i64, P
     let topics = marker.partitions.topics().map(|(topic, indexes)| async move {
         let written = indexes.iter().map(|index| async move {
             let error = if is_allowed {
-                let written = broker.write_marker(topic, *index, end).await;
+                let written = broker.transactions.write_marker(topic, *index, end).await;
                 written.map_or_else(
                     |refusal| {
                         debug!(%topic, index, error = %refusal, "a marker is refused");

@@ -9,7 +9,7 @@ use tracing::info;
 
 use super::last_error::LastError;
 use crate::broker::Broker;
-use crate::broker::reports::problems::Kind;
+use crate::broker::context::health::ProblemKind;
 use crate::config::{AdvertisedListener, BrokerConfig};
 use crate::metadata::image::Endpoint;
 use crate::net::{self, ConnectError};
@@ -42,7 +42,7 @@ pub fn endpoints(
 
 /// Polls the files in `advertised.listeners` and updates the registration when they change, until `stop`.
 pub async fn follow_files(broker: Arc<Broker>, listeners: Vec<BoundListener>, stop: CancellationToken) {
-    if !broker.config().advertises_from_files() {
+    if !broker.cx.config.advertises_from_files() {
         return;
     }
     let mut registered =
@@ -59,14 +59,15 @@ async fn update(
     listeners: &[BoundListener],
     registered: &mut Vec<Endpoint>,
 ) -> anyhow::Result<()> {
-    let config = Arc::clone(broker.config());
+    let config = Arc::clone(&broker.cx.config);
     let now = tokio::task::spawn_blocking(move || config.advertised_now()).await??;
     let now = endpoints(broker.broker_config(), &now, listeners);
     if now == *registered {
         return Ok(());
     }
     broker
-        .metadata()
+        .cx
+        .metadata
         .set_endpoints(now.clone())
         .await
         .context("the new addresses could not be written to etcd")?;
@@ -74,7 +75,8 @@ async fn update(
     info!(advertised.listeners = text.collect::<Vec<_>>().join(","), "advertised.listeners changed");
     *registered = now;
     broker
-        .metadata()
+        .cx
+        .metadata
         .note_seen()
         .await
         .context("the new addresses are not stored beyond the registration yet")?;
@@ -92,7 +94,10 @@ pub async fn check(broker: Arc<Broker>, stop: CancellationToken) {
             let refused = failed.as_ref().filter(|(_, error)| matches!(error, ConnectError::Refused(_)));
             refusals = if refused.is_some() { refusals + 1 } else { 0 };
             let reported = refused.filter(|_| refusals >= REFUSALS_REPORTED);
-            broker.set_problem(Kind::AddressRefused, reported.map(|(endpoint, _)| (1, refusal(endpoint))));
+            broker.cx.health.set_problem(
+                ProblemKind::AddressRefused,
+                reported.map(|(endpoint, _)| (1, refusal(endpoint))),
+            );
             accepted = if failed.is_none() { endpoints.clone() } else { Vec::new() };
         }
         if stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {

@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::security::Security;
 use crate::broker::Broker;
-use crate::broker::reports::{problems, warnings};
+use crate::broker::context::health::{ProblemKind, WarningKind};
 use crate::config::BrokerConfig;
 use crate::metadata::image::Endpoint;
 use crate::security::tls::{Summary, TlsError, handshake};
@@ -119,7 +119,7 @@ pub fn follow(
     stop: CancellationToken,
 ) -> impl Future<Output = ()> {
     let metrics = on_scrape({
-        let (security, clock) = (Arc::clone(&security), broker.clock().clone());
+        let (security, clock) = (Arc::clone(&security), broker.cx.clock.clone());
         move |scrape| write_metrics(scrape, &security.certificates(), clock.now_ms())
     });
     report_state(&security, &broker);
@@ -128,8 +128,8 @@ pub fn follow(
         while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
             let (security, broker) = (Arc::clone(&security), Arc::clone(&broker));
             let looked = tokio::task::spawn_blocking(move || {
-                let errors = security.reload(own_endpoint(&broker).as_ref(), broker.clock().now_ms());
-                broker.set_warning(warnings::Kind::CertificateNotReloaded, not_reloaded(errors));
+                let errors = security.reload(own_endpoint(&broker).as_ref(), broker.cx.clock.now_ms());
+                broker.cx.health.set_warning(WarningKind::CertificateNotReloaded, not_reloaded(errors));
                 report_state(&security, &broker);
             });
             if looked.await.is_err() {
@@ -156,9 +156,9 @@ fn write_metrics(scrape: &mut Scrape<'_>, in_use: &[InUse], now_ms: Millis) {
 }
 
 fn report_state(security: &Security, broker: &Broker) {
-    let (in_use, now_ms) = (security.certificates(), broker.clock().now_ms());
-    broker.set_problem(problems::Kind::CertificateInvalid, invalid(&in_use, now_ms));
-    broker.set_warning(warnings::Kind::CertificateExpires, expiring(&in_use, now_ms));
+    let (in_use, now_ms) = (security.certificates(), broker.cx.clock.now_ms());
+    broker.cx.health.set_problem(ProblemKind::CertificateInvalid, invalid(&in_use, now_ms));
+    broker.cx.health.set_warning(WarningKind::CertificateExpires, expiring(&in_use, now_ms));
 
     let unreachable =
         own_endpoint(broker).and_then(|own| security.connect_to_itself(&own.listener, &own.host));
@@ -169,8 +169,8 @@ fn report_state(security: &Security, broker: &Broker) {
         }
         other => (None, other.map(|one| (1, one.text))),
     };
-    broker.set_problem(problems::Kind::InterBrokerTls, failure);
-    broker.set_warning(warnings::Kind::InterBrokerTls, risk);
+    broker.cx.health.set_problem(ProblemKind::InterBrokerTls, failure);
+    broker.cx.health.set_warning(WarningKind::InterBrokerTls, risk);
 }
 
 fn invalid(in_use: &[InUse], now_ms: Millis) -> Option<(usize, String)> {

@@ -85,7 +85,7 @@ impl Serving {
         if self.caught_up.load(Ordering::Relaxed) {
             return None;
         }
-        let is_lost = |name: &TopicPartition| self.broker.log_dirs().in_offline_dir(name).is_some();
+        let is_lost = |name: &TopicPartition| self.broker.cx.log_dirs.in_offline_dir(name).is_some();
         let behind = replicas_behind(&self.broker.image(), self.broker.id(), is_lost);
         if behind == 0 {
             self.caught_up.store(true, Ordering::Relaxed);
@@ -106,19 +106,19 @@ impl Serving {
     /// service.
     fn problems(&self) -> Vec<Check> {
         let mut checks = Vec::new();
-        let session = self.broker.metadata().session();
+        let session = self.broker.cx.metadata.session();
         if session.outage.is_none() && !session.fenced {
             checks.push(Check::new("etcd", true, "reachable"));
         }
-        let problems = self.broker.problems().into_iter();
+        let problems = self.broker.reports.problems().into_iter();
         checks.extend(problems.map(|problem| Check::warning(problem.kind.name(), problem.text)));
-        let warnings = self.broker.warnings().into_iter();
+        let warnings = self.broker.reports.warnings().into_iter();
         checks.extend(warnings.map(|warning| Check::warning(warning.kind.name(), warning.text)));
         checks
     }
 
     fn directories(&self) -> Vec<Check> {
-        let directories = self.broker.log_dirs().directories();
+        let directories = self.broker.cx.log_dirs.directories();
         let usable = directories.iter().any(|directory| directory.failed.is_none());
         directories
             .into_iter()
@@ -164,7 +164,7 @@ impl AdminSource for Health {
 
     fn before_metrics(&self) -> BoxFuture<'_, ()> {
         match self.serving.get() {
-            Some(serving) => Box::pin(serving.broker.ask_for_ranges()),
+            Some(serving) => Box::pin(serving.broker.coordinators.ask_for_ranges()),
             None => Box::pin(std::future::ready(())),
         }
     }

@@ -18,15 +18,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use crate::broker::admin::{initial_topics, undelete};
-use crate::broker::controller::{self, balance};
-use crate::broker::coordinators::internal_topics;
-use crate::broker::election::{self, after_restore, drain, failure_detector};
-use crate::broker::fetch::session;
-use crate::broker::metadata::{backup, last_address};
-use crate::broker::replicas::{failed_disks, isr, repair, strays};
-use crate::broker::reports::status;
-use crate::broker::{Broker, reconcile, share};
+use self::health::Health;
+use self::options::state_dir;
+use self::security::Security;
+use crate::broker::admin::initial_topics;
+use crate::broker::context::BrokerContext;
+use crate::broker::election::drain;
+use crate::broker::metadata::backup;
+use crate::broker::{Broker, reconcile};
 use crate::config::{Config, EtcdEndpoints};
 use crate::embedded_etcd::EmbeddedEtcd;
 use crate::handlers::BrokerService;
@@ -38,9 +37,6 @@ use crate::server::http::AdminServer;
 use crate::server::{Bound, BoundListener, Server};
 use crate::types::memory::MemoryPool;
 use crate::types::{BrokerId, Clock};
-use health::Health;
-use options::state_dir;
-use security::Security;
 
 /// Time limit for sending pending responses when the broker stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
@@ -105,20 +101,21 @@ impl Node {
             move || metadata.note_data_lost()
         });
         let to_brokers = Arc::clone(&security.to_brokers);
-        let broker = Broker::new(Arc::clone(&config), metadata, log_dirs, to_brokers, clock);
+        let broker =
+            Broker::new(BrokerContext::new(Arc::clone(&config), metadata, log_dirs, clock), to_brokers);
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         tasks.spawn(reconcile::run(Arc::clone(&broker), stop.clone()));
-        broker.wait_until_applied(broker.image().revision, FIRST_RECONCILE).await?;
+        broker.cx.wait_until_applied(broker.image().revision, FIRST_RECONCILE).await?;
         // The tasks start only now, because most begin by scanning all topics, which clients need not wait for.
         start_tasks(&broker, &tasks, &stop);
-        broker.create_initial_users().await?;
-        if !initial_topics::create(&broker).await {
-            tasks.spawn(initial_topics::keep_trying(Arc::clone(&broker), stop.clone()));
+        broker.auth.create_initial_users().await?;
+        if !initial_topics::create(&broker.admin).await {
+            tasks.spawn(initial_topics::keep_trying(Arc::clone(&broker.admin), stop.clone()));
         }
         tasks.spawn(certificates::follow(Arc::clone(&security), Arc::clone(&broker), stop.clone()));
         tasks.spawn(security.tokens.clone().follow(Arc::clone(&broker), stop.clone()));
         warn_of_strays(&broker);
-        let bound = bound.with_connection_limits(broker.connection_limits());
+        let bound = bound.with_connection_limits(broker.auth.connection_limits.subscribe());
         let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);
         health.serves(&broker, &server);
         tasks.spawn(watch_for_hangs(Arc::clone(&broker), Arc::clone(&server), stop.clone()));
@@ -151,8 +148,8 @@ impl Node {
     /// Stops in order. The lease is revoked last: no other broker may take over before the logs are closed.
     pub async fn stop(self) {
         // Leaderships are handed over first, while clients still get responses that name the new leader (rule U5).
-        drain::leave(&self.broker, LEAVE_LIMIT).await;
-        self.broker.metadata().end_with_registration();
+        drain::leave(&self.broker.elections, LEAVE_LIMIT).await;
+        self.broker.cx.metadata.end_with_registration();
         // Parked fetches and joins end immediately, appends in flight get their responses, then the sockets close.
         self.broker.stop_waiting();
         let stopped = self.server.shutdown(STOP_GRACE).await;
@@ -163,9 +160,9 @@ impl Node {
         self.stop.cancel();
         self.tasks.close();
         self.tasks.wait().await;
-        let epoch = self.broker.metadata().session().broker_epoch;
-        self.broker.log_dirs().close(Some(epoch)).await;
-        self.broker.metadata().close().await;
+        let epoch = self.broker.cx.metadata.session().broker_epoch;
+        self.broker.cx.log_dirs.close(Some(epoch)).await;
+        self.broker.cx.metadata.close().await;
         if let Some(admin) = self.admin {
             admin.stop(STOP_GRACE).await;
         }
@@ -238,48 +235,31 @@ impl Drop for LogDirsGuard {
 
 /// Starts what runs until the broker stops.
 fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationToken) {
-    for coordinator in broker.coordinators() {
-        tasks.spawn(coordinator.run_timers(stop.clone()));
-    }
-    tasks.spawn(election::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(drain::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(failure_detector::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(isr::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(repair::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(failed_disks::run(Arc::clone(broker), stop.clone()));
+    broker.start_tasks(tasks, stop);
     tasks.spawn(write_run_markers(Arc::clone(broker), stop.clone()));
-    tasks.spawn(status::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(last_address::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(session::cache::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(share::idle::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(share::lost::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(controller::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(after_restore::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(internal_topics::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(balance::run(Arc::clone(broker), stop.clone()));
-    tasks.spawn(undelete::run(Arc::clone(broker), stop.clone()));
     if let Some(folder) = broker.broker_config().resources_path.clone() {
         tasks.spawn(resources::follow(Arc::clone(broker), folder, stop.clone()));
     }
     let directory = state_dir(broker.broker_config());
-    tasks.spawn(backup::run(Arc::clone(broker), directory, stop.clone()));
+    tasks.spawn(backup::run(Arc::clone(&broker.cx), directory, stop.clone()));
 }
 
 /// Keeps the other log directories working when threads that they also depend on are blocked on a disk that hangs.
 async fn watch_for_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: CancellationToken) {
-    while stop.run_until_cancelled(broker.log_dirs().hang_began()).await.is_some() {
-        broker.restart_fetchers();
+    while stop.run_until_cancelled(broker.cx.log_dirs.hang_began()).await.is_some() {
+        broker.replicas.fetchers.restart();
         server.leave_blocked_threads().await;
-        broker.cancel_waiting_appends();
+        // No producer may have to wait for a task on a blocked thread.
+        broker.cx.partitions.all().iter().for_each(|partition| partition.cancel_waiting_appends());
     }
 }
 
 /// Writes the marker that shows the data to be intact after each new registration, because each has a new broker epoch.
 async fn write_run_markers(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut registrations = broker.metadata().registrations();
+    let mut registrations = broker.cx.metadata.registrations();
     registrations.mark_unchanged();
     while let Some(Ok(())) = stop.run_until_cancelled(registrations.changed()).await {
-        let log_dirs = Arc::clone(broker.log_dirs());
+        let log_dirs = Arc::clone(&broker.cx.log_dirs);
         let written = tokio::task::spawn_blocking(move || log_dirs.registered()).await;
         if let Ok(Err(cause)) = written {
             warn!(%cause, "the run marker of this registration could not be written: the next start counts as unclean");
@@ -289,7 +269,7 @@ async fn write_run_markers(broker: Arc<Broker>, stop: CancellationToken) {
 
 /// Logs a warning about logs whose topics are not in etcd. They are never removed automatically: an operator decides.
 fn warn_of_strays(broker: &Broker) {
-    let strays = strays::strays(broker);
+    let strays = broker.strays.strays();
     if strays.is_empty() {
         return;
     }

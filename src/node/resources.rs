@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use crate::broker::Broker;
 use crate::broker::admin::configs::entries;
 use crate::broker::auth::users;
-use crate::broker::reports::problems::Kind;
+use crate::broker::context::health::ProblemKind;
 use crate::client::admin::AdminError;
 use crate::client::admin::configs::{self, Resource};
 use crate::handlers::dispatch::in_process;
@@ -123,15 +123,15 @@ pub async fn follow(broker: Arc<Broker>, folder: PathBuf, stop: CancellationToke
 async fn rounds(broker: &Arc<Broker>, folder: &Path) {
     let (mut known, mut pause) = (ApplyState::default(), PAUSE);
     loop {
-        known.unsaved.take_if(|_| !broker.is_acting_controller());
+        known.unsaved.take_if(|_| !broker.cx.is_acting_controller());
         let applied =
-            if broker.is_acting_controller() { round(broker, folder, &mut known).await } else { Ok(()) };
+            if broker.cx.is_acting_controller() { round(broker, folder, &mut known).await } else { Ok(()) };
         pause = if applied.is_ok() { PAUSE } else { PAUSE_MAX.min(pause * 2) };
         let problem = applied.err().map(|(count, first)| {
             let folder = folder.display();
             (count, format!("the files in {folder} are not applied completely: {first}; ketcd apply -f {folder} --dry-run shows all"))
         });
-        broker.set_problem(Kind::ResourcesNotApplied, problem);
+        broker.cx.health.set_problem(ProblemKind::ResourcesNotApplied, problem);
         tokio::time::sleep(pause).await;
     }
 }
@@ -176,7 +176,7 @@ async fn round(broker: &Arc<Broker>, folder: &Path, known: &mut ApplyState) -> R
 }
 
 async fn save(broker: &Broker, entries: Configs) -> Result<(), MetadataError> {
-    broker.edit_config(ConfigEntity::Applied(String::new()), move |saved| saved.clone_from(&entries)).await
+    broker.cx.edit_config(ConfigEntity::Applied(String::new()), move |saved| saved.clone_from(&entries)).await
 }
 
 /// Logs what a round has done, and returns what has failed.

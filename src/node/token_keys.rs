@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::broker::Broker;
-use crate::broker::reports::warnings::Kind;
+use crate::broker::context::health::WarningKind;
 use crate::config::ListenerConfig;
 use crate::security::oauth::TokenVerifier;
 use crate::security::oauth::http::FetchError;
@@ -53,7 +53,7 @@ impl TokenKeys {
                     Err(error) => failures.insert(listener, warning(listener, provider, &error)),
                 };
                 let first = failures.values().next().map(|text| (failures.len(), text.clone()));
-                broker.set_warning(Kind::TokenKeysNotRead, first);
+                broker.cx.health.set_warning(WarningKind::TokenKeysNotRead, first);
             })
         });
         stop.run_until_cancelled(join_all(follow)).await;

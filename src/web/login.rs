@@ -74,7 +74,7 @@ impl Visitor {
             Access::Unavailable { reason } => reason.to_owned(),
             Access::Login { user: None } => "log in to see records".to_owned(),
             Access::Login { user: Some(user) } => {
-                let rights = page.broker()?.rights(&Login::of(Principal::user(&user)), self.address);
+                let rights = page.broker()?.auth.rights(&Login::of(Principal::user(&user)), self.address);
                 if rights.is_none_or(|rights| rights.topic(Operation::Read, topic)) {
                     return Ok(());
                 }
@@ -96,7 +96,7 @@ impl Visitor {
         let sessions = page.sessions.lock();
         // A session ends when its user is deleted or gets another password.
         let session = sessions
-            .get(&self.session, broker.clock().elapsed())
+            .get(&self.session, broker.cx.clock.elapsed())
             .filter(|session| session.credential == users::plain_verifier(&broker.image(), &session.user));
         Ok(Access::Login { user: session.map(|session| session.user.clone()) })
     }
@@ -138,7 +138,7 @@ async fn log_in(
     if let Some(reason) = why_no_login(keys, address) {
         return Err(Failure::new(StatusCode::FORBIDDEN, reason));
     }
-    let attempt = Attempt { address, user: user.clone(), at: broker.clock().elapsed() };
+    let attempt = Attempt { address, user: user.clone(), at: broker.cx.clock.elapsed() };
     if !page.sessions.lock().admits(&attempt) {
         return Err(Failure::new(
             StatusCode::TOO_MANY_REQUESTS,

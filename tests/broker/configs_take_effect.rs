@@ -173,7 +173,7 @@ async fn producers_expire_after_the_changed_time_at_the_configured_interval() {
     let broker = OwnBroker::start(data.path(), &keys).await;
     let mut peer = connect(&broker.address).await;
     let topic = topic(&mut peer, "effect").await.name;
-    let replica = broker.node().broker().replica(&topic, 0).unwrap();
+    let replica = broker.node().broker().cx.replica(&topic, 0).unwrap();
     assert_eq!(alter(&mut peer, BROKER, "", "producer.id.expiration.ms", SET, Some("1")).await, 0);
     // Two in turn: the first check after a start does not wait for the interval.
     for producer in [7, 8] {

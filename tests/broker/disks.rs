@@ -17,7 +17,7 @@ const KAFKA_STORAGE_ERROR: i16 = 56;
 const SMALL_SEGMENTS: &str = "log.segment.bytes=1048576";
 
 fn log_dirs(trio: &Trio, id: usize) -> Arc<LogDirs> {
-    Arc::clone(trio.brokers[id].as_ref().unwrap().node().broker().log_dirs())
+    Arc::clone(trio.brokers[id].as_ref().unwrap().node().broker().cx.log_dirs)
 }
 
 /// Waits until broker 1 is neither leader nor in sync; returns the new leader.
@@ -80,7 +80,7 @@ async fn only_replica_on_full_disk_serves_reads_and_accepts_records_once_space_i
     let mut peer = connect(&broker.address).await;
     let topic = topic(&mut peer, "full").await;
     produce_values(&mut peer, &topic.name, 0, &["before"]).await;
-    let disks = Arc::clone(broker.node().broker().log_dirs());
+    let disks = Arc::clone(broker.node().broker().cx.log_dirs);
     disks.faults(0).unwrap().set_space_left(Some(0));
     eventually("the broker has noticed the full disk", async || disks.offline().len() == 1).await;
     let large = "x".repeat(900_000);
@@ -102,7 +102,7 @@ async fn until_refused(peer: &mut BrokerConn, topic: &str) {
 }
 
 fn folder_of(broker: &OwnBroker, topic: &str) -> PathBuf {
-    broker.node().broker().log_dirs().directories()[0].path.join(format!("{topic}-0"))
+    broker.node().broker().cx.log_dirs.directories()[0].path.join(format!("{topic}-0"))
 }
 
 #[tokio::test]
@@ -119,7 +119,7 @@ async fn leader_that_cannot_create_its_next_segment_hands_over_until_it_can() {
     until_refused(&mut failing, &name).await;
     without_broker_1(&mut peer, &name).await;
     assert_eq!(partition(&mut peer, &other).await.leader_id.0, 1);
-    let problems = trio.brokers[1].as_ref().unwrap().node().broker().problems();
+    let problems = trio.brokers[1].as_ref().unwrap().node().broker().reports.problems();
     assert!(
         problems[0].text.contains(&format!("{name}-0 (roll in "))
             && problems[0].text.contains("Is a directory"),
@@ -186,7 +186,7 @@ async fn only_replica_that_cannot_be_written_is_read_applies_retention_and_is_a_
     until_refused(&mut peer, &name).await;
     problems::until(&mut peer, &[("logs_not_written", 1)]).await;
     assert_eq!(values_of(fetch(&mut peer, &name, 0, 1).await.records.as_ref()).len(), 1);
-    let log = broker.node().broker().replica(&name, 0).unwrap().log().clone();
+    let log = broker.node().broker().cx.replica(&name, 0).unwrap().log().clone();
     log.update_config(Arc::new(TopicConfig { retention_ms: Some(1), ..TopicConfig::clone(&log.config()) }));
     eventually("the sealed segment is deleted", async || log.log_start_offset().get() == 1).await;
     std::fs::remove_dir(&in_the_way).unwrap();
@@ -201,7 +201,7 @@ async fn directory_in_which_no_file_can_be_opened_comes_back_without_a_restart()
     let broker = OwnBroker::start(data.path(), &[]).await;
     let mut peer = connect(&broker.address).await;
     let canary =
-        broker.node().broker().log_dirs().directories()[0].path.join(ketcd::log::format::names::CANARY);
+        broker.node().broker().cx.log_dirs.directories()[0].path.join(ketcd::log::format::names::CANARY);
     eventually("a folder is in its place", async || {
         std::fs::remove_file(&canary).and_then(|()| std::fs::create_dir(&canary)).is_ok()
     })

@@ -74,7 +74,7 @@ impl OwnBroker {
     /// Starts a broker with the data directory `data`, which a later broker can reuse, and waits until it serves its partitions.
     pub async fn start(data: &Path, keys: &[&str]) -> Self {
         let started = Self::start_with(config(data, keys)).await;
-        for partition in started.node.broker().partitions().all() {
+        for partition in started.node.broker().cx.partitions.all() {
             // The test sees the error of a log that cannot be used.
             partition.ready_before(tokio::time::Instant::now() + TIMEOUT).await.ok();
         }

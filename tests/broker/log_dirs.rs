@@ -110,7 +110,7 @@ async fn partition_moves_to_another_log_directory_with_its_records() {
     assert_eq!(disks.move_to(&topic, &path).await, 0, "the log is there already");
     assert_eq!(disks.move_to(&topic, "/not/configured").await, LOG_DIR_NOT_FOUND);
     assert_eq!(disks.move_to("nothing-there", &path).await, UNKNOWN_TOPIC_OR_PARTITION);
-    disks.broker.node().broker().log_dirs().faults(from).unwrap().set_fail_syncs(true);
+    disks.broker.node().broker().cx.log_dirs.faults(from).unwrap().set_fail_syncs(true);
     let path = disks.paths[from].clone();
     eventually("the disk has failed", async || disks.move_to(&topic, &path).await == KAFKA_STORAGE_ERROR)
         .await;
@@ -127,7 +127,7 @@ async fn partition_is_served_during_its_move_and_listed_in_both_directories() {
     let to = 1 - from;
     let path = disks.paths[to].clone();
     let hold_copy = |disks: &Disks, hold| {
-        disks.broker.node().broker().log_dirs().faults(to).unwrap().set_hold_writes(hold);
+        disks.broker.node().broker().cx.log_dirs.faults(to).unwrap().set_hold_writes(hold);
     };
     hold_copy(&disks, true);
     assert_eq!(disks.move_to(&topic, &path).await, 0);

@@ -163,7 +163,7 @@ async fn old_keys_stay_and_health_warns_while_the_provider_fails() {
     let (broker, _data) = start(&provider.settings("/keys")).await;
     provider.state.lock().failures = usize::MAX;
     log_in(&broker, &signer, "new").await.unwrap_err();
-    let warnings = || broker.node().broker().warnings();
+    let warnings = || broker.node().broker().reports.warnings();
     let warning = eventually("a warning", async || warnings().pop()).await;
     assert!(warning.text.contains(&provider.url) && warning.text.contains("503"), "{warning:?}");
     log_in(&broker, &signer, "old").await.unwrap();

@@ -44,7 +44,7 @@ async fn full_and_failed_directories_are_listed_until_resolved() {
     let broker = OwnBroker::start(data.path(), &["dev.ephemeral=true"]).await;
     let mut peer = connect(&broker.address).await;
     until(&mut peer, &[]).await;
-    let faults = broker.node().broker().log_dirs().faults(0).unwrap();
+    let faults = broker.node().broker().cx.log_dirs.faults(0).unwrap();
     faults.set_space_left(Some(0));
     until(&mut peer, &[("log_directory_full", 1)]).await;
     faults.set_space_left(None);
@@ -65,7 +65,7 @@ async fn compacted_topics_are_listed_while_they_are_not_compacted() {
     let compacted = topic_with(&mut peer, "compacted", 1, &configs).await;
     until(&mut peer, &[("not_compacted", 1)]).await;
     let cleaner = CleanerConfig { backoff_ms: 1, ..CleanerConfig::default() };
-    broker.node().broker().log_dirs().configure_cleaner(cleaner);
+    broker.node().broker().cx.log_dirs.configure_cleaner(cleaner);
     until(&mut peer, &[]).await;
     let value = vec![b'x'; 1_000_000];
     let mut builder = BatchBuilder::new().base_offset(0).leader_epoch(0);
@@ -76,7 +76,7 @@ async fn compacted_topics_are_listed_while_they_are_not_compacted() {
     let batch = builder.build();
     let mut header = BatchHeader { attributes: 1, ..BatchHeader::parse(&batch).unwrap() };
     let unreadable = header.write(&batch[BATCH_HEADER_BYTES..]);
-    let replica = broker.node().broker().replica(&compacted.name, 0).unwrap();
+    let replica = broker.node().broker().cx.replica(&compacted.name, 0).unwrap();
     replica.log().append_as_follower(unreadable.into(), LeaderEpoch(0)).await.unwrap();
     // The next segment begins.
     produce_values(&mut peer, &compacted.name, 0, &[&"x".repeat(100_000)]).await;

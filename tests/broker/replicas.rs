@@ -447,7 +447,7 @@ async fn leadership_moves_while_deletion_of_many_partitions_is_blocked() {
     for partition in 0..50 {
         produce_values(&mut peer, &deleted, partition, &["old"]).await;
     }
-    let log_dirs = Arc::clone(trio.brokers[0].as_ref().unwrap().node().broker().log_dirs());
+    let log_dirs = Arc::clone(trio.brokers[0].as_ref().unwrap().node().broker().cx.log_dirs);
     let disk = log_dirs.faults(0).unwrap();
     disk.set_hold_renames(true);
     let topic = DeleteTopicState::default().with_name(Some(named(&deleted)));
@@ -515,7 +515,7 @@ async fn damaged_records_that_were_found_are_not_served_and_are_restored_from_an
     })
     .await;
     in_sync(&mut peer, &name, 3).await;
-    assert_eq!(trio.brokers[0].as_ref().unwrap().node().broker().log_dirs().damaged().len(), 0);
+    assert_eq!(trio.brokers[0].as_ref().unwrap().node().broker().cx.log_dirs.damaged().len(), 0);
     assert_eq!(std::fs::read(&path).unwrap(), good, "fetched again");
     trio.stop().await;
 }

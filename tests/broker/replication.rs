@@ -207,7 +207,7 @@ async fn deleted_records_are_also_deleted_on_the_follower() {
     assert_eq!(peer.call_at(&request, 2).await.unwrap().topics[0].partitions[0].error_code, 0);
     let follower = if leader == 0 { two.second.as_ref().unwrap() } else { &two.first };
     let partition =
-        follower.node().broker().partitions().topic(&topic).unwrap().partition(0).cloned().unwrap();
+        follower.node().broker().cx.partitions.topic(&topic).unwrap().partition(0).cloned().unwrap();
     eventually("the follower has the leader's log start offset", async || {
         (partition.log().log_start_offset().get() == 2 && partition.log().high_watermark().get() == 3)
             .then_some(())
@@ -253,7 +253,7 @@ async fn follower_session_repeats_new_records_until_the_follower_confirms_them()
     let answer = peer.call_at(&ask(all, 0, 0, 0), 15).await.unwrap();
     assert_eq!(fetched(&answer), [(0, 0, vec![]), (1, 0, vec![]), (2, 0, vec![])]);
     let session = answer.session_id;
-    let partitions = two.first.node().broker().partitions().topic(&topic).unwrap();
+    let partitions = two.first.node().broker().cx.partitions.topic(&topic).unwrap();
     let epoch = || partitions.partition(2).unwrap().log().latest_epoch().unwrap().get();
     let mut next = 0;
     let mut ask = |partitions: Vec<FetchPartition>, wait: i32| {
@@ -289,7 +289,7 @@ async fn withdrawn_replica_gives_up_leadership_and_rejoins_after_repair() {
     let (leader, address, _) = two.leaders(&topic).await[&0].clone();
     let damaged = if leader == 0 { &two.first } else { two.second.as_ref().unwrap() };
     let partition =
-        damaged.node().broker().partitions().topic(&topic).unwrap().partition(0).cloned().unwrap();
+        damaged.node().broker().cx.partitions.topic(&topic).unwrap().partition(0).cloned().unwrap();
     let mut stages = partition.take_offline(OfflineReason::Damaged);
     let replaceable = stages.wait_for(|stage| *stage == Stage::Replaceable);
     in_time(replaceable).await.unwrap();
@@ -314,7 +314,7 @@ async fn withdrawn_last_copy_stays_leader_and_serves_again_after_repair() {
     two.stop_second().await;
     let mut peers = BTreeMap::new();
     two.produce(&mut peers, &topic, 0, "alone").await;
-    let held = two.first.node().broker().partitions().topic(&topic).unwrap();
+    let held = two.first.node().broker().cx.partitions.topic(&topic).unwrap();
     let partition = held.partition(0).unwrap();
     let mut stages = partition.take_offline(OfflineReason::Offline);
     let last = stages.wait_for(|stage| *stage == Stage::LastCopy);

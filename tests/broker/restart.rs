@@ -9,7 +9,7 @@ use harness::client::{
 };
 use harness::eventually;
 use harness::process::command;
-use ketcd::broker::reports::problems::Kind;
+use ketcd::broker::context::health::ProblemKind;
 use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use ketcd::client::messages::{DeleteRecordsRequest, DescribeClusterRequest, InitProducerIdRequest};
 use ketcd::protocol::records::BatchBuilder;
@@ -34,8 +34,8 @@ async fn partition_with_lost_log_continues_after_its_old_offsets_and_reports_it(
         (answer.error_code == 0).then_some(answer)
     });
     assert_eq!(answer.await.base_offset, 3, "no offset is used twice");
-    let problems = broker.node().broker().problems();
-    let found = problems.iter().find(|problem| problem.kind == Kind::LostRecords);
+    let problems = broker.node().broker().reports.problems();
+    let found = problems.iter().find(|problem| problem.kind == ProblemKind::LostRecords);
     assert_eq!(found.map(|problem| problem.count), Some(3), "{problems:?}");
     broker.stop().await;
 }

@@ -103,7 +103,9 @@ async fn record_waits_without_a_member_through_a_restart_and_its_deletion_for_a_
     );
     before.close().await;
     problems::until(&mut peer, &[("dead_letters_not_written", 1)]).await;
-    assert!(broker.node().broker().problems()[0].text.contains(&format!("--topic {topic} {ENABLE}=true")));
+    assert!(
+        broker.node().broker().reports.problems()[0].text.contains(&format!("--topic {topic} {ENABLE}=true"))
+    );
     assert_eq!(lags(&mut peer, &name).await, [(0, 2)]);
     delete(&mut peer, &name, 0, 1).await;
     broker.stop().await;

@@ -3,7 +3,7 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
 
-use crate::broker::Broker;
+use super::Admin;
 use crate::broker::errors::ApiError;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::txn::partitions::PartitionChange;
@@ -15,7 +15,7 @@ const ATTEMPTS_MAX: u32 = 8;
 /// How long an attempt waits for a newer image before the next one.
 const NEWER_IMAGE: Duration = Duration::from_millis(200);
 
-impl Broker {
+impl Admin {
     /// Makes one change for each element of `asks`. `decide` returns the change to write under an image, or `Ok(None)` for none; it is
     /// called again while the change is rejected. Returns when this broker has applied what was written, or after `timeout`.
     /// The outcomes are in the order of `asks`: whether something was written.
@@ -30,7 +30,7 @@ impl Broker {
         // The partition epoch of each one's last attempt, and the number of attempts with it.
         let mut tried: BTreeMap<usize, (PartitionEpoch, u32)> = BTreeMap::new();
         loop {
-            let image = self.image();
+            let image = self.cx.image();
             let (mut sent, mut changes) = (Vec::new(), Vec::new());
             for (index, ask) in asks.iter().enumerate() {
                 let Entry::Vacant(outcome) = done.entry(index) else { continue };
@@ -46,7 +46,7 @@ impl Broker {
                 }
             }
             for ((index, round), outcome) in
-                sent.into_iter().zip(self.metadata().change_partitions(changes).await)
+                sent.into_iter().zip(self.cx.metadata.change_partitions(changes).await)
             {
                 let what = "change of a partition".to_owned();
                 let outcome = match outcome {
@@ -66,11 +66,11 @@ impl Broker {
             if done.len() == asks.len() {
                 break;
             }
-            let _ = self.metadata().wait_for(image.revision + 1, NEWER_IMAGE).await;
+            let _ = self.cx.metadata.wait_for(image.revision + 1, NEWER_IMAGE).await;
         }
         if revision > 0 {
             // The changes are already written, so it is no error if the image arrives late.
-            let _ = self.wait_until_applied(revision, timeout).await;
+            let _ = self.cx.wait_until_applied(revision, timeout).await;
         }
         done.into_values().collect()
     }

@@ -5,20 +5,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::warn;
-
-use crate::broker::Broker;
-use crate::broker::controller::balance::{LEAVING, check_leaving, is_leaving};
+use super::Admin;
+use super::leaving::{LEAVING, check_leaving, is_leaving};
+use crate::broker::context::dynamic;
 use crate::broker::errors::ApiError;
 use crate::config::{
-    AlterError, AlterOp, CORDONED_LOG_DIRS, Change, Config, DEAD_LETTER_TOPIC, DeadLetterTopic, Dynamic,
-    Owner, TopicConfig, validate_change,
+    AlterError, AlterOp, CORDONED_LOG_DIRS, Change, Config, DEAD_LETTER_TOPIC, DeadLetterTopic, Owner,
+    validate_change,
 };
-use crate::metadata::MetadataError;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::protocol::error::ErrorCode;
 use crate::resources::owners::stored;
-use crate::types::{BrokerId, TopicName};
+use crate::types::BrokerId;
 
 /// Maximum time to wait until this broker has applied a change.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -98,50 +96,16 @@ pub fn entries<'a>(image: &'a ClusterImage, entity: &ConfigEntity) -> &'a BTreeM
     image.config(entity).map_or(&NOTHING, Arc::as_ref)
 }
 
-/// The configuration shared by topics without settings of their own, and the dynamic broker values that it was computed from.
-pub type SharedTopicConfig = ([Option<Arc<BTreeMap<String, String>>>; 2], Arc<TopicConfig>);
-
-/// The dynamic values that `image` has for the broker `me`.
-pub fn dynamic(image: &ClusterImage, me: BrokerId) -> Dynamic<'_> {
-    Dynamic {
-        broker: image.config(&ConfigEntity::Broker(me)).map(Arc::as_ref),
-        cluster: image.config(&ConfigEntity::ClusterDefault).map(Arc::as_ref),
-    }
-}
-
-impl Broker {
-    /// The dynamic values that `image` has for this broker.
-    pub fn dynamic<'a>(&self, image: &'a ClusterImage) -> Dynamic<'a> {
-        dynamic(image, self.id())
-    }
-
-    /// The effective configuration of a topic under `image`. Topics without settings of their own share one.
-    pub fn topic_config(&self, image: &ClusterImage, name: &TopicName) -> Arc<TopicConfig> {
-        if let Some(own) = image.config(&ConfigEntity::Topic(name.clone())) {
-            return Arc::new(self.config().topic_config(own, &self.dynamic(image)));
-        }
-        let defaults = [ConfigEntity::Broker(self.id()), ConfigEntity::ClusterDefault]
-            .map(|entity| image.config(&entity));
-        let mut shared = self.shared_topic_config.lock();
-        match &*shared {
-            Some((of, config)) if of.each_ref().map(Option::as_ref) == defaults => Arc::clone(config),
-            _ => {
-                let config = Arc::new(self.config().topic_config(&BTreeMap::new(), &self.dynamic(image)));
-                *shared = Some((defaults.map(Option::<&_>::cloned), Arc::clone(&config)));
-                config
-            }
-        }
-    }
-
+impl Admin {
     /// The current image, refreshed if `change` seems to write nothing: another broker may just have changed or created `entity`.
     async fn image_to_decide_by(&self, entity: &ConfigEntity, change: &ConfigChange) -> Arc<ClusterImage> {
-        let image = self.image();
+        let image = self.cx.image();
         let current = entries(&image, entity);
         let writes = check_entity(&image, entity).is_ok()
             && change
-                .apply(self.config(), &image, self.id(), entity, current)
+                .apply(&self.cx.config, &image, self.cx.id(), entity, current)
                 .is_ok_and(|new| new != *current);
-        if !writes && self.metadata().catch_up().await.is_ok() { self.image() } else { image }
+        if !writes && self.cx.metadata.catch_up().await.is_ok() { self.cx.image() } else { image }
     }
 
     /// Changes the configuration of `entity` and waits until this broker has applied it.
@@ -154,7 +118,7 @@ impl Broker {
     ) -> Result<(), ApiError> {
         let image = self.image_to_decide_by(&entity, &change).await;
         check_entity(&image, &entity)?;
-        let (config, me) = (Arc::clone(self.config()), self.id());
+        let (config, me) = (Arc::clone(&self.cx.config), self.cx.id());
         let current = entries(&image, &entity);
         let altered =
             change.apply(&config, &image, me, &entity, current).map_err(|error| invalid(&entity, error))?;
@@ -188,37 +152,11 @@ impl Broker {
         let again = move |current: &BTreeMap<String, String>| {
             change.apply(&config, &image, me, &same, current).map_err(|error| invalid(&same, error))
         };
-        let revision = self.metadata().alter_config(entity, again).await?;
+        let revision = self.cx.metadata.alter_config(entity, again).await?;
         if let Some(what) = what {
-            self.audit(who, what, revision);
+            self.cx.audit(who, what, revision);
         }
-        Ok(self.wait_until_applied(revision, APPLY_TIMEOUT).await?)
-    }
-}
-
-impl Broker {
-    /// Edits the configuration of `entity` for this broker's own purposes.
-    pub async fn edit_config(
-        &self,
-        entity: ConfigEntity,
-        edit: impl Fn(&mut BTreeMap<String, String>) + Send + 'static,
-    ) -> Result<(), MetadataError> {
-        let change = move |current: &BTreeMap<String, String>| {
-            let mut entries = current.clone();
-            edit(&mut entries);
-            Ok::<_, MetadataError>(entries)
-        };
-        self.metadata().alter_config(entity, change).await?;
-        Ok(())
-    }
-
-    /// Forgets the owner of a deleted user or ACL. It has no id, so `ketcd apply --prune` would claim a later one of the same name.
-    pub(in crate::broker) async fn forget_owner(&self, subject: &str) {
-        let entity = ConfigEntity::Applied(stored::name_of(subject));
-        let has_claims = self.image().config(&entity).is_some();
-        if has_claims && let Err(cause) = self.edit_config(entity, stored::forget_owner).await {
-            warn!(subject, %cause, "it is deleted, but still counts as made by ketcd apply");
-        }
+        Ok(self.cx.wait_until_applied(revision, APPLY_TIMEOUT).await?)
     }
 
     /// Refuses new `cordoned.log.dirs` that are not in this broker's `log.dirs` (`KafkaConfig.validateCordonedLogDirs`). Those in `before`
@@ -227,7 +165,7 @@ impl Broker {
         let mut unknown = directories.split(',').map(str::trim).filter(|directory| {
             !directory.is_empty()
                 && !before.split(',').any(|one| one.trim() == *directory)
-                && !self.log_dirs().has_directory(Path::new(directory))
+                && !self.cx.log_dirs.has_directory(Path::new(directory))
         });
         match unknown.next() {
             Some(directory) if directories.trim() != "*" => {

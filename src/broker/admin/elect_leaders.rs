@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tracing::warn;
+
+use super::Admin;
 use super::reassignments::find_partition;
-use crate::broker::Broker;
-use crate::broker::election::after_restore::report::Reports;
+use crate::broker::election::after_restore::report::LogReports;
 use crate::broker::errors::ApiError;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
@@ -15,7 +17,6 @@ use crate::replication::record::PartitionRef;
 use crate::replication::{members, reassignment, restored};
 use crate::telemetry::events;
 use crate::telemetry::labels::ElectionLabel;
-use tracing::warn;
 
 /// Kind of a requested election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +35,7 @@ pub struct Elect {
     pub partition: i32,
 }
 
-impl Broker {
+impl Admin {
     /// Elects leaders, each partition separately. Returns the outcomes in the order of `asks`.
     pub async fn elect(
         &self,
@@ -43,9 +44,9 @@ impl Broker {
         timeout: Duration,
         who: &str,
     ) -> Vec<Result<(), ApiError>> {
-        let image = self.image();
+        let image = self.cx.image();
         let is_restored = kind == ElectionKind::Unclean && image.restored_revision > 0;
-        let logs = if is_restored { self.reports(&image).await } else { Reports::default() };
+        let logs = if is_restored { self.restore.reports(&image).await } else { LogReports::default() };
         let decide =
             |image: &ClusterImage, ask: &Elect| self.decide_election(image, kind, ask, &logs).map(Some);
         let outcomes = self.change_each(asks, timeout, decide).await;
@@ -65,10 +66,10 @@ impl Broker {
                     }
                 }
             }
-            self.audit(
+            self.cx.audit(
                 who,
                 format!("elected {kind:?} leaders of {elected} partitions"),
-                self.image().revision,
+                self.cx.image().revision,
             );
         }
         outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
@@ -79,10 +80,10 @@ impl Broker {
         image: &ClusterImage,
         kind: ElectionKind,
         ask: &Elect,
-        logs: &Reports,
+        logs: &LogReports,
     ) -> Result<PartitionChange, ApiError> {
         let (topic, state) = find_partition(image, &ask.topic, ask.partition)?;
-        let min_insync_replicas = self.election_rules(image, topic).min_insync_replicas;
+        let min_insync_replicas = self.cx.election_rules(image, topic).min_insync_replicas;
         let at = image.at(topic.id, ask.partition);
         match kind {
             ElectionKind::Preferred => prefer(at, state, min_insync_replicas),

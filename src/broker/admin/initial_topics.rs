@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+use super::Admin;
 use super::topics::TopicSpec;
-use crate::broker::Broker;
-use crate::broker::metadata::image_updates::ImageUpdates;
-use crate::broker::reports::problems::Kind;
+use crate::broker::context::health::ProblemKind;
+use crate::broker::context::image_updates::ImageUpdates;
 use crate::protocol::error::ErrorCode;
 
 const APPLIED_WITHIN: Duration = Duration::from_secs(10);
@@ -16,9 +16,9 @@ const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Creates the topics that do not exist. Returns whether all exist now.
-pub async fn create(broker: &Arc<Broker>) -> bool {
+pub async fn create(admin: &Arc<Admin>) -> bool {
     let mut refused = Vec::new();
-    for topic in &broker.broker_config().initial_topics {
+    for topic in &admin.cx.broker_config().initial_topics {
         let spec = TopicSpec {
             name: topic.name.to_string(),
             partitions: topic.partitions,
@@ -31,7 +31,7 @@ pub async fn create(broker: &Arc<Broker>) -> bool {
             who: "create.topics".to_owned(),
             ..TopicSpec::default()
         };
-        match broker.create_topic(spec, false, APPLIED_WITHIN).await {
+        match admin.create_topic(spec, false, APPLIED_WITHIN).await {
             Err(refusal) if refusal.code != ErrorCode::TopicAlreadyExists => {
                 refused.push(format!(
                     "topic {} of create.topics is not created yet: {}",
@@ -41,12 +41,15 @@ pub async fn create(broker: &Arc<Broker>) -> bool {
             _ => {}
         }
     }
-    broker.set_problem(Kind::TopicsNotCreated, refused.first().map(|first| (refused.len(), first.clone())));
+    admin.cx.health.set_problem(
+        ProblemKind::TopicsNotCreated,
+        refused.first().map(|first| (refused.len(), first.clone())),
+    );
     refused.is_empty()
 }
 
 /// Repeats [`create`] until all exist, or until `stop`.
-pub async fn keep_trying(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = ImageUpdates::new(&broker, stop);
-    while images.next(Some(PAUSE)).await.is_some() && !create(&broker).await {}
+pub async fn keep_trying(admin: Arc<Admin>, stop: CancellationToken) {
+    let mut images = ImageUpdates::new(&admin.cx, stop);
+    while images.next(Some(PAUSE)).await.is_some() && !create(&admin).await {}
 }

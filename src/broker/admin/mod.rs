@@ -1,11 +1,35 @@
 //! Changes of the cluster that clients request. Each is checked here, and then written to etcd.
 
+pub mod adoption;
 pub mod auto_create;
 pub mod change_partitions;
+mod cluster;
 pub mod configs;
 pub mod elect_leaders;
-mod features;
 pub mod initial_topics;
+pub mod leaving;
 pub mod reassignments;
 pub mod topics;
 pub mod undelete;
+
+use std::sync::Arc;
+
+use self::auto_create::AutoCreations;
+use super::context::BrokerContext;
+use super::election::after_restore::AfterRestore;
+use super::strays::StrayLogs;
+
+pub struct Admin {
+    cx: Arc<BrokerContext>,
+    strays: Arc<StrayLogs>,
+    restore: Arc<AfterRestore>,
+    /// The limit of topics that Metadata requests create.
+    pub auto_creations: AutoCreations,
+}
+
+impl Admin {
+    pub fn new(cx: &Arc<BrokerContext>, strays: &Arc<StrayLogs>, restore: &Arc<AfterRestore>) -> Arc<Self> {
+        let (cx, strays, restore) = (Arc::clone(cx), Arc::clone(strays), Arc::clone(restore));
+        Arc::new(Self { cx, strays, restore, auto_creations: AutoCreations::default() })
+    }
+}

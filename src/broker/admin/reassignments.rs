@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Admin;
 use super::topics::invalid_assignment;
-use crate::broker::Broker;
 use crate::broker::errors::ApiError;
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::metadata::txn::partitions::PartitionChange;
@@ -24,7 +24,7 @@ pub struct Reassign {
     pub target: Option<Vec<BrokerId>>,
 }
 
-impl Broker {
+impl Admin {
     /// Begins or cancels reassignments, each independently. Returns the results in the order of `asks`.
     pub async fn reassign(
         &self,
@@ -38,7 +38,7 @@ impl Broker {
         self.reassign_by(asks, timeout, who, decide).await
     }
 
-    /// As [`Broker::reassign`], with the changes that `decide` returns.
+    /// As [`Admin::reassign`], with the changes that `decide` returns.
     pub(in crate::broker) async fn reassign_by(
         &self,
         asks: &[Reassign],
@@ -53,7 +53,7 @@ impl Broker {
         if written > 0 {
             let more = (written > all.len()).then(|| format!(" and {} more", written - all.len()));
             let what = format!("reassigned {}{}", all.join(", "), more.unwrap_or_default());
-            self.audit(who, what, self.image().revision);
+            self.cx.audit(who, what, self.cx.image().revision);
         }
         outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
     }
@@ -65,7 +65,7 @@ impl Broker {
         allow_factor_change: bool,
     ) -> Result<Option<PartitionChange>, ApiError> {
         let (topic, state) = find_partition(image, &ask.topic, ask.partition)?;
-        let min = self.election_rules(image, topic).min_insync_replicas;
+        let min = self.cx.election_rules(image, topic).min_insync_replicas;
         let Some(target) = &ask.target else {
             return Ok(reassignment::cancel(image.at(topic.id, ask.partition), min)?);
         };

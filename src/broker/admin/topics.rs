@@ -7,9 +7,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::Broker;
+use super::Admin;
+use super::adoption::TOPIC_ID_CONFIG;
 use crate::broker::errors::ApiError;
-use crate::broker::replicas::strays::{StraySearch, TOPIC_ID_CONFIG};
+use crate::broker::strays::StraySearch;
 use crate::config::validate_topic_configs;
 use crate::controller::placement::{self, Candidate};
 use crate::coordinator::group::OFFSETS_TOPIC;
@@ -62,10 +63,10 @@ impl TopicSpec {
     }
 }
 
-impl Broker {
+impl Admin {
     /// Creates a topic and waits until this broker serves it. With `validate_only` nothing is changed, and the topic has the zero id.
     pub async fn create_topic(
-        self: &Arc<Self>,
+        &self,
         mut spec: TopicSpec,
         validate_only: bool,
         timeout: Duration,
@@ -103,7 +104,7 @@ impl Broker {
         let mut configs = adoption.as_ref().map(|adoption| adoption.configs.clone()).unwrap_or_default();
         configs.append(&mut spec.configs);
         let entries = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
-        let configs = validate_topic_configs(self.config(), &self.dynamic(&image), entries)?;
+        let configs = validate_topic_configs(&self.cx.config, &self.cx.dynamic(&image), entries)?;
         let replaces_revision = adoption.as_ref().map_or(0, |adoption| adoption.replaces_revision);
         let adopts_logs_from = adoption.map(|adoption| adoption.leader_epoch);
         let mut created =
@@ -112,7 +113,7 @@ impl Broker {
             return Ok(created);
         }
         created.id = new_id.or_else(|| TopicId::new(random::uuid())).unwrap_or(TopicId::ZERO);
-        let revision = self.metadata().create_topic(created.clone()).await.map_err(|error| match error {
+        let revision = self.cx.metadata.create_topic(created.clone()).await.map_err(|error| match error {
             MetadataError::AlreadyExists { .. } => exists(&created.name),
             error => error.into(),
         })?;
@@ -120,21 +121,21 @@ impl Broker {
         let done = if replaces_revision > 0 { "brought back" } else { "created" };
         let what = format!("{done} topic {} with {count} partitions", created.name);
         self.audit_topic(&spec.who, spec.is_one_of_many, &what, revision);
-        self.wait_until_applied(revision, timeout).await?;
+        self.cx.wait_until_applied(revision, timeout).await?;
         Ok(created)
     }
 
     fn audit_topic(&self, who: &str, is_one_of_many: bool, what: &str, revision: i64) {
         let audit = if is_one_of_many { Metadata::add_to_trail } else { Metadata::audit };
-        audit(self.metadata(), who, what, revision);
+        audit(&self.cx.metadata, who, what, revision);
     }
 
     /// An image that contains this broker. After an outage of etcd the broker registers again, and is missing for a moment.
     async fn image_to_place_by(&self) -> Arc<ClusterImage> {
-        let mut images = self.metadata().images();
-        let mut registrations = self.metadata().registrations();
+        let mut images = self.cx.metadata.images();
+        let mut registrations = self.cx.metadata.registrations();
         let shown = async {
-            while !self.image().is_registered(self.replica_entry()) {
+            while !self.cx.image().is_registered(self.cx.replica_entry()) {
                 let received = tokio::select! {
                     changed = images.changed() => changed,
                     changed = registrations.changed() => changed,
@@ -146,7 +147,7 @@ impl Broker {
         };
         // If the broker stays unregistered, placement uses the image without it.
         let _ = tokio::time::timeout(REGISTERED_WITHIN, shown).await;
-        self.image()
+        self.cx.image()
     }
 
     /// The replicas that `place` chooses. A failure is retried with a current image, because `image` may lack brokers that just registered.
@@ -156,7 +157,7 @@ impl Broker {
         place: impl Fn(&ClusterImage) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
         match place(image) {
-            Err(_) if self.metadata().catch_up().await.is_ok() => place(&self.image()),
+            Err(_) if self.cx.metadata.catch_up().await.is_ok() => place(&self.cx.image()),
             placed => placed,
         }
     }
@@ -167,8 +168,8 @@ impl Broker {
         image: &Arc<ClusterImage>,
         added: &[Vec<BrokerId>],
     ) -> Result<(), ApiError> {
-        let most = self.broker_config().max_broker_partitions;
-        let mut present = self.replica_counts.lock();
+        let most = self.cx.broker_config().max_broker_partitions;
+        let mut present = self.cx.replica_counts.lock();
         let present = present.of(image);
         let mut counts: BTreeMap<BrokerId, usize> = BTreeMap::new();
         for id in added.iter().flatten() {
@@ -195,7 +196,7 @@ impl Broker {
             check_assignment(image, assignment)?;
             return Ok(assignment.clone());
         }
-        let config = self.broker_config();
+        let config = self.cx.broker_config();
         let partitions = spec.partitions.unwrap_or(config.num_partitions);
         check_count(partitions)?;
         let factor = spec.replication_factor.unwrap_or(i32::from(config.default_replication_factor));
@@ -221,18 +222,18 @@ impl Broker {
                 return Ok(());
             }
             let before = topic.partitions.len();
-            let created = self.metadata().create_partitions(topic.id, before, replicas).await;
+            let created = self.cx.metadata.create_partitions(topic.id, before, replicas).await;
             if matches!(created, Err(MetadataError::Conflict { .. })) {
-                self.metadata().catch_up().await?;
+                self.cx.metadata.catch_up().await?;
                 // Another client has added partitions meanwhile.
-                if self.image().topic(name).is_none_or(|now| now.partitions.len() != before) {
+                if self.cx.image().topic(name).is_none_or(|now| now.partitions.len() != before) {
                     continue;
                 }
             }
             break created?;
         };
-        self.audit(who, format!("raised topic {name} to {count} partitions"), revision);
-        Ok(self.wait_until_applied(revision, timeout).await?)
+        self.cx.audit(who, format!("raised topic {name} to {count} partitions"), revision);
+        Ok(self.cx.wait_until_applied(revision, timeout).await?)
     }
 
     /// The replicas of the new partitions of a topic that is extended to `count`.
@@ -256,7 +257,7 @@ impl Broker {
             )));
         }
         check_count(count)?;
-        if self.is_being_restored(image, topic).await {
+        if self.restore.is_being_restored(image, topic).await {
             let message = format!(
                 "the logs of topic {name} are being compared after a restore of etcd: see ketcd cluster health"
             );
@@ -270,27 +271,27 @@ impl Broker {
 
     /// Marks a topic for deletion and waits until this broker has removed its logs. If the topic is not in etcd, or was deleted and can be
     /// undeleted, deletes the logs of it that brokers still have.
-    pub async fn delete_topic(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), ApiError> {
-        if !self.broker_config().delete_topic_enable {
+    pub async fn delete_topic(&self, id: TopicId, request: &Deletions) -> Result<(), ApiError> {
+        if !self.cx.broker_config().delete_topic_enable {
             return Err(ApiError::new(
                 ErrorCode::TopicDeletionDisabled,
                 "topic deletion is disabled: set delete.topic.enable=true",
             ));
         }
-        let image = self.image();
+        let image = self.cx.image();
         let Some(topic) = image.topics.get(&id) else {
             return self.delete_strays(id, request).await;
         };
         if image.undo(id).is_some() {
-            let revision = self.metadata().end_undo(id).await?;
-            self.audit(&request.who, format!("deleted topic {} for good", topic.name), revision);
-            return Ok(self.wait_until_applied(revision, request.timeout).await?);
+            let revision = self.cx.metadata.end_undo(id).await?;
+            self.cx.audit(&request.who, format!("deleted topic {} for good", topic.name), revision);
+            return Ok(self.cx.wait_until_applied(revision, request.timeout).await?);
         }
         if topic.deleting {
             return Err(not_found(id));
         }
         if is_internal(topic.name.as_str())
-            && !self.config().may_delete_internal_topics(&self.dynamic(&image))
+            && !self.cx.config.may_delete_internal_topics(&self.cx.dynamic(&image))
         {
             return Err(ApiError::invalid(format!(
                 "{} is an internal topic: it holds state of the cluster, such as the offsets of all groups. \
@@ -298,28 +299,28 @@ impl Broker {
                 topic.name
             )));
         }
-        let revision = match self.config().delete_undo_ms(&self.dynamic(&image)) {
+        let revision = match self.cx.config.delete_undo_ms(&self.cx.dynamic(&image)) {
             undo_ms @ 1.. if !is_internal(topic.name.as_str()) => {
-                self.metadata().delete_topic_with_undo(id, undo_ms).await?
+                self.cx.metadata.delete_topic_with_undo(id, undo_ms).await?
             }
-            _ => self.metadata().delete_topic(id).await?,
+            _ => self.cx.metadata.delete_topic(id).await?,
         };
         self.audit_topic(&request.who, request.are_many, &format!("deleted topic {}", topic.name), revision);
-        Ok(self.wait_until_applied(revision, request.timeout).await?)
+        Ok(self.cx.wait_until_applied(revision, request.timeout).await?)
     }
 
-    async fn delete_strays(self: &Arc<Self>, id: TopicId, request: &Deletions) -> Result<(), ApiError> {
+    async fn delete_strays(&self, id: TopicId, request: &Deletions) -> Result<(), ApiError> {
         let Deletions { strays, timeout, who, .. } = request;
-        let found = strays.find(self, id).await;
+        let found = strays.find(&self.strays, id).await;
         let (name, holders) = found.ok_or_else(|| not_found(id))?;
         let brokers = holders.len();
-        let revision = self.metadata().delete_unknown_topic(id, name, holders.into_iter().collect()).await?;
-        self.audit(
+        let revision = self.cx.metadata.delete_unknown_topic(id, name, holders.into_iter().collect()).await?;
+        self.cx.audit(
             who,
             format!("deleted the logs of topic {id}, which was not in etcd, on {brokers} brokers"),
             revision,
         );
-        Ok(self.wait_until_applied(revision, *timeout).await?)
+        Ok(self.cx.wait_until_applied(revision, *timeout).await?)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Deleted topics that can be undeleted (`delete.undo.ms`).
 //!
 //! Brokers keep the logs of such a topic as strays, and its value in etcd keeps the rest ([`Undo`]). An undelete adopts these logs
-//! ([`crate::broker::replicas::strays`]). When the time expires or a disk fills up, [`Undo`] is removed, and the deletion proceeds.
+//! ([`crate::broker::strays`]). When the time expires or a disk fills up, [`Undo`] is removed, and the deletion proceeds.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +12,12 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use crate::broker::Broker;
+use super::Admin;
+use super::adoption::Adoption;
+use crate::broker::context::BrokerContext;
+use crate::broker::context::image_updates::ImageUpdates;
 use crate::broker::errors::ApiError;
-use crate::broker::metadata::image_updates::ImageUpdates;
-use crate::broker::replicas::strays::{self, Adoption, StrayLog};
+use crate::broker::strays::StrayLog;
 use crate::controller::kept_logs;
 use crate::log::DirectoryInfo;
 use crate::metadata::image::{ClusterImage, SelectedTopics};
@@ -64,48 +66,46 @@ impl KeptLogs {
 }
 
 /// Makes deletions final, until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = ImageUpdates::new(&broker, stop);
+pub async fn run(admin: Arc<Admin>, stop: CancellationToken) {
+    let mut images = ImageUpdates::new(&admin.cx, stop);
     let mut deleted = SelectedTopics::new(|image, topic| image.undo(topic.id).is_some());
     let mut pause = None;
     while let Some(image) = images.next(pause).await {
         let undos: BTreeMap<_, _> =
             deleted.of(&image).filter_map(|topic| Some((topic.id, image.undo(topic.id)?))).collect();
         pause = (!undos.is_empty()).then_some(Duration::ZERO);
-        if broker.is_acting_controller() {
-            for (id, _) in undos.iter().filter(|(_, undo)| undo.until_ms <= broker.clock().now_ms()) {
-                end(&broker, &image, *id, "delete.undo.ms is over").await;
+        if admin.cx.is_acting_controller() {
+            for (id, _) in undos.iter().filter(|(_, undo)| undo.until_ms <= admin.cx.clock.now_ms()) {
+                end(&admin.cx, &image, *id, "delete.undo.ms is over").await;
             }
         }
         if !undos.is_empty() {
-            let here = Arc::clone(&broker);
-            let in_the_way = broker.log_dirs().on_storage_thread(move || on_filling_disks(&here)).await;
+            let here = Arc::clone(&admin);
+            let in_the_way = admin.cx.log_dirs.on_storage_thread(move || on_filling_disks(&here)).await;
             let oldest = in_the_way.into_iter().filter_map(|id| Some((undos.get(&id)?.deleted_ms, id))).min();
             if let Some((_, id)) = oldest {
-                end(&broker, &image, id, "a disk fills up").await;
+                end(&admin.cx, &image, id, "a disk fills up").await;
             }
         }
         images.rest(PAUSE).await;
     }
 }
 
-async fn end(broker: &Broker, image: &ClusterImage, id: TopicId, why: &str) {
+async fn end(cx: &BrokerContext, image: &ClusterImage, id: TopicId, why: &str) {
     let name = image.topics.get(&id).map_or("", |topic| topic.name.as_str());
-    match broker.metadata().end_undo(id).await {
-        Ok(revision) => {
-            broker.audit("delete.undo.ms", format!("deleted topic {name} for good: {why}"), revision)
-        }
+    match cx.metadata.end_undo(id).await {
+        Ok(revision) => cx.audit("delete.undo.ms", format!("deleted topic {name} for good: {why}"), revision),
         Err(cause) => debug!(topic = name, %cause, "a deletion cannot be made final yet"),
     }
 }
 
 /// The topics with strays on a disk that fills up. Waits for the disks.
-fn on_filling_disks(broker: &Broker) -> BTreeSet<TopicId> {
-    let filling: Vec<_> = broker.log_dirs().directories().into_iter().filter(fills_up).collect();
+fn on_filling_disks(admin: &Admin) -> BTreeSet<TopicId> {
+    let filling: Vec<_> = admin.cx.log_dirs.directories().into_iter().filter(fills_up).collect();
     if filling.is_empty() {
         return BTreeSet::new();
     }
-    let strays = strays::including_deleted(broker).into_iter();
+    let strays = admin.strays.including_deleted().into_iter();
     let there =
         strays.filter(|stray| filling.iter().any(|directory| stray.directory.starts_with(&directory.path)));
     there.filter_map(|stray| stray.topic_id).collect()
@@ -115,10 +115,10 @@ fn fills_up(directory: &DirectoryInfo) -> bool {
     directory.full || directory.usable_bytes < FREE_BYTES.min(directory.total_bytes / FREE_PART)
 }
 
-impl Broker {
+impl Admin {
     /// The topics that can be undeleted, in the order of their deletion.
     pub fn deleted_topics(&self) -> Vec<DeletedTopic> {
-        let image = self.image();
+        let image = self.cx.image();
         let deleted = image.topic_values.iter().filter_map(|(id, value)| {
             let Undo { deleted_ms, until_ms, .. } = **value.undo.as_ref()?;
             Some(DeletedTopic {
@@ -146,10 +146,10 @@ impl Broker {
                 value.remaining.iter().any(|one| image.brokers.contains_key(one) && !has_kept(value, *one))
             })
         };
-        let mut images = self.metadata().images();
+        let mut images = self.cx.metadata.images();
         // After a timeout, the check below reports what is missing.
         let _ = tokio::time::timeout(KEPT_WITHIN, images.wait_for(|image| !is_renaming(image))).await;
-        let image = self.image();
+        let image = self.cx.image();
         check(&image, id)?;
         Ok(image)
     }

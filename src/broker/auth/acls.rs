@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::broker::Broker;
+use super::Auth;
 use crate::broker::errors::ApiError;
 use crate::metadata::MetadataError;
 use crate::protocol::error::ErrorCode;
@@ -23,10 +23,10 @@ fn refusal(resource: &ResourcePattern, error: MetadataError) -> ApiError {
     ApiError::new(ErrorCode::PolicyViolation, message)
 }
 
-impl Broker {
+impl Auth {
     /// The ACLs that `filter` selects, by resource.
     pub fn acls(&self, filter: &AclFilter) -> BTreeMap<ResourcePattern, BTreeSet<AclEntry>> {
-        let image = self.image();
+        let image = self.cx.image();
         let resources = image.acls.iter().filter(|(resource, _)| filter.selects_resource(resource));
         let selected = resources.map(|(resource, entries)| {
             let entries = entries.iter().filter(|entry| filter.selects(entry)).cloned();
@@ -44,23 +44,23 @@ impl Broker {
     ) -> Result<(), ApiError> {
         let what = format!("created ACLs of {resource}: {}", listed(&entries));
         let change = move |current: &BTreeSet<AclEntry>| current.union(&entries).cloned().collect();
-        let created = self.metadata().alter_acls(resource.clone(), change).await;
+        let created = self.cx.metadata.alter_acls(resource.clone(), change).await;
         let revision = created.map_err(|error| refusal(&resource, error))?;
-        self.audit(who, what, revision);
+        self.cx.audit(who, what, revision);
         Ok(())
     }
 
     /// Deletes the ACLs that `filter` selects, and returns them. If another client changes them meanwhile, its changes stay.
     pub async fn delete_acls(&self, filter: &AclFilter, who: &str) -> Result<Vec<Acl>, MetadataError> {
         // The image may lack ACLs that another broker has just created.
-        self.metadata().catch_up().await?;
+        self.cx.metadata.catch_up().await?;
         let mut deleted = Vec::new();
         for (resource, entries) in self.acls(filter) {
             let what = format!("deleted ACLs of {resource}: {}", listed(&entries));
             let gone = entries.clone();
             let change = move |current: &BTreeSet<AclEntry>| current.difference(&gone).cloned().collect();
-            let revision = self.metadata().alter_acls(resource.clone(), change).await?;
-            self.audit(who, what, revision);
+            let revision = self.cx.metadata.alter_acls(resource.clone(), change).await?;
+            self.cx.audit(who, what, revision);
             for acl in entries.into_iter().map(|entry| (resource.clone(), entry)) {
                 self.forget_owner(&subject::rule(&acl)).await;
                 deleted.push(acl);

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use crate::broker::Broker;
+use super::Auth;
 use crate::config::Config;
 use crate::metadata::image::ClusterImage;
 use crate::security::Principal;
@@ -33,13 +33,13 @@ pub struct Denied {
     pub name: String,
 }
 
-impl Broker {
+impl Auth {
     /// The permissions of a client; `None` if every client may do everything.
     pub fn rights(&self, login: &Login, host: IpAddr) -> Option<Permissions> {
-        self.broker_config().access.as_ref().filter(|_| !login.is_this_broker())?;
+        self.cx.broker_config().access.as_ref().filter(|_| !login.is_this_broker())?;
         Some(Permissions {
-            config: Arc::clone(self.config()),
-            image: self.image(),
+            config: Arc::clone(&self.cx.config),
+            image: self.cx.image(),
             principal: login.principal().unwrap_or_else(|| Arc::new(Principal::anonymous())),
             host,
             grants: Arc::clone(login.grants()),

@@ -6,11 +6,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
-use crate::broker::Broker;
+use super::Auth;
 use crate::broker::errors::ApiError;
-use crate::config::ConnectionLimits;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::types::quota::{Quota, QuotaEntity, QuotaName};
 use crate::types::throttle::Throttle;
@@ -73,24 +71,24 @@ fn with_names(entity: QuotaEntity, user: &str, client_id: &str) -> QuotaEntity {
     QuotaEntity { user: named(entity.user, user), client_id: named(entity.client_id, client_id), ..entity }
 }
 
-impl Broker {
+impl Auth {
     /// Whether clients can have quotas.
     pub fn has_quotas(&self) -> bool {
-        self.image().has_quotas()
+        self.cx.image().has_quotas()
     }
 
     pub fn limit(&self, quota: Quota, user: &str, client_id: &str) -> Option<Limit> {
         let entities = QuotaEntity::of_client(user, client_id);
-        let (place, per_second) = find(&self.image(), quota, &entities)?;
+        let (place, per_second) = find(&self.cx.image(), quota, &entities)?;
         let group = with_names(entities.into_iter().nth(place)?, user, client_id);
-        let keys = &self.broker_config().quotas;
+        let keys = &self.cx.broker_config().quotas;
         let burst = if quota == Quota::ControllerMutations { keys.mutation_burst() } else { keys.burst() };
         Some(Limit { quota, group, per_second, burst })
     }
 
     /// Counts `amount` against a quota. Returns how long the client must pause.
     pub fn count(&self, limit: &Limit, amount: f64) -> Duration {
-        self.quotas.add(limit, amount, self.clock.elapsed())
+        self.quotas.add(limit, amount, self.cx.clock.elapsed())
     }
 
     /// Replaces the quotas of `entity` by those that `change` returns.
@@ -103,14 +101,9 @@ impl Broker {
         who: &str,
     ) -> Result<(), ApiError> {
         let what = format!("changed quotas of {entity}");
-        let revision = self.metadata().alter_config(ConfigEntity::Quota(entity), change).await?;
-        self.audit(who, what, revision);
+        let revision = self.cx.metadata.alter_config(ConfigEntity::Quota(entity), change).await?;
+        self.cx.audit(who, what, revision);
         Ok(())
-    }
-
-    /// The limits for new connections, which change with the dynamic configuration.
-    pub fn connection_limits(&self) -> watch::Receiver<ConnectionLimits> {
-        self.connection_limits.subscribe()
     }
 
     /// Whether the quota for connections admits a new one from this address.
@@ -120,9 +113,9 @@ impl Broker {
         }
         let entities = QuotaEntity::of_address(&address.to_string());
         let [group, _] = entities.clone();
-        let found = find(&self.image(), Quota::Connections, &entities);
+        let found = find(&self.cx.image(), Quota::Connections, &entities);
         found.is_none_or(|(_, per_second)| {
-            let burst = self.broker_config().quotas.burst();
+            let burst = self.cx.broker_config().quotas.burst();
             let limit = Limit { quota: Quota::Connections, group, per_second, burst };
             let is_admitted = self.count(&limit, 0.0).is_zero();
             if is_admitted {

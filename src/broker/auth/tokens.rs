@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::broker::Broker;
+use super::Auth;
 use crate::metadata::MetadataError;
 use crate::metadata::image::ConfigEntity;
 use crate::security::sasl::scram::{Hash, Verifier};
 use crate::security::sasl::tokens::DelegationToken;
 
-impl Broker {
+impl Auth {
     /// All tokens, also expired ones.
     pub fn tokens(&self) -> Vec<DelegationToken> {
-        let image = self.image();
+        let image = self.cx.image();
         let tokens = image.configs.iter().filter_map(|(entity, entries)| match entity {
             ConfigEntity::Token(id) => DelegationToken::from_entries(id, entries),
             _ => None,
@@ -21,15 +21,15 @@ impl Broker {
 
     /// The token with this id, unless it has expired.
     pub fn token(&self, id: &str) -> Option<DelegationToken> {
-        let image = self.image();
+        let image = self.cx.image();
         let entries = image.config(&ConfigEntity::Token(id.to_owned()))?;
         let token = DelegationToken::from_entries(id, entries)?;
-        (token.expires_ms > self.clock.now_ms()).then_some(token)
+        (token.expires_ms > self.cx.clock.now_ms()).then_some(token)
     }
 
     /// The credential for authentication with a token.
     pub fn token_verifier(&self, hash: Hash, id: &str) -> Option<Verifier> {
-        let key = self.broker_config().token_secret_key.as_ref()?;
+        let key = self.cx.broker_config().token_secret_key.as_ref()?;
         self.token(id).map(|token| DelegationToken::verifier(&token.id, key, hash))
     }
 
@@ -37,7 +37,7 @@ impl Broker {
     pub async fn create_token(&self, token: &DelegationToken, who: &str) -> Result<(), MetadataError> {
         let new = token.clone();
         self.change_token(&token.id, move |_| Ok::<_, MetadataError>(Some(new.clone()))).await?;
-        self.audit(who, format!("created a delegation token of {}", token.owner), 0);
+        self.cx.audit(who, format!("created a delegation token of {}", token.owner), 0);
         Ok(())
     }
 
@@ -48,7 +48,7 @@ impl Broker {
         expires_ms: i64,
         who: &str,
     ) -> Result<bool, MetadataError> {
-        let now_ms = self.clock.now_ms();
+        let now_ms = self.cx.clock.now_ms();
         let change = move |current: Option<DelegationToken>| -> Result<_, Option<MetadataError>> {
             // Another broker may have expired it.
             let Some(token) = current.filter(|token| token.expires_ms > now_ms) else { return Err(None) };
@@ -57,12 +57,12 @@ impl Broker {
         if let Err(error) = self.change_token(id, change).await {
             return error.map_or(Ok(false), Err);
         }
-        self.audit(who, "changed the expiry of a delegation token".to_owned(), 0);
+        self.cx.audit(who, "changed the expiry of a delegation token".to_owned(), 0);
         Ok(true)
     }
 
     pub async fn delete_expired_tokens(&self) -> Result<(), MetadataError> {
-        let now_ms = self.clock.now_ms();
+        let now_ms = self.cx.clock.now_ms();
         for token in self.tokens().into_iter().filter(|token| token.expires_ms <= now_ms) {
             let if_valid = move |current: Option<DelegationToken>| {
                 Ok::<_, MetadataError>(current.filter(|token| token.expires_ms > now_ms))
@@ -83,7 +83,7 @@ impl Broker {
             let changed = change(DelegationToken::from_entries(&token, current))?;
             Ok(changed.map(|token| token.to_entries()).unwrap_or_default())
         };
-        self.metadata().alter_config(ConfigEntity::Token(id.to_owned()), change).await?;
+        self.cx.metadata.alter_config(ConfigEntity::Token(id.to_owned()), change).await?;
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tracing::info;
 
-use crate::broker::Broker;
+use super::Auth;
 use crate::broker::errors::ApiError;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::protocol::error::ErrorCode;
@@ -58,7 +58,7 @@ pub fn credentials_of(password: &Secret) -> Vec<CredentialChange> {
     Hash::ALL.map(credential).into()
 }
 
-impl Broker {
+impl Auth {
     /// Changes the credentials of a user.
     pub async fn alter_user(
         &self,
@@ -89,9 +89,9 @@ impl Broker {
             Ok(entries)
         };
         let entity = ConfigEntity::User(user.to_owned());
-        let revision = self.metadata().alter_config(entity.clone(), change).await?;
-        self.audit(who, format!("changed credentials of user {user}"), revision);
-        if self.image().config(&entity).is_none() {
+        let revision = self.cx.metadata.alter_config(entity.clone(), change).await?;
+        self.cx.audit(who, format!("changed credentials of user {user}"), revision);
+        if self.cx.image().config(&entity).is_none() {
             self.forget_owner(&subject::user(user)).await;
         }
         Ok(())
@@ -99,8 +99,8 @@ impl Broker {
 
     /// Creates the users of `scram.initial.users` that do not exist.
     pub async fn create_initial_users(&self) -> Result<(), ApiError> {
-        for (user, password) in &self.broker_config().initial_users {
-            if self.image().config(&ConfigEntity::User(user.clone())).is_some() {
+        for (user, password) in &self.cx.broker_config().initial_users {
+            if self.cx.image().config(&ConfigEntity::User(user.clone())).is_some() {
                 continue;
             }
             let credentials = credentials_of(password);

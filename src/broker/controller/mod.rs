@@ -15,8 +15,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::Broker;
-use super::metadata::image_updates::ImageUpdates;
+use super::context::BrokerContext;
+use super::context::image_updates::ImageUpdates;
 use crate::controller::plan::{self, ELECTIONS_MAX, Task, TaskKind};
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, SelectedTopics};
@@ -36,12 +36,12 @@ const BACK_OFF_MS: u64 = 500;
 const INACTIVE_RETRY: Duration = Duration::from_secs(1);
 
 /// Runs the controller until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = ImageUpdates::new(&broker, stop);
+pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
+    let mut images = ImageUpdates::new(&cx, stop);
     let mut unsettled = SelectedTopics::new(|_, topic| plan::is_unsettled(topic));
     let (mut balance_at, mut pause) = (None, None);
     while let Some(image) = images.next(pause).await {
-        pause = round(&broker, &image, &mut unsettled, &mut balance_at).await;
+        pause = round(&cx, &image, &mut unsettled, &mut balance_at).await;
         images.rest(PACE).await;
     }
 }
@@ -49,21 +49,21 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
 /// Carries out the changes that are due in `image`. Returns when to check again even if no new image arrives. `balance_at`: when to check
 /// the balance of the leaders next; `None` if this broker was not the controller.
 async fn round(
-    broker: &Broker,
+    cx: &BrokerContext,
     image: &Arc<ClusterImage>,
     unsettled: &mut SelectedTopics,
     balance_at: &mut Option<Duration>,
 ) -> Option<Duration> {
     // A broker that is fenced or cannot reach etcd stops acting immediately.
-    let proof = broker.is_acting_controller().then(|| plan::proof(image, broker.replica_entry()));
+    let proof = cx.is_acting_controller().then(|| plan::proof(image, cx.replica_entry()));
     let Some(proof) = proof.flatten() else {
         *balance_at = None;
         // This broker is fenced or cannot reach etcd. No new image announces the end of that state, so it is polled.
-        let elected = image.controller.is_some_and(|(controller, _)| controller == broker.id());
+        let elected = image.controller.is_some_and(|(controller, _)| controller == cx.id());
         return elected.then_some(INACTIVE_RETRY);
     };
-    let keys = &broker.broker_config().replication;
-    let (interval, now) = (keys.leader_imbalance_check_interval, broker.clock.elapsed());
+    let keys = &cx.broker_config().replication;
+    let (interval, now) = (keys.leader_imbalance_check_interval, cx.clock.elapsed());
     let due = balance_at.get_or_insert(now.saturating_add(interval));
     let balance = keys.auto_leader_rebalance && now >= *due;
     if balance {
@@ -74,9 +74,9 @@ async fn round(
     } else {
         plan::plan(image, unsettled.of(image), false)
     };
-    let (tasks, changes) = decide(broker, image, proof, planned);
+    let (tasks, changes) = decide(cx, image, proof, planned);
     let is_full = changes.len() >= BATCH_MAX.min(ELECTIONS_MAX);
-    if !changes.is_empty() && !carry_out(broker, &tasks, changes).await {
+    if !changes.is_empty() && !carry_out(cx, &tasks, changes).await {
         return Some(Duration::from_millis(BACK_OFF_MS + random::below(BACK_OFF_MS)));
     }
     if balance && is_full {
@@ -86,17 +86,9 @@ async fn round(
     keys.auto_leader_rebalance.then_some(due.saturating_sub(now))
 }
 
-impl Broker {
-    /// Whether this broker is the controller, and is able to act now.
-    pub fn is_acting_controller(&self) -> bool {
-        let session = self.metadata().session();
-        session.is_controller() && session.reachable && !session.fenced
-    }
-}
-
 /// The changes that are due and possible, at most one for each partition.
 fn decide(
-    broker: &Broker,
+    cx: &BrokerContext,
     image: &ClusterImage,
     proof: Precondition,
     planned: Vec<Task>,
@@ -108,7 +100,7 @@ fn decide(
             due.last().is_some_and(|(last, _)| (last.topic, last.partition) == (task.topic, task.partition));
         if due.len() < BATCH_MAX
             && !is_busy
-            && let Some(change) = change_of(broker, image, &task, proof)
+            && let Some(change) = change_of(cx, image, &task, proof)
         {
             due.push((task, change));
         }
@@ -117,12 +109,12 @@ fn decide(
 }
 
 fn change_of(
-    broker: &Broker,
+    cx: &BrokerContext,
     image: &ClusterImage,
     task: &Task,
     proof: Precondition,
 ) -> Option<PartitionChange> {
-    let min = broker.election_rules(image, image.topics.get(&task.topic)?).min_insync_replicas;
+    let min = cx.election_rules(image, image.topics.get(&task.topic)?).min_insync_replicas;
     let at = image.at(task.topic, task.partition);
     match task.kind {
         TaskKind::CompleteReassignment => reassignment::complete(at, min, proof)
@@ -136,10 +128,10 @@ fn change_of(
 }
 
 /// Sends the changes. Returns false if any of them was not written.
-async fn carry_out(broker: &Broker, tasks: &[Task], changes: Vec<PartitionChange>) -> bool {
+async fn carry_out(cx: &BrokerContext, tasks: &[Task], changes: Vec<PartitionChange>) -> bool {
     let asked = changes.len();
     let mut written = 0;
-    for (task, outcome) in tasks.iter().zip(broker.metadata().change_partitions(changes).await) {
+    for (task, outcome) in tasks.iter().zip(cx.metadata.change_partitions(changes).await) {
         match outcome {
             PartitionOutcome::Written(_) => {
                 written += 1;

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::balance::{is_leaving, members};
+use super::balance::members;
+use crate::broker::admin::leaving::is_leaving;
 use crate::controller::racks::Racks;
 use crate::controller::substitutes::original_replicas;
 use crate::metadata::image::{ClusterImage, PartitionImage, SelectedTopics, TopicImage};

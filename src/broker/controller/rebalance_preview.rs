@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::balance::requested_plan;
-use crate::broker::Broker;
+use crate::broker::context::BrokerContext;
 use crate::controller::balance::{Goal, Plan};
 use crate::controller::substitutes::target_replicas;
 use crate::metadata::image::ClusterImage;
@@ -42,11 +42,11 @@ pub struct Change {
     pub to: Vec<i32>,
 }
 
-impl Broker {
+impl RebalancePreview {
     /// What a rebalance would move in the current image. Cost: as [`crate::controller::balance::plan`] for the whole cluster.
-    pub fn preview(&self) -> RebalancePreview {
-        let image = self.image();
-        let asked = self.config().balancing(&self.dynamic(&image)).asked;
+    pub fn of(cx: &BrokerContext) -> Self {
+        let image = cx.image();
+        let asked = cx.config.balancing(&cx.dynamic(&image)).asked;
         let plan = requested_plan(&image, Goal::Even, usize::MAX);
         preview(&image, &plan, asked)
     }

@@ -7,9 +7,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tracing::{debug, warn};
 
-use crate::broker::Broker;
-use crate::broker::partitions::PartitionId;
-use crate::broker::peers::pool::Newest;
+use crate::broker::context::partitions::PartitionId;
+use crate::broker::peers::{Newest, Peers};
 use crate::client::StrBytes;
 use crate::controller::balance::{BrokerPolicy, Member, PartitionAssignment};
 use crate::metadata::image::{ClusterImage, PartitionImage};
@@ -61,7 +60,7 @@ pub(super) struct Space {
 impl Space {
     /// Asks all brokers, also for the sizes of the partitions that may move. One that does not respond has no room.
     pub async fn measure(
-        broker: &Broker,
+        peers: &Peers,
         image: &ClusterImage,
         may_move: impl Fn(&PartitionImage) -> bool,
         percent_max: usize,
@@ -75,7 +74,7 @@ impl Space {
             .map(|(topic, index, _)| (StrBytes::from(topic.name.to_string()), vec![index]));
         let request = &Newest(DescribeLogDirsRequest { topics: Some(asked.collect()) });
         let answers =
-            image.brokers.keys().map(|id| async move { (*id, broker.ask_broker(*id, request).await.ok()) });
+            image.brokers.keys().map(|id| async move { (*id, peers.ask_broker(*id, request).await.ok()) });
         let mut space = Self::default();
         for (id, answer) in join_all(answers).await {
             match answer {

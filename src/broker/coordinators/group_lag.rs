@@ -1,16 +1,15 @@
 //! Lag of consumer groups: their committed offsets compared with the ends of the partitions. Only the coordinator of a group reports its
 //! lag, so that the metrics of all brokers can be summed. For a share group that is the share coordinator of each partition.
 //!
-//! [`Broker::ask_for_ranges`] requests the ranges of partitions from their leaders before each scrape.
+//! [`Coordinators::ask_for_ranges`] requests the ranges of partitions from their leaders before each scrape.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
-use crate::broker::Broker;
-use crate::broker::peers::RESPONSE_TIMEOUT;
-use crate::broker::peers::pool::BrokerRequest;
+use super::Coordinators;
+use crate::broker::peers::{BrokerRequest, RESPONSE_TIMEOUT};
 use crate::client::inter_broker::{Partitions, Range};
 use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::command::{GroupKind, GroupState, Name};
@@ -66,12 +65,12 @@ impl GroupMetrics {
     }
 }
 
-impl Broker {
+impl Coordinators {
     /// Reads every group once. Costs nothing if there are none.
     pub fn group_metrics(&self) -> GroupMetrics {
         let mut numbers = GroupMetrics::default();
-        let image = self.image();
-        self.groups().look(|shard| {
+        let image = self.cx.image();
+        self.group.look(|shard| {
             for group in shard.listed() {
                 *numbers.states.entry((group.kind, group.state)).or_default() += 1;
             }
@@ -84,7 +83,7 @@ impl Broker {
                 range: None,
             }));
         });
-        self.shares().look(|shard| {
+        self.share.look(|shard| {
             numbers.add(shard.progress().filter_map(|(key, progress)| {
                 let (group, topic) = (key.group.clone(), image.topic_by_id(key.topic)?.name.as_str().into());
                 let (offset, progress) = (progress.start(), Some(progress.clone()));
@@ -113,17 +112,18 @@ impl Broker {
 
     /// The ranges of those of these partitions whose leaders respond.
     pub async fn ranges(&self, partitions: &BTreeSet<(String, i32)>) -> BTreeMap<(String, i32), Range> {
-        let image = self.image();
+        let image = self.cx.image();
         let mut remote: BTreeMap<BrokerId, Partitions> = BTreeMap::new();
         for (topic, index) in partitions {
             let state = image.topic(topic).and_then(|topic| topic.partition(*index));
             let leader = state.and_then(|state| election::leader_now(&image, state));
-            if let Some(leader) = leader.filter(|leader| *leader != self.id()) {
+            if let Some(leader) = leader.filter(|leader| *leader != self.cx.id()) {
                 remote.entry(leader).or_default().entry(topic.clone()).or_default().insert(*index);
             }
         }
         let answers = remote.iter().map(|(leader, partitions)| async {
-            let answer = tokio::time::timeout(RESPONSE_TIMEOUT, self.ask_broker(*leader, partitions)).await;
+            let answer =
+                tokio::time::timeout(RESPONSE_TIMEOUT, self.peers.ask_broker(*leader, partitions)).await;
             answer.ok()?.ok()
         });
         let answers = join_all(answers).await.into_iter().flatten().flatten();
@@ -132,7 +132,7 @@ impl Broker {
 
     /// `None` unless this broker leads the partition.
     fn own_range(&self, (topic, index): &(String, i32)) -> Option<Range> {
-        let topic = self.partitions().topic(topic)?;
+        let topic = self.cx.partitions.topic(topic)?;
         let log = topic.partition(*index).filter(|partition| partition.check_leader(None).is_ok())?.log();
         Some(Range { start: log.log_start_offset().get(), end: log.high_watermark().get() })
     }

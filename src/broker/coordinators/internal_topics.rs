@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
-use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::broker::Broker;
+use super::Coordinators;
 use crate::broker::admin::reassignments::Reassign;
 use crate::broker::admin::topics::TopicSpec;
 use crate::controller::placement::{Candidate, place};
@@ -36,49 +35,22 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The user in the audit trail.
 const AUDIT_USER: &str = "controller";
 
-type Creation = Shared<BoxFuture<'static, Result<(), Arc<str>>>>;
+/// Concurrent requests for a topic share its creation.
+pub(super) type Creation = Shared<BoxFuture<'static, Result<(), Arc<str>>>>;
 
-/// State for the creation of internal topics.
-#[derive(Default)]
-pub(in crate::broker) struct TopicCreations {
-    /// By name. Concurrent requests share one creation.
-    topics: Mutex<BTreeMap<&'static str, Creation>>,
-    /// The number of brokers, and since when it is unchanged.
-    brokers: Mutex<(usize, Duration)>,
-}
-
-impl TopicCreations {
-    pub fn count_brokers(&self, image: &ClusterImage, now: Duration) {
-        let mut brokers = self.brokers.lock();
-        if brokers.0 != image.brokers.len() {
-            *brokers = (image.brokers.len(), now);
-        }
-    }
-
-    /// How long the number of brokers has been unchanged.
-    fn settled_for(&self, now: Duration) -> Duration {
-        now.saturating_sub(self.brokers.lock().1)
-    }
-}
-
-impl Broker {
-    /// How long the number of brokers has been unchanged.
-    pub(in crate::broker) fn brokers_settled_for(&self) -> Duration {
-        self.creating.settled_for(self.clock.elapsed())
-    }
-
+impl Coordinators {
     /// Creates the topic of a coordinator and waits until this broker serves it. Concurrent calls share one creation.
     pub async fn make_internal_topic(
         self: &Arc<Self>,
         coordinator: &Arc<dyn AnyCoordinator>,
     ) -> Result<(), Arc<str>> {
         let creation = {
-            let mut topics = self.creating.topics.lock();
+            let mut topics = self.creations.lock();
             let name = coordinator.options().topic.name;
             let running = topics.remove(name).filter(|creation| creation.peek().is_none());
             let creation = running.unwrap_or_else(|| {
-                let (broker, coordinator) = (Arc::clone(self), Arc::clone(coordinator));
-                async move { broker.create_internal_topic(coordinator.as_ref()).await }.boxed().shared()
+                let (here, coordinator) = (Arc::clone(self), Arc::clone(coordinator));
+                async move { here.create_internal_topic(coordinator.as_ref()).await }.boxed().shared()
             });
             topics.insert(name, creation.clone());
             creation
@@ -88,11 +60,11 @@ impl Broker {
 
     /// Waits until there are enough brokers for the topic, or until their number has not changed for [`BROKERS_SETTLE`].
     async fn wait_for_replicas(&self, topic: &InternalTopic) -> Arc<ClusterImage> {
-        let mut images = self.metadata().images();
+        let mut images = self.cx.metadata.images();
         loop {
             let image = Arc::clone(&images.borrow_and_update());
             let wanted = usize::try_from(topic.replication_factor).unwrap_or(1);
-            let settled = self.creating.settled_for(self.clock.elapsed());
+            let settled = self.cx.brokers_settled_for();
             let left = BROKERS_SETTLE.saturating_sub(settled);
             let exists = image.topic(topic.name).is_some();
             if exists || replicas_possible(&image, topic.replication_factor) >= wanted || left.is_zero() {
@@ -133,7 +105,7 @@ impl Broker {
             who: format!("{} coordinator", options.name),
             ..TopicSpec::default()
         };
-        match self.create_topic(spec, false, CREATE_TIMEOUT).await {
+        match self.admin.create_topic(spec, false, CREATE_TIMEOUT).await {
             Ok(created) => {
                 let partitions = created.assignment.len();
                 info!(topic = topic.name, partitions, replicas, "{} created", topic.title);
@@ -168,18 +140,18 @@ fn configs(topic: &InternalTopic, replicas: usize) -> BTreeMap<String, String> {
 }
 
 /// Adds missing replicas while this broker is the controller, until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+pub async fn run(coordinators: Arc<Coordinators>, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
-        if broker.is_acting_controller() && broker.brokers_settled_for() >= SETTLED {
-            for coordinator in broker.coordinators() {
-                grow(&broker, &coordinator.options().topic).await;
+        if coordinators.cx.is_acting_controller() && coordinators.cx.brokers_settled_for() >= SETTLED {
+            for coordinator in coordinators.all() {
+                grow(&coordinators, &coordinator.options().topic).await;
             }
         }
     }
 }
 
-async fn grow(broker: &Broker, internal: &InternalTopic) {
-    let image = broker.image();
+async fn grow(coordinators: &Coordinators, internal: &InternalTopic) {
+    let image = coordinators.cx.image();
     let replicas = replicas_possible(&image, internal.replication_factor);
     let Some(topic) = image.topic(internal.name) else { return };
     let reassigns = missing(&image, topic, replicas);
@@ -198,12 +170,12 @@ async fn grow(broker: &Broker, internal: &InternalTopic) {
         let set = move |entries: &mut BTreeMap<String, String>| {
             entries.entry("min.insync.replicas".to_owned()).or_insert_with(|| min_isr.to_string());
         };
-        if let Err(cause) = broker.edit_config(ConfigEntity::Topic(topic.name.clone()), set).await {
+        if let Err(cause) = coordinators.cx.edit_config(ConfigEntity::Topic(topic.name.clone()), set).await {
             warn!(topic = internal.name, %cause, "min.insync.replicas is not set");
         }
     }
     for (reassign, outcome) in
-        reassigns.iter().zip(broker.reassign(&reassigns, true, TIMEOUT, AUDIT_USER).await)
+        reassigns.iter().zip(coordinators.admin.reassign(&reassigns, true, TIMEOUT, AUDIT_USER).await)
     {
         if let Err(cause) = outcome {
             warn!(topic = internal.name, partition = reassign.partition, %cause, "replicas are not added");

@@ -3,32 +3,85 @@
 pub mod group_lag;
 pub mod internal_topics;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
-use super::Broker;
+use self::group_lag::RemoteRanges;
+use self::internal_topics::Creation;
+use super::admin::Admin;
+use super::context::BrokerContext;
 use super::errors::ApiError;
-use crate::coordinator::runtime::{AnyCoordinator, CoordinatorLog, OwnedPartition, ShardLogError};
+use super::peers::Peers;
+use crate::config::BrokerConfig;
+use crate::coordinator::group::GroupCoordinator;
+use crate::coordinator::group::shard::GroupShard;
+use crate::coordinator::runtime::{AnyCoordinator, CoordinatorLog, OwnedPartition, RunTask, ShardLogError};
+use crate::coordinator::share::ShareCoordinator;
+use crate::coordinator::transaction::TransactionCoordinator;
+use crate::coordinator::transaction::shard::TransactionShard;
 use crate::log::{AppendError, ReadOptions};
 use crate::metadata::image::{BrokerImage, ClusterImage};
 use crate::protocol::error::ErrorCode;
 use crate::replication::{Partition, PartitionError, Role};
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
-impl Broker {
+pub struct Coordinators {
+    cx: Arc<BrokerContext>,
+    peers: Arc<Peers>,
+    admin: Arc<Admin>,
+    pub group: Arc<GroupCoordinator>,
+    pub transaction: Arc<TransactionCoordinator>,
+    pub share: Arc<ShareCoordinator>,
+    /// The creations of internal topics, by name.
+    creations: Mutex<BTreeMap<&'static str, Creation>>,
+    remote_ranges: RemoteRanges,
+}
+
+impl Coordinators {
+    /// The two functions run the tasks of the group coordinator and of the transaction coordinator.
+    pub fn new(
+        cx: &Arc<BrokerContext>,
+        peers: &Arc<Peers>,
+        admin: &Arc<Admin>,
+        change_states: RunTask<GroupShard>,
+        write_markers: RunTask<TransactionShard>,
+    ) -> Arc<Self> {
+        let BrokerConfig { groups, transactions, .. } = cx.broker_config();
+        let (image, clock) = (|| cx.image(), || cx.clock.clone());
+        let group = GroupCoordinator::new(groups.into(), groups.clone(), image(), clock(), change_states);
+        let transaction = TransactionCoordinator::new(
+            transactions.into(),
+            transactions.clone(),
+            image(),
+            clock(),
+            write_markers,
+        );
+        let share = ShareCoordinator::new(
+            (&groups.share).into(),
+            (),
+            image(),
+            clock(),
+            Box::new(|task| match task {}),
+        );
+        let (cx, peers, admin) = (Arc::clone(cx), Arc::clone(peers), Arc::clone(admin));
+        let (creations, remote_ranges) = Default::default();
+        Arc::new(Self { cx, peers, admin, group, transaction, share, creations, remote_ranges })
+    }
+
     /// Every coordinator of this broker.
-    pub fn coordinators(&self) -> [Arc<dyn AnyCoordinator>; 3] {
-        [self.groups.clone(), self.transactions.clone(), self.shares.clone()]
+    pub fn all(&self) -> [Arc<dyn AnyCoordinator>; 3] {
+        [self.group.clone(), self.transaction.clone(), self.share.clone()]
     }
 
     /// Gives the coordinators the partitions that this broker leads in `image`. Call it after the partitions took their roles.
     pub(super) fn lead_coordinators(&self, image: &Arc<ClusterImage>) {
-        self.creating.count_brokers(image, self.clock.elapsed());
-        for coordinator in self.coordinators() {
+        for coordinator in self.all() {
             let name = coordinator.options().topic.name;
             let count = image.topic(name).map_or(0, |topic| topic.partitions.len());
-            let held = self.partitions().topic(name);
+            let held = self.cx.partitions.topic(name);
             let led = held.iter().flat_map(|topic| topic.partitions()).filter_map(|partition| {
                 let Role::Leader { epoch } = partition.role() else { return None };
                 Some(OwnedPartition {
@@ -49,7 +102,7 @@ impl Broker {
         coordinator: &Arc<dyn AnyCoordinator>,
     ) -> Result<(), ApiError> {
         let topic = coordinator.options().topic.name;
-        if self.image().topic(topic).is_some() {
+        if self.cx.image().topic(topic).is_some() {
             return Ok(());
         }
         self.make_internal_topic(coordinator).await.map_err(|cause| no_topic(topic, &cause))
@@ -61,7 +114,7 @@ impl Broker {
         coordinator: &Arc<dyn AnyCoordinator>,
         key: &str,
     ) -> Result<Arc<BrokerImage>, ApiError> {
-        let (image, name) = (self.image(), coordinator.options().topic.name);
+        let (image, name) = (self.cx.image(), coordinator.options().topic.name);
         let topic = image.topic(name).ok_or_else(|| no_topic(name, "it does not exist yet"))?;
         let index = coordinator.partition_of(key);
         topic

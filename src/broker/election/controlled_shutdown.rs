@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use crate::broker::Broker;
-use crate::broker::reports::problems::Kind;
+use super::Elections;
+use crate::broker::context::BrokerContext;
+use crate::broker::context::health::ProblemKind;
 use crate::metadata::MetadataError;
 use crate::metadata::image::ClusterImage;
 use crate::replication::members;
@@ -20,17 +21,17 @@ const WAIT_IN_POD: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns when this broker may stop, or after `controlled.shutdown.wait.ms`. It serves as before meanwhile.
-pub async fn wait_until_safe_to_stop(broker: &Broker) {
-    let keys = broker.broker_config();
+pub async fn wait_until_safe_to_stop(elections: &Elections) {
+    let keys = elections.cx.broker_config();
     let limit = keys.replication.shutdown_wait.or(keys.pod.as_ref().map(|_| WAIT_IN_POD)).unwrap_or_default();
-    if limit.is_zero() || !keys.replication.controlled_shutdown || !has_replicas_to_spare(broker) {
+    if limit.is_zero() || !keys.replication.controlled_shutdown || !has_replicas_to_spare(&elections.cx) {
         return;
     }
     let wait = async {
         let mut has_waited = false;
-        while let Some((count, why)) = try_to_leave(broker).await {
+        while let Some((count, why)) = try_to_leave(elections).await {
             let text = format!("it was asked to stop, and waits at most {} s because {why}", limit.as_secs());
-            broker.set_problem(Kind::Draining, Some((count, text)));
+            elections.cx.health.set_problem(ProblemKind::Draining, Some((count, text)));
             has_waited = true;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -43,31 +44,31 @@ pub async fn wait_until_safe_to_stop(broker: &Broker) {
             "controlled.shutdown.wait.ms has passed: stopping although writes may fail without this broker"
         ),
     }
-    broker.set_problem(Kind::Draining, None);
+    elections.cx.health.set_problem(ProblemKind::Draining, None);
 }
 
 /// Whether waiting can help any partition of this broker.
-fn has_replicas_to_spare(broker: &Broker) -> bool {
-    let image = broker.image();
+fn has_replicas_to_spare(cx: &BrokerContext) -> bool {
+    let image = cx.image();
     image.partitions().any(|(topic, _, state)| {
-        let min = || broker.election_rules(&image, topic).min_insync_replicas;
-        state.replicas.contains(&broker.id()) && members::has_replicas_to_spare(state, min())
+        let min = || cx.election_rules(&image, topic).min_insync_replicas;
+        state.replicas.contains(&cx.id()) && members::has_replicas_to_spare(state, min())
     })
 }
 
 /// Announces that this broker stops, or returns how many partitions still need it, and why.
-async fn try_to_leave(broker: &Broker) -> Option<(usize, String)> {
+async fn try_to_leave(elections: &Elections) -> Option<(usize, String)> {
     loop {
-        let image = broker.image();
-        if let Some(needed) = needed_by(broker, &image) {
+        let image = elections.cx.image();
+        if let Some(needed) = needed_by(&elections.cx, &image) {
             return Some(needed);
         }
-        let _turn = broker.elections.flags.lock().await;
-        match broker.metadata().stop_if_brokers_are_as_in(Arc::clone(&image)).await {
+        let _turn = elections.flags.lock().await;
+        match elections.cx.metadata.stop_if_brokers_are_as_in(Arc::clone(&image)).await {
             Ok(false) => {}
             // Without a registration, no partition counts on this broker.
             Ok(true) | Err(MetadataError::NotFound { .. }) => {
-                broker.elections.leaving.store(true, Ordering::Release);
+                elections.leaving.store(true, Ordering::Release);
                 return None;
             }
             Err(error) => return Some((1, format!("no other broker can take over without etcd: {error}"))),
@@ -75,9 +76,9 @@ async fn try_to_leave(broker: &Broker) -> Option<(usize, String)> {
     }
 }
 
-fn needed_by(broker: &Broker, image: &ClusterImage) -> Option<(usize, String)> {
+fn needed_by(cx: &BrokerContext, image: &ClusterImage) -> Option<(usize, String)> {
     let mut needing = image.partitions().filter(|(topic, _, state)| {
-        members::needs(image, state, broker.id(), broker.election_rules(image, topic).min_insync_replicas)
+        members::needs(image, state, cx.id(), cx.election_rules(image, topic).min_insync_replicas)
     });
     let (topic, index, state) = needing.next()?;
     let (first, count) = (TopicPartition::new(topic.name.clone(), index), 1 + needing.count());

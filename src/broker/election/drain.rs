@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::super::Broker;
-use super::super::metadata::image_updates::ImageUpdates;
+use super::Elections;
+use crate::broker::context::BrokerContext;
+use crate::broker::context::image_updates::ImageUpdates;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry, SelectedTopics};
 use crate::metadata::txn::partitions::{PartitionChange, Precondition};
 use crate::metadata::{MetadataError, PartitionOutcome};
@@ -30,11 +31,11 @@ const RETRY_AT_THE_END: Duration = Duration::from_millis(20);
 const REDIRECTED_WITHIN: Duration = Duration::from_millis(300);
 
 /// Copies `ketcd.draining` into the flag of the registration, and hands leaderships over while it is set, until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = ImageUpdates::new(&broker, stop);
-    let (mut busy, mut led) = (false, led_by(broker.id()));
+pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
+    let mut images = ImageUpdates::new(&elections.cx, stop);
+    let (mut busy, mut led) = (false, led_by(elections.cx.id()));
     while let Some(image) = images.next(busy.then_some(RETRY)).await {
-        busy = follow_configuration(&broker, &image, &mut led).await;
+        busy = follow_configuration(&elections, &image, &mut led).await;
         if busy {
             // Partitions without a successor are examined in each round.
             images.rest(RETRY / 10).await;
@@ -43,26 +44,30 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
 }
 
 /// Runs one round. Returns whether there may be more to do without a new image.
-async fn follow_configuration(broker: &Broker, image: &Arc<ClusterImage>, led: &mut SelectedTopics) -> bool {
-    let me = broker.replica_entry();
-    let wanted = broker.config().is_draining(&broker.dynamic(image));
+async fn follow_configuration(
+    elections: &Elections,
+    image: &Arc<ClusterImage>,
+    led: &mut SelectedTopics,
+) -> bool {
+    let me = elections.cx.replica_entry();
+    let wanted = elections.cx.config.is_draining(&elections.cx.dynamic(image));
     let Some(live) = image.brokers.get(&me.id).filter(|live| live.epoch == me.epoch) else { return wanted };
     if live.draining != wanted {
-        let _turn = broker.elections.flags.lock().await;
-        if broker.elections.is_leaving() {
+        let _turn = elections.flags.lock().await;
+        if elections.is_leaving() {
             return false;
         }
-        match broker.metadata().set_flags(wanted, false).await {
+        match elections.cx.metadata.set_flags(wanted, false).await {
             Ok(_) if wanted => info!("draining: leaderships are handed over, none are taken"),
             Ok(_) => info!("no longer draining: leaderships are taken again"),
             Err(error) => debug!(%error, "draining is not announced, trying again"),
         }
         return true;
     }
-    if wanted && !broker.elections.is_leaving() {
-        let changes = hand_overs(broker, image, led, false);
+    if wanted && !elections.is_leaving() {
+        let changes = hand_overs(&elections.cx, image, led, false);
         if !changes.is_empty() {
-            send(broker, changes).await;
+            send(&elections.cx, changes).await;
         }
     }
     wanted
@@ -70,30 +75,30 @@ async fn follow_configuration(broker: &Broker, image: &Arc<ClusterImage>, led: &
 
 /// Whether `ketcd.draining` is set but the registration does not show it yet, as after a start. This broker takes no leaderships until
 /// then.
-pub(super) fn is_to_be_announced(broker: &Broker) -> bool {
-    let image = broker.image();
-    let announced = image.brokers.get(&broker.id()).is_some_and(|live| live.draining);
-    !announced && broker.config().is_draining(&broker.dynamic(&image))
+pub(super) fn is_to_be_announced(cx: &BrokerContext) -> bool {
+    let image = cx.image();
+    let announced = image.brokers.get(&cx.id()).is_some_and(|live| live.draining);
+    !announced && cx.config.is_draining(&cx.dynamic(&image))
 }
 
 /// Before the process ends: hands leaderships over, removes this broker from every ISR, and waits until its own image shows it. Clients
 /// still get responses, with the new leaders. Ends when nothing was handed over for `limit`, or immediately if no broker can take over.
-pub async fn leave(broker: &Broker, limit: Duration) {
-    broker.elections.leaving.store(true, Ordering::Release);
-    let me = broker.replica_entry();
-    let image = broker.image();
+pub async fn leave(elections: &Elections, limit: Duration) {
+    elections.leaving.store(true, Ordering::Release);
+    let me = elections.cx.replica_entry();
+    let image = elections.cx.image();
     let alone = !image.brokers.values().any(|other| other.id != me.id && !other.stopping);
-    let enabled = broker.broker_config().replication.controlled_shutdown;
-    let reachable = broker.metadata().session().reachable;
-    if alone || !enabled || !reachable || broker.metadata().is_fenced() {
+    let enabled = elections.cx.broker_config().replication.controlled_shutdown;
+    let reachable = elections.cx.metadata.session().reachable;
+    if alone || !enabled || !reachable || elections.cx.metadata.is_fenced() {
         debug!(alone, enabled, reachable, "leaderships are not handed over");
         return;
     }
-    let begun = broker.clock.elapsed();
+    let begun = elections.cx.clock.elapsed();
     let progress = AtomicUsize::new(0);
-    match while_it_progresses(limit, &progress, leave_in_order(broker, &progress)).await {
+    match while_it_progresses(limit, &progress, leave_in_order(elections, &progress)).await {
         Some(Ok(handed_over)) => {
-            let took_ms = broker.clock.elapsed().saturating_sub(begun).as_millis();
+            let took_ms = elections.cx.clock.elapsed().saturating_sub(begun).as_millis();
             info!(handed_over, took_ms, "handed over all leaderships and left every ISR");
             if handed_over > 0 {
                 tokio::time::sleep(REDIRECTED_WITHIN).await;
@@ -102,7 +107,7 @@ pub async fn leave(broker: &Broker, limit: Duration) {
         Some(Err(error)) => warn!(%error, "stopping without having handed over all leaderships"),
         None => warn!(
             limit_ms = limit.as_millis(),
-            partitions = left_behind(&broker.image(), me),
+            partitions = left_behind(&elections.cx.image(), me),
             "stopping although some partitions still rely on this broker"
         ),
     }
@@ -127,36 +132,36 @@ async fn while_it_progresses<T>(
 }
 
 /// Adds each hand-over to `progress`.
-async fn leave_in_order(broker: &Broker, progress: &AtomicUsize) -> Result<usize, MetadataError> {
-    let _turn = broker.elections.flags.lock().await;
+async fn leave_in_order(elections: &Elections, progress: &AtomicUsize) -> Result<usize, MetadataError> {
+    let _turn = elections.flags.lock().await;
     // Set both flags first, in one change: no broker hands leaderships to this broker, all other leaders remove it from their ISRs, and no
     // new leader adds it again (KIP-841).
-    broker.metadata().set_flags(true, true).await?;
-    let (mut handed_over, mut led) = (0, led_by(broker.id()));
+    elections.cx.metadata.set_flags(true, true).await?;
+    let (mut handed_over, mut led) = (0, led_by(elections.cx.id()));
     loop {
-        let changes = hand_overs(broker, &broker.image(), &mut led, true);
+        let changes = hand_overs(&elections.cx, &elections.cx.image(), &mut led, true);
         if changes.is_empty() {
             break;
         }
         let asked = changes.len();
-        let written = send(broker, changes).await;
+        let written = send(&elections.cx, changes).await;
         handed_over += written;
         progress.store(handed_over, Ordering::Release);
         if written < asked {
             tokio::time::sleep(RETRY_AT_THE_END).await;
         }
     }
-    let mut images = broker.metadata().images();
-    let id = broker.id();
+    let mut images = elections.cx.metadata.images();
+    let id = elections.cx.id();
     let mut joined = replicated_with(move |state| state.isr.iter().any(|entry| entry.id == id));
     let gone = images.wait_for(|image| {
         let mut partitions = joined.of(image).flat_map(|topic| &topic.partitions);
-        !partitions.any(|state| relies_on(image, state, broker.replica_entry()))
+        !partitions.any(|state| relies_on(image, state, elections.cx.replica_entry()))
     });
     gone.await.map_err(|_| MetadataError::Closed)?;
-    let revision = broker.image().revision;
+    let revision = elections.cx.image().revision;
     // Wait until the roles have ended here too, so that every delayed request gets the new leader.
-    broker.wait_until_applied(revision, RETRY).await?;
+    elections.cx.wait_until_applied(revision, RETRY).await?;
     Ok(handed_over)
 }
 
@@ -173,12 +178,12 @@ fn led_by(id: BrokerId) -> SelectedTopics {
 
 /// Returns the changes that hand over the partitions that this broker leads and another broker can lead. If it `stops`, it also leaves their ISRs.
 fn hand_overs(
-    broker: &Broker,
+    cx: &BrokerContext,
     image: &Arc<ClusterImage>,
     led: &mut SelectedTopics,
     stops: bool,
 ) -> Vec<PartitionChange> {
-    let (mut changes, me) = (Vec::new(), broker.replica_entry());
+    let (mut changes, me) = (Vec::new(), cx.replica_entry());
     let why = format!("broker {} is {}", me.id, if stops { "stopping" } else { "draining" });
     for topic in led.of(image) {
         let mut min_insync_replicas = None;
@@ -188,7 +193,7 @@ fn hand_overs(
                 return changes;
             }
             let min_insync_replicas = *min_insync_replicas
-                .get_or_insert_with(|| broker.election_rules(image, topic).min_insync_replicas);
+                .get_or_insert_with(|| cx.election_rules(image, topic).min_insync_replicas);
             let hand_over = LeaderTransfer {
                 to,
                 sender: Precondition::BrokerEpochCurrent(me),
@@ -208,9 +213,9 @@ fn successor(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> 
 }
 
 /// Sends hand-overs and returns how many were written.
-async fn send(broker: &Broker, changes: Vec<PartitionChange>) -> usize {
+async fn send(cx: &BrokerContext, changes: Vec<PartitionChange>) -> usize {
     let asked = changes.len();
-    let outcomes = broker.metadata().change_partitions(changes).await;
+    let outcomes = cx.metadata.change_partitions(changes).await;
     let written = outcomes.iter().filter(|outcome| matches!(outcome, PartitionOutcome::Written(_))).count();
     (0..written).for_each(|_| events::elected(ElectionLabel::LeaderTransfer));
     if written > 0 {

@@ -12,20 +12,21 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
 
-use super::super::Broker;
-use super::super::metadata::image_updates::ImageUpdates;
-use super::super::replica_fetcher::address_of;
+use super::Elections;
 use super::suspected::{AbsentBrokers, HOLD_MAX};
+use crate::broker::context::image_updates::ImageUpdates;
+use crate::broker::peers::address_of;
 use crate::client::{BrokerConn, ClientError};
 use crate::metadata::image::{BrokerImage, ClusterImage, ReplicaEntry};
 use crate::security::client::ClientSecurity;
 use crate::telemetry::events;
 use crate::types::{BrokerId, TopicId};
+use tokio::sync::watch;
 
 /// Most brokers that one broker watches.
 const WATCHED_MAX: usize = 8;
@@ -92,16 +93,16 @@ struct Watched {
 }
 
 /// Watches other brokers until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = ImageUpdates::new(&broker, stop);
+pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
+    let mut images = ImageUpdates::new(&elections.cx, stop);
     let mut watches: BTreeMap<Watched, AbortOnDropHandle<()>> = BTreeMap::new();
     while let Some(image) = images.next(None).await {
-        drop(broker.absent_brokers());
-        let wanted = neighbours(&image, broker.id(), broker.inter_broker_listener());
+        drop(elections.absent_brokers());
+        let wanted = neighbours(&image, elections.cx.id(), elections.inter_broker_listener());
         watches.retain(|watched, _| wanted.contains(watched));
         for watched in wanted {
             let begin = |watched: &Watched| {
-                AbortOnDropHandle::new(tokio::spawn(watch(Arc::clone(&broker), watched.clone())))
+                AbortOnDropHandle::new(tokio::spawn(watch(Arc::clone(&elections), watched.clone())))
             };
             watches.entry(watched).or_insert_with_key(begin);
         }
@@ -123,27 +124,33 @@ fn neighbours(image: &ClusterImage, me: BrokerId, listener: Option<&str>) -> Vec
 }
 
 /// Watches one broker registration for as long as the image contains it.
-async fn watch(broker: Arc<Broker>, watched: Watched) {
-    let detector = &broker.elections.detector;
+async fn watch(elections: Arc<Elections>, watched: Watched) {
+    let detector = &elections.detector;
     let mut connected = None;
     loop {
         let peer = match connected.take() {
             Some(peer) => Ok(peer),
             None => {
-                BrokerConn::connect_as(&broker.security, &watched.address, CLIENT_ID, CONNECT_TIMEOUT).await
+                BrokerConn::connect_as(
+                    &elections.peers.security,
+                    &watched.address,
+                    CLIENT_ID,
+                    CONNECT_TIMEOUT,
+                )
+                .await
             }
         };
         if let Ok(peer) = peer
             && let ClientError::Closed { .. } = watch_connection(detector, watched.entry, peer).await
         {
-            match probe(&broker.security, &watched.address).await {
+            match probe(&elections.peers.security, &watched.address).await {
                 Ok(peer) => {
                     connected = Some(peer);
                     continue;
                 }
                 // This needs a separate task, because the current one ends as soon as the image shows that the session ended.
                 Err(ClientError::Refused { .. }) => {
-                    let ended = tokio::spawn(end_dead_session(Arc::clone(&broker), watched.clone()));
+                    let ended = tokio::spawn(end_dead_session(Arc::clone(&elections), watched.clone()));
                     let _ = ended.await;
                 }
                 Err(_) => detector.clear(watched.entry),
@@ -209,17 +216,17 @@ async fn probe(security: &ClientSecurity, address: &str) -> Result<BrokerConn, C
 }
 
 /// Ends the session of a dead broker, unless it has ended already or the broker is in a controlled shutdown.
-async fn end_dead_session(broker: Arc<Broker>, watched: Watched) {
+async fn end_dead_session(elections: Arc<Elections>, watched: Watched) {
     let entry = watched.entry;
     for _ in 0..END_TRIES {
-        let image = broker.image();
+        let image = elections.cx.image();
         // A broker in a controlled shutdown has handed over its leaderships, and ends its session itself after it closed its logs.
         let stops = image.brokers.get(&entry.id).is_none_or(|live| live.stopping);
-        if stops || !image.is_registered(entry) || broker.elections.is_leaving() {
+        if stops || !image.is_registered(entry) || elections.is_leaving() {
             return;
         }
-        if !broker.metadata().is_fenced() {
-            match broker.metadata().end_session_of(entry).await {
+        if !elections.cx.metadata.is_fenced() {
+            match elections.cx.metadata.end_session_of(entry).await {
                 Ok(true) => {
                     events::SESSIONS_ENDED.count();
                     warn!(
@@ -236,19 +243,19 @@ async fn end_dead_session(broker: Arc<Broker>, watched: Watched) {
     }
 }
 
-impl Broker {
+impl Elections {
     /// Applies the newest image and returns the brokers that are dead or may be.
     fn absent_brokers(&self) -> AbsentBrokers {
-        let mut absent = self.elections.detector.absent.lock();
+        let mut absent = self.detector.absent.lock();
         // Read the image under the lock, so that images are applied in order.
-        let kept = LISTED_MAX.min(self.broker_config().etcd.session_ttl);
-        absent.observe(&self.image(), self.clock.elapsed(), kept);
+        let kept = LISTED_MAX.min(self.cx.broker_config().etcd.session_ttl);
+        absent.observe(&self.cx.image(), self.cx.clock.elapsed(), kept);
         absent.clone()
     }
 
     /// Number of other brokers to which this one has an open connection, so that it detects their failure immediately.
     pub fn watched_brokers(&self) -> usize {
-        self.elections.detector.checks.lock().values().filter(|checks| !checks.is_closed()).count()
+        self.detector.checks.lock().values().filter(|checks| !checks.is_closed()).count()
     }
 
     /// Brokers that died recently. Clients still get their addresses.
@@ -258,23 +265,23 @@ impl Broker {
 
     /// Other brokers that lead partitions of `topics` (`None`: all topics) and could be replaced. Any of them may just have died.
     pub fn replaceable_leaders(&self, topics: Option<&[TopicId]>) -> Vec<ReplicaEntry> {
-        self.absent_brokers().replaceable_leaders(topics, self.id()).into_iter().collect()
+        self.absent_brokers().replaceable_leaders(topics, self.cx.id()).into_iter().collect()
     }
 
     /// Waits while a leader of `topics` is dead or may be and its successor is being elected. Then the image names the new leader.
     /// `leaders` are the brokers to check. Waits at most [`HOLD_MAX`].
     pub async fn until_leaders_are_known(&self, topics: Option<&[TopicId]>, leaders: Vec<ReplicaEntry>) {
-        let detector = &self.elections.detector;
-        let begun = self.clock.elapsed();
-        let mut images = self.metadata().images();
+        let detector = &self.detector;
+        let begun = self.cx.clock.elapsed();
+        let mut images = self.cx.metadata.images();
         let mut changed = detector.changed.subscribe();
         join_all(leaders.into_iter().map(|leader| detector.check_broker(leader))).await;
         let mut held = false;
         loop {
             images.mark_unchanged();
             changed.mark_unchanged();
-            let waited = self.clock.elapsed().saturating_sub(begun);
-            let reachable = self.metadata().session().reachable;
+            let waited = self.cx.clock.elapsed().saturating_sub(begun);
+            let reachable = self.cx.metadata.session().reachable;
             if !self.absent_brokers().is_held(topics, waited, reachable) {
                 break;
             }
@@ -287,13 +294,14 @@ impl Broker {
         }
         if held {
             // If this broker is the new leader, it can then serve the client's next request.
-            let waited = self.clock.elapsed().saturating_sub(begun);
-            let _ = self.wait_until_applied(self.image().revision, HOLD_MAX.saturating_sub(waited)).await;
+            let waited = self.cx.clock.elapsed().saturating_sub(begun);
+            let _ =
+                self.cx.wait_until_applied(self.cx.image().revision, HOLD_MAX.saturating_sub(waited)).await;
         }
     }
 
     fn inter_broker_listener(&self) -> Option<&str> {
-        self.broker_config().replication.inter_broker_listener.as_deref()
+        self.cx.broker_config().replication.inter_broker_listener.as_deref()
     }
 }
 

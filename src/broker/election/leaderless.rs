@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::broker::partitions::PartitionId;
+use crate::broker::context::partitions::PartitionId;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry, TopicImage};
 use crate::replication::election::{self, Ballot, ElectionRules};

@@ -21,15 +21,16 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::Broker;
-use super::metadata::image_updates::ImageUpdates;
+use self::failure_detector::FailureDetector;
+use self::leaderless::LeaderlessPartitions;
+use super::context::BrokerContext;
+use super::context::image_updates::ImageUpdates;
+use super::peers::Peers;
 use crate::metadata::PartitionOutcome;
-use crate::metadata::image::{ClusterImage, ReplicaEntry, TopicImage};
-use crate::replication::election::{Ballot, ElectionReason, ElectionRules};
+use crate::replication::election::{Ballot, ElectionReason};
 use crate::telemetry::events;
 use crate::telemetry::labels::ElectionLabel;
 use crate::types::{TopicId, random};
-use leaderless::LeaderlessPartitions;
 
 /// Pause before a broker that may not campaign now (fenced, stopping, or without etcd) checks again.
 const INACTIVE_RETRY: Duration = Duration::from_millis(200);
@@ -37,8 +38,9 @@ const INACTIVE_RETRY: Duration = Duration::from_millis(200);
 const CHANCES: u32 = 1_000;
 
 /// State of elections that several tasks share.
-#[derive(Debug, Default)]
 pub struct Elections {
+    cx: Arc<BrokerContext>,
+    peers: Arc<Peers>,
     /// This process is stopping: it sends no ballots, and the flags of its registration no longer follow the configuration.
     leaving: AtomicBool,
     /// Held while the flags of the registration are changed.
@@ -46,13 +48,34 @@ pub struct Elections {
     /// Held while this broker has ballots to send, so that ISR changes of idle partitions wait for the elections.
     pub(super) campaign: tokio::sync::Mutex<()>,
     /// Brokers that are dead or may be.
-    detector: failure_detector::FailureDetector,
+    detector: FailureDetector,
 }
 
 impl Elections {
+    pub fn new(cx: &Arc<BrokerContext>, peers: &Arc<Peers>) -> Arc<Self> {
+        Arc::new(Self {
+            cx: Arc::clone(cx),
+            peers: Arc::clone(peers),
+            leaving: AtomicBool::new(false),
+            flags: tokio::sync::Mutex::default(),
+            campaign: tokio::sync::Mutex::default(),
+            detector: FailureDetector::default(),
+        })
+    }
+
     /// Whether this process is stopping.
     pub fn is_leaving(&self) -> bool {
         self.leaving.load(Ordering::Acquire)
+    }
+
+    /// Whether this broker holds the partition with a recovered log that is online, in a working directory (rule B3).
+    fn can_serve(&self, topic: TopicId, partition: i32) -> bool {
+        let Some(topic) = self.cx.partitions.topic_by_id(topic) else { return false };
+        topic.partition(partition).is_some_and(|partition| {
+            let log = partition.log();
+            // This starts the recovery, if it was not started yet.
+            log.is_ready() && partition.offline_state().is_none() && partition.rolled_back().is_none()
+        })
     }
 }
 
@@ -66,53 +89,53 @@ const fn won_by(grounds: ElectionReason) -> ElectionLabel {
 }
 
 /// Sends ballots for partitions without a leader until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = ImageUpdates::new(&broker, stop);
+pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
+    let mut images = ImageUpdates::new(&elections.cx, stop);
     let mut vacancies = LeaderlessPartitions::default();
     let (mut pause, mut campaigns) = (None, None);
     while let Some(image) = images.next(pause).await {
-        vacancies.observe(&image, broker.replica_entry(), broker.clock.elapsed());
-        campaigns = campaigns.or_else(|| broker.elections.campaign.try_lock().ok());
-        pause = campaign(&broker, &mut vacancies).await;
+        vacancies.observe(&image, elections.cx.replica_entry(), elections.cx.clock.elapsed());
+        campaigns = campaigns.or_else(|| elections.campaign.try_lock().ok());
+        pause = campaign(&elections, &mut vacancies).await;
         campaigns = campaigns.filter(|_| pause == Some(Duration::ZERO));
     }
 }
 
 /// Sends the ballots that are due. Returns the time until the next ones, if no new image arrives before.
-async fn campaign(broker: &Broker, vacancies: &mut LeaderlessPartitions) -> Option<Duration> {
-    let now = broker.clock.elapsed();
+async fn campaign(elections: &Elections, vacancies: &mut LeaderlessPartitions) -> Option<Duration> {
+    let now = elections.cx.clock.elapsed();
     let next = vacancies.next_due()?;
     if next > now {
         return Some(next - now);
     }
     // Rule E6: a fenced broker does not campaign, and no broker does during an outage of etcd.
-    let reachable = broker.metadata().session().reachable;
-    let held_back = broker.metadata().is_fenced() || broker.elections.is_leaving() || !reachable;
-    if held_back || drain::is_to_be_announced(broker) {
+    let reachable = elections.cx.metadata.session().reachable;
+    let held_back = elections.cx.metadata.is_fenced() || elections.is_leaving() || !reachable;
+    if held_back || drain::is_to_be_announced(&elections.cx) {
         return Some(INACTIVE_RETRY);
     }
     let ballots = vacancies.ballots(
         now,
-        |image, topic| broker.election_rules(image, topic),
-        |topic, partition| broker.can_serve(topic, partition),
+        |image, topic| elections.cx.election_rules(image, topic),
+        |topic, partition| elections.can_serve(topic, partition),
     );
     if !ballots.is_empty() {
         let changes = ballots.iter().map(|ballot| ballot.change.clone()).collect();
-        let outcomes = broker.metadata().change_partitions(changes).await;
-        let then = broker.clock.elapsed();
+        let outcomes = elections.cx.metadata.change_partitions(changes).await;
+        let then = elections.cx.clock.elapsed();
         for (ballot, outcome) in ballots.iter().zip(&outcomes) {
             let chance =
                 f64::from(u32::try_from(random::below(CHANCES.into())).unwrap_or(0)) / f64::from(CHANCES);
             vacancies.outcome(ballot, outcome, then, chance);
         }
-        report_outcomes(broker, &ballots, &outcomes, then.saturating_sub(now));
+        report_outcomes(&elections.cx, &ballots, &outcomes, then.saturating_sub(now));
     }
-    let now = broker.clock.elapsed();
+    let now = elections.cx.clock.elapsed();
     vacancies.next_due().map(|at| at.saturating_sub(now))
 }
 
 /// Counts and logs the outcomes of ballots: one line for all normal elections, one per topic for elections that may lose records.
-fn report_outcomes(broker: &Broker, ballots: &[Ballot], outcomes: &[PartitionOutcome], took: Duration) {
+fn report_outcomes(cx: &BrokerContext, ballots: &[Ballot], outcomes: &[PartitionOutcome], took: Duration) {
     let mut won = 0_usize;
     let mut lost = 0_usize;
     let mut failed: Option<String> = None;
@@ -144,7 +167,7 @@ fn report_outcomes(broker: &Broker, ballots: &[Ballot], outcomes: &[PartitionOut
         warn!(why, "leader elections failed, trying again");
     }
     for ((grounds, topic), partitions) in doubtful {
-        let image = broker.image();
+        let image = cx.image();
         let topic = image.topics.get(&topic).map_or_else(String::new, |topic| topic.name.to_string());
         match grounds {
             ElectionReason::LastKnownLeader => warn!(
@@ -154,32 +177,5 @@ fn report_outcomes(broker: &Broker, ballots: &[Ballot], outcomes: &[PartitionOut
             ),
             _ => warn!(topic, ?partitions, "UNCLEAN election: records may be lost"),
         }
-    }
-}
-
-impl Broker {
-    /// Id and broker epoch of this broker by its own session. The image may show another epoch, or none.
-    pub fn replica_entry(&self) -> ReplicaEntry {
-        let session = self.metadata().session();
-        ReplicaEntry { id: session.broker_id, epoch: session.broker_epoch }
-    }
-
-    /// Returns the settings that elections of a topic use under `image`.
-    pub fn election_rules(&self, image: &ClusterImage, topic: &TopicImage) -> ElectionRules {
-        let config = self.topic_config(image, &topic.name);
-        ElectionRules {
-            min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(usize::MAX),
-            unclean: config.unclean_leader_election_enable,
-        }
-    }
-
-    /// Whether this broker holds the partition with a recovered log that is online, in a working directory (rule B3).
-    fn can_serve(&self, topic: TopicId, partition: i32) -> bool {
-        let Some(topic) = self.partitions().topic_by_id(topic) else { return false };
-        topic.partition(partition).is_some_and(|partition| {
-            let log = partition.log();
-            // This starts the recovery, if it was not started yet.
-            log.is_ready() && partition.offline_state().is_none() && partition.rolled_back().is_none()
-        })
     }
 }

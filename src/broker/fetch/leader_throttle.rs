@@ -5,19 +5,19 @@
 
 use std::time::Duration;
 
-use crate::broker::Broker;
+use super::Fetches;
 use crate::metadata::image::ReplicaEntry;
 use crate::replication::Partition;
 
-impl Broker {
+impl Fetches {
     fn is_throttled(&self, partition: &Partition) -> bool {
         let replicas = &partition.log().config().throttled_leaders;
-        replicas.include(partition.name().partition, self.metadata.broker_id())
+        replicas.include(partition.name().partition, self.cx.metadata.broker_id())
     }
 
     fn count_sent(&self, bytes: usize) -> Duration {
-        let burst = self.broker_config().quotas.replication_burst();
-        self.leader_throttle.add(bytes, Some(burst), self.clock.elapsed())
+        let burst = self.cx.broker_config().quotas.replication_burst();
+        self.leader_throttle.add(bytes, Some(burst), self.cx.clock.elapsed())
     }
 
     /// How long `follower` gets no records of a partition; `None`: it gets them now.

@@ -11,10 +11,11 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use self::session::{FetchPartition, ResumeAt, SessionContext};
-use super::Broker;
+use self::session::{FetchPartition, FetchSessions, ResumeAt, SessionContext};
 use super::auth::permissions::Permissions;
+use super::context::BrokerContext;
 use super::errors::of_partition;
+use crate::config::Dynamic;
 use crate::log::{AbortedTransaction, Read, ReadError, ReadOptions};
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::protocol::error::ErrorCode;
@@ -23,7 +24,9 @@ use crate::replication::follower::{self, FetchPosition};
 use crate::replication::replica_selector::{self, ClientMetadata, FollowerResponse};
 use crate::replication::{Partition, PartitionError, Source};
 use crate::security::authorizer::Operation;
+use crate::types::memory::MemoryPool;
 use crate::types::mutation::{Mutation, mutated};
+use crate::types::throttle::SharedThrottle;
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// How many times the unchanged partitions of a session are read within `replica.lag.time.max.ms`.
@@ -34,6 +37,25 @@ const UNANSWERED_MAX: usize = 32;
 const BEGINS_WITHIN_MIN: Duration = Duration::from_millis(100);
 /// How long a fetch waits at most for such partitions, also if its `max_wait` is longer. The recovery of a log may take minutes.
 const ROLE_TIMEOUT_MAX: Duration = Duration::from_secs(1);
+
+/// What the fetches of a broker share.
+pub struct Fetches {
+    cx: Arc<BrokerContext>,
+    pub sessions: FetchSessions,
+    /// What this broker has sent of the partitions in `leader.replication.throttled.replicas`.
+    pub(super) leader_throttle: SharedThrottle,
+}
+
+impl Fetches {
+    pub fn new(cx: &Arc<BrokerContext>) -> Arc<Self> {
+        let keys = cx.broker_config();
+        let bytes_max = MemoryPool::FetchSessions.of(keys.memory_limit_bytes);
+        let sessions = FetchSessions::new(keys.max_incremental_fetch_session_cache_slots, bytes_max);
+        let leader_throttle = SharedThrottle::default();
+        leader_throttle.set_rate(cx.config.send_rate(&Dynamic::default()));
+        Arc::new(Self { cx: Arc::clone(cx), sessions, leader_throttle })
+    }
+}
 
 /// Limits and options of a fetch.
 #[derive(Clone, Copy)]
@@ -172,10 +194,10 @@ impl From<PartitionError> for FetchError {
 /// request of the session arrives first, that one reads the rest.
 ///
 /// Cost: one lookup and one read for each partition that the request names or that changed; without a session, for each partition.
-pub async fn fetch(broker: &Broker, request: &SessionContext, params: FetchParams<'_>) -> Vec<Fetched> {
+pub async fn fetch(fetches: &Fetches, request: &SessionContext, params: FetchParams<'_>) -> Vec<Fetched> {
     let watch = request.watch();
     let in_session = request.turn().is_some();
-    let at_least_every = broker.broker_config().replication.lag_max / READS_IN_LAG;
+    let at_least_every = fetches.cx.broker_config().replication.lag_max / READS_IN_LAG;
     let deadline = tokio::time::sleep(params.max_wait);
     let ready_before = tokio::time::Instant::now() + params.max_wait.min(ROLE_TIMEOUT_MAX);
     let superseded = request.superseded();
@@ -187,12 +209,12 @@ pub async fn fetch(broker: &Broker, request: &SessionContext, params: FetchParam
     let mut is_watching = in_session;
     loop {
         watch.wake_after(0);
-        let Some(asked) = request.to_read(params.follower, broker.clock.elapsed(), at_least_every) else {
+        let Some(asked) = request.to_read(params.follower, fetches.cx.clock.elapsed(), at_least_every) else {
             watch.wake_next();
             return Vec::new();
         };
         let watching = is_watching.then_some(&watch);
-        let (fetched, total) = read_all(broker, asked, params, watching, ready_before).await;
+        let (fetched, total) = read_all(fetches, asked, params, watching, ready_before).await;
         if in_session {
             // New results stay marked as changed, until the next request shows that the client has received them. The next read uses this
             // order: partitions that did not fit come first.
@@ -200,7 +222,8 @@ pub async fn fetch(broker: &Broker, request: &SessionContext, params: FetchParam
             fetched.iter().filter(|one| one.is_new()).for_each(|one| watch.mark(&one.asked.key));
         }
         // Consumers of the follower wait for its high watermark: send it immediately, as Kafka does if a replica selector is configured.
-        let sends_offsets = params.follower.is_some() && broker.broker_config().replication.followers_serve;
+        let sends_offsets =
+            params.follower.is_some() && fetches.cx.broker_config().replication.followers_serve;
         let moves_start = |one: &Fetched| params.follower.is_some() && one.has_new_start();
         let is_due = |one: &Fetched| one.is_due() || (sends_offsets && one.is_new()) || moves_start(one);
         let are_many = || {
@@ -222,7 +245,7 @@ pub async fn fetch(broker: &Broker, request: &SessionContext, params: FetchParam
         tokio::select! {
             biased;
             () = &mut superseded => return Vec::new(),
-            () = broker.fetches_end.cancelled() => is_over = true,
+            () = fetches.cx.stopping.cancelled() => is_over = true,
             () = watch.woken() => {}
             () = tokio::time::sleep(throttled_for.unwrap_or_default()), if throttled_for.is_some() => {}
             () = &mut deadline => is_over = true,
@@ -233,7 +256,7 @@ pub async fn fetch(broker: &Broker, request: &SessionContext, params: FetchParam
 /// Reads `asked` in this order, and registers `watch` with these partitions. Returns the results and their size in bytes. Waits until
 /// `ready_before` for roles that have not begun.
 async fn read_all(
-    broker: &Broker,
+    fetches: &Fetches,
     asked: Vec<FetchPartition>,
     params: FetchParams<'_>,
     watch: Option<&Arc<FetchWaiter>>,
@@ -247,7 +270,7 @@ async fn read_all(
             Some(rights) if !may_read(rights, &asked.key.0) => {
                 Err(ErrorCode::TopicAuthorizationFailed.into())
             }
-            _ => find(broker, &asked.key),
+            _ => find(&fetches.cx, &asked.key),
         };
         let (partition, outcome) = match found {
             Ok(partition) => {
@@ -256,7 +279,7 @@ async fn read_all(
                 }
                 // With enough records, the response should not wait for other partitions.
                 let ready_before = if total < params.min_bytes { ready_before.max(soon) } else { soon };
-                let outcome = read_one(broker, &partition, &asked, params, (total, ready_before)).await;
+                let outcome = read_one(fetches, &partition, &asked, params, (total, ready_before)).await;
                 (Some(partition), outcome)
             }
             Err(error) => (None, Err(error)),
@@ -274,24 +297,24 @@ fn may_read(rights: &Permissions, topic: &TopicKey) -> bool {
     }
 }
 
-pub(super) fn find(broker: &Broker, (topic, index): &PartitionKey) -> Result<Arc<Partition>, FetchError> {
+pub(super) fn find(cx: &BrokerContext, (topic, index): &PartitionKey) -> Result<Arc<Partition>, FetchError> {
     let found = match topic {
-        TopicKey::Name(name) => broker.partitions().topic(name),
-        TopicKey::Id(id) => broker.partitions().topic_by_id(*id),
+        TopicKey::Name(name) => cx.partitions.topic(name),
+        TopicKey::Id(id) => cx.partitions.topic_by_id(*id),
     };
     if let Some(partition) = found.and_then(|topic| topic.partition(*index).cloned()) {
         return Ok(partition);
     }
     let (elsewhere, unknown) = match topic {
-        TopicKey::Name(name) => (broker.not_leader_error(name, *index), ErrorCode::UnknownTopicOrPartition),
-        TopicKey::Id(id) if broker.image().topic_by_id(*id).is_none() => (None, ErrorCode::UnknownTopicId),
-        TopicKey::Id(id) => (broker.not_leader_error_by_id(*id, *index), ErrorCode::UnknownTopicOrPartition),
+        TopicKey::Name(name) => (cx.not_leader_error(name, *index), ErrorCode::UnknownTopicOrPartition),
+        TopicKey::Id(id) if cx.image().topic_by_id(*id).is_none() => (None, ErrorCode::UnknownTopicId),
+        TopicKey::Id(id) => (cx.not_leader_error_by_id(*id, *index), ErrorCode::UnknownTopicOrPartition),
     };
     Err(elsewhere.map_or_else(|| unknown.into(), FetchError::from))
 }
 
 pub(super) async fn read_one(
-    broker: &Broker,
+    fetches: &Fetches,
     partition: &Arc<Partition>,
     asked: &FetchPartition,
     params: FetchParams<'_>,
@@ -355,7 +378,7 @@ pub(super) async fn read_one(
     if total > 0 && remaining == 0 {
         return Ok(data);
     }
-    data.throttled_for = params.follower.and_then(|follower| broker.throttled_for(partition, follower));
+    data.throttled_for = params.follower.and_then(|follower| fetches.throttled_for(partition, follower));
     if data.throttled_for.is_some() {
         return Ok(data);
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::broker::Broker;
+use crate::broker::context::BrokerContext;
 use crate::metadata::backup::changes::{self, Change};
 use crate::metadata::backup::{Backup, FILE_NAME};
 use crate::metadata::image::ClusterImage;
@@ -36,8 +36,8 @@ const HOUR: Millis = 3_600_000;
 const AGES: [Millis; 3] = [HOUR, 24 * HOUR, 7 * 24 * HOUR];
 
 /// Writes the metadata after each change, at most once a second, and once more at the end.
-pub async fn run(broker: Arc<Broker>, directory: PathBuf, stop: CancellationToken) {
-    let mut images = broker.metadata().images();
+pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationToken) {
+    let mut images = cx.metadata.images();
     // The `events_revision` of the last image whose metadata this process wrote.
     let mut written = 0;
     let mut copies = match Copies::open(directory) {
@@ -52,14 +52,14 @@ pub async fn run(broker: Arc<Broker>, directory: PathBuf, stop: CancellationToke
     loop {
         let is_last = stop.is_cancelled();
         let image = images.borrow_and_update().clone();
-        let begun = broker.clock.elapsed();
+        let begun = cx.clock.elapsed();
         let is_whole = is_last || begun >= whole_due;
         // After a deletion of the cluster's keys in etcd, the file is the only copy.
         let is_deleted = image.brokers.is_empty() && image.topics.is_empty();
         let is_due = image.events_revision != written || (is_whole && copies.has_changes);
         if is_due && !is_deleted {
             let topics = u32::try_from(image.topics.len()).unwrap_or(u32::MAX);
-            let (revision, now) = (image.events_revision, broker.clock.now_ms());
+            let (revision, now) = (image.events_revision, cx.clock.now_ms());
             let write = tokio::task::spawn_blocking(move || {
                 let result =
                     if is_whole { copies.write_whole(&image, now) } else { copies.write(&image, now) };
@@ -68,7 +68,7 @@ pub async fn run(broker: Arc<Broker>, directory: PathBuf, stop: CancellationToke
             // It fails only if it panics.
             let Ok((returned, result)) = write.await else { return };
             copies = returned;
-            let end = broker.clock.elapsed();
+            let end = cx.clock.elapsed();
             match result {
                 Ok(()) => {
                     written = revision;
@@ -87,7 +87,7 @@ pub async fn run(broker: Arc<Broker>, directory: PathBuf, stop: CancellationToke
         if is_last {
             return;
         }
-        let until_whole = whole_due.saturating_sub(broker.clock.elapsed()).max(PAUSE);
+        let until_whole = whole_due.saturating_sub(cx.clock.elapsed()).max(PAUSE);
         tokio::select! {
             () = stop.cancelled() => {}
             // An error means that no more images come.

@@ -7,29 +7,18 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use crate::broker::Broker;
-use crate::metadata::MetadataError;
-use crate::types::BrokerId;
+use crate::broker::context::BrokerContext;
 
 /// Pause before a failed write is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-impl Broker {
-    /// Removes a broker that is not registered from the metadata.
-    pub async fn unregister(&self, id: BrokerId, who: &str) -> Result<(), MetadataError> {
-        let revision = self.metadata().forget_broker(id).await?;
-        self.audit(who, format!("unregistered broker {id}"), revision);
-        Ok(())
-    }
-}
-
 /// Runs until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut registrations = broker.metadata().registrations();
+pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
+    let mut registrations = cx.metadata.registrations();
     let store = async {
         loop {
             registrations.borrow_and_update();
-            while let Err(cause) = broker.metadata().note_seen().await {
+            while let Err(cause) = cx.metadata.note_seen().await {
                 debug!(%cause, "the address of this broker is not stored yet");
                 tokio::time::sleep(RETRY_AFTER).await;
             }

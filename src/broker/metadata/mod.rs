@@ -1,6 +1,6 @@
 //! What the broker derives from the cluster's metadata, and keeps of it.
 
 pub mod backup;
-pub(super) mod image_updates;
+
 pub mod last_address;
 pub mod response_cache;

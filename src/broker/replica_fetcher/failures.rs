@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::broker::partitions::PartitionId;
+use crate::broker::context::partitions::PartitionId;
 
 /// The failures of one worker since their last success.
 #[derive(Default)]

@@ -24,16 +24,16 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::partitions::PartitionId;
+use self::failures::{Failure, Failures};
+use self::worker::Worker;
+use super::context::partitions::PartitionId;
+use super::peers::address_of;
 use crate::config::ReplicationConfig;
-use crate::metadata::image::{BrokerImage, ClusterImage, PartitionImage, ReplicaEntry};
+use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::replication::Partition;
 use crate::security::client::ClientSecurity;
 use crate::types::throttle::SharedThrottle;
 use crate::types::{BrokerId, LeaderEpoch};
-
-use self::failures::{Failure, Failures};
-use self::worker::Worker;
 
 /// Most threads that the fetchers share. One thread can append the records of several leaders at the speed of a network.
 const THREADS_MAX: usize = 4;
@@ -268,11 +268,4 @@ fn shard_of((topic, partition): PartitionId, fetchers: usize) -> usize {
     let hash = (high ^ low).wrapping_mul(31).wrapping_add(u64::from(partition.unsigned_abs()));
     let shards = u64::try_from(fetchers).unwrap_or(1).max(1);
     usize::try_from(hash % shards).unwrap_or(0)
-}
-
-/// Returns the address at which other brokers reach `broker`.
-pub(super) fn address_of(broker: &BrokerImage, listener: Option<&str>) -> Option<String> {
-    let endpoint = broker.inter_broker_endpoint(listener)?;
-    let (host, port) = (&endpoint.host, endpoint.port);
-    Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }

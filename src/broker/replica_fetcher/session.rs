@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use smallvec::SmallVec;
 
-use crate::broker::partitions::PartitionId;
+use crate::broker::context::partitions::PartitionId;
 use crate::protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 
 #[derive(Debug)]

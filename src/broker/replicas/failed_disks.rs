@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use uuid::Uuid;
 
-use crate::broker::Broker;
+use crate::broker::context::BrokerContext;
 use crate::log::LogHealth;
 use crate::metadata::Directories;
 use crate::metadata::image::{ClusterImage, ReplicaEntry, TopicImage};
@@ -22,19 +22,19 @@ use crate::replication::offline::{self, Decision, OfflineReason, Stage};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Takes the replicas of this broker offline and back online, until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
     let (mut known, mut announced) = (Vec::new(), Directories::default());
     loop {
-        let any_fails = check_replicas(&broker);
-        let offline = broker.log_dirs().offline();
+        let any_fails = check_replicas(&cx);
+        let offline = cx.log_dirs.offline();
         if offline != known {
             report(&offline);
             known.clone_from(&offline);
         }
-        let directories = Directories { offline, cordoned: broker.log_dirs().cordoned() };
+        let directories = Directories { offline, cordoned: cx.log_dirs.cordoned() };
         let announcing = directories != announced;
         if announcing {
-            match broker.metadata().set_directories(directories.clone()).await {
+            match cx.metadata.set_directories(directories.clone()).await {
                 Ok(_) => announced = directories,
                 Err(cause) => {
                     debug!(%cause, "the state of the log directories cannot be registered, retrying")
@@ -44,7 +44,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            () = broker.log_dirs().health_changed() => {}
+            () = cx.log_dirs.health_changed() => {}
             () = tokio::time::sleep(POLL_INTERVAL), if any_fails || announcing => {}
         }
     }
@@ -62,10 +62,10 @@ fn report(directories: &[Uuid]) {
 }
 
 /// Takes failing replicas offline, and working ones back online. Returns whether any replica fails.
-fn check_replicas(broker: &Broker) -> bool {
-    let (image, me) = (broker.image(), broker.replica_entry());
+fn check_replicas(cx: &BrokerContext) -> bool {
+    let (image, me) = (cx.image(), cx.replica_entry());
     let mut any_fails = false;
-    for held in broker.partitions().topics() {
+    for held in cx.partitions.topics() {
         let Some(topic) = image.topic_by_id(held.id) else { continue };
         for partition in held.partitions() {
             let health = partition.log().health();
@@ -78,7 +78,7 @@ fn check_replicas(broker: &Broker) -> bool {
                 continue;
             }
             any_fails |= health != LogHealth::Works;
-            match (should_go_offline(broker, &image, topic, partition, me, health), is_out) {
+            match (should_go_offline(cx, &image, topic, partition, me, health), is_out) {
                 (true, false) => drop(partition.take_offline(reason_for(health))),
                 (false, true) => partition.rejoin(),
                 _ => {}
@@ -113,7 +113,7 @@ const fn reason_for(health: LogHealth) -> OfflineReason {
 
 /// Whether the partition should be served by other replicas only.
 fn should_go_offline(
-    broker: &Broker,
+    cx: &BrokerContext,
     image: &ClusterImage,
     topic: &TopicImage,
     partition: &Partition,
@@ -126,26 +126,14 @@ fn should_go_offline(
         LogHealth::Works => false,
         // Without etcd no other replica can take over, and clients could no longer read.
         LogHealth::NotWritten | LogHealth::Hangs => {
-            broker.metadata().session().reachable
+            cx.metadata.session().reachable
                 && offline::is_served_by_another(image, state, me.id, reason_for(health))
         }
         LogHealth::NotOpened | LogHealth::Offline => {
-            let rules = broker.election_rules(image, topic);
+            let rules = cx.election_rules(image, topic);
             let (reason, last_role) = (reason_for(health), partition.role().epoch());
             let decision = offline::decide(image.at(topic.id, index), me, reason, last_role, rules);
             decision != Decision::Reached(Stage::LastCopy)
         }
-    }
-}
-
-impl Broker {
-    /// Continues all fetches of followers on new threads.
-    pub fn restart_fetchers(&self) {
-        self.fetchers.restart();
-    }
-
-    /// Fails all appends that wait, so that no producer has to wait for a task on a blocked thread.
-    pub fn cancel_waiting_appends(&self) {
-        self.partitions().all().iter().for_each(|partition| partition.cancel_waiting_appends());
     }
 }

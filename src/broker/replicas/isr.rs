@@ -9,9 +9,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
+use super::Replicas;
 use super::offline::{self, RETRY_AFTER};
-use crate::broker::Broker;
-use crate::broker::reports::problems::LASTING;
+use crate::broker::context::BrokerContext;
+use crate::broker::context::health::LASTING;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
@@ -26,15 +27,15 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 const IDLE_BATCH: usize = 1_024;
 
 /// Runs until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let checks = Checks { broker, again: PartitionSet::default(), batches: TaskTracker::new() };
+pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
+    let checks = Checks { replicas, again: PartitionSet::default(), batches: TaskTracker::new() };
     stop.run_until_cancelled(async { tokio::join!(checks.of_busy(), checks.of_idle()) }).await;
     checks.batches.close();
     checks.batches.wait().await;
 }
 
 struct Checks {
-    broker: Arc<Broker>,
+    replicas: Arc<Replicas>,
     /// Partitions that are not idle and must be checked again. The others cost nothing until they request a check.
     again: PartitionSet,
     batches: TaskTracker,
@@ -43,7 +44,7 @@ struct Checks {
 impl Checks {
     /// Batches run concurrently, so that a slow one does not delay other partitions.
     async fn of_busy(&self) {
-        let lag_max = self.broker.broker_config().replication.lag_max;
+        let lag_max = self.replicas.cx.broker_config().replication.lag_max;
         let mut intervals =
             tokio::time::interval((lag_max / 4).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX));
         intervals.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -51,7 +52,7 @@ impl Checks {
             tokio::select! {
                 biased;
                 _ = intervals.tick() => self.check_again(),
-                partitions = self.broker.isr_checks.busy.next(usize::MAX) => drop(self.check(partitions)),
+                partitions = self.replicas.isr_checks.busy.next(usize::MAX) => drop(self.check(partitions)),
             }
             tokio::task::yield_now().await;
         }
@@ -61,15 +62,15 @@ impl Checks {
         let partitions = self.again.take(usize::MAX);
         partitions.iter().for_each(|partition| partition.begin_check_interval());
         let (busy, idle): (Vec<_>, Vec<_>) = partitions.into_iter().partition(|one| one.log().is_open());
-        idle.iter().for_each(|partition| self.broker.isr_checks.idle.add(partition));
+        idle.iter().for_each(|partition| self.replicas.isr_checks.idle.add(partition));
         drop(self.check(busy));
     }
 
     /// One batch at a time, and none during elections: after the loss of a broker, partitions without a leader need etcd first.
     async fn of_idle(&self) {
         loop {
-            let partitions = self.broker.isr_checks.idle.next(IDLE_BATCH).await;
-            drop(self.broker.elections.campaign.lock().await);
+            let partitions = self.replicas.isr_checks.idle.next(IDLE_BATCH).await;
+            drop(self.replicas.elections.campaign.lock().await);
             match self.check(partitions) {
                 Some(batch) => drop(batch.await),
                 None => tokio::task::yield_now().await,
@@ -79,29 +80,29 @@ impl Checks {
 
     /// Returns the task that sends the changes of ISRs, if there are any.
     fn check(&self, partitions: Vec<Arc<Partition>>) -> Option<JoinHandle<()>> {
-        let Self { broker, again, batches } = self;
-        let withdrawn = offline::take_changes(broker, &partitions);
+        let Self { replicas, again, batches } = self;
+        let withdrawn = offline::take_changes(&replicas.cx, &partitions);
         if !withdrawn.is_empty() {
-            batches.spawn(offline::send(Arc::clone(broker), withdrawn));
+            batches.spawn(offline::send(Arc::clone(replicas), withdrawn));
         }
-        offline::repair(broker, &partitions, batches);
-        let taken = take_changes(broker, &partitions);
+        offline::repair(replicas, &partitions, batches);
+        let taken = take_changes(&replicas.cx, &partitions);
         for partition in partitions.iter().filter(|partition| !partition.is_idle()) {
             again.add(partition);
             // It may become a problem before the next check.
             if !partition.waits_for(LASTING.saturating_sub(CHECK_INTERVAL_MAX)).is_empty() {
-                broker.isr_checks.troubled.add(partition);
+                replicas.isr_checks.troubled.add(partition);
             }
         }
-        (!taken.is_empty()).then(|| batches.spawn(send(Arc::clone(broker), taken)))
+        (!taken.is_empty()).then(|| batches.spawn(send(Arc::clone(&replicas.cx), taken)))
     }
 }
 
 /// A change that is being sent, with its partition and leader epoch.
 type SentChange = (Arc<Partition>, LeaderEpoch, PartitionChange);
 
-fn take_changes(broker: &Broker, partitions: &[Arc<Partition>]) -> Vec<SentChange> {
-    let image = broker.image();
+fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentChange> {
+    let image = cx.image();
     let take = |partition: &Arc<Partition>| {
         let (change, epoch) = partition.take_isr_change(&image)?;
         debug!(partition = %partition.name(), why = change.value.value.why, "ISR change");
@@ -110,11 +111,11 @@ fn take_changes(broker: &Broker, partitions: &[Arc<Partition>]) -> Vec<SentChang
     partitions.iter().filter_map(take).collect()
 }
 
-async fn send(broker: Arc<Broker>, taken: Vec<SentChange>) {
-    let image = broker.image();
+async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
+    let image = cx.image();
     let moves: Vec<_> = taken.iter().map(|(.., change)| moves(&image, change)).collect();
     let changes = taken.iter().map(|(.., change)| change.clone()).collect();
-    let outcomes = broker.metadata().change_partitions(changes).await;
+    let outcomes = cx.metadata.change_partitions(changes).await;
     let mut again = Vec::new();
     for (((partition, epoch, change), outcome), (left, joined)) in taken.into_iter().zip(&outcomes).zip(moves)
     {

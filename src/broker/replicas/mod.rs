@@ -5,4 +5,48 @@ pub mod isr;
 mod offline;
 pub mod removal;
 pub mod repair;
-pub mod strays;
+
+use std::sync::Arc;
+
+use super::context::BrokerContext;
+use super::coordinators::Coordinators;
+use super::election::Elections;
+use super::peers::Peers;
+use super::replica_fetcher::Fetchers;
+use super::share::ShareGroups;
+use crate::config::Dynamic;
+use crate::replication::IsrCheckQueue;
+
+pub struct Replicas {
+    cx: Arc<BrokerContext>,
+    peers: Arc<Peers>,
+    elections: Arc<Elections>,
+    coordinators: Arc<Coordinators>,
+    share_groups: Arc<ShareGroups>,
+    /// Partitions whose ISR must be checked.
+    pub(super) isr_checks: Arc<IsrCheckQueue>,
+    pub fetchers: Fetchers,
+}
+
+impl Replicas {
+    pub fn new(
+        cx: &Arc<BrokerContext>,
+        peers: &Arc<Peers>,
+        elections: &Arc<Elections>,
+        coordinators: &Arc<Coordinators>,
+        share_groups: &Arc<ShareGroups>,
+    ) -> Arc<Self> {
+        let fetchers =
+            Fetchers::new(cx.id(), cx.broker_config().replication.clone(), Arc::clone(&peers.security));
+        fetchers.set_copy_rate(cx.config.copy_rate(&Dynamic::default()));
+        Arc::new(Self {
+            cx: Arc::clone(cx),
+            peers: Arc::clone(peers),
+            elections: Arc::clone(elections),
+            coordinators: Arc::clone(coordinators),
+            share_groups: Arc::clone(share_groups),
+            isr_checks: Arc::default(),
+            fetchers,
+        })
+    }
+}

@@ -8,8 +8,9 @@ use futures_util::future::join_all;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use crate::broker::Broker;
-use crate::broker::peers::pool::BrokerRequest;
+use super::Replicas;
+use crate::broker::context::BrokerContext;
+use crate::broker::peers::BrokerRequest;
 use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::group::command::{GroupKind, Name};
@@ -28,18 +29,18 @@ const APPLIED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the changes for those of `partitions` that are offline.
 pub(super) fn take_changes(
-    broker: &Broker,
+    cx: &BrokerContext,
     partitions: &[Arc<Partition>],
 ) -> Vec<(Arc<Partition>, PartitionChange)> {
-    let image = broker.image();
-    let me = broker.replica_entry();
+    let image = cx.image();
+    let me = cx.replica_entry();
     let take = |partition: &Arc<Partition>| {
         let topic = image.topics.get(&partition.topic_id())?;
         // A restored record does not tell whether this is the last copy: the election does.
         if image.is_from_backup(topic, topic.partition(partition.name().partition)?) {
             return None;
         }
-        let rules = broker.election_rules(&image, topic);
+        let rules = cx.election_rules(&image, topic);
         let change = partition.next_offline_change(&image, me, rules)?;
         Some((Arc::clone(partition), change))
     };
@@ -47,17 +48,22 @@ pub(super) fn take_changes(
 }
 
 /// Recovers those of `partitions` whose damaged logs may be truncated now, and brings them back online.
-pub(in crate::broker) fn repair(broker: &Arc<Broker>, partitions: &[Arc<Partition>], tasks: &TaskTracker) {
+pub(in crate::broker) fn repair(
+    replicas: &Arc<Replicas>,
+    partitions: &[Arc<Partition>],
+    tasks: &TaskTracker,
+) {
     for partition in partitions.iter().filter(|partition| partition.offline_state().is_some()) {
         let Some(stage) = partition.take_repair() else { continue };
-        let (broker, partition) = (Arc::clone(broker), Arc::clone(partition));
+        let (replicas, partition) = (Arc::clone(replicas), Arc::clone(partition));
         tasks.spawn(async move {
             // Followers of a replicated partition compare the epochs of the remaining records. A single replica skips offsets, so that none
             // is used twice.
-            let record = broker.image().partition(partition.topic_id(), partition.name().partition).cloned();
+            let record =
+                replicas.cx.image().partition(partition.topic_id(), partition.name().partition).cloned();
             let is_single = record.is_some_and(|record| record.replicas.len() == 1);
             let skip_to = if stage == Stage::LastCopy && is_single {
-                Some(largest_committed(&broker, &partition).await)
+                Some(largest_committed(&replicas, &partition).await)
             } else {
                 None
             };
@@ -85,31 +91,31 @@ pub(in crate::broker) fn repair(broker: &Arc<Broker>, partitions: &[Arc<Partitio
 }
 
 /// Returns the largest offset that a group committed for a partition, or that a share group has reached: the log reached at least that far.
-async fn largest_committed(broker: &Broker, replica: &Partition) -> Offset {
+async fn largest_committed(replicas: &Replicas, replica: &Partition) -> Offset {
     let partition = replica.name();
     // Wait for the roles of the current image, so that the partitions of the offsets topic are known.
-    let _ = broker.wait_until_applied(broker.image().revision, GROUPS_TIMEOUT).await;
+    let _ = replicas.cx.wait_until_applied(replicas.cx.image().revision, GROUPS_TIMEOUT).await;
     let (topic, index) = (partition.topic.as_str(), partition.partition);
     if topic == OFFSETS_TOPIC {
         return Offset::default();
     }
     let loaded = async {
-        while broker.groups().shard_counts().0 != broker.groups().shard_counts().1 {
+        while replicas.coordinators.group.shard_counts().0 != replicas.coordinators.group.shard_counts().1 {
             tokio::time::sleep(RETRY_AFTER).await;
         }
     };
     let mut is_complete = tokio::time::timeout(GROUPS_TIMEOUT, loaded).await.is_ok();
     let (mut largest, mut share_groups) = (0, Vec::new());
-    let image = broker.image();
-    broker.groups().look(|shard| {
+    let image = replicas.cx.image();
+    replicas.coordinators.group.look(|shard| {
         let all = shard.offsets().iter(&image);
         let of_this = all.filter(|(_, name, at, _)| ***name == *topic && *at == index);
         largest = of_this.map(|(.., offset)| offset).fold(largest, i64::max);
         share_groups.extend(shard.listed().filter(|it| it.kind == GroupKind::Share).map(|it| it.group));
     });
     let request = &LargestCommitted(topic, index);
-    let answers = join_all(broker.others().into_iter().map(|id| async move {
-        tokio::time::timeout(GROUPS_TIMEOUT, broker.ask_broker(id, request)).await.ok()?.ok()
+    let answers = join_all(replicas.peers.others().into_iter().map(|id| async move {
+        tokio::time::timeout(GROUPS_TIMEOUT, replicas.peers.ask_broker(id, request)).await.ok()?.ok()
     }));
     for answer in answers.await {
         is_complete &= answer.is_some();
@@ -117,9 +123,9 @@ async fn largest_committed(broker: &Broker, replica: &Partition) -> Offset {
         largest = largest.max(offset);
         share_groups.extend(groups);
     }
-    let reached = share_groups
-        .iter()
-        .map(|group| tokio::time::timeout(GROUPS_TIMEOUT, broker.share_progress_end(group, replica)));
+    let reached = share_groups.iter().map(|group| {
+        tokio::time::timeout(GROUPS_TIMEOUT, replicas.share_groups.share_progress_end(group, replica))
+    });
     for end in join_all(reached.collect::<Vec<_>>()).await {
         let end = end.ok().flatten();
         is_complete &= end.is_some();
@@ -148,9 +154,9 @@ impl BrokerRequest for LargestCommitted<'_> {
 }
 
 /// Sends the changes. Whatever the outcome, the partitions are checked again: the image shows their stage.
-pub(in crate::broker) async fn send(broker: Arc<Broker>, taken: Vec<(Arc<Partition>, PartitionChange)>) {
+pub(in crate::broker) async fn send(replicas: Arc<Replicas>, taken: Vec<(Arc<Partition>, PartitionChange)>) {
     let (partitions, changes): (Vec<_>, Vec<_>) = taken.into_iter().unzip();
-    let outcomes = broker.metadata().change_partitions(changes).await;
+    let outcomes = replicas.cx.metadata.change_partitions(changes).await;
     let revisions = outcomes.iter().filter_map(|outcome| match outcome {
         PartitionOutcome::Written(epoch) => Some(epoch.get()),
         _ => None,
@@ -159,7 +165,7 @@ pub(in crate::broker) async fn send(broker: Arc<Broker>, taken: Vec<(Arc<Partiti
     if let Some(revision) = revisions.max() {
         info!(partitions = written, "replicas of this broker are marked offline in etcd");
         // A late image only causes another check.
-        let _ = broker.wait_until_applied(revision, APPLIED_TIMEOUT).await;
+        let _ = replicas.cx.wait_until_applied(revision, APPLIED_TIMEOUT).await;
     }
     if written < partitions.len() {
         debug!(?outcomes, "some replicas could not be marked offline, trying again");
@@ -167,6 +173,6 @@ pub(in crate::broker) async fn send(broker: Arc<Broker>, taken: Vec<(Arc<Partiti
     }
     for partition in partitions {
         partition.end_offline_change();
-        broker.isr_checks.busy.add(&partition);
+        replicas.isr_checks.busy.add(&partition);
     }
 }

@@ -13,11 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::stream;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use tracing::{error, info, warn};
 
-use crate::broker::Broker;
-use crate::broker::partitions::PartitionId;
+use crate::broker::context::BrokerContext;
+use crate::broker::context::partitions::PartitionId;
+use crate::broker::election::after_restore::AfterRestore;
+use crate::broker::strays::StrayLogs;
 use crate::controller::housekeeping::{self, DeletionStep};
 use crate::log::{MAY_COME_BACK, Unusable};
 use crate::metadata::image::{ClusterImage, PartitionImage, SelectedTopics, TopicImage};
@@ -58,6 +61,9 @@ struct UnassignedReplica {
 
 /// Replicas that this broker no longer hosts, and the deletions of their logs.
 pub struct ReplicaRemover {
+    cx: Arc<BrokerContext>,
+    strays: Arc<StrayLogs>,
+    restore: Arc<AfterRestore>,
     /// Closed, but not to be deleted yet.
     replicas: BTreeMap<PartitionId, UnassignedReplica>,
     /// Number of deletions in progress, by topic.
@@ -71,9 +77,12 @@ pub struct ReplicaRemover {
     reporting: bool,
 }
 
-impl Default for ReplicaRemover {
-    fn default() -> Self {
+impl ReplicaRemover {
+    pub fn new(cx: &Arc<BrokerContext>, strays: &Arc<StrayLogs>, restore: &Arc<AfterRestore>) -> Self {
         Self {
+            cx: Arc::clone(cx),
+            strays: Arc::clone(strays),
+            restore: Arc::clone(restore),
             replicas: BTreeMap::new(),
             deletions: BTreeMap::new(),
             being_kept: BTreeSet::new(),
@@ -82,9 +91,7 @@ impl Default for ReplicaRemover {
             reporting: false,
         }
     }
-}
 
-impl ReplicaRemover {
     /// Closes a replica that was assigned to other brokers. Its log stays until etcd confirms the assignment.
     pub fn add(&mut self, partition: &Arc<Partition>) {
         partition.close();
@@ -101,20 +108,18 @@ impl ReplicaRemover {
     /// immediately.
     pub fn delete_topics(
         &mut self,
-        broker: &Broker,
         image: &Arc<ClusterImage>,
         before: &ClusterImage,
         changed: &BTreeSet<TopicId>,
     ) -> Vec<Work> {
         let (mut work, mut names) = (Vec::new(), Vec::new());
         let mut unopened: BTreeMap<Option<TopicId>, Vec<TopicPartition>> = BTreeMap::new();
-        for (name, id) in broker.log_dirs().unopened() {
+        for (name, id) in self.cx.log_dirs.unopened() {
             unopened.entry(id).or_default().push(name);
         }
         for topic in image.topics_or_all(Some(changed)).filter(|topic| topic.deleting) {
             self.unreported.insert(topic.id);
-            let logs =
-                self.delete_logs(broker, image, topic, unopened.remove(&Some(topic.id)).unwrap_or_default());
+            let logs = self.delete_logs(image, topic, unopened.remove(&Some(topic.id)).unwrap_or_default());
             if !logs.is_empty() {
                 names.push(topic.name.as_str());
                 work.push(self.delete(topic.id, logs));
@@ -132,21 +137,20 @@ impl ReplicaRemover {
         }
         for (topic, names) in unopened {
             let topic = topic.and_then(|id| image.topics.get(&id)).filter(|topic| !topic.deleting);
-            work.extend(topic.and_then(|topic| self.add_unopened(broker, image, topic, &names)));
+            work.extend(topic.and_then(|topic| self.add_unopened(image, topic, &names)));
         }
         work
     }
 
     fn delete_logs(
         &mut self,
-        broker: &Broker,
         image: &ClusterImage,
         topic: &TopicImage,
         unopened: Vec<TopicPartition>,
     ) -> Vec<Deleted> {
-        let (dirs, is_kept) = (broker.log_dirs(), image.undo(topic.id).is_some());
+        let (dirs, is_kept) = (Arc::clone(&self.cx.log_dirs), image.undo(topic.id).is_some());
         let mut logs = Vec::new();
-        let held = broker.partitions().topic_by_id(topic.id);
+        let held = self.cx.partitions.topic_by_id(topic.id);
         let held = held.iter().flat_map(|held| held.partitions().cloned());
         let departing = self.take_topic(topic.id).into_iter().filter_map(|replica| replica.partition);
         for partition in held.chain(departing) {
@@ -163,24 +167,23 @@ impl ReplicaRemover {
                 if is_kept { dirs.keep_unopened(&name, MAY_COME_BACK) } else { dirs.delete_unopened(&name) };
             logs.push((name, removal));
         }
-        logs.extend(delete_strays(broker, image, topic.id));
+        logs.extend(delete_strays(&self.cx, image, topic.id));
         logs
     }
 
     /// Adds those of these logs on the disk whose partitions other brokers have. After a restore, they are kept as strays instead.
     fn add_unopened(
         &mut self,
-        broker: &Broker,
         image: &ClusterImage,
         topic: &TopicImage,
         names: &[TopicPartition],
     ) -> Option<Work> {
-        let is_after_restore = broker.metadata().is_after_restore();
+        let is_after_restore = self.cx.metadata.is_after_restore();
         let mut kept = Vec::new();
         for name in names {
             // The record may be older than the log, which may be the only one with the records.
             let is_kept = match readable(image, topic.id, name.partition) {
-                Some(state) if state.replicas.contains(&broker.id()) => continue,
+                Some(state) if state.replicas.contains(&self.cx.id()) => continue,
                 Some(state) => {
                     (is_after_restore || image.is_from_backup(topic, state)) && !mutated(Mutation::E18Deletes)
                 }
@@ -188,7 +191,7 @@ impl ReplicaRemover {
                 None => continue,
             };
             if is_kept {
-                kept.push((name.clone(), broker.log_dirs().keep_unopened(name, WENT_BACK)));
+                kept.push((name.clone(), self.cx.log_dirs.keep_unopened(name, WENT_BACK)));
             } else {
                 self.replicas
                     .entry((topic.id, name.partition))
@@ -205,12 +208,12 @@ impl ReplicaRemover {
 
     /// Keeps the logs of the departed replicas of some topics as strays: etcd was restored, so no record shows that other brokers have their
     /// records.
-    pub fn keep(&mut self, broker: &Broker, is_meant: impl Fn(TopicId) -> bool) -> Vec<Work> {
+    pub fn keep(&mut self, is_meant: impl Fn(TopicId) -> bool) -> Vec<Work> {
         let meant: Vec<_> = self.replicas.extract_if(.., |(topic, _), _| is_meant(*topic)).collect();
         let open = meant.into_iter().filter_map(|(_, replica)| replica.partition);
         let keep = |partition: Arc<Partition>| {
             self.being_kept.insert(partition.topic_id());
-            let kept = broker.log_dirs().keep_log(partition.log(), WENT_BACK);
+            let kept = self.cx.log_dirs.keep_log(partition.log(), WENT_BACK);
             self.delete(partition.topic_id(), vec![(partition.name().clone(), kept)])
         };
         open.map(keep).collect()
@@ -238,40 +241,40 @@ impl ReplicaRemover {
     }
 
     /// Returns the confirmations and reports that follow from `image`, whose roles are already applied.
-    pub fn next(&mut self, broker: &Arc<Broker>, image: &Arc<ClusterImage>) -> Vec<Work> {
+    pub fn next(&mut self, image: &Arc<ClusterImage>) -> Vec<Work> {
         let open = self.replicas.values().filter_map(|replica| replica.partition.as_ref());
-        *broker.unused_logs.lock() = open.map(|partition| partition.name().clone()).collect();
+        *self.strays.unused_logs.lock() = open.map(|partition| partition.name().clone()).collect();
         if self.deletions.is_empty() {
-            *broker.set_aside_after.lock() = Some(image.position().restore());
+            *self.restore.set_aside_after.lock() = Some(image.position().restore());
         }
         let mut records: BTreeMap<TopicId, Vec<(i32, PartitionEpoch)>> = BTreeMap::new();
         for ((topic, index), replica) in &mut self.replicas {
             let used = replica.partition.as_ref().map_or(PartitionEpoch(0), |held| held.partition_epoch());
             let state = readable(image, *topic, *index);
             if let Some(state) =
-                state.filter(|state| replica.asked.is_none() && takes_away(state, broker, used))
+                state.filter(|state| replica.asked.is_none() && takes_away(state, &self.cx, used))
             {
                 replica.asked = Some(state.partition_epoch);
                 records.entry(*topic).or_default().push((*index, state.partition_epoch));
             }
         }
         let confirm =
-            |(id, records)| Some(confirm(Arc::clone(broker), image.topics.get(&id)?.clone(), records));
+            |(id, records)| Some(confirm(Arc::clone(&self.cx), image.topics.get(&id)?.clone(), records));
         let mut work: Vec<Work> = records.into_iter().filter_map(confirm).collect();
         if !self.reporting {
-            let endings = self.endings(broker, image);
+            let endings = self.endings(image);
             self.reporting = !endings.is_empty();
-            work.extend(self.reporting.then(|| report(Arc::clone(broker), endings)));
+            work.extend(self.reporting.then(|| report(Arc::clone(&self.cx), endings)));
         }
         work
     }
 
     /// The deletions whose progress etcd must be told. The others are dropped, because they may wait for another broker for days.
-    fn endings(&mut self, broker: &Broker, image: &ClusterImage) -> Vec<DeletionStep> {
+    fn endings(&mut self, image: &ClusterImage) -> Vec<DeletionStep> {
         let mut endings = Vec::new();
         self.unreported.retain(|id| {
-            let has_logs = self.deletions.contains_key(id) || broker.partitions().topic_by_id(*id).is_some();
-            let ending = housekeeping::ending(image, *id, broker.id()).filter(|_| !has_logs);
+            let has_logs = self.deletions.contains_key(id) || self.cx.partitions.topic_by_id(*id).is_some();
+            let ending = housekeeping::ending(image, *id, self.cx.id()).filter(|_| !has_logs);
             endings.extend(ending);
             ending.is_some()
         });
@@ -279,7 +282,7 @@ impl ReplicaRemover {
     }
 
     /// Applies the result of some work and returns the work that follows. `image` is the newest one whose roles are applied.
-    pub fn done(&mut self, done: WorkDone, broker: &Arc<Broker>, image: &Arc<ClusterImage>) -> Vec<Work> {
+    pub fn done(&mut self, done: WorkDone, image: &Arc<ClusterImage>) -> Vec<Work> {
         let mut work = Vec::new();
         match done {
             // A log that remains is on a failed disk: it is deleted after a restart, and reported to etcd then.
@@ -293,7 +296,7 @@ impl ReplicaRemover {
                 }
                 self.unreported.insert(topic);
                 // The deletion may have become final while the logs were renamed.
-                let strays = delete_strays(broker, image, topic);
+                let strays = delete_strays(&self.cx, image, topic);
                 if !strays.is_empty() {
                     work.push(self.delete(topic, strays));
                 }
@@ -301,13 +304,13 @@ impl ReplicaRemover {
             WorkDone::Report => self.reporting = false,
             WorkDone::Confirmation(topic, records, is_current) => {
                 let gone = self.confirmed(topic, &records, is_current, image);
-                let logs: Vec<_> = gone.into_iter().map(|name| delete_replica(broker, name)).collect();
+                let logs: Vec<_> = gone.into_iter().map(|name| delete_replica(&self.cx, name)).collect();
                 if !logs.is_empty() {
                     work.push(self.delete(topic, logs));
                 }
             }
         }
-        work.extend(self.next(broker, image));
+        work.extend(self.next(image));
         work
     }
 
@@ -346,34 +349,37 @@ fn readable(image: &ClusterImage, topic: TopicId, index: i32) -> Option<&Arc<Par
 }
 
 /// Whether the record is newer than `used` and assigns the partition to other brokers.
-fn takes_away(state: &PartitionImage, broker: &Broker, used: PartitionEpoch) -> bool {
-    state.partition_epoch > used && !state.replicas.contains(&broker.id())
+fn takes_away(state: &PartitionImage, cx: &BrokerContext, used: PartitionEpoch) -> bool {
+    state.partition_epoch > used && !state.replicas.contains(&cx.id())
 }
 
 type Deleted = (TopicPartition, MaybeFuture<Result<(), Unusable>>);
 
 /// Deletes the strays of a topic whose deletion is final.
-fn delete_strays(broker: &Broker, image: &ClusterImage, id: TopicId) -> Vec<Deleted> {
+fn delete_strays(cx: &BrokerContext, image: &ClusterImage, id: TopicId) -> Vec<Deleted> {
     let Some(topic) = image.topics.get(&id).filter(|topic| topic.deleting && image.undo(id).is_none()) else {
         return Vec::new();
     };
-    let deletions = broker.log_dirs().delete_renamed_strays(id).into_iter();
+    let deletions = cx.log_dirs.delete_renamed_strays(id).into_iter();
     deletions.map(|(index, deletion)| (TopicPartition::new(topic.name.clone(), index), deletion)).collect()
 }
 
-fn delete_replica(broker: &Broker, (name, partition): (TopicPartition, Option<Arc<Partition>>)) -> Deleted {
+fn delete_replica(
+    cx: &BrokerContext,
+    (name, partition): (TopicPartition, Option<Arc<Partition>>),
+) -> Deleted {
     info!(partition = %name, "replica was moved away: its log is being removed");
     let step = match partition {
-        Some(partition) => broker.log_dirs().delete_log(partition.log()),
-        None => broker.log_dirs().delete_unopened(&name),
+        Some(partition) => cx.log_dirs.delete_log(partition.log()),
+        None => cx.log_dirs.delete_unopened(&name),
     };
     (name, step)
 }
 
 /// Checks that etcd still holds the records that assign the replicas to other brokers: partition indexes and the epochs that were read.
-fn confirm(broker: Arc<Broker>, topic: Arc<TopicImage>, records: Vec<(i32, PartitionEpoch)>) -> Work {
+fn confirm(cx: Arc<BrokerContext>, topic: Arc<TopicImage>, records: Vec<(i32, PartitionEpoch)>) -> Work {
     Box::pin(async move {
-        let stand = broker.metadata().partitions_unchanged(topic.id, records.clone()).await;
+        let stand = cx.metadata.partitions_unchanged(topic.id, records.clone()).await;
         match &stand {
             Ok(true) => {}
             Ok(false) => {
@@ -392,9 +398,9 @@ fn confirm(broker: Arc<Broker>, topic: Arc<TopicImage>, records: Vec<(i32, Parti
 }
 
 /// Reports the progress of topic deletions to etcd.
-fn report(broker: Arc<Broker>, endings: Vec<DeletionStep>) -> Work {
+fn report(cx: Arc<BrokerContext>, endings: Vec<DeletionStep>) -> Work {
     Box::pin(async move {
-        let metadata = broker.metadata();
+        let metadata = &cx.metadata;
         let write = |ending| async move {
             let (topic, reported) = match ending {
                 DeletionStep::Removed(id) => (id, metadata.note_topic_removed(id).await),

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info};
 
-use crate::broker::Broker;
+use crate::broker::context::BrokerContext;
 use crate::log::DamagedLog;
 use crate::replication::Partition;
 use crate::replication::offline::{self, OfflineReason, Stage};
@@ -24,19 +24,19 @@ use crate::types::mutation::{Mutation, mutated};
 const PACE: Duration = Duration::from_secs(1);
 
 /// Repairs damaged logs until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
     let mut repairs = JoinSet::new();
     let mut under_way: BTreeSet<TopicPartition> = BTreeSet::new();
     loop {
-        for damaged in broker.log_dirs().damaged() {
-            let Some(partition) = find(&broker, &damaged) else { continue };
+        for damaged in cx.log_dirs.damaged() {
+            let Some(partition) = find(&cx, &damaged) else { continue };
             let (topic, index) = (partition.topic_id(), partition.name().partition);
-            let is_possible = is_etcd_reachable(&broker)
-                && offline::has_other_in_sync(broker.image().at(topic, index), broker.id());
+            let is_possible =
+                is_etcd_reachable(&cx) && offline::has_other_in_sync(cx.image().at(topic, index), cx.id());
             if is_possible && under_way.insert(damaged.partition.clone()) {
-                let broker = Arc::clone(&broker);
+                let cx = Arc::clone(&cx);
                 repairs.spawn(async move {
-                    repair(&broker, &partition, &damaged).await;
+                    repair(&cx, &partition, &damaged).await;
                     damaged.partition
                 });
             }
@@ -53,17 +53,17 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     }
 }
 
-fn find(broker: &Broker, damaged: &DamagedLog) -> Option<Arc<Partition>> {
-    let topic = broker.partitions().topic(damaged.partition.topic.as_str())?;
+fn find(cx: &BrokerContext, damaged: &DamagedLog) -> Option<Arc<Partition>> {
+    let topic = cx.partitions.topic(damaged.partition.topic.as_str())?;
     topic.partition(damaged.partition.partition).cloned()
 }
 
-fn is_etcd_reachable(broker: &Broker) -> bool {
-    broker.metadata().session().reachable
+fn is_etcd_reachable(cx: &BrokerContext) -> bool {
+    cx.metadata.session().reachable
 }
 
 /// Truncates the log only when the record no longer counts on this replica.
-pub(in crate::broker) async fn repair(broker: &Broker, partition: &Partition, damaged: &DamagedLog) {
+pub(in crate::broker) async fn repair(cx: &BrokerContext, partition: &Partition, damaged: &DamagedLog) {
     let name = partition.name();
     let mut stages = partition.take_offline(OfflineReason::Damaged);
     let reached = loop {
@@ -74,8 +74,8 @@ pub(in crate::broker) async fn repair(broker: &Broker, partition: &Partition, da
         match tokio::time::timeout(PACE, reached).await {
             Ok(reached) => break reached.map(|stage| *stage),
             // The topic was deleted.
-            Err(_) if broker.partitions().topic_by_id(partition.topic_id()).is_none() => return,
-            Err(_) if is_etcd_reachable(broker) => {}
+            Err(_) if cx.partitions.topic_by_id(partition.topic_id()).is_none() => return,
+            Err(_) if is_etcd_reachable(cx) => {}
             Err(_) => break Ok(Stage::Pending),
         }
     };
@@ -92,17 +92,17 @@ pub(in crate::broker) async fn repair(broker: &Broker, partition: &Partition, da
         }
         Err(cause) => {
             error!(partition = %name, %cause, "damaged records cannot be truncated, trying again");
-            truncate_later(broker, partition, damaged).await;
+            truncate_later(cx, partition, damaged).await;
         }
     }
 }
 
 /// Truncates the log when that is possible again, e.g. because the disk has space. The replica stays offline until then. The log may
 /// have been opened again meanwhile, and then it does not know the damage any more.
-async fn truncate_later(broker: &Broker, partition: &Partition, damaged: &DamagedLog) {
+async fn truncate_later(cx: &BrokerContext, partition: &Partition, damaged: &DamagedLog) {
     loop {
         tokio::time::sleep(PACE).await;
-        let is_held = broker.partitions().topic_by_id(partition.topic_id()).is_some();
+        let is_held = cx.partitions.topic_by_id(partition.topic_id()).is_some();
         // If the log was found damaged when it was opened again, another repair brings it back online.
         if !is_held || partition.offline_state().is_none() || partition.log().damage().is_some() {
             return;

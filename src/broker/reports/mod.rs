@@ -4,3 +4,46 @@ pub mod problems;
 pub mod status;
 pub mod warnings;
 pub mod why;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use self::status::Traffic;
+use super::context::BrokerContext;
+use super::controller::racks::Selection;
+use super::controller::racks::shares_rack;
+use super::election::after_restore::AfterRestore;
+use super::replicas::Replicas;
+use super::share::ShareGroups;
+use super::strays::StrayLogs;
+
+pub struct Reports {
+    cx: Arc<BrokerContext>,
+    strays: Arc<StrayLogs>,
+    restore: Arc<AfterRestore>,
+    share_groups: Arc<ShareGroups>,
+    replicas: Arc<Replicas>,
+    sharing_racks: Mutex<Selection>,
+    traffic: Traffic,
+}
+
+impl Reports {
+    pub fn new(
+        cx: &Arc<BrokerContext>,
+        strays: &Arc<StrayLogs>,
+        restore: &Arc<AfterRestore>,
+        share_groups: &Arc<ShareGroups>,
+        replicas: &Arc<Replicas>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cx: Arc::clone(cx),
+            strays: Arc::clone(strays),
+            restore: Arc::clone(restore),
+            share_groups: Arc::clone(share_groups),
+            replicas: Arc::clone(replicas),
+            sharing_racks: Mutex::new(Selection::new(shares_rack)),
+            traffic: Traffic::default(),
+        })
+    }
+}

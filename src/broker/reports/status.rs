@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use crate::broker::Broker;
+use super::Reports;
 use crate::telemetry::metrics::{Flow, total};
 use crate::types::Millis;
 
@@ -54,7 +54,7 @@ impl Traffic {
     }
 }
 
-impl Broker {
+impl Reports {
     pub fn status(&self) -> Status {
         let traffic = self.traffic.0.lock().iter().copied().collect();
         Status { version: env!("CARGO_PKG_VERSION").to_owned(), traffic }
@@ -62,8 +62,8 @@ impl Broker {
 }
 
 /// Takes samples until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let clock = broker.clock();
+pub async fn run(reports: Arc<Reports>, stop: CancellationToken) {
+    let clock = &reports.cx.clock;
     loop {
         let (begun, before) = (clock.elapsed(), FLOWS.map(total));
         if stop.run_until_cancelled(tokio::time::sleep(until_next(clock.now_ms()))).await.is_none() {
@@ -71,7 +71,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
         }
         let mut counted = FLOWS.map(total);
         counted.iter_mut().zip(before).for_each(|(count, before)| *count = count.wrapping_sub(before));
-        broker.traffic.add(clock.now_ms(), clock.elapsed() - begun, counted);
+        reports.traffic.add(clock.now_ms(), clock.elapsed() - begun, counted);
     }
 }
 

@@ -11,9 +11,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::broker::Broker;
-use crate::broker::peers::pool::Newest;
-use crate::client::Request;
+use super::ShareGroups;
+use crate::broker::peers::Newest;
+use crate::client::Request as _;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
 use crate::protocol::messages::share_state::{PartitionRequest, by_topic};
@@ -63,7 +63,7 @@ impl Channels {
     }
 }
 
-impl Broker {
+impl ShareGroups {
     /// Returns the response; `None` if the other broker cannot be reached.
     pub(super) async fn ask_over<Q: PartitionRequest>(
         &self,
@@ -72,12 +72,12 @@ impl Broker {
         question: Q,
     ) -> Option<Q::Response> {
         let (id, (sender, answer)) = ((channel, Q::Request::KEY, key.group.clone()), oneshot::channel());
-        let broker = self.me.upgrade()?;
+        let groups = self.me.upgrade()?;
         let start = |id: &QueueId| -> Box<dyn Any + Send> {
-            self.share_sessions.runtime.spawn(broker.send_queue::<Q>(id.clone()));
+            self.runtime.spawn(groups.send_queue::<Q>(id.clone()));
             Box::new(Queue::<Q>::new())
         };
-        let queues = &self.share_sessions.channels.queues;
+        let queues = &self.channels.queues;
         queues
             .lock()
             .entry(id)
@@ -88,17 +88,18 @@ impl Broker {
     }
 
     async fn send_queue<Q: PartitionRequest>(self: Arc<Self>, id: QueueId) {
-        let ((channel, _, group), channels) = (&id, &self.share_sessions.channels);
+        let ((channel, _, group), channels) = (&id, &self.channels);
         let new = || Arc::new(Semaphore::new(REQUESTS_MAX));
         let requests = Arc::clone(channels.requests.lock().entry(*channel).or_insert_with(new));
-        let limit = self.broker_config().groups.share.write_timeout + TRANSFER;
+        let limit = self.cx.broker_config().groups.share.write_timeout + TRANSFER;
         while let Ok(_under_way) = requests.acquire().await
             && let Some(taken) = channels.take::<Q>(&id)
         {
             let (questions, senders): (Vec<_>, Vec<_>) =
                 taken.into_iter().map(|(topic, question, sender)| ((topic, question), sender)).unzip();
             let request = Newest(Q::request(group.clone(), by_topic(questions)));
-            if let Ok(Ok(response)) = tokio::time::timeout(limit, self.ask_broker(channel.to, &request)).await
+            if let Ok(Ok(response)) =
+                tokio::time::timeout(limit, self.peers.ask_broker(channel.to, &request)).await
             {
                 let answers = Q::answers(response).into_iter().flat_map(|(_, answers)| answers);
                 // The task that asked may have ended.

@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tracing::warn;
 
+use super::ShareGroups;
 use super::loaded::LeaderPartition;
-use crate::broker::Broker;
 use crate::broker::admin::topics::TopicSpec;
 use crate::broker::errors::ApiError;
-use crate::broker::peers::pool::Newest;
+use crate::broker::peers::Newest;
 use crate::client::StrBytes;
 use crate::client::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::client::messages::{ProduceRequest, TopicName};
@@ -36,10 +36,10 @@ const TIMEOUT_MS: u16 = 5_000;
 const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS as u64);
 const ENABLES_TOPIC: &str = "errors.deadletterqueue.group.enable";
 
-impl Broker {
+impl ShareGroups {
     /// Writes the first dead letters of a share partition. Returns the pause before the next attempt, if that has failed.
     pub(super) async fn write_dead_letters(self: &Arc<Self>, source: &LeaderPartition) -> Option<Duration> {
-        let (slot, image) = (&source.slot, self.image());
+        let (slot, image) = (&source.slot, self.cx.image());
         let rules = self.delivery_rules(&slot.key.group);
         let mut letters: Vec<_> =
             source.loaded.look(|core| core.dead_letters(&rules).take(LETTERS_MAX).collect());
@@ -49,9 +49,7 @@ impl Broker {
             match self.write_batch(source, topic, &letters).await {
                 Ok(written) => letters.truncate(written),
                 Err(ApiError { message: cause, .. }) => {
-                    if let Some(kept_back) =
-                        self.share_sessions.lines.admit("dead letters", self.clock.elapsed())
-                    {
+                    if let Some(kept_back) = self.lines.admit("dead letters", self.cx.clock.elapsed()) {
                         let partition = self.share_partition_name(&slot.key);
                         warn!(
                             partition,
@@ -62,7 +60,7 @@ impl Broker {
                         );
                     }
                     return Some(
-                        slot.letter_failures.add(self.clock.elapsed(), format!("{}: {cause}", topic.name)),
+                        slot.letter_failures.add(self.cx.clock.elapsed(), format!("{}: {cause}", topic.name)),
                     );
                 }
             }
@@ -82,7 +80,7 @@ impl Broker {
         letters: &[DeadLetter],
     ) -> Result<usize, ApiError> {
         let target = self.usable_topic(topic.name).await?;
-        let config = self.topic_config(&self.image(), &target.name);
+        let config = self.cx.topic_config(&self.cx.image(), &target.name);
         if !config.takes_dead_letters {
             let repair = format!("ketcd config set --topic {} {ENABLES_TOPIC}=true", target.name);
             return Err(ApiError::invalid(format!("it does not allow dead letters: run {repair}")));
@@ -94,7 +92,7 @@ impl Broker {
         let all = Arc::new(DeadLetters {
             group: Arc::clone(&source.slot.key.group),
             from: source.partition.name().clone(),
-            now_ms: self.clock.now_ms(),
+            now_ms: self.cx.clock.now_ms(),
             letters: letters.iter().copied().take_while(|letter| letter.offset < end).collect(),
             records,
         });
@@ -117,8 +115,8 @@ impl Broker {
 
     /// The topic of this name, if the brokers' settings allow it. Creates it if they say so.
     async fn usable_topic(self: &Arc<Self>, name: &str) -> Result<TopicImage, ApiError> {
-        let image = self.image();
-        let allowed = self.config().dead_letters(&self.dynamic(&image));
+        let image = self.cx.image();
+        let allowed = self.cx.config.dead_letters(&self.cx.dynamic(&image));
         if !name.starts_with(&allowed.name_prefix) || name.starts_with("__") {
             let prefix = allowed.name_prefix;
             return Err(ApiError::invalid(format!(
@@ -134,29 +132,30 @@ impl Broker {
                 who: "share group".to_owned(),
                 ..TopicSpec::default()
             };
-            self.create_topic(spec, false, TIMEOUT).await?;
+            self.admin.create_topic(spec, false, TIMEOUT).await?;
         }
         let missing = || {
             ApiError::invalid(format!(
                 "it does not exist: run ketcd topic create {name} -c {ENABLES_TOPIC}=true"
             ))
         };
-        self.image().topic(name).map(|topic| TopicImage::clone(topic)).ok_or_else(missing)
+        self.cx.image().topic(name).map(|topic| TopicImage::clone(topic)).ok_or_else(missing)
     }
 
     /// Writes with acks=all, to the partition that belongs to the partition `of` the records.
     async fn produce(&self, topic: &TopicImage, of: i32, batch: Bytes) -> Result<(), ApiError> {
         let index = of.checked_rem(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)).unwrap_or(0);
-        let leader = topic.partition(index).and_then(|state| election::leader_now(&self.image(), state));
+        let leader = topic.partition(index).and_then(|state| election::leader_now(&self.cx.image(), state));
         let leader =
             leader.ok_or_else(|| ApiError::invalid(format!("its partition {index} has no leader")))?;
-        if leader == self.id() {
+        if leader == self.cx.id() {
             let acks = Acks {
                 all_within: Some(TIMEOUT),
                 role_timeout: TIMEOUT,
-                lease_over: self.metadata().is_fenced(),
+                lease_over: self.cx.metadata.is_fenced(),
             };
-            self.replica(topic.name.as_str(), index)?
+            self.cx
+                .replica(topic.name.as_str(), index)?
                 .append_as_leader(batch, acks, AppendOptions::default())
                 .await?;
             return Ok(());
@@ -168,7 +167,7 @@ impl Broker {
                 PartitionProduceData::default().with_index(index).with_records(Some(batch)),
             ]);
         let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS.into());
-        let response = self.ask_broker(leader, &Newest(request.with_topic_data(vec![data]))).await.ok();
+        let response = self.peers.ask_broker(leader, &Newest(request.with_topic_data(vec![data]))).await.ok();
         let answer = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
         let answer = answer
             .ok_or_else(|| ApiError::invalid(format!("its leader, broker {leader}, does not respond")))?;

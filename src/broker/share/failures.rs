@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::ShareGroups;
 use super::slot::Slot;
-use crate::broker::Broker;
-use crate::broker::reports::problems::{Kind, LASTING, Problem};
+use crate::broker::context::health::{LASTING, Problem, ProblemKind};
 use crate::coordinator::share::{STATE_TOPIC, ShareKey};
 use crate::types::shortened;
 
@@ -51,9 +51,9 @@ impl Failures {
     }
 }
 
-impl Broker {
+impl ShareGroups {
     pub(in crate::broker) fn share_problems(&self) -> impl Iterator<Item = Problem> {
-        let (slots, now) = (self.share_sessions.slots(), self.clock.elapsed());
+        let (slots, now) = (self.sessions.slots(), self.cx.clock.elapsed());
         let problem = |kind, of: fn(&Slot) -> &Failures, what: &str, repair: &str| {
             let mut failing = slots.iter().filter_map(|slot| Some((&slot.key, of(slot).lasting_cause(now)?)));
             let (key, cause) = failing.next()?;
@@ -65,13 +65,13 @@ impl Broker {
             ))
         };
         let state = problem(
-            Kind::ShareStateUnavailable,
+            ProblemKind::ShareStateUnavailable,
             |slot| &slot.state_failures,
             "deliver nothing, because their state cannot be loaded or stored",
             &format!("it is tried again; see the partitions of {STATE_TOPIC} and their leaders"),
         );
         let letters = problem(
-            Kind::DeadLettersNotWritten,
+            ProblemKind::DeadLettersNotWritten,
             |slot| &slot.letter_failures,
             "have records that wait for their dead-letter topic",
             "it is tried again; to give the records up, unset errors.deadletterqueue.topic.name of the group",
@@ -80,19 +80,19 @@ impl Broker {
     }
 
     fn lost_share_states(&self) -> Option<Problem> {
-        let lost = self.share_sessions.lost.lock();
+        let lost = self.lost.lock();
         let (count, first) = (lost.len(), self.share_partition_name(lost.first()?));
         let text = format!(
             "{count} share partitions deliver nothing, because {STATE_TOPIC} has lost their state; the first is {first}: stop the \
              group's members, and run ketcd group seek GROUP --topic TOPIC --partition N --to-earliest, or with another position"
         );
-        Some(Problem::new(Kind::ShareStateLost, count, text))
+        Some(Problem::new(ProblemKind::ShareStateLost, count, text))
     }
 
     /// A share partition, for messages.
     pub(super) fn share_partition_name(&self, key: &ShareKey) -> String {
         let topic =
-            self.image().topic_by_id(key.topic).map_or(key.topic.to_string(), |it| it.name.to_string());
+            self.cx.image().topic_by_id(key.topic).map_or(key.topic.to_string(), |it| it.name.to_string());
         format!("{topic}-{} of group {}", key.index, shortened(&key.group, GROUP_CHARS_MAX))
     }
 }

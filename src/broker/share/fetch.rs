@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use super::ShareGroups;
 use super::loaded::{LeaderPartition, NO_STATE, PendingWrites};
 use super::read::AcquireRequest;
 use super::request::{GRACE, Limits, PartitionResponses, ShareRequest, Time};
 use super::sessions::{CachedPartition, Session};
-use crate::broker::Broker;
 use crate::broker::fetch::FetchError;
 use crate::coordinator::share::partition::Acquisition;
 use crate::protocol::error::ErrorCode;
@@ -17,7 +17,7 @@ use crate::protocol::messages::share_fetch::RECORD_LIMIT;
 use crate::telemetry::metrics::{self, Flow};
 
 pub(super) struct Fetch<'a> {
-    pub broker: &'a Arc<Broker>,
+    pub groups: &'a Arc<ShareGroups>,
     pub asked: &'a ShareRequest<'a>,
     pub session: &'a Session,
     pub limits: Limits,
@@ -38,8 +38,8 @@ impl Fetch<'_> {
     pub async fn run(self, answered: &mut PartitionResponses) {
         while !self.session.ended.is_cancelled() {
             let now = tokio::time::Instant::now();
-            let has_passed = |deadline| now >= deadline || self.broker.fetches_end.is_cancelled();
-            let mut steps = self.broker.steps_of(self.session);
+            let has_passed = |deadline| now >= deadline || self.groups.cx.stopping.is_cancelled();
+            let mut steps = self.groups.steps_of(self.session);
             let all_due = self.session.mark_all_if_due(now);
             let is_due = has_passed(self.time.deadline) || self.has_min_bytes(&mut steps).await;
             let found = if is_due { self.acquire(&mut steps).await } else { Found::default() };
@@ -64,14 +64,14 @@ impl Fetch<'_> {
 
     /// Whether a partition that is not ready has just joined the session, and nothing has failed yet.
     fn is_in_first_load(&self, held: &CachedPartition) -> bool {
-        self.broker.clock.elapsed() < held.since + GRACE && !held.slot.load_has_failed()
+        self.groups.cx.clock.elapsed() < held.since + GRACE && !held.slot.load_has_failed()
     }
 
     /// The source of a partition, if it is ready. The session watches it from now on.
     fn source(&self, held: &CachedPartition) -> Result<Option<LeaderPartition>, FetchError> {
         let (watch, key) = (&self.session.watch, held.watch_key());
         held.slot.watches.add(watch, &key);
-        let source = self.broker.readable_source(self.asked, held)?;
+        let source = self.groups.readable_source(self.asked, held)?;
         Ok(source
             .filter(|source| !source.loaded.is_late())
             .inspect(|source| source.partition.watch(watch, &key)))
@@ -159,7 +159,7 @@ impl Fetch<'_> {
             () = self.session.watch.woken() => {}
             () = tokio::time::sleep_until(deadline) => {}
             () = self.session.ended.cancelled() => {}
-            () = self.broker.fetches_end.cancelled() => {}
+            () = self.groups.cx.stopping.cancelled() => {}
         }
     }
 }

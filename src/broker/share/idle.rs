@@ -10,10 +10,10 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use tokio_util::sync::CancellationToken;
 
+use super::ShareGroups;
 use super::request::{Limits, ShareRequest};
 use super::sessions::ShareConnection;
-use crate::broker::Broker;
-use crate::broker::peers::pool::BrokerRequest;
+use crate::broker::peers::BrokerRequest;
 use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
@@ -27,24 +27,24 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const REQUESTS_MAX: usize = 8;
 
 /// Finds the states of this broker's share coordinator that need a load.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+pub async fn run(groups: Arc<ShareGroups>, stop: CancellationToken) {
     let rounds = async {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let (image, mut keys) = (broker.image(), Vec::new());
+            let (image, mut keys) = (groups.cx.image(), Vec::new());
             if image.has_share_groups() {
-                broker.shares().look(|shard| keys.extend(shard.to_load(&image).cloned()));
+                groups.coordinators.share.look(|shard| keys.extend(shard.to_load(&image).cloned()));
             }
-            broker.load_at_leaders(keys).await;
+            groups.load_at_leaders(keys).await;
         }
     };
     stop.run_until_cancelled(rounds).await;
 }
 
-impl Broker {
+impl ShareGroups {
     /// Asks the leaders once to load these share partitions, and waits for a short time.
     pub(super) async fn load_at_leaders(self: &Arc<Self>, keys: Vec<ShareKey>) {
-        let (image, mut requests) = (self.image(), BTreeMap::<_, Vec<_>>::new());
+        let (image, mut requests) = (self.cx.image(), BTreeMap::<_, Vec<_>>::new());
         for ShareKey { group, topic, index } in keys {
             if let Some(leader) =
                 image.partition(topic, index).and_then(|it| election::leader_now(&image, it))
@@ -65,8 +65,8 @@ impl Broker {
 
     /// A fetch of no records that opens a session loads its partitions.
     async fn fetch_nothing(self: &Arc<Self>, leader: BrokerId, group: Name, mut request: ShareFetch) {
-        let member = Name::from(format!("broker-{}", self.id()));
-        if leader == self.id() {
+        let member = Name::from(format!("broker-{}", self.cx.id()));
+        if leader == self.cx.id() {
             let limits = Some(Limits { max_wait: Duration::ZERO, max_bytes: 0 });
             let (request, connection) = (&request, &ShareConnection::default());
             let _ = self
@@ -74,7 +74,7 @@ impl Broker {
                 .await;
         } else {
             (request.group, request.member) = (Some(group), Some(member));
-            let _ = self.ask_broker(leader, &request).await;
+            let _ = self.peers.ask_broker(leader, &request).await;
         }
     }
 }

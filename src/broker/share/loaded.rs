@@ -5,19 +5,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::{info, warn};
 
+use super::ShareGroups;
 use super::request::Time;
 use super::sessions::Session;
 use super::slot::{CHECK_INTERVAL, Slot};
 use super::state::is_unanswered;
-use crate::broker::Broker;
-use crate::broker::partitions::PartitionId;
+use crate::broker::context::partitions::PartitionId;
 use crate::config::DeliveryRules;
 use crate::coordinator::share::partition::{Acquisition, LockOwner, SharePartition, Step};
 use crate::coordinator::share::progress::Progress;
@@ -109,7 +110,7 @@ impl LeaderPartition {
 
 /// Steps of one session at one time.
 pub(super) struct PendingWrites<'a> {
-    broker: &'a Arc<Broker>,
+    groups: &'a Arc<ShareGroups>,
     pub step: Step,
     /// The share partitions that they have changed, and their versions afterwards.
     changed: BTreeMap<PartitionId, (LeaderPartition, u64)>,
@@ -122,7 +123,7 @@ impl PendingWrites<'_> {
         source: &LeaderPartition,
         take: impl FnOnce(&mut SharePartition, &Step) -> T,
     ) -> T {
-        let (taken, changed) = self.broker.change(source, &self.step, take);
+        let (taken, changed) = self.groups.change(source, &self.step, take);
         if let Some(version) = changed {
             self.changed.insert((source.slot.key.topic, source.slot.key.index), (source.clone(), version));
         }
@@ -145,23 +146,23 @@ impl PendingWrites<'_> {
     }
 }
 
-impl Broker {
+impl ShareGroups {
     /// The rules of a group, now.
     pub(super) fn delivery_rules(&self, group: &str) -> DeliveryRules {
-        let image = self.image();
-        let mut rules = self.broker_config().groups.share.delivery_rules(image.group_config(group));
+        let image = self.cx.image();
+        let mut rules = self.cx.broker_config().groups.share.delivery_rules(image.group_config(group));
         rules.has_dead_letter_topic &= image.has_dead_letters();
         rules
     }
 
     pub(super) fn step(&self, group: &str, holder: LockOwner) -> Step {
-        Step { holder, now_ms: self.clock.elapsed_ms(), rules: self.delivery_rules(group) }
+        Step { holder, now_ms: self.cx.clock.elapsed_ms(), rules: self.delivery_rules(group) }
     }
 
     /// Begins steps of a session, now.
     pub(super) fn steps_of<'a>(self: &'a Arc<Self>, session: &Session) -> PendingWrites<'a> {
         PendingWrites {
-            broker: self,
+            groups: self,
             step: self.step(&session.group, session.holder),
             changed: BTreeMap::new(),
         }
@@ -203,7 +204,7 @@ impl Broker {
         let Some(first) = given_up.first() else { return };
         let records: i64 = given_up.iter().map(|offsets| offsets.end - offsets.start).sum();
         events::SHARE_RECORDS_GIVEN_UP.add(records as f64);
-        if let Some(kept_back) = self.share_sessions.lines.admit("given up", self.clock.elapsed()) {
+        if let Some(kept_back) = self.lines.admit("given up", self.cx.clock.elapsed()) {
             warn!(
                 partition = self.share_partition_name(&slot.key),
                 first_offset = first.start,
@@ -220,7 +221,7 @@ impl Broker {
         for task in [Task::Store, Task::WriteDeadLetters, Task::Expire] {
             if !running.contains(&task) && self.has_work(&source.loaded, task) {
                 running.push(task);
-                self.share_sessions.runtime.spawn(Arc::clone(self).run_task(source.clone(), task));
+                self.runtime.spawn(Arc::clone(self).run_task(source.clone(), task));
             }
         }
     }
@@ -230,7 +231,7 @@ impl Broker {
         match task {
             _ if loaded.is_dropped() => false,
             Task::Store => loaded.stored.load(SeqCst) < core.version(),
-            _ if self.fetches_end.is_cancelled() => false,
+            _ if self.cx.stopping.is_cancelled() => false,
             Task::WriteDeadLetters => core.progress().has_dead_letters(),
             Task::Expire => loaded.expiry_ms.load(SeqCst) < Millis::MAX,
         }
@@ -244,7 +245,7 @@ impl Broker {
                 Task::Expire => self.expire(&source).await,
             };
             if let Some(pause) = pause {
-                let stops = self.fetches_end.run_until_cancelled(tokio::time::sleep(pause)).await.is_none();
+                let stops = self.cx.stopping.run_until_cancelled(tokio::time::sleep(pause)).await.is_none();
                 if (stops && task == Task::Store) || !source.leads() {
                     source.loaded.set_dropped(&source.slot);
                 } else if !stops {
@@ -261,10 +262,10 @@ impl Broker {
     /// Waits until a lock or a pause may have ended, and ends those that have.
     async fn expire(self: &Arc<Self>, source: &LeaderPartition) -> Option<Duration> {
         let loaded = &source.loaded;
-        let left_ms = u64::try_from(loaded.expiry_ms.load(SeqCst) - self.clock.elapsed_ms()).unwrap_or(0);
+        let left_ms = u64::try_from(loaded.expiry_ms.load(SeqCst) - self.cx.clock.elapsed_ms()).unwrap_or(0);
         let wait = Duration::from_millis(left_ms).min(CHECK_INTERVAL);
         let wait = tokio::time::timeout(wait, loaded.expires_sooner.notified());
-        let _ = self.fetches_end.run_until_cancelled(wait).await?;
+        let _ = self.cx.stopping.run_until_cancelled(wait).await?;
         self.change(source, &self.step(&source.slot.key.group, LockOwner::NONE), |core, _| {
             loaded.expiry_ms.store(core.next_expiry_ms().unwrap_or(Millis::MAX), SeqCst);
         });
@@ -284,7 +285,7 @@ impl Broker {
             }
             Err(error) if is_unanswered(error) => {
                 loaded.late.fetch_max(version, SeqCst);
-                pause = Some(slot.state_failures.add(self.clock.elapsed(), error.name().to_owned()));
+                pause = Some(slot.state_failures.add(self.cx.clock.elapsed(), error.name().to_owned()));
             }
             Err(error) => {
                 let partition = self.share_partition_name(&slot.key);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 
-use crate::broker::Broker;
+use super::ShareGroups;
 use crate::coordinator::group::command::{Name, Partitions};
 use crate::coordinator::share::{STATE_TOPIC, ShareKey};
 use crate::protocol::messages::share_state::SummarizeState;
@@ -16,21 +16,21 @@ use crate::protocol::messages::share_state::SummarizeState;
 const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Checks the groups that this broker coordinates when they or the leaders of the states have changed, and until nothing is missing.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
     let rounds = async {
         let (mut complete, mut suspected) = (None, Vec::new());
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let image = broker.image();
+            let image = share_groups.cx.image();
             let Some(states) = image.topic(STATE_TOPIC) else { continue };
             let mut groups = BTreeMap::new();
-            broker.groups().look(|shard| groups.extend(shard.share_partitions()));
+            share_groups.coordinators.group.look(|shard| groups.extend(shard.share_partitions()));
             let now = Some((states.partitions.iter().map(|it| it.leader_epoch).collect::<Vec<_>>(), groups));
             if let Some((_, groups)) = now.as_ref().filter(|_| now != complete) {
-                let (missing, is_complete) = broker.without_state(groups).await;
+                let (missing, is_complete) = share_groups.without_state(groups).await;
                 // A state is also missing for a moment while it is deleted.
                 suspected.retain(|key| missing.binary_search(key).is_ok());
-                *broker.share_sessions.lost.lock() = std::mem::replace(&mut suspected, missing);
+                *share_groups.lost.lock() = std::mem::replace(&mut suspected, missing);
                 complete = now.filter(|_| is_complete);
             }
         }
@@ -38,7 +38,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     stop.run_until_cancelled(rounds).await;
 }
 
-impl Broker {
+impl ShareGroups {
     /// The partitions that are known to have no state, in order; and whether all are known to have one.
     async fn without_state(&self, groups: &BTreeMap<Name, Partitions>) -> (Vec<ShareKey>, bool) {
         let (mut missing, mut is_complete) = (Vec::new(), true);

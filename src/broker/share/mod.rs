@@ -22,3 +22,60 @@ pub mod request;
 pub mod sessions;
 mod slot;
 pub mod state;
+
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+use self::channel::Channels;
+use self::sessions::ShareSessions;
+use super::admin::Admin;
+use super::context::BrokerContext;
+use super::coordinators::Coordinators;
+use super::peers::Peers;
+use crate::coordinator::share::ShareKey;
+use crate::telemetry::line_limit::LineLimit;
+use crate::types::memory::MemoryPool;
+
+pub struct ShareGroups {
+    /// For the tasks that a request starts.
+    me: Weak<Self>,
+    cx: Arc<BrokerContext>,
+    peers: Arc<Peers>,
+    admin: Arc<Admin>,
+    coordinators: Arc<Coordinators>,
+    sessions: ShareSessions,
+    /// Limits each kind of log line.
+    lines: LineLimit<&'static str>,
+    channels: Channels,
+    /// Share partitions of the groups that this broker coordinates, whose state was lost.
+    lost: Mutex<Vec<ShareKey>>,
+    /// The control runtime, for the tasks of share partitions: a data thread may be blocked by a disk.
+    runtime: Handle,
+}
+
+impl ShareGroups {
+    /// Must be called on the control runtime.
+    pub fn new(
+        cx: &Arc<BrokerContext>,
+        peers: &Arc<Peers>,
+        admin: &Arc<Admin>,
+        coordinators: &Arc<Coordinators>,
+    ) -> Arc<Self> {
+        let keys = cx.broker_config();
+        let bytes_max = MemoryPool::ShareSessions.of(keys.memory_limit_bytes);
+        Arc::new_cyclic(|me| Self {
+            me: Weak::clone(me),
+            cx: Arc::clone(cx),
+            peers: Arc::clone(peers),
+            admin: Arc::clone(admin),
+            coordinators: Arc::clone(coordinators),
+            sessions: ShareSessions::new(keys.groups.share.sessions_max, bytes_max),
+            lines: LineLimit::default(),
+            channels: Channels::default(),
+            lost: Mutex::default(),
+            runtime: Handle::current(),
+        })
+    }
+}

@@ -7,13 +7,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
+use super::ShareGroups;
 use super::fetch::Fetch;
 use super::loaded::{LeaderPartition, NO_STATE};
 use super::sessions::{CachedPartition, Session, ShareConnection};
-use crate::broker::Broker;
 use crate::broker::auth::permissions::Permissions;
+use crate::broker::context::partitions::PartitionId;
 use crate::broker::fetch::FetchError;
-use crate::broker::partitions::PartitionId;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::partition::{AcknowledgeType, Acknowledgements};
 use crate::protocol::error::ErrorCode;
@@ -85,11 +85,11 @@ impl Time {
     }
 }
 
-impl Broker {
+impl ShareGroups {
     /// Errors: those of the session.
     pub async fn share(self: &Arc<Self>, asked: ShareRequest<'_>) -> Result<PartitionResponses, ErrorCode> {
         let (began, write_timeout) =
-            (tokio::time::Instant::now(), self.broker_config().groups.share.write_timeout);
+            (tokio::time::Instant::now(), self.cx.broker_config().groups.share.write_timeout);
         let max_wait = asked.limits.map_or(write_timeout, |limits| limits.max_wait);
         let for_writes = Time { began, deadline: began + max_wait.min(write_timeout) };
         let mut ended = Vec::new();
@@ -110,7 +110,7 @@ impl Broker {
         match (&entered, asked.limits) {
             (Ok(session), Some(limits)) if session_epoch != CLOSES && max_records > 0 && max_bytes > 0 => {
                 let time = Time { began, deadline: began + max_wait };
-                Fetch { broker: self, asked: &asked, session, limits, time }.run(&mut answered).await
+                Fetch { groups: self, asked: &asked, session, limits, time }.run(&mut answered).await
             }
             (Ok(session), Some(_)) if session_epoch == OPENS => {
                 join_all(session.marked().iter().map(|held| self.loaded_source(&asked, held, for_writes)))
@@ -118,14 +118,14 @@ impl Broker {
             }
             // Clients try again immediately.
             (Err(ErrorCode::ShareSessionLimitReached), Some(limits)) => {
-                self.fetches_end.run_until_cancelled(tokio::time::sleep(limits.max_wait)).await;
+                self.cx.stopping.run_until_cancelled(tokio::time::sleep(limits.max_wait)).await;
             }
             _ => {}
         }
         entered.map(|_| answered)
     }
 
-    /// As [`Broker::share_source`], if the client may read the topic.
+    /// As [`ShareGroups::share_source`], if the client may read the topic.
     pub(super) fn readable_source(
         self: &Arc<Self>,
         asked: &ShareRequest<'_>,
@@ -137,7 +137,7 @@ impl Broker {
         self.share_source(held)
     }
 
-    /// As [`Broker::readable_source`], and waits for the load.
+    /// As [`ShareGroups::readable_source`], and waits for the load.
     async fn loaded_source(
         self: &Arc<Self>,
         asked: &ShareRequest<'_>,

@@ -9,24 +9,21 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::channel::Channels;
+use super::ShareGroups;
 use super::loaded::{LeaderPartition, PendingWrites};
 use super::request::ShareRequest;
 use super::slot::{CHECK_INTERVAL, Slot};
-use crate::broker::Broker;
+use crate::broker::context::partitions::PartitionId;
 use crate::broker::fetch::find;
-use crate::broker::partitions::PartitionId;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
 use crate::coordinator::share::partition::{LockOwner, SharePartition};
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_fetch::{CLOSES, OPENS, ShareFetch};
 use crate::replication::fetch_waiter::{FetchWaiter, PartitionKey, TopicKey};
-use crate::telemetry::line_limit::LineLimit;
 
 /// The memory of a partition in a session, with its share of an idle share partition.
 const HELD_BYTES: usize = 768;
@@ -38,13 +35,6 @@ pub struct ShareSessions {
     bytes_max: usize,
     /// The next number of a connection or a holder.
     numbers: AtomicU64,
-    /// Limits each kind of log line.
-    pub(super) lines: LineLimit<&'static str>,
-    pub(super) channels: Channels,
-    /// Share partitions of the groups that this broker coordinates, whose state was lost.
-    pub(super) lost: Mutex<Vec<ShareKey>>,
-    /// The control runtime, for the tasks of share partitions: a data thread may be blocked by a disk.
-    pub(super) runtime: Handle,
 }
 
 #[derive(Default)]
@@ -147,30 +137,20 @@ impl CachedPartition {
 
 /// The part of a connection that ends its share sessions when it is dropped.
 #[derive(Debug, Default)]
-pub struct ShareConnection(OnceLock<(Weak<Broker>, u64)>);
+pub struct ShareConnection(OnceLock<(Weak<ShareGroups>, u64)>);
 
 impl Drop for ShareConnection {
     fn drop(&mut self) {
-        let Some((broker, number)) = self.0.get() else { return };
-        let Some(broker) = broker.upgrade() else { return };
-        let ended = broker.share_sessions.table.lock().remove_where(|session| session.connection == *number);
-        ended.iter().for_each(|session| drop(broker.release_records(session)));
+        let Some((groups, number)) = self.0.get() else { return };
+        let Some(groups) = groups.upgrade() else { return };
+        let ended = groups.sessions.table.lock().remove_where(|session| session.connection == *number);
+        ended.iter().for_each(|session| drop(groups.release_records(session)));
     }
 }
 
 impl ShareSessions {
-    /// Must be called on the control runtime.
     pub fn new(sessions_max: usize, bytes_max: usize) -> Self {
-        Self {
-            table: Mutex::default(),
-            sessions_max,
-            bytes_max,
-            numbers: AtomicU64::new(0),
-            lines: LineLimit::default(),
-            channels: Channels::default(),
-            lost: Mutex::default(),
-            runtime: Handle::current(),
-        }
+        Self { table: Mutex::default(), sessions_max, bytes_max, numbers: AtomicU64::new(0) }
     }
 
     /// All share partitions in memory.
@@ -240,9 +220,9 @@ fn named(request: &ShareFetch) -> impl Iterator<Item = PartitionId> {
     request.topics.iter().flat_map(|(topic, of)| of.iter().map(|one| (*topic, one.index)))
 }
 
-impl Broker {
+impl ShareGroups {
     pub fn share_session_count(&self) -> usize {
-        self.share_sessions.table.lock().sessions.len()
+        self.sessions.table.lock().sessions.len()
     }
 
     /// Enters a request into its session, and returns that. Sessions that end are added to `ended`: the caller releases their
@@ -253,7 +233,7 @@ impl Broker {
         ended: &mut Vec<Arc<Session>>,
     ) -> Result<Arc<Session>, ErrorCode> {
         let ShareRequest { id, request, connection, .. } = asked;
-        let sessions = &self.share_sessions;
+        let sessions = &self.sessions;
         let mut table = sessions.table.lock();
         let is_next =
             |session: &Session| [session.state.lock().epoch, OPENS, CLOSES].contains(&request.session_epoch);
@@ -279,7 +259,7 @@ impl Broker {
             ended.push(session);
             return Err(ErrorCode::ShareSessionLimitReached);
         }
-        table.change(&session, request, asked.limits.map(|_| self.clock.elapsed()));
+        table.change(&session, request, asked.limits.map(|_| self.cx.clock.elapsed()));
         if request.session_epoch == CLOSES {
             ended.push(Arc::clone(&session));
         } else {
@@ -295,7 +275,7 @@ impl Broker {
         let all: Vec<_> = session.state.lock().partitions.values().cloned().collect();
         for held in all {
             if let (Some(loaded), Ok(partition)) =
-                (held.slot.loaded.load_full(), find(self, &held.watch_key()))
+                (held.slot.loaded.load_full(), find(&self.cx, &held.watch_key()))
             {
                 steps.take(
                     &LeaderPartition { partition, slot: Arc::clone(&held.slot), loaded },

@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tracing::warn;
 
+use super::ShareGroups;
 use super::failures::Failures;
 use super::loaded::{LeaderPartition, Loaded};
 use super::request::Time;
 use super::sessions::CachedPartition;
 use super::state::{StateRequest, checked};
-use crate::broker::Broker;
 use crate::broker::errors::ApiError;
 use crate::broker::fetch::{FetchError, find};
 use crate::config::OffsetReset;
@@ -96,13 +96,13 @@ impl Slot {
     }
 }
 
-impl Broker {
+impl ShareGroups {
     /// The partition, if this broker leads it, and its share partition. `None` until that is loaded, which this call starts.
     pub(super) fn share_source(
         self: &Arc<Self>,
         held: &CachedPartition,
     ) -> Result<Option<LeaderPartition>, FetchError> {
-        let (slot, partition) = (&held.slot, find(self, &held.watch_key())?);
+        let (slot, partition) = (&held.slot, find(&self.cx, &held.watch_key())?);
         let checked_at = *slot.checked_at.lock();
         let loaded = slot.usable(partition.check_leader(None)?).filter(|_| checked_at > held.since);
         self.load_if_due(slot, &partition, loaded.is_none());
@@ -116,17 +116,15 @@ impl Broker {
         partition: &Arc<Partition>,
         is_missing: bool,
     ) {
-        let is_due = is_missing || self.clock.elapsed() > *slot.checked_at.lock() + CHECK_INTERVAL / 2;
+        let is_due = is_missing || self.cx.clock.elapsed() > *slot.checked_at.lock() + CHECK_INTERVAL / 2;
         if is_due && !slot.is_loading.swap(true, Ordering::SeqCst) {
-            self.share_sessions
-                .runtime
-                .spawn(Arc::clone(self).try_to_load(Arc::clone(slot), Arc::clone(partition)));
+            self.runtime.spawn(Arc::clone(self).try_to_load(Arc::clone(slot), Arc::clone(partition)));
         }
     }
 
     /// Makes one attempt. After a failure, the requests that it wakes start the next one.
     async fn try_to_load(self: Arc<Self>, slot: Arc<Slot>, partition: Arc<Partition>) {
-        let began = self.clock.elapsed();
+        let began = self.cx.clock.elapsed();
         let loaded = self.load(&slot, &partition).await;
         slot.load_has_failed.store(loaded.is_err(), Ordering::SeqCst);
         match loaded {
@@ -143,9 +141,9 @@ impl Broker {
     /// Returns the pause before the next attempt.
     fn note_not_loaded(&self, slot: &Slot, ApiError { code, message }: ApiError) -> Duration {
         // Clients can ask for any partition: that must neither flood the log (rule X13) nor fail health.
-        let (now, has_none) = (self.clock.elapsed(), code == ErrorCode::InvalidRequest);
+        let (now, has_none) = (self.cx.clock.elapsed(), code == ErrorCode::InvalidRequest);
         if (has_none || slot.state_failures.are_any())
-            && let Some(kept_back) = self.share_sessions.lines.admit("not loaded", now)
+            && let Some(kept_back) = self.lines.admit("not loaded", now)
         {
             let cause =
                 if has_none { "the group has no state there; `ketcd group seek` sets one" } else { &message };
@@ -216,8 +214,9 @@ impl Broker {
         let end = epoch_end.map_or(log.log_end_offset(), |(_, end)| end).get();
         if has_gone_back || stored.start_offset > end {
             // A leader that does not know of its successor would find the same.
-            self.metadata().catch_up().await?;
+            self.cx.metadata.catch_up().await?;
             if self
+                .cx
                 .image()
                 .partition(slot.key.topic, slot.key.index)
                 .is_none_or(|now| now.leader_epoch != epoch)
@@ -244,7 +243,7 @@ impl Broker {
             OffsetReset::Earliest => partition.log().log_start_offset(),
             OffsetReset::Latest => latest?,
             OffsetReset::Age(age_ms) => {
-                let (since_ms, latest) = (self.clock.now_ms().saturating_sub(age_ms).max(0), latest?);
+                let (since_ms, latest) = (self.cx.clock.now_ms().saturating_sub(age_ms).max(0), latest?);
                 partition
                     .log()
                     .offset_for_timestamp(since_ms, latest)

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tracing::warn;
 
+use super::ShareGroups;
 use super::channel::Channel;
-use crate::broker::Broker;
 use crate::coordinator::group::command::{Command, Name, StateChange};
 use crate::coordinator::runtime::{AnyCoordinator, IntoCommand};
 use crate::coordinator::share::progress::Progress;
@@ -55,7 +55,7 @@ where
     }
 }
 
-impl Broker {
+impl ShareGroups {
     /// Asks the coordinator of a share partition, if it has one.
     pub(super) async fn ask_once<Q: StateRequest>(
         &self,
@@ -63,10 +63,12 @@ impl Broker {
         question: Q,
         is_retry: bool,
     ) -> Q::Response {
-        let coordinator: Arc<dyn AnyCoordinator> = self.shares.clone();
+        let coordinator: Arc<dyn AnyCoordinator> = self.coordinators.share.clone();
         let unanswered = question.refused(ErrorCode::CoordinatorNotAvailable);
-        match self.coordinator_now(&coordinator, &key.to_string()).map(|at| at.id) {
-            Ok(to) if to == self.id() => question.ask(&self.shares, &key.group, key.topic).await,
+        match self.coordinators.coordinator_now(&coordinator, &key.to_string()).map(|at| at.id) {
+            Ok(to) if to == self.cx.id() => {
+                question.ask(&self.coordinators.share, &key.group, key.topic).await
+            }
             Ok(to) => self
                 .ask_over(Channel { to, is_for_retries: is_retry }, key, question)
                 .await
@@ -75,12 +77,12 @@ impl Broker {
         }
     }
 
-    /// As [`Broker::ask_once`], and again while no coordinator responds.
+    /// As [`ShareGroups::ask_once`], and again while no coordinator responds.
     async fn ask_with_retries<Q: StateRequest>(&self, key: &ShareKey, question: Q) -> Q::Response {
         let (deadline, mut pause) = (tokio::time::Instant::now() + RESPONSE_TIMEOUT, PAUSE);
         loop {
             let answer = self.ask_once(key, question.clone(), pause > PAUSE).await;
-            let is_over = tokio::time::Instant::now() >= deadline || self.fetches_end.is_cancelled();
+            let is_over = tokio::time::Instant::now() >= deadline || self.cx.stopping.is_cancelled();
             if is_over || !is_unanswered(Q::error(&answer)) {
                 return answer;
             }
@@ -134,8 +136,11 @@ impl Broker {
     async fn change_states(self: &Arc<Self>, group: &Name, change: StateChange) -> Result<(), ErrorCode> {
         let outcomes = match change {
             StateChange::Initialize { state_epoch, offsets } => {
-                let coordinator: Arc<dyn AnyCoordinator> = self.shares.clone();
-                self.ensure_coordinator_topic(&coordinator).await.map_err(|refusal| refusal.code)?;
+                let coordinator: Arc<dyn AnyCoordinator> = self.coordinators.share.clone();
+                self.coordinators
+                    .ensure_coordinator_topic(&coordinator)
+                    .await
+                    .map_err(|refusal| refusal.code)?;
                 let mut questions = Vec::new();
                 for ((topic, index), start_offset) in offsets {
                     questions.push((topic, InitializeState { index, state_epoch, start_offset }));
@@ -171,9 +176,12 @@ pub(super) fn checked<Q: PartitionRequest>(answer: Q::Response) -> Result<Q::Res
 }
 
 /// Runs the task of a share group. Whatever fails, the client that waits for it may try again.
-pub(in crate::broker) async fn change(broker: Weak<Broker>, group: Name, change: StateChange) -> Command {
-    let Some(broker) = broker.upgrade() else { return std::future::pending().await };
-    let done = broker.change_states(&group, change).await.map_err(|error| {
+pub(in crate::broker) async fn change(
+    groups: Weak<ShareGroups>,
+    (group, change): (Name, StateChange),
+) -> Command {
+    let Some(groups) = groups.upgrade() else { return std::future::pending().await };
+    let done = groups.change_states(&group, change).await.map_err(|error| {
         warn!(%group, cause = error.message(), "the state of a share group was not changed");
         ErrorCode::CoordinatorNotAvailable
     });

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 
-use crate::broker::Broker;
+use super::Transactions;
+use crate::broker::errors::of_partition;
 use crate::coordinator::transaction::command::AddToTransaction;
 use crate::coordinator::transaction::state::{Partitions, TransactionalId};
 use crate::log::{AppendError, AppendInfo, AppendOptions};
@@ -44,7 +45,7 @@ const NOT_CONFIRMED: TransactionalAppendError =
 
 type Outcome = Result<AppendInfo, TransactionalAppendError>;
 
-impl Broker {
+impl Transactions {
     /// Appends a batch of a transaction as [`Partition::append_as_leader`] does, after the coordinator's confirmation if it is the first
     /// one.
     pub fn append_in_transaction(
@@ -61,10 +62,11 @@ impl Broker {
                 return partition.append_as_leader(batch, acks, options).map(|done| Ok(done?));
             }
         }
-        let (broker, here) = (Arc::clone(self), Arc::clone(partition));
+        let (transactions, here) = (Arc::clone(self), Arc::clone(partition));
         let confirm = move || {
-            let (broker, partition, from) = (Arc::clone(&broker), Arc::clone(&here), from.clone());
-            async move { broker.confirmed(&partition, &from, options).await }.boxed()
+            let (transactions, partition, from) =
+                (Arc::clone(&transactions), Arc::clone(&here), from.clone());
+            async move { transactions.confirmed(&partition, &from, options).await }.boxed()
         };
         partition.append_in_order(batch, acks, confirm).map(|appended| match appended {
             // A marker or a new leader epoch came since the confirmation: the producer must try again.
@@ -84,7 +86,8 @@ impl Broker {
     ) -> Result<AppendOptions, TransactionalAppendError> {
         let guard = partition.log().verification_guard(from.producer, partition.role().epoch());
         let guard = guard.await.map_err(PartitionError::from)?;
-        let is_checked = from.adds_partitions || self.transactions().settings().partition_verification_enable;
+        let is_checked =
+            from.adds_partitions || self.coordinators.transaction.settings().partition_verification_enable;
         if guard.is_some() && is_checked {
             // Checked first, because a partition that is added here and led elsewhere would need a marker for nothing.
             partition.check_leader(None)?;
@@ -95,5 +98,23 @@ impl Broker {
             self.add_to_transaction(add).await.map_err(TransactionalAppendError::NotConfirmed)?;
         }
         Ok(AppendOptions { verified: guard, ..options })
+    }
+}
+
+impl TransactionalAppendError {
+    /// The code for a batch that was not added to its transaction (`ReplicaManager.handleProduceAppend`). Producers try again after
+    /// NOT_ENOUGH_REPLICAS.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Partition(error) => of_partition(error),
+            Self::NotConfirmed(code) => match code {
+                ErrorCode::ConcurrentTransactions
+                | ErrorCode::CoordinatorLoadInProgress
+                | ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::NotCoordinator => ErrorCode::NotEnoughReplicas,
+                ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+                code => *code,
+            },
+        }
     }
 }

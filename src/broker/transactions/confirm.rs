@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::broker::Broker;
-use crate::broker::peers::pool::Newest;
+use super::Transactions;
+use crate::broker::peers::Newest;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::runtime::AnyCoordinator;
 use crate::coordinator::transaction::command::AddToTransaction;
@@ -11,11 +11,11 @@ use crate::coordinator::transaction::state::Partitions;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::transactions::{AddPartitionsToTxn, AddPartitionsToTxnResponse};
 
-impl Broker {
+impl Transactions {
     /// The partition with the offsets of a group, for [`AddToTransaction::partitions`].
     pub fn partition_of_group(&self, group: &str) -> Partitions {
         let mut partitions = Partitions::default();
-        partitions.insert(&OFFSETS_TOPIC.into(), self.groups().partition_of(group));
+        partitions.insert(&OFFSETS_TOPIC.into(), self.coordinators.group.partition_of(group));
         partitions
     }
 
@@ -23,14 +23,14 @@ impl Broker {
     ///
     /// Errors: that of the coordinator; COORDINATOR_NOT_AVAILABLE if it cannot be reached.
     pub async fn add_to_transaction(&self, add: AddToTransaction) -> Result<(), ErrorCode> {
-        let coordinator: Arc<dyn AnyCoordinator> = self.transactions().clone();
-        let at = self.coordinator_now(&coordinator, &add.id);
+        let coordinator: Arc<dyn AnyCoordinator> = self.coordinators.transaction.clone();
+        let at = self.coordinators.coordinator_now(&coordinator, &add.id);
         let at = at.map_err(|_| ErrorCode::CoordinatorNotAvailable)?.id;
-        let code = if at == self.id() {
-            self.transactions().ask(&add.id.clone(), add).await?
+        let code = if at == self.cx.id() {
+            self.coordinators.transaction.ask(&add.id.clone(), add).await?
         } else {
             let request = AddPartitionsToTxn { transactions: vec![add], ..AddPartitionsToTxn::default() };
-            let answer = self.ask_broker(at, &Newest(request)).await;
+            let answer = self.peers.ask_broker(at, &Newest(request)).await;
             answer.map_or(ErrorCode::CoordinatorNotAvailable, |answer| first_error(&answer))
         };
         if code.is_none() { Ok(()) } else { Err(code) }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tracing::{debug, warn};
 
-use crate::broker::Broker;
+use super::Transactions;
 use crate::broker::errors::ApiError;
-use crate::broker::peers::pool::BrokerRequest;
+use crate::broker::peers::BrokerRequest;
 use crate::client::{BrokerConn, ClientError};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::group::command::EndTransaction;
@@ -34,11 +34,11 @@ const WRITE_TXN_MARKERS_VERSION: i16 = 2;
 const NEW_EPOCH_VERSION: i8 = 2;
 
 /// Runs the task of a coordinator until every partition has its marker, or is deleted.
-pub(in crate::broker) async fn write_all(broker: Weak<Broker>, task: WriteMarkers) -> Command {
+pub(in crate::broker) async fn write_all(transactions: Weak<Transactions>, task: WriteMarkers) -> Command {
     let mut missing = task.partitions.clone();
     let mut pause = PAUSE;
     loop {
-        let Some(running) = broker.upgrade() else { return std::future::pending().await };
+        let Some(running) = transactions.upgrade() else { return std::future::pending().await };
         missing = running.write_markers(&task, &missing).await;
         drop(running);
         if missing.is_empty() {
@@ -49,22 +49,22 @@ pub(in crate::broker) async fn write_all(broker: Weak<Broker>, task: WriteMarker
     }
 }
 
-impl Broker {
+impl Transactions {
     /// Writes the marker of a transaction to a partition that this broker leads, and waits until the replicas have it.
     pub async fn write_marker(&self, topic: &str, index: i32, end: EndTransaction) -> Result<(), ApiError> {
         if topic == OFFSETS_TOPIC {
             // The coordinator applies the offsets of the transaction (rule T8).
-            return match self.groups().ask_partition(index, end).await {
+            return match self.coordinators.group.ask_partition(index, end).await {
                 Ok(ErrorCode::None) => Ok(()),
                 Ok(code) | Err(code) => Err(ApiError::new(code, code.name())),
             };
         }
-        let partition = self.replica(topic, index)?;
+        let partition = self.cx.replica(topic, index)?;
         let options = AppendOptions {
             origin: Origin::Marker { has_new_epoch: end.has_new_epoch },
             ..AppendOptions::default()
         };
-        let batch = end.marker.batch(end.producer, self.clock.now_ms());
+        let batch = end.marker.batch(end.producer, self.cx.clock.now_ms());
         let acks = Acks { all_within: Some(COMMIT_TIMEOUT), ..Acks::LEADER };
         partition.append_as_leader(batch, acks, options).await?;
         Ok(())
@@ -72,7 +72,7 @@ impl Broker {
 
     /// Writes markers to these partitions, wherever their leaders are. Returns the partitions that still lack theirs.
     async fn write_markers(&self, task: &WriteMarkers, partitions: &Partitions) -> Partitions {
-        let image = self.image();
+        let image = self.cx.image();
         let mut missing = Partitions::default();
         let mut by_leader: BTreeMap<BrokerId, Partitions> = BTreeMap::new();
         for (topic, indexes) in partitions.topics() {
@@ -87,7 +87,7 @@ impl Broker {
             }
         }
         let written = by_leader.into_iter().map(|(leader, partitions)| async move {
-            if leader == self.id() {
+            if leader == self.cx.id() {
                 self.write_markers_here(task, &partitions).await
             } else {
                 self.write_markers_on(leader, task, partitions).await
@@ -121,7 +121,7 @@ impl Broker {
 
     /// Waits until an image shows that `leader` is offline or does not lead one of the partitions any more.
     async fn until_leader_changes(&self, leader: BrokerId, partitions: &Partitions) {
-        let mut images = self.metadata().images();
+        let mut images = self.cx.metadata.images();
         let leads_all = |image: &Arc<ClusterImage>| {
             let leads = |(topic, index): (&Arc<str>, i32)| {
                 let partition = image.topic(topic).and_then(|topic| topic.partition(index).cloned());
@@ -148,7 +148,7 @@ impl Broker {
         };
         let request = WriteTxnMarkers { markers: vec![marker] };
         let answer = tokio::select! {
-            answer = self.ask_broker(leader, &request) => answer,
+            answer = self.peers.ask_broker(leader, &request) => answer,
             // Another broker leads now: it needs the markers.
             () = self.until_leader_changes(leader, &partitions) => return partitions,
         };

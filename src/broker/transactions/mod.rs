@@ -7,3 +7,25 @@
 pub mod append;
 pub mod confirm;
 pub mod markers;
+
+use std::sync::Arc;
+
+use super::context::BrokerContext;
+use super::coordinators::Coordinators;
+use super::peers::Peers;
+
+pub struct Transactions {
+    cx: Arc<BrokerContext>,
+    peers: Arc<Peers>,
+    coordinators: Arc<Coordinators>,
+}
+
+impl Transactions {
+    pub fn new(cx: &Arc<BrokerContext>, peers: &Arc<Peers>, coordinators: &Arc<Coordinators>) -> Arc<Self> {
+        Arc::new(Self {
+            cx: Arc::clone(cx),
+            peers: Arc::clone(peers),
+            coordinators: Arc::clone(coordinators),
+        })
+    }
+}

@@ -83,7 +83,7 @@ impl Cluster {
     /// The cluster of a broker in this process, which connects to the others with that broker's credentials.
     pub async fn of_broker(broker: &Arc<Broker>, timeout: Duration) -> Outcome<Self> {
         let first = in_process::connect(broker, CLIENT_ID, timeout).await?;
-        Ok(Self { own: Some(Arc::clone(broker)), ..Self::new(first, Arc::clone(broker.security())) })
+        Ok(Self { own: Some(Arc::clone(broker)), ..Self::new(first, Arc::clone(&broker.peers.security)) })
     }
 
     fn new(first: BrokerConn, security: Arc<ClientSecurity>) -> Self {

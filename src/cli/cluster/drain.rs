@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::broker::controller::balance::{DRAINING, LEAVING};
+use crate::broker::admin::leaving::{DRAINING, LEAVING};
 use crate::cli::prelude::*;
 use crate::cli::topic::undelete::{deleted, logs_to_undelete};
 use crate::client::admin::configs::Resource;

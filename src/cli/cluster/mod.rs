@@ -10,13 +10,13 @@ mod unregister;
 
 use std::collections::BTreeMap;
 
+use self::snapshot::{BrokerProblem, ClusterSnapshot, Disk};
+use super::prelude::*;
 use super::topic::list::is_under_replicated;
 use super::topic::undelete::logs_to_undelete;
-use crate::broker::reports::problems::Kind;
+use crate::broker::context::health::ProblemKind;
 use crate::broker::reports::status::Sample;
-use crate::cli::prelude::*;
 use crate::client::messages::metadata_response::MetadataResponsePartition;
-use snapshot::{BrokerProblem, ClusterSnapshot, Disk};
 
 /// Options of `ketcd cluster`.
 #[derive(Debug, clap::Args)]
@@ -265,11 +265,12 @@ fn brokers(seen: &ClusterSnapshot) -> Vec<Broker> {
 
 /// The state of a registered broker.
 fn state_of(seen: &ClusterSnapshot, id: i32) -> &'static str {
-    let reports = |kind: Kind| seen.problems.iter().any(|it| it.broker == id && it.kind == kind.name());
+    let reports =
+        |kind: ProblemKind| seen.problems.iter().any(|it| it.broker == id && it.kind == kind.name());
     match id {
         _ if seen.silent.contains(&id) => "unreachable",
-        _ if reports(Kind::Draining) => "draining",
-        _ if reports(Kind::Drained) => "drained",
+        _ if reports(ProblemKind::Draining) => "draining",
+        _ if reports(ProblemKind::Drained) => "drained",
         _ => "ok",
     }
 }

@@ -264,7 +264,7 @@ async fn run(config: Config, web_ui: WebUi, ready: impl FnOnce(&Node)) -> Outcom
     let signal = stop.recv().await;
     tracing::info!("{signal}: stopping");
     tokio::select! {
-        () = controlled_shutdown::wait_until_safe_to_stop(node.broker()) => {}
+        () = controlled_shutdown::wait_until_safe_to_stop(&node.broker().elections) => {}
         signal = stop.recv() => tracing::warn!("{signal} again: stopping without waiting for other brokers"),
     }
     node.stop().await;

@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 
 use super::create::create;
+use crate::broker::admin::adoption::TOPIC_ID_CONFIG;
 use crate::broker::admin::undelete::{DeletedTopic, KeptLogs};
-use crate::broker::replicas::strays::TOPIC_ID_CONFIG;
 use crate::cli::prelude::*;
 use crate::client::admin::topics::new_topic;
 use crate::client::reports::DELETED_TOPICS_ENTRY;

@@ -107,6 +107,6 @@ const fn refused(kind: ResourceType) -> ErrorCode {
 impl RequestContext {
     /// The permissions of the client; `None` if every client may do everything.
     pub fn rights(&self) -> Option<Permissions> {
-        self.broker.rights(&self.connection.login, self.connection.peer.ip())
+        self.broker.auth.rights(&self.connection.login, self.connection.peer.ip())
     }
 }

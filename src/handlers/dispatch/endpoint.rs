@@ -57,7 +57,7 @@ impl RequestContext {
     /// choose what identifies it here (rule X13).
     pub fn may_log(&self) -> Option<u32> {
         let client = (self.connection.login.principal(), self.connection.peer.ip());
-        self.broker.denials.admit(client, self.broker.clock().elapsed())
+        self.broker.auth.denials.admit(client, self.broker.cx.clock.elapsed())
     }
 
     /// Logs what the client was denied, at most once per second and client.

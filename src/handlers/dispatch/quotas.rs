@@ -26,17 +26,17 @@ pub struct ThreadTime {
 
 impl RequestContext {
     fn limit(&self, quota: Quota) -> Option<Limit> {
-        if !self.broker.has_quotas() {
+        if !self.broker.auth.has_quotas() {
             return None;
         }
         // Authentication requests are exempt from quotas.
         let principal = self.connection.login.principal()?;
-        self.broker.limit(quota, principal.name(), self.client_id.as_ref().map_or("", StrBytes::as_str))
+        self.broker.auth.limit(quota, principal.name(), self.client_id.as_ref().map_or("", StrBytes::as_str))
     }
 
     /// Counts bytes against a quota. Returns how long the client must pause.
     pub fn count_bytes(&self, quota: Quota, bytes: usize) -> Duration {
-        self.limit(quota).map_or(Duration::ZERO, |limit| self.broker.count(&limit, bytes as f64))
+        self.limit(quota).map_or(Duration::ZERO, |limit| self.broker.auth.count(&limit, bytes as f64))
     }
 
     /// The largest number of bytes that one response may have because of a quota.
@@ -48,25 +48,25 @@ impl RequestContext {
     /// Starts to measure the time of this thread.
     pub fn begin_thread_time(&self) -> Option<ThreadTime> {
         let limit = self.limit(Quota::RequestPercentage)?;
-        Some(ThreadTime { limit, begun: self.broker.clock().elapsed() })
+        Some(ThreadTime { limit, begun: self.broker.cx.clock.elapsed() })
     }
 
     /// Counts the time since [`RequestContext::begin_thread_time`]. Returns how long the client must pause.
     pub fn end_thread_time(&self, time: Option<ThreadTime>) -> Duration {
         time.map_or(Duration::ZERO, |ThreadTime { limit, begun }| {
-            self.count_thread_time(&limit, self.broker.clock().elapsed() - begun)
+            self.count_thread_time(&limit, self.broker.cx.clock.elapsed() - begun)
         })
     }
 
     /// Runs `work`, and counts the time that it uses threads: its waits do not count. Also returns how long the client must pause.
     pub async fn with_thread_time<T>(&self, work: impl Future<Output = T>) -> (T, Duration) {
         let Some(limit) = self.limit(Quota::RequestPercentage) else { return (work.await, Duration::ZERO) };
-        let (output, time) = thread_time_of(work, self.broker.clock()).await;
+        let (output, time) = thread_time_of(work, &self.broker.cx.clock).await;
         (output, self.count_thread_time(&limit, time))
     }
 
     fn count_thread_time(&self, limit: &Limit, time: Duration) -> Duration {
-        self.broker.count(limit, time.as_secs_f64() * 100.0)
+        self.broker.auth.count(limit, time.as_secs_f64() * 100.0)
     }
 }
 
@@ -102,7 +102,7 @@ impl<'a> Mutations<'a> {
         let Some(limit) = &self.limit else { return Ok(()) };
         let broker = &self.context.broker;
         if self.is_strict {
-            let pause = broker.count(limit, 0.0);
+            let pause = broker.auth.count(limit, 0.0);
             if !pause.is_zero() {
                 self.pause = self.pause.max(pause);
                 let message = "the quota controller_mutation_rate of this client is used up";
@@ -110,7 +110,7 @@ impl<'a> Mutations<'a> {
             }
         }
         let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
-        let pause = broker.count(limit, f64::from(partitions));
+        let pause = broker.auth.count(limit, f64::from(partitions));
         if !self.is_strict {
             self.pause = self.pause.max(pause);
         }

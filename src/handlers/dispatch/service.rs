@@ -42,7 +42,7 @@ impl BrokerService {
             header::parse(frame).map_err(|cause| CloseReason::Malformed(cause.to_string()))?;
         let context = context(header.api_version, header.correlation_id, header.client_id);
         if !BEFORE_LOGIN.contains(&header.api_key)
-            && !connection.login.admits_requests(|| self.broker.clock().elapsed())
+            && !connection.login.admits_requests(|| self.broker.cx.clock.elapsed())
         {
             return Err(CloseReason::NotAuthenticated { api: apis::name(header.api_key) });
         }
@@ -78,7 +78,7 @@ impl Service for BrokerService {
     }
 
     fn admits_connection(&self, address: IpAddr) -> bool {
-        self.broker.admits_connection(address)
+        self.broker.auth.admits_connection(address)
     }
 
     fn call(&self, connection: &Arc<Connection>, frame: Bytes) -> Reply {

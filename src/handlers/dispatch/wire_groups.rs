@@ -103,7 +103,7 @@ pub fn ask_coordinator<Q: IntoCommand<GroupShard, Response: Send>>(
     if let Err(error) = allowed {
         return MaybeFuture::Ready(refused(error));
     }
-    let asked = context.broker.groups().ask(group, request);
+    let asked = context.broker.coordinators.group.ask(group, request);
     poll_in_order(async move { asked.await.unwrap_or_else(refused) })
 }
 

@@ -7,10 +7,10 @@ use crate::telemetry::metrics::{Scrape, report};
 
 /// Reports all metrics of the coordinators.
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
-    report_coordinator(scrape, "ketcd_coordinator", broker.groups().as_ref());
-    report_coordinator(scrape, "ketcd_transaction_coordinator", broker.transactions().as_ref());
-    report_coordinator(scrape, "ketcd_share_coordinator", broker.shares().as_ref());
-    let numbers = broker.group_metrics();
+    report_coordinator(scrape, "ketcd_coordinator", broker.coordinators.group.as_ref());
+    report_coordinator(scrape, "ketcd_transaction_coordinator", broker.coordinators.transaction.as_ref());
+    report_coordinator(scrape, "ketcd_share_coordinator", broker.coordinators.share.as_ref());
+    let numbers = broker.coordinators.group_metrics();
     let states = numbers.states.iter();
     let states = states
         .map(|((kind, state), count)| ([("protocol", kind.name()), ("state", state.name())], *count as f64));
@@ -18,7 +18,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         /// Groups by protocol and state (group-coordinator-metrics,name=group-count)
         gauge ketcd_group_count each states;
         /// Open share sessions (kafka.server:type=ShareSessionCache,name=ShareSessionsCount)
-        gauge ketcd_share_sessions = broker.share_session_count() as f64;
+        gauge ketcd_share_sessions = broker.share_groups.share_session_count() as f64;
     }
     report_offsets(scrape, &numbers);
 }

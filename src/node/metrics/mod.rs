@@ -5,12 +5,11 @@ mod replication;
 mod topics;
 
 use crate::broker::Broker;
-use crate::broker::replicas::strays;
-use crate::broker::reports::{problems, warnings};
+use crate::broker::context::health::{ProblemKind, WarningKind};
 use crate::telemetry::metrics::{Scrape, report};
 
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
-    let topics = broker.partitions().topics();
+    let topics = broker.cx.partitions.topics();
     let partitions = topics.iter().flat_map(|topic| topic.partitions());
     let (count, bytes) = partitions
         .fold((0u64, 0u64), |(count, bytes), partition| (count + 1, bytes + partition.log().size_bytes()));
@@ -22,9 +21,9 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         /// Bytes of all logs
         gauge ketcd_log_size_bytes = bytes;
         /// Fetch sessions (kafka.server:type=FetchSessionCache,name=NumIncrementalFetchSessions)
-        gauge ketcd_broker_fetch_sessions = broker.sessions().count();
+        gauge ketcd_broker_fetch_sessions = broker.fetches.sessions.count();
         /// Memory that fetch sessions hold
-        gauge ketcd_broker_fetch_session_bytes = broker.sessions().size_bytes();
+        gauge ketcd_broker_fetch_session_bytes = broker.fetches.sessions.size_bytes();
     }
     report_problems(scrape, broker);
     report_warnings(scrape, broker);
@@ -41,8 +40,8 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
 
 /// Every kind has a sample, so that an alert can distinguish "none" from "not scraped".
 fn report_problems(scrape: &mut Scrape<'_>, broker: &Broker) {
-    let problems = broker.problems();
-    let samples = problems::Kind::ALL.map(|kind| {
+    let problems = broker.reports.problems();
+    let samples = ProblemKind::ALL.map(|kind| {
         let count: u64 = problems.iter().filter(|one| one.kind == kind).map(|one| one.count).sum();
         ([("kind", kind.name())], count as f64)
     });
@@ -53,8 +52,8 @@ fn report_problems(scrape: &mut Scrape<'_>, broker: &Broker) {
 }
 
 fn report_warnings(scrape: &mut Scrape<'_>, broker: &Broker) {
-    let warnings = broker.warnings();
-    let samples = warnings::Kind::ALL.map(|kind| {
+    let warnings = broker.reports.warnings();
+    let samples = WarningKind::ALL.map(|kind| {
         let count: usize = warnings.iter().filter(|one| one.kind == kind).map(|one| one.count).sum();
         ([("kind", kind.name())], count as f64)
     });
@@ -65,8 +64,8 @@ fn report_warnings(scrape: &mut Scrape<'_>, broker: &Broker) {
 }
 
 fn report_directories(scrape: &mut Scrape<'_>, broker: &Broker) {
-    let directories = broker.log_dirs().directories();
-    let strays = strays::strays(broker);
+    let directories = broker.cx.log_dirs.directories();
+    let strays = broker.strays.strays();
     let paths: Vec<_> = directories.iter().map(|one| one.path.to_string_lossy()).collect();
     let free = paths.iter().zip(&directories);
     let free = free.map(|(path, one)| ([("directory", path.as_ref())], one.usable_bytes as f64));
@@ -78,22 +77,22 @@ fn report_directories(scrape: &mut Scrape<'_>, broker: &Broker) {
         /// Bytes of logs whose topic is not in etcd
         gauge ketcd_log_strays_bytes = strays.iter().map(|stray| stray.size_bytes).sum::<u64>();
         /// Partitions with damaged records here, which are not served
-        gauge ketcd_log_damaged_partitions = broker.log_dirs().damaged().len();
+        gauge ketcd_log_damaged_partitions = broker.cx.log_dirs.damaged().len();
         /// Free bytes on the disk of a log directory
         gauge ketcd_log_directory_free_bytes each free;
     }
 }
 
 fn report_metadata(scrape: &mut Scrape<'_>, broker: &Broker) {
-    let session = broker.metadata().session();
-    let counters = broker.metadata().counters();
+    let session = broker.cx.metadata.session();
+    let counters = broker.cx.metadata.counters();
     report! { scrape =>
         /// 1 while etcd responds
         gauge ketcd_metadata_reachable = u8::from(session.reachable);
         /// Duration of the current etcd outage; 0 while etcd responds
         gauge ketcd_metadata_outage_current_seconds = session.outage.unwrap_or_default().as_secs_f64();
         /// Replicas whose log has a newer leader epoch than a restored etcd
-        gauge ketcd_metadata_rolled_back_replicas = broker.rolled_back_replicas();
+        gauge ketcd_metadata_rolled_back_replicas = broker.reports.rolled_back_replicas();
         /// 1 while the lease has expired: other brokers may take over from this one
         gauge ketcd_metadata_fenced = u8::from(session.fenced);
         /// Time without etcd since the start

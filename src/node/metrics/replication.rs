@@ -60,10 +60,10 @@ impl PartitionCounts {
 /// Reports all metrics of replication.
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     let image = broker.image();
-    let numbers = PartitionCounts::of(&image, broker.replica_entry(), |topic| {
-        broker.election_rules(&image, topic).min_insync_replicas
+    let numbers = PartitionCounts::of(&image, broker.cx.replica_entry(), |topic| {
+        broker.cx.election_rules(&image, topic).min_insync_replicas
     });
-    let of_cluster = u64::from(broker.metadata().session().is_controller());
+    let of_cluster = u64::from(broker.cx.metadata.session().is_controller());
     let fenced = image.broker_meta.keys().filter(|id| !image.brokers.contains_key(*id)).count();
     report! { scrape =>
         /// Partitions that this broker leads (kafka.server:type=ReplicaManager,name=LeaderCount)
@@ -92,7 +92,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         /// Brokers that are known and not registered (kafka.controller:type=KafkaController,name=FencedBrokerCount)
         gauge ketcd_controller_fenced_brokers = fenced;
         /// Other brokers that this broker's failure detector watches over an open connection
-        gauge ketcd_replication_watched_brokers = broker.watched_brokers();
+        gauge ketcd_replication_watched_brokers = broker.elections.watched_brokers();
     }
 }
 

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::broker::{Broker, Topic};
+use crate::broker::Broker;
+use crate::broker::context::partitions::Topic;
 use crate::metadata::image::PartitionImage;
 use crate::replication::traffic::Totals;
 use crate::replication::{Partition, election, members};
@@ -16,7 +17,7 @@ const TOPICS_MAX: usize = 5_000;
 
 /// Reports all metrics of single topics and partitions.
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
-    let topics = broker.partitions().topics();
+    let topics = broker.cx.partitions.topics();
     report_traffic(scrape, &topics);
     let held = topics.iter().flat_map(|topic| topic.partitions()).take(PARTITIONS_MAX + 1);
     // Each partition is paired with the text of its label.

@@ -18,11 +18,14 @@ use tracing::{info, warn};
 
 use super::racks::{Selection, moves_back};
 use super::replacement::{Absences, Space, can_be_replaced};
-use crate::broker::Broker;
+use crate::broker::admin::Admin;
 use crate::broker::admin::elect_leaders::{Elect, ElectionKind};
+use crate::broker::admin::leaving::{DRAINING, LEAVING, has_left, is_leaving};
 use crate::broker::admin::reassignments::{Reassign, find_partition};
-use crate::broker::errors::ApiError;
-use crate::broker::reports::problems::Kind;
+use crate::broker::context::BrokerContext;
+use crate::broker::context::health::ProblemKind;
+use crate::broker::election::after_restore::AfterRestore;
+use crate::broker::peers::Peers;
 use crate::config::{Balancing, CORDONED_LOG_DIRS};
 use crate::controller::balance::{self, BrokerPolicy, Goal, Member, Move, PartitionAssignment, Plan};
 use crate::controller::kept_logs;
@@ -31,14 +34,9 @@ use crate::controller::racks::Racks;
 use crate::controller::substitutes::{displaced, original_replicas, target_replicas};
 use crate::metadata::MetadataError;
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, TopicImage};
-use crate::protocol::error::ErrorCode;
 use crate::replication::{election, reassignment};
 use crate::types::BrokerId;
 
-/// Broker configuration key: the broker gives away all of its replicas.
-pub const LEAVING: &str = "ketcd.leaving";
-/// Broker configuration key: the broker hands over its leaderships and takes no new ones.
-pub const DRAINING: &str = "ketcd.draining";
 /// Cluster-wide configuration key: the controller spreads replicas evenly over all brokers.
 pub const REBALANCE: &str = "ketcd.rebalance";
 
@@ -62,6 +60,14 @@ const WHO: &str = "controller";
 /// Whether a broker gives away all of its replicas.
 pub(in crate::broker) type Leaves<'a> = &'a (dyn Fn(BrokerId) -> bool + Sync);
 
+/// The parts of the broker that move replicas.
+pub(in crate::broker) struct Balancer {
+    pub cx: Arc<BrokerContext>,
+    pub peers: Arc<Peers>,
+    pub admin: Arc<Admin>,
+    pub restore: Arc<AfterRestore>,
+}
+
 /// What a controller remembers from round to round.
 struct BalancerState {
     /// Brokers that have already received their part of the replicas.
@@ -71,51 +77,51 @@ struct BalancerState {
 }
 
 /// Runs a round whenever this broker is the controller, until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+pub(in crate::broker) async fn run(balancer: Balancer, stop: CancellationToken) {
     let (mut memory, mut pause) = (None, Duration::ZERO);
     while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
-        let (next, stuck) = if broker.is_acting_controller() {
+        let (next, stuck) = if balancer.cx.is_acting_controller() {
             let new = || BalancerState {
-                supplied: with_replicas(&broker, &broker.image()).into_keys().collect(),
+                supplied: with_replicas(&balancer.cx, &balancer.cx.image()).into_keys().collect(),
                 absences: Absences::default(),
                 moving_back: Selection::new(moves_back),
             };
-            round(&broker, memory.get_or_insert_with(new)).await
+            round(&balancer, memory.get_or_insert_with(new)).await
         } else {
             memory = None;
             (IDLE, None)
         };
-        broker.set_problem(Kind::ReplicasNotReplaced, stuck);
+        balancer.cx.health.set_problem(ProblemKind::ReplicasNotReplaced, stuck);
         pause = next;
     }
 }
 
 /// Returns the time until the next round, and the replicas that cannot be replaced.
-async fn round(broker: &Broker, memory: &mut BalancerState) -> (Duration, Option<(usize, String)>) {
-    let image = broker.image();
-    let keys = broker.config().balancing(&broker.dynamic(&image));
-    let mut counts = with_replicas(broker, &image);
+async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Option<(usize, String)>) {
+    let image = balancer.cx.image();
+    let keys = balancer.cx.config.balancing(&balancer.cx.dynamic(&image));
+    let mut counts = with_replicas(&balancer.cx, &image);
     let away = image.broker_meta.keys().chain(counts.keys()).filter(|id| !image.brokers.contains_key(*id));
-    memory.absences.observe(away.copied(), broker.clock.elapsed(), keys.replace_after);
+    memory.absences.observe(away.copied(), balancer.cx.clock.elapsed(), keys.replace_after);
     let gone = &memory.absences.gone;
     // A broker that was emptied counts as new if it is used again.
     memory.supplied.retain(|id| image.knows(*id) && !is_leaving(&image, *id) && !gone.contains(id));
-    rebalance_if_joined(broker, &image, keys, &mut memory.supplied).await;
-    let is_settled = broker.brokers_settled_for() >= GONE;
+    rebalance_if_joined(&balancer.cx, &image, keys, &mut memory.supplied).await;
+    let is_settled = balancer.cx.brokers_settled_for() >= GONE;
     let left = marked(&image).filter(|id| is_settled && has_left(&image, *id));
     let emptied =
         gone.iter().copied().filter(|id| !counts.contains_key(id) && !kept_logs::is_needed(&image, *id));
     // After a restore, a broker without replicas may have the only logs of the partitions that wait for it.
-    if broker.restored_partitions(&image).is_empty() {
-        unregister(broker, left.chain(emptied).collect()).await;
+    if balancer.restore.restored_partitions(&image).is_empty() {
+        unregister(balancer, left.chain(emptied).collect()).await;
     }
 
     counts.retain(|id, _| gone.contains(id));
-    let is_back = may_move_back(broker, keys) && memory.moving_back.of(&image).next().is_some();
+    let is_back = may_move_back(&balancer.cx, keys) && memory.moving_back.of(&image).next().is_some();
     if !keys.asked && !is_back && counts.is_empty() && !marked(&image).any(|id| is_leaving(&image, id)) {
         return (IDLE, None);
     }
-    match move_replicas(broker, &image, keys, &counts.keys().copied().collect(), is_back).await {
+    match move_replicas(balancer, &image, keys, &counts.keys().copied().collect(), is_back).await {
         Some(pause) => (pause, None),
         // A plan visits all partitions, and this state may last for days.
         None => (IDLE.mul_f64(1.0 + image.topics.len() as f64 / TOPICS_PER_IDLE), not_replaced(&counts)),
@@ -124,14 +130,13 @@ async fn round(broker: &Broker, memory: &mut BalancerState) -> (Duration, Option
 
 /// Replicas move back only when the set of brokers is stable, so that a broker that returns briefly causes no copies. During a rebalance
 /// they move without delay, because they would otherwise undo its result.
-fn may_move_back(broker: &Broker, keys: Balancing) -> bool {
-    keys.asked
-        || broker.brokers_settled_for() >= keys.replace_after.map_or(SETTLED, |delay| delay.min(SETTLED))
+fn may_move_back(cx: &BrokerContext, keys: Balancing) -> bool {
+    keys.asked || cx.brokers_settled_for() >= keys.replace_after.map_or(SETTLED, |delay| delay.min(SETTLED))
 }
 
 /// The number of replicas of each broker that has some.
-fn with_replicas(broker: &Broker, image: &Arc<ClusterImage>) -> BTreeMap<BrokerId, usize> {
-    let mut counts = broker.replica_counts.lock().of(image).clone();
+fn with_replicas(cx: &BrokerContext, image: &Arc<ClusterImage>) -> BTreeMap<BrokerId, usize> {
+    let mut counts = cx.replica_counts.lock().of(image).clone();
     counts.retain(|_, count| *count > 0);
     counts
 }
@@ -147,13 +152,13 @@ fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<(usize, String)> {
 
 /// Starts a rebalance if brokers have joined and the configuration asks for it.
 async fn rebalance_if_joined(
-    broker: &Broker,
+    cx: &BrokerContext,
     image: &ClusterImage,
     keys: Balancing,
     supplied: &mut BTreeSet<BrokerId>,
 ) {
     let staying = || image.brokers.keys().filter(|id| !is_leaving(image, **id));
-    if staying().all(|id| supplied.contains(id)) || broker.brokers_settled_for() < SETTLED {
+    if staying().all(|id| supplied.contains(id)) || cx.brokers_settled_for() < SETTLED {
         return;
     }
     if keys.on_join && !keys.asked {
@@ -161,7 +166,7 @@ async fn rebalance_if_joined(
         let begin = |entries: &mut BTreeMap<String, String>| {
             entries.insert(REBALANCE.to_owned(), true.to_string());
         };
-        if let Err(cause) = broker.edit_config(ConfigEntity::ClusterDefault, begin).await {
+        if let Err(cause) = cx.edit_config(ConfigEntity::ClusterDefault, begin).await {
             return warn!(%cause, "cannot start a rebalance yet");
         }
     }
@@ -171,16 +176,16 @@ async fn rebalance_if_joined(
 /// Starts the moves that may start now, those away from `gone` brokers first, then those back from substitutes if `is_back`. Returns the time
 /// until the next round; `None` if nothing moves.
 async fn move_replicas(
-    broker: &Broker,
+    balancer: &Balancer,
     image: &ClusterImage,
     keys: Balancing,
     gone: &BTreeSet<BrokerId>,
     is_back: bool,
 ) -> Option<Duration> {
     let leaves = &|id| gone.contains(&id) || is_leaving(image, id);
-    let is_settled = broker.brokers_settled_for() >= SETTLED;
+    let is_settled = balancer.cx.brokers_settled_for() >= SETTLED;
     let given_up = if is_settled { unreachable_additions(image, leaves) } else { Vec::new() };
-    if !given_up.is_empty() && begin(broker, image, gone, given_up).await == BUSY {
+    if !given_up.is_empty() && begin(balancer, image, gone, given_up).await == BUSY {
         return Some(BUSY);
     }
     let moving = under_way(image);
@@ -192,7 +197,7 @@ async fn move_replicas(
     for (aim, is_due) in [(Goal::Leave, !gone.is_empty()), (Goal::Back, is_back)] {
         if is_due && plan.is_empty() {
             let (mut members, mut placed) = (members(image, gone, leaves), placed(image, leaves));
-            let space = measure(broker, image, &members, aim, keys.disk_percent_max).await;
+            let space = measure(balancer, image, &members, aim, keys.disk_percent_max).await;
             space.limit(&mut members, &mut placed);
             plan = balance::plan(&members, &placed, aim, free);
         }
@@ -202,14 +207,14 @@ async fn move_replicas(
         plan = requested_plan(image, aim, free);
     }
     if !plan.moves.is_empty() {
-        Some(begin(broker, image, gone, asks(image, &plan.moves)).await)
+        Some(begin(balancer, image, gone, asks(image, &plan.moves)).await)
     } else if moving > 0 {
         Some(BUSY)
     } else if !plan.leaders.is_empty() {
-        Some(begin(broker, image, gone, asks(image, &plan.leaders)).await)
+        Some(begin(balancer, image, gone, asks(image, &plan.leaders)).await)
     } else {
         if keys.asked {
-            finish(broker, image).await;
+            finish(balancer, image).await;
         }
         // A leaving broker may have replicas that no other broker can take: see `check_leaving`.
         None
@@ -218,7 +223,7 @@ async fn move_replicas(
 
 /// The free disk space for automatic moves.
 async fn measure(
-    broker: &Broker,
+    balancer: &Balancer,
     image: &ClusterImage,
     members: &[Member],
     aim: Goal,
@@ -229,7 +234,7 @@ async fn measure(
         Goal::Back => moves_back(&racks, state),
         Goal::Leave | Goal::Even => can_be_replaced(members, state),
     };
-    Space::measure(broker, image, may_move, percent_max).await
+    Space::measure(&balancer.peers, image, may_move, percent_max).await
 }
 
 /// The plan for what an operator has requested.
@@ -240,7 +245,7 @@ pub(super) fn requested_plan(image: &ClusterImage, aim: Goal, most: usize) -> Pl
 
 /// Starts or cancels reassignments that were planned in the image `planned`. Returns the time until the next round.
 async fn begin(
-    broker: &Broker,
+    balancer: &Balancer,
     planned: &ClusterImage,
     gone: &BTreeSet<BrokerId>,
     asks: Vec<Reassign>,
@@ -253,13 +258,13 @@ async fn begin(
             return Ok(None);
         }
         let is_unasked = |id| gone.contains(&id) && !is_leaving(image, id);
-        let mut change = broker.decide_reassignment(image, ask, false)?;
+        let mut change = balancer.admin.decide_reassignment(image, ask, false)?;
         if let Some(change) = &mut change {
             change.value.value.displaced = displaced(now, ask.target.as_deref(), is_unasked);
         }
         Ok(change)
     };
-    let outcomes = broker.reassign_by(&asks, TIMEOUT, WHO, decide).await;
+    let outcomes = balancer.admin.reassign_by(&asks, TIMEOUT, WHO, decide).await;
     let refused: Vec<_> =
         asks.iter().zip(outcomes).filter_map(|(ask, outcome)| Some((ask, outcome.err()?))).collect();
     if let Some((ask, cause)) = refused.first() {
@@ -274,7 +279,7 @@ fn has_same_assignment(a: &PartitionImage, b: &PartitionImage) -> bool {
 }
 
 /// Ends a rebalance: elects the preferred leaders and clears [`REBALANCE`].
-async fn finish(broker: &Broker, image: &ClusterImage) {
+async fn finish(balancer: &Balancer, image: &ClusterImage) {
     let elect: Vec<Elect> = image
         .partitions()
         .filter(|(_, _, state)| is_imbalanced(image, state))
@@ -282,22 +287,22 @@ async fn finish(broker: &Broker, image: &ClusterImage) {
         .collect();
     if !elect.is_empty() {
         // `auto.leader.rebalance.enable` retries the elections that fail now.
-        drop(broker.elect(ElectionKind::Preferred, &elect, TIMEOUT, WHO).await);
+        drop(balancer.admin.elect(ElectionKind::Preferred, &elect, TIMEOUT, WHO).await);
     }
     let end = |entries: &mut BTreeMap<String, String>| drop(entries.remove(REBALANCE));
-    match broker.edit_config(ConfigEntity::ClusterDefault, end).await {
+    match balancer.cx.edit_config(ConfigEntity::ClusterDefault, end).await {
         Ok(()) => info!("rebalance finished"),
         Err(cause) => warn!(%cause, "cannot mark the rebalance as finished yet"),
     }
 }
 
 /// Unregisters brokers that gave away all of their replicas and are gone, so that the cluster's health does not list them.
-async fn unregister(broker: &Broker, left: BTreeSet<BrokerId>) {
+async fn unregister(balancer: &Balancer, left: BTreeSet<BrokerId>) {
     for id in left {
-        let unregistered = match broker.unregister(id, WHO).await {
+        let unregistered = match balancer.admin.unregister(id, WHO).await {
             // Clear the mark last: while it is set, this is tried again. A broker that returns with this id is an ordinary one.
             Ok(()) | Err(MetadataError::NotFound { .. }) => {
-                broker.edit_config(ConfigEntity::Broker(id), clear_marks).await
+                balancer.cx.edit_config(ConfigEntity::Broker(id), clear_marks).await
             }
             Err(cause) => Err(cause),
         };
@@ -320,20 +325,6 @@ fn marked(image: &ClusterImage) -> impl Iterator<Item = BrokerId> {
         ConfigEntity::Broker(id) => Some(*id),
         _ => None,
     })
-}
-
-/// Whether a broker is marked as leaving the cluster.
-pub fn is_leaving(image: &ClusterImage, id: BrokerId) -> bool {
-    let marks = image.config(&ConfigEntity::Broker(id));
-    marks.and_then(|entries| entries.get(LEAVING)).is_some_and(|value| value == "true")
-}
-
-/// Whether a broker has left the cluster: it is marked, is not registered, and has neither replicas nor logs that a deleted topic needs.
-pub fn has_left(image: &ClusterImage, id: BrokerId) -> bool {
-    !image.brokers.contains_key(&id)
-        && is_leaving(image, id)
-        && image.partitions().all(|(_, _, state)| !state.replicas.contains(&id))
-        && !kept_logs::is_needed(image, id)
 }
 
 /// Number of reassignments that make progress. One that waits for a broker that is offline, or for a leader, does not count.
@@ -424,21 +415,4 @@ fn asks(image: &ClusterImage, moves: &[Move]) -> Vec<Reassign> {
         Some(Reassign { topic, partition: one.partition, target: Some(one.replicas.clone()) })
     };
     moves.iter().filter_map(ask).collect()
-}
-
-/// Checks that the remaining brokers can hold all replicas of the partitions that `id` has.
-pub fn check_leaving(image: &ClusterImage, id: BrokerId) -> Result<(), ApiError> {
-    let others = image.brokers.keys().filter(|other| **other != id && !is_leaving(image, **other)).count();
-    let needs = image.partitions().filter(|(_, _, state)| state.replicas.contains(&id));
-    let too_many = needs
-        .map(|(topic, _, state)| (target_replicas(state).len(), topic.name.as_str()))
-        .filter(|(size, _)| *size > others);
-    let topics: BTreeSet<(usize, &str)> = too_many.collect();
-    let Some((replicas, topic)) = topics.last() else { return Ok(()) };
-    let topics = topics.iter().map(|(_, topic)| topic).collect::<BTreeSet<_>>().len();
-    let message = format!(
-        "broker {id} cannot leave: {topics} topics need {replicas} brokers, such as {topic}, and only {others} others would stay: start \
-         another broker first, or give those topics fewer replicas while this one drains (ketcd cluster drain {id})"
-    );
-    Err(ApiError::new(ErrorCode::PolicyViolation, message))
 }

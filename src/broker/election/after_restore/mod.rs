@@ -9,21 +9,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::broker::Broker;
-use crate::broker::metadata::image_updates::ImageUpdates;
-use crate::broker::partitions::PartitionId;
-use crate::broker::reports::problems::{Kind, Problem};
+use self::report::LogReports;
+use crate::broker::context::BrokerContext;
+use crate::broker::context::health::{Problem, ProblemKind};
+use crate::broker::context::image_updates::ImageUpdates;
+use crate::broker::context::partitions::PartitionId;
+use crate::broker::peers::Peers;
 use crate::log::Stray;
 use crate::metadata::PartitionOutcome;
-use crate::metadata::image::{ClusterImage, TopicImage};
+use crate::metadata::image::{ClusterImage, SelectedTopics, TopicImage};
 use crate::metadata::restore::held;
 use crate::replication::election::ElectionRules;
 use crate::replication::{Partition, restored};
 use crate::types::{BrokerId, Offset, TopicId};
-use report::Reports;
 
 /// Pause between two rounds while partitions wait for logs.
 const PACE: Duration = Duration::from_millis(500);
@@ -33,17 +35,17 @@ const REST: Duration = Duration::from_millis(100);
 const HELD_NAMED: usize = 3;
 
 /// Whether the record of one of its partitions comes from a backup.
-pub(in crate::broker) fn is_restored(image: &ClusterImage, topic: &TopicImage) -> bool {
+fn is_restored(image: &ClusterImage, topic: &TopicImage) -> bool {
     !topic.deleting && topic.partitions.iter().any(|state| image.is_from_backup(topic, state))
 }
 
 /// Elects leaders of partitions that wait for logs, and separates the logs that are left over from their topics, until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut images = ImageUpdates::new(&broker, stop);
+pub async fn run(restore: Arc<AfterRestore>, stop: CancellationToken) {
+    let mut images = ImageUpdates::new(&restore.cx, stop);
     let mut pause = None;
     while let Some(image) = images.next(pause).await {
-        broker.accept_older_epochs(&image).await;
-        pause = (!broker.settle_restored(&image).await).then_some(PACE);
+        restore.accept_older_epochs(&image).await;
+        pause = (!restore.settle_restored(&image).await).then_some(PACE);
         images.rest(REST).await;
     }
 }
@@ -55,7 +57,21 @@ struct Waiting {
     brokers: BTreeSet<BrokerId>,
 }
 
-impl Broker {
+pub struct AfterRestore {
+    cx: Arc<BrokerContext>,
+    peers: Arc<Peers>,
+    restored_topics: Mutex<SelectedTopics>,
+    /// The last restore after which the logs that are not assigned here were set aside.
+    pub(in crate::broker) set_aside_after: Mutex<Option<(u32, i64)>>,
+}
+
+impl AfterRestore {
+    pub fn new(cx: &Arc<BrokerContext>, peers: &Arc<Peers>) -> Arc<Self> {
+        let (cx, peers) = (Arc::clone(cx), Arc::clone(peers));
+        let restored_topics = Mutex::new(SelectedTopics::new(is_restored));
+        Arc::new(Self { cx, peers, restored_topics, set_aside_after: Mutex::default() })
+    }
+
     /// The partitions whose record in `image` comes from a backup.
     pub(in crate::broker) fn restored_partitions(&self, image: &Arc<ClusterImage>) -> Vec<PartitionId> {
         if image.restored_revision == 0 {
@@ -72,12 +88,12 @@ impl Broker {
 
     /// If only the logs show that etcd is older, and an operator has accepted that: marks all records as restored.
     async fn accept_older_epochs(&self, image: &ClusterImage) {
-        if !self.broker_config().etcd.accept_rollback {
+        if !self.cx.broker_config().etcd.accept_rollback {
             return;
         }
         let is_older = |partition: &Arc<Partition>| is_newer_than_etcd(image, partition);
-        if self.partitions().all().iter().any(is_older)
-            && let Err(error) = self.metadata().accept_restored().await
+        if self.cx.partitions.all().iter().any(is_older)
+            && let Err(error) = self.cx.metadata.accept_restored().await
         {
             warn!(%error, "older metadata is accepted, but etcd does not store that yet");
         }
@@ -89,11 +105,11 @@ impl Broker {
             return false;
         }
         let restored = self.restored_partitions(image);
-        let has_strays = self.log_dirs().has_renamed_stray(|id| image.topic_by_id(id).is_some());
+        let has_strays = self.cx.log_dirs.has_renamed_stray(|id| image.topic_by_id(id).is_some());
         let mut added = BTreeSet::new();
         if has_strays {
             let here = Arc::clone(self);
-            added = self.log_dirs().on_storage_thread(move || here.give_up_unused_strays()).await;
+            added = self.cx.log_dirs.on_storage_thread(move || here.give_up_unused_strays()).await;
         }
         let mut waiting = Waiting::default();
         if !restored.is_empty() || !added.is_empty() {
@@ -103,7 +119,7 @@ impl Broker {
                 self.add_lost_partitions(image, topic, &reports, &mut waiting).await;
             }
         }
-        self.set_problem(Kind::EtcdRolledBack, waiting.problem(image));
+        self.cx.health.set_problem(ProblemKind::EtcdRolledBack, waiting.problem(image));
         restored.is_empty() && !has_strays
     }
 
@@ -112,15 +128,15 @@ impl Broker {
         &self,
         image: &ClusterImage,
         restored: &[PartitionId],
-        reports: &Reports,
+        reports: &LogReports,
         waiting: &mut Waiting,
     ) {
-        let is_sent_here = |leader| leader == self.id() || reports.of_earlier_versions.contains(&leader);
+        let is_sent_here = |leader| leader == self.cx.id() || reports.of_earlier_versions.contains(&leader);
         let mut changes = Vec::new();
         for (id, index) in restored.iter().copied() {
             let Some(topic) = image.topics.get(&id) else { continue };
             // An unclean election would let whichever broker starts first lead, so only an operator can request one.
-            let rules = ElectionRules { unclean: false, ..self.election_rules(image, topic) };
+            let rules = ElectionRules { unclean: false, ..self.cx.election_rules(image, topic) };
             let logs = reports.of(image, (id, index));
             let elected = restored::elect(image.at(id, index), rules, &logs);
             match elected {
@@ -137,7 +153,7 @@ impl Broker {
             }
         }
         if !changes.is_empty() {
-            let outcomes = self.metadata().change_partitions(changes).await;
+            let outcomes = self.cx.metadata.change_partitions(changes).await;
             let done = outcomes.iter().filter(|one| matches!(one, PartitionOutcome::Written(_))).count();
             info!(partitions = done, "etcd was restored: began new leader epochs");
         }
@@ -148,7 +164,7 @@ impl Broker {
         &self,
         image: &ClusterImage,
         topic: &TopicImage,
-        reports: &Reports,
+        reports: &LogReports,
         waiting: &mut Waiting,
     ) {
         let from = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
@@ -162,12 +178,13 @@ impl Broker {
         };
         let count = topic.partitions.len() + added.assignment.len();
         match self
-            .metadata()
+            .cx
+            .metadata
             .adopt_partitions(topic.id, topic.partitions.len(), added.assignment, added.leader_epoch)
             .await
         {
             Ok(revision) => {
-                self.audit(
+                self.cx.audit(
                     "restore",
                     format!("raised topic {} to {count} partitions, whose logs exist", topic.name),
                     revision,
@@ -185,22 +202,22 @@ impl Broker {
     fn give_up_unused_strays(&self) -> BTreeSet<TopicId> {
         let strays = self.renamed_strays();
         // ORDER: the image is not older than the one for which these logs were renamed.
-        let image = self.image();
+        let image = self.cx.image();
         let mut added = BTreeSet::new();
         for ((id, index), stray) in strays {
             let Some(topic) = image.topic_by_id(id) else { continue };
             let state = topic.partition(index);
-            let will_be_opened = state.is_some_and(|state| state.replicas.contains(&self.id()))
-                && self.replica(topic.name.as_str(), index).is_err();
+            let will_be_opened = state.is_some_and(|state| state.replicas.contains(&self.cx.id()))
+                && self.cx.replica(topic.name.as_str(), index).is_err();
             if will_be_opened || state.is_some_and(|state| image.is_from_backup(topic, state)) {
                 continue;
             }
-            if self.log_dirs().extent(&stray).is_ok_and(|extent| extent.end == Offset::ZERO) {
+            if self.cx.log_dirs.extent(&stray).is_ok_and(|extent| extent.end == Offset::ZERO) {
                 // It never had a record. The deletion logs its errors.
-                drop(self.log_dirs().delete_renamed(|directory, _| directory == stray.directory));
+                drop(self.cx.log_dirs.delete_renamed(|directory, _| directory == stray.directory));
             } else if state.is_none() {
                 added.insert(id);
-            } else if let Err(error) = self.log_dirs().separate_from_topic(&stray) {
+            } else if let Err(error) = self.cx.log_dirs.separate_from_topic(&stray) {
                 warn!(directory = %stray.directory.display(), %error, "a stray log keeps the id of its topic");
             }
         }
@@ -209,13 +226,13 @@ impl Broker {
 
     /// The logs that were set aside, with their partitions. Waits for the disks.
     fn renamed_strays(&self) -> Vec<(PartitionId, Stray)> {
-        let strays = self.log_dirs().strays(&[], |_, _| true).into_iter();
+        let strays = self.cx.log_dirs.strays(&[], |_, _| true).into_iter();
         strays.filter_map(|stray| Some(((stray.topic_id?, stray.index?), stray))).collect()
     }
 
     /// Whether a broker has records of a partition that `topic` lacks since a restore, or an election still has to show that.
     pub(in crate::broker) async fn is_being_restored(
-        &self,
+        self: &Arc<Self>,
         image: &Arc<ClusterImage>,
         topic: &TopicImage,
     ) -> bool {
@@ -228,8 +245,8 @@ impl Broker {
 
     /// Restored values that do not apply because no operator has seen them. One broker reports them for all.
     pub(in crate::broker) fn held_values(&self) -> Option<Problem> {
-        let image = self.image();
-        let is_first = image.brokers.keys().next().is_none_or(|first| *first == self.id());
+        let image = self.cx.image();
+        let is_first = image.brokers.keys().next().is_none_or(|first| *first == self.cx.id());
         let held: Vec<_> = held::in_force(&image).map(|(_, value)| value).filter(|_| is_first).collect();
         let source = &held.first()?.source;
         let what: Vec<&str> = held.iter().flat_map(|value| &value.what).map(String::as_str).collect();
@@ -240,7 +257,7 @@ impl Broker {
             what.len(),
             what.iter().take(HELD_NAMED).copied().collect::<Vec<_>>().join("; "),
         );
-        Some(Problem { kind: Kind::RestoredValuesHeld, count: what.len() as u64, text })
+        Some(Problem { kind: ProblemKind::RestoredValuesHeld, count: what.len() as u64, text })
     }
 }
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 
-use crate::broker::Broker;
-use crate::broker::partitions::PartitionId;
-use crate::broker::replicas::strays::StrayLog;
+use super::AfterRestore;
+use crate::broker::context::partitions::PartitionId;
+use crate::broker::strays::StrayLog;
 use crate::client::reports::{RESTORED_LOGS_ENTRY, RESTORED_REPLICAS_ENTRY, STRAYS_ENTRY};
 use crate::log::Extent;
 use crate::metadata::image::ClusterImage;
@@ -46,7 +46,7 @@ pub struct Report {
 
 /// The reports of the brokers that have responded.
 #[derive(Debug, Default)]
-pub struct Reports {
+pub struct LogReports {
     logs: BTreeMap<PartitionId, ComparedLogs>,
     /// The brokers with complete reports, and their unknown partitions.
     complete: BTreeMap<BrokerId, BTreeSet<PartitionId>>,
@@ -54,7 +54,7 @@ pub struct Reports {
     pub of_earlier_versions: BTreeSet<BrokerId>,
 }
 
-impl Reports {
+impl LogReports {
     fn add(&mut self, broker: BrokerId, report: Report) {
         for HeldLog { topic_id, partition, leader_epoch, end_offset: end, may_lead } in report.logs {
             let log = ComparedLog { extent: Extent { leader_epoch, end }, may_lead };
@@ -89,7 +89,7 @@ impl Reports {
     }
 }
 
-impl Broker {
+impl AfterRestore {
     /// Whether this broker has applied the restore in `image`, and renamed the logs that it does not assign here. Until then, a log may be
     /// under neither of its names.
     pub(super) fn has_set_logs_aside(&self, image: &ClusterImage) -> bool {
@@ -98,18 +98,18 @@ impl Broker {
 
     /// This broker's report. Waits for the disks.
     pub fn report_logs(&self) -> Option<Report> {
-        let image = self.image();
-        if self.metadata().is_fenced() || !self.has_set_logs_aside(&image) {
+        let image = self.cx.image();
+        if self.cx.metadata.is_fenced() || !self.has_set_logs_aside(&image) {
             return None;
         }
-        let is_complete = self.log_dirs().directories().iter().all(|directory| directory.failed.is_none());
+        let is_complete = self.cx.log_dirs.directories().iter().all(|directory| directory.failed.is_none());
         let mut report = Report { restore: image.position().restore(), is_complete, ..Report::default() };
         let mut logs = self.logs_of_replicas(&image);
         let strays = self.renamed_strays().into_iter();
         for (partition, stray) in strays.filter(|((id, _), _)| image.topic_by_id(*id).is_some()) {
             let log = match logs.get(&partition) {
                 None => {
-                    self.log_dirs().extent(&stray).ok().map(|extent| ComparedLog { extent, may_lead: true })
+                    self.cx.log_dirs.extent(&stray).ok().map(|extent| ComparedLog { extent, may_lead: true })
                 }
                 // Only a restart puts a stray in the place of a new, empty log.
                 Some(Some(log)) if !log.exists() => None,
@@ -128,24 +128,25 @@ impl Broker {
 
     /// The value of [`RESTORED_REPLICAS_ENTRY`].
     pub fn report_replicas(&self) -> Vec<HeldLog> {
-        let logs = self.logs_of_replicas(&self.image()).into_iter().filter(|_| !self.metadata().is_fenced());
+        let logs =
+            self.logs_of_replicas(&self.cx.image()).into_iter().filter(|_| !self.cx.metadata.is_fenced());
         logs.filter_map(|(partition, log)| Some(HeldLog::new(partition, log?))).collect()
     }
 
     /// The logs of the partitions that restored records assign to this broker; `None` for those that cannot be compared now.
     fn logs_of_replicas(&self, image: &Arc<ClusterImage>) -> BTreeMap<PartitionId, Option<ComparedLog>> {
         let log =
-            |(id, index): PartitionId| compared_log(self.partitions().topic_by_id(id)?.partition(index)?);
-        self.restored_replicas(image, self.id()).map(|partition| (partition, log(partition))).collect()
+            |(id, index): PartitionId| compared_log(self.cx.partitions.topic_by_id(id)?.partition(index)?);
+        self.restored_replicas(image, self.cx.id()).map(|partition| (partition, log(partition))).collect()
     }
 
     /// The reports of all registered brokers about the restore in `image`.
-    pub(in crate::broker) async fn reports(&self, image: &Arc<ClusterImage>) -> Reports {
-        let here = self.me.clone();
-        let own = self.log_dirs().on_storage_thread(move || here.upgrade()?.report_logs()).await;
-        let others = self.lists_of_others::<Option<Report>>(RESTORED_LOGS_ENTRY).await;
-        let mut reports = Reports::default();
-        for (broker, list) in others.into_iter().chain([(self.id(), Ok(vec![own]))]) {
+    pub(in crate::broker) async fn reports(self: &Arc<Self>, image: &Arc<ClusterImage>) -> LogReports {
+        let here = Arc::clone(self);
+        let own = self.cx.log_dirs.on_storage_thread(move || here.report_logs()).await;
+        let others = self.peers.lists_of_others::<Option<Report>>(RESTORED_LOGS_ENTRY).await;
+        let mut reports = LogReports::default();
+        for (broker, list) in others.into_iter().chain([(self.cx.id(), Ok(vec![own]))]) {
             match list.map(|mut list| list.pop()) {
                 Ok(Some(Some(report))) if report.restore == image.position().restore() => {
                     reports.add(broker, report)
@@ -162,10 +163,10 @@ impl Broker {
     }
 
     /// Makes reports of what brokers of earlier versions list: their replicas and their strays.
-    async fn add_earlier_versions(&self, image: &Arc<ClusterImage>, reports: &mut Reports) {
+    async fn add_earlier_versions(&self, image: &Arc<ClusterImage>, reports: &mut LogReports) {
         let mut strays: BTreeMap<_, _> =
-            self.lists_of_others::<StrayLog>(STRAYS_ENTRY).await.into_iter().collect();
-        let mut replicas = self.lists_of_others::<HeldLog>(RESTORED_REPLICAS_ENTRY).await;
+            self.peers.lists_of_others::<StrayLog>(STRAYS_ENTRY).await.into_iter().collect();
+        let mut replicas = self.peers.lists_of_others::<HeldLog>(RESTORED_REPLICAS_ENTRY).await;
         replicas.retain(|(broker, _)| reports.of_earlier_versions.contains(broker));
         for (broker, replicas) in replicas {
             let (Ok(replicas), Some(Ok(strays))) = (replicas, strays.remove(&broker)) else { continue };

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::{FetchPartition, Session, SessionContext, SessionError, SessionFetch, SessionRequest};
-use crate::broker::Broker;
+use crate::broker::fetch::Fetches;
 use crate::replication::fetch_waiter::{FetchWaiter, PartitionKey};
 use crate::types::random;
 
@@ -233,8 +233,8 @@ fn new_id(slots: &CachedSessions) -> i32 {
 }
 
 /// Removes unused sessions until `stop`.
-pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
+pub async fn run(fetches: Arc<Fetches>, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(SWEEP_INTERVAL)).await.is_some() {
-        broker.sessions().drop_unused(broker.clock.elapsed());
+        fetches.sessions.drop_unused(fetches.cx.clock.elapsed());
     }
 }

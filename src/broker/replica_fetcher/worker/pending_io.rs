@@ -4,10 +4,10 @@ use futures_util::stream::StreamExt as _;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
-use super::super::Followed;
-use super::super::response::{FetchFailure, ResponseApplied};
 use super::{DISK_GRACE, FetchState, Worker};
-use crate::broker::partitions::PartitionId;
+use crate::broker::context::partitions::PartitionId;
+use crate::broker::replica_fetcher::Followed;
+use crate::broker::replica_fetcher::response::{FetchFailure, ResponseApplied};
 
 impl Worker {
     pub(super) fn begin_job(&mut self, key: PartitionId, step: ResponseApplied) {

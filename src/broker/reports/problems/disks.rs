@@ -1,6 +1,6 @@
 //! Problems of log directories and logs that take no records.
 
-use super::{Kind, Problem};
+use crate::broker::context::health::{Problem, ProblemKind};
 use crate::log::{DirectoryInfo, FailingLog, Hang, LogHealth};
 
 pub(super) fn of_directories(directories: &[DirectoryInfo]) -> Vec<Problem> {
@@ -10,11 +10,11 @@ pub(super) fn of_directories(directories: &[DirectoryInfo]) -> Vec<Problem> {
 fn of_directory(directory: &DirectoryInfo) -> Option<Problem> {
     let (kind, text) = match directory {
         DirectoryInfo { failed: Some(reason), .. } => (
-            Kind::LogDirectoryFailed,
+            ProblemKind::LogDirectoryFailed,
             format!("is offline ({reason}): replace or repair the disk, then restart the broker"),
         ),
         DirectoryInfo { hang: Some(Hang::Pending(call, time)), .. } => (
-            Kind::LogDirectoryHangs,
+            ProblemKind::LogDirectoryHangs,
             format!(
                 "does not respond ({call} has not returned for {} s): check its disk or volume, and whether its file system is frozen; \
                  it comes back by itself",
@@ -22,7 +22,7 @@ fn of_directory(directory: &DirectoryInfo) -> Option<Problem> {
             ),
         ),
         DirectoryInfo { hang: Some(Hang::Probation(left)), .. } => (
-            Kind::LogDirectoryHangs,
+            ProblemKind::LogDirectoryHangs,
             format!(
                 "did not answer, and comes back when it has answered in time for {} s more: if this repeats, use a faster disk, or raise \
                  etcd.session.ttl",
@@ -30,13 +30,13 @@ fn of_directory(directory: &DirectoryInfo) -> Option<Problem> {
             ),
         ),
         DirectoryInfo { unwritable: Some(cause), .. } => (
-            Kind::LogDirectoryNotWritable,
+            ProblemKind::LogDirectoryNotWritable,
             format!(
                 "cannot be written ({cause}): give its files back to the broker's user; it comes back by itself"
             ),
         ),
         DirectoryInfo { full: true, .. } => (
-            Kind::LogDirectoryFull,
+            ProblemKind::LogDirectoryFull,
             "is full and takes no records: free space, shorten the retention of topics, or add a disk"
                 .to_owned(),
         ),
@@ -47,8 +47,8 @@ fn of_directory(directory: &DirectoryInfo) -> Option<Problem> {
 
 pub(super) fn of_logs(failing: &[FailingLog]) -> impl Iterator<Item = Problem> {
     let kinds = [
-        (LogHealth::NotOpened, Kind::LogsNotOpened, "opened"),
-        (LogHealth::NotWritten, Kind::LogsNotWritten, "written"),
+        (LogHealth::NotOpened, ProblemKind::LogsNotOpened, "opened"),
+        (LogHealth::NotWritten, ProblemKind::LogsNotWritten, "written"),
     ];
     kinds.into_iter().filter_map(|(health, kind, what)| {
         let logs: Vec<_> = failing.iter().filter(|log| log.health == health).collect();
@@ -81,8 +81,8 @@ mod tests {
             directory("/b", Some("sync: EIO"), true),
             directory("/c", None, true),
         ]);
-        let kinds: Vec<Kind> = problems.iter().map(|problem| problem.kind).collect();
-        assert_eq!(kinds, [Kind::LogDirectoryFailed, Kind::LogDirectoryFull]);
+        let kinds: Vec<ProblemKind> = problems.iter().map(|problem| problem.kind).collect();
+        assert_eq!(kinds, [ProblemKind::LogDirectoryFailed, ProblemKind::LogDirectoryFull]);
         assert!(problems[0].text.contains("/b is offline (sync: EIO)"), "{problems:?}");
         assert!(problems[1].text.contains("/c is full"), "{problems:?}");
     }

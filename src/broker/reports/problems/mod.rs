@@ -3,170 +3,55 @@
 //! `/readyz?verbose` and the metric `ketcd_problems{kind=...}` show them. Kafka clients get them as the read-only entry [`crate::client::reports::PROBLEMS_ENTRY`] of
 //! this broker's configuration (DescribeConfigs): `ketcd cluster health` reads it from every broker.
 //!
-//! To add a problem, add a [`Kind`] and a function that [`Broker::problems`] calls. It may read a disk, but must not use the network:
-//! what a task finds there, it keeps with [`Broker::set_problem`].
+//! To add a problem, add a [`ProblemKind`] and a function that [`Reports::problems`] calls. It may read a disk, but must not use the network:
+//! what a task finds there, it keeps with [`Health::set_problem`].
 
 mod disks;
 mod replication;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use serde::Serialize;
-
-use crate::broker::Broker;
-use crate::broker::controller::balance;
+use super::Reports;
+use crate::broker::admin::leaving::is_leaving;
+use crate::broker::context::health::{Problem, ProblemKind};
 use crate::broker::election::after_restore;
-use crate::broker::replicas::strays;
 use crate::controller::kept_logs;
 use crate::log::{DamagedLog, Stray};
 use crate::metadata::keys::Key;
 use crate::metadata::{EtcdDatabase, SessionState};
 use crate::replication::{OfflineReason, Partition, Role, Stage};
-use crate::types::enumeration;
 
-/// A failure of replication is a problem when it has lasted this long. A change of leaders takes less.
-pub(in crate::broker) const LASTING: Duration = Duration::from_secs(10);
-
-enumeration! {
-    /// A kind of problem. Its name is stable, because alerts use it.
-    #[derive(Serialize)]
-    #[serde(rename_all = "snake_case")]
-    pub enum Kind {
-        /// Log directories are offline after an I/O error, or could not be opened.
-        LogDirectoryFailed => "log_directory_failed",
-        /// Log directories take no records because their disk is full.
-        LogDirectoryFull => "log_directory_full",
-        /// The disks of log directories do not respond, or did not a short time ago.
-        LogDirectoryHangs => "log_directory_hangs",
-        /// No files can be written in log directories, although their disks work.
-        LogDirectoryNotWritable => "log_directory_not_writable",
-        /// Writes to logs keep failing although their directories work.
-        LogsNotWritten => "logs_not_written",
-        /// Replicas of this broker keep failing to fetch from their leaders.
-        ReplicasNotFetched => "replicas_not_fetched",
-        /// Writes with acks=all wait for followers that are still in the ISR.
-        FollowersStalled => "followers_stalled",
-        /// Logs cannot be opened although their directories work.
-        LogsNotOpened => "logs_not_opened",
-        /// etcd does not respond.
-        EtcdUnreachable => "etcd_unreachable",
-        /// etcd's database has reached its limit: etcd refuses every write.
-        EtcdFull => "etcd_full",
-        /// etcd's database is near its limit.
-        EtcdNearlyFull => "etcd_nearly_full",
-        /// Members of etcd do not respond, do not vote or are behind.
-        EtcdMembers => "etcd_members",
-        /// etcd has found that the data of a member is damaged.
-        EtcdCorrupt => "etcd_corrupt",
-        /// This broker's session in etcd has ended: other brokers may take over its partitions.
-        Fenced => "fenced",
-        /// Replicas have newer leader epochs than etcd, which was restored from a backup.
-        EtcdRolledBack => "etcd_rolled_back",
-        /// Restored values that would delete records or open access wait for an operator.
-        RestoredValuesHeld => "restored_values_held",
-        /// This broker runs with `etcd.accept.rollback`: it would also accept an etcd that lost everything.
-        RollbackAccepted => "rollback_accepted",
-        /// Values in etcd cannot be read.
-        EtcdUnreadable => "etcd_unreadable",
-        /// Logs of topics that etcd does not contain are kept and not served.
-        StrayLogs => "stray_logs",
-        /// Records are damaged and not served.
-        DamagedRecords => "damaged_records",
-        /// Logs are damaged, no other replica has their records, and they are not served.
-        DamagedLogs => "damaged_logs",
-        /// Logs of compacted topics are not compacted.
-        NotCompacted => "not_compacted",
-        /// No replica has some committed records any more.
-        LostRecords => "lost_records",
-        /// Logs are missing, and the number of their records is unknown.
-        LostLogs => "lost_logs",
-        /// This broker was asked to stop, and waits until its partitions can do without it.
-        Draining => "draining",
-        /// This broker has given all its replicas away, and still runs.
-        Drained => "drained",
-        /// The controller cannot replace replicas of brokers that are gone.
-        ReplicasNotReplaced => "replicas_not_replaced",
-        /// An advertised address refuses connections.
-        AddressRefused => "address_refused",
-        /// A certificate of this broker has expired, or is not valid yet.
-        CertificateInvalid => "certificate_invalid",
-        /// There are other brokers, and a TLS handshake of this broker with itself fails on the listener between them.
-        InterBrokerTls => "inter_broker_tls",
-        /// The controller cannot apply the files in `resources.path`.
-        ResourcesNotApplied => "resources_not_applied",
-        /// Topics of `create.topics` cannot be created.
-        TopicsNotCreated => "topics_not_created",
-        /// The state of share partitions that this broker leads cannot be loaded or stored.
-        ShareStateUnavailable => "share_state_unavailable",
-        /// Share groups that this broker coordinates have lost the state of partitions.
-        ShareStateLost => "share_state_lost",
-        /// Records of share groups wait for dead-letter topics that cannot be written.
-        DeadLettersNotWritten => "dead_letters_not_written",
-    }
-}
-
-/// A problem of this broker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Problem {
-    /// What kind of problem.
-    pub kind: Kind,
-    /// How many directories, partitions or records are affected; 1 if there is nothing to count.
-    pub count: u64,
-    /// One sentence: what is wrong, and what an operator should do.
-    pub text: String,
-}
-
-impl Problem {
-    pub(in crate::broker) fn new(kind: Kind, count: usize, text: String) -> Self {
-        Self { kind, count: count as u64, text }
-    }
-}
-
-impl Broker {
+impl Reports {
     /// Returns the problems of this broker. May wait for a disk. Cost: only partitions with a problem are visited.
     pub fn problems(&self) -> Vec<Problem> {
-        let mut problems = disks::of_directories(&self.log_dirs().directories());
-        problems.extend(disks::of_logs(&self.log_dirs().failing()));
+        let mut problems = disks::of_directories(&self.cx.log_dirs.directories());
+        problems.extend(disks::of_logs(&self.cx.log_dirs.failing()));
         problems.extend(self.of_replication());
-        problems.extend(ended_session(&self.metadata().session()));
-        problems.extend(of_etcd(&self.metadata().etcd_database()));
+        problems.extend(ended_session(&self.cx.metadata.session()));
+        problems.extend(of_etcd(&self.cx.metadata.etcd_database()));
         problems.extend(self.rolled_back());
-        problems.extend(self.held_values());
-        problems.extend(accepted_rollback(self.broker_config().etcd.accept_rollback));
-        problems.extend(unreadable_values(&self.image().unreadable));
+        problems.extend(self.restore.held_values());
+        problems.extend(accepted_rollback(self.cx.broker_config().etcd.accept_rollback));
+        problems.extend(unreadable_values(&self.cx.image().unreadable));
         // This reads the disks, and the report of one that hangs must not wait for it.
-        if !self.log_dirs().is_any_slow() {
-            problems.extend(stray_logs(&strays::strays(self)));
+        if !self.cx.log_dirs.is_any_slow() {
+            problems.extend(stray_logs(&self.strays.strays()));
         }
-        problems.extend(damaged_records(&self.log_dirs().damaged()));
+        problems.extend(damaged_records(&self.cx.log_dirs.damaged()));
         problems.extend(self.damaged());
         problems.extend(self.not_compacted());
         problems.extend(self.lost());
         problems.extend(self.drained());
-        problems.extend(self.share_problems());
-        problems.extend(self.found_problems.lock().iter().cloned());
+        problems.extend(self.share_groups.share_problems());
+        problems.extend(self.cx.health.problems.lock().iter().cloned());
         problems
     }
 
-    /// Keeps a problem that a task has found, with its count and text, and logs it when it begins. `None`: it has ended.
-    pub fn set_problem(&self, kind: Kind, found: Option<(usize, String)>) {
-        let mut problems = self.found_problems.lock();
-        let is_new = problems.iter().all(|problem| problem.kind != kind);
-        problems.retain(|problem| problem.kind != kind);
-        if let Some((count, text)) = found {
-            if is_new {
-                tracing::warn!(problem = kind.name(), "{text}");
-            }
-            problems.push(Problem::new(kind, count, text));
-        }
-    }
-
     fn drained(&self) -> Option<Problem> {
-        let (image, id) = (self.image(), self.id());
-        let is_empty = || self.replica_counts.lock().of(&image).get(&id).is_none_or(|count| *count == 0);
-        if !(balance::is_leaving(&image, id) && is_empty()) {
+        let (image, id) = (self.cx.image(), self.cx.id());
+        let is_empty = || self.cx.replica_counts.lock().of(&image).get(&id).is_none_or(|count| *count == 0);
+        if !(is_leaving(&image, id) && is_empty()) {
             return None;
         }
         let when = if kept_logs::is_needed(&image, id) {
@@ -177,14 +62,15 @@ impl Broker {
         let text = format!(
             "it is drained and takes no replicas: stop it for good{when}, or use it again: ketcd cluster drain {id} --undo; ketcd cluster rebalance"
         );
-        Some(Problem::new(Kind::Drained, 1, text))
+        Some(Problem::new(ProblemKind::Drained, 1, text))
     }
 
     /// The partitions of this broker that have had a problem since the start.
     fn troubled(&self) -> Vec<Arc<Partition>> {
-        let mut partitions = self.isr_checks.troubled.all();
+        let mut partitions = self.replicas.isr_checks.troubled.all();
         partitions.retain(|one| {
-            self.replica(one.name().topic.as_str(), one.name().partition)
+            self.cx
+                .replica(one.name().topic.as_str(), one.name().partition)
                 .is_ok_and(|held| Arc::ptr_eq(&held, one))
         });
         partitions
@@ -204,16 +90,16 @@ impl Broker {
              at them with ketcd log repair",
             damaged.len()
         );
-        Some(Problem::new(Kind::DamagedLogs, damaged.len(), text))
+        Some(Problem::new(ProblemKind::DamagedLogs, damaged.len(), text))
     }
 
     fn not_compacted(&self) -> Option<Problem> {
-        let is_running = self.log_dirs().is_cleaner_running();
-        let uncleanable = self.log_dirs().uncleanable();
+        let is_running = self.cx.log_dirs.is_cleaner_running();
+        let uncleanable = self.cx.log_dirs.uncleanable();
         if is_running && uncleanable.is_empty() {
             return None;
         }
-        let mut partitions = self.partitions().all();
+        let mut partitions = self.cx.partitions.all();
         partitions.retain(|partition| {
             let log = partition.log();
             log.config().cleanup_compact && (!is_running || uncleanable.contains(log.partition()))
@@ -228,7 +114,7 @@ impl Broker {
         let text = format!(
             "the logs of {count} partitions of compacted topics keep all old records and grow, the first is {first}, because {repair}"
         );
-        Some(Problem::new(Kind::NotCompacted, count, text))
+        Some(Problem::new(ProblemKind::NotCompacted, count, text))
     }
 
     fn lost(&self) -> Vec<Problem> {
@@ -238,7 +124,7 @@ impl Broker {
         let lost = held.iter().filter_map(|partition| Some((partition.name(), partition.lost()?)));
         let (gone, lost): (Vec<_>, Vec<_>) = lost.partition(|(_, missing)| missing.is_empty());
         let lost_records = lost.first().map(|(first, missing)| Problem {
-            kind: Kind::LostRecords,
+            kind: ProblemKind::LostRecords,
             count: lost.iter().map(|(_, missing)| missing.to.get().abs_diff(missing.from.get())).sum(),
             text: format!(
                 "committed records of {} partitions are lost, the first are {first} from offset {} to at least before {}: restore them from \
@@ -249,7 +135,7 @@ impl Broker {
             ),
         });
         let lost_logs = gone.first().map(|(first, _)| Problem {
-            kind: Kind::LostLogs,
+            kind: ProblemKind::LostLogs,
             count: gone.len() as u64,
             text: format!(
                 "the logs of {} partitions were gone and no other replica has their records, if they had any, the first is {first}",
@@ -261,7 +147,7 @@ impl Broker {
 
     /// Number of replicas on this broker that have newer leader epochs than etcd, and wait until an operator accepts that.
     pub fn rolled_back_replicas(&self) -> usize {
-        let image = self.image();
+        let image = self.cx.image();
         self.troubled()
             .iter()
             .filter(|partition| after_restore::is_newer_than_etcd(&image, partition))
@@ -274,14 +160,14 @@ impl Broker {
             "{count} replicas have newer leader epochs than etcd, which was restored from a backup, and are not served: `ketcd meta \
                  restore` brings the newer metadata back, or accepts the older (also etcd.accept.rollback=true)"
         );
-        (count > 0).then(|| Problem::new(Kind::EtcdRolledBack, count, text))
+        (count > 0).then(|| Problem::new(ProblemKind::EtcdRolledBack, count, text))
     }
 }
 
 fn accepted_rollback(is_accepted: bool) -> Option<Problem> {
     let text = "etcd.accept.rollback is set, so this broker would also follow an empty etcd: when all brokers have started with it, remove \
                 it and restart them";
-    is_accepted.then(|| Problem::new(Kind::RollbackAccepted, 1, text.to_owned()))
+    is_accepted.then(|| Problem::new(ProblemKind::RollbackAccepted, 1, text.to_owned()))
 }
 
 fn unreadable_values(keys: &BTreeSet<Key>) -> Option<Problem> {
@@ -290,7 +176,7 @@ fn unreadable_values(keys: &BTreeSet<Key>) -> Option<Problem> {
         "{} values in etcd cannot be read, the first is that of {first}: correct them, and see this broker's log for the reasons",
         keys.len()
     );
-    Some(Problem::new(Kind::EtcdUnreadable, keys.len(), text))
+    Some(Problem::new(ProblemKind::EtcdUnreadable, keys.len(), text))
 }
 
 fn stray_logs(strays: &[Stray]) -> Option<Problem> {
@@ -303,7 +189,7 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
         strays.len(),
         first.directory.display()
     );
-    Some(Problem::new(Kind::StrayLogs, strays.len(), text))
+    Some(Problem::new(ProblemKind::StrayLogs, strays.len(), text))
 }
 
 fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
@@ -317,7 +203,7 @@ fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
         first.until,
         first.reason
     );
-    Some(Problem::new(Kind::DamagedRecords, damaged.len(), text))
+    Some(Problem::new(ProblemKind::DamagedRecords, damaged.len(), text))
 }
 
 fn ended_session(session: &SessionState) -> Option<Problem> {
@@ -325,14 +211,14 @@ fn ended_session(session: &SessionState) -> Option<Problem> {
     let (kind, text) = match (session.outage, session.fenced) {
         (None, false) => return None,
         (Some(outage), false) => (
-            Kind::EtcdUnreachable,
+            ProblemKind::EtcdUnreachable,
             format!(
                 "etcd is unreachable for {} s ({why}): produce and fetch go on, changes and failovers wait until etcd is back",
                 outage.as_secs()
             ),
         ),
         (Some(outage), true) => (
-            Kind::EtcdUnreachable,
+            ProblemKind::EtcdUnreachable,
             format!(
                 "etcd is unreachable for {} s ({why}), longer than this broker's session: produce with acks=all and fetch go on, \
                  acks=0 and 1 follow etcd.outage.acks1, changes and failovers wait until etcd is back",
@@ -340,7 +226,7 @@ fn ended_session(session: &SessionState) -> Option<Problem> {
             ),
         ),
         (None, true) => (
-            Kind::Fenced,
+            ProblemKind::Fenced,
             match &session.why {
                 Some(why) => format!("this broker's session in etcd has ended and it cannot register: {why}"),
                 None => "this broker's session in etcd has ended: it registers again by itself".to_owned(),
@@ -356,10 +242,10 @@ fn of_etcd(database: &EtcdDatabase) -> impl Iterator<Item = Problem> {
         database.weak_members.join("; ")
     );
     let count = database.weak_members.len();
-    let members = (count > 0).then(|| Problem::new(Kind::EtcdMembers, count, text));
+    let members = (count > 0).then(|| Problem::new(ProblemKind::EtcdMembers, count, text));
     let text = "etcd has raised its CORRUPT alarm and takes no changes: replace the member that etcdctl alarm list names, then run etcdctl \
                 alarm disarm";
-    let corrupt = database.is_corrupt.then(|| Problem::new(Kind::EtcdCorrupt, 1, text.to_owned()));
+    let corrupt = database.is_corrupt.then(|| Problem::new(ProblemKind::EtcdCorrupt, 1, text.to_owned()));
     [full_database(database), members, corrupt].into_iter().flatten()
 }
 
@@ -371,10 +257,13 @@ fn full_database(database: &EtcdDatabase) -> Option<Problem> {
         let text = format!(
             "etcd's database is full ({size} bytes) and takes no changes: {REPAIR}, then run etcdctl alarm disarm"
         );
-        (Kind::EtcdFull, text)
+        (ProblemKind::EtcdFull, text)
     } else if database.is_nearly_full() {
         let quota = database.quota_bytes.unwrap_or_default();
-        (Kind::EtcdNearlyFull, format!("etcd's database has {size} of at most {quota} bytes: {REPAIR}"))
+        (
+            ProblemKind::EtcdNearlyFull,
+            format!("etcd's database has {size} of at most {quota} bytes: {REPAIR}"),
+        )
     } else {
         return None;
     };
@@ -404,14 +293,14 @@ mod tests {
     fn etcd_outage_is_one_problem_before_and_after_session_ends() {
         let kind = |outage, fenced| ended_session(&session(outage, fenced)).map(|problem| problem.kind);
         assert_eq!(kind(None, false), None);
-        assert_eq!(kind(Some(1), false), Some(Kind::EtcdUnreachable));
-        assert_eq!(kind(Some(30), true), Some(Kind::EtcdUnreachable));
-        assert_eq!(kind(None, true), Some(Kind::Fenced));
+        assert_eq!(kind(Some(1), false), Some(ProblemKind::EtcdUnreachable));
+        assert_eq!(kind(Some(30), true), Some(ProblemKind::EtcdUnreachable));
+        assert_eq!(kind(None, true), Some(ProblemKind::Fenced));
     }
 
     #[test]
     fn problem_is_serialized_as_kind_count_and_text() {
-        let problem = Problem { kind: Kind::LogDirectoryFull, count: 2, text: "full".to_owned() };
+        let problem = Problem { kind: ProblemKind::LogDirectoryFull, count: 2, text: "full".to_owned() };
         let text = serde_json::to_string(&[problem]).unwrap();
         assert_eq!(text, r#"[{"kind":"log_directory_full","count":2,"text":"full"}]"#);
     }

@@ -2,21 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use super::{Broker, Kind, LASTING, Problem};
+use crate::broker::context::health::{LASTING, Problem, ProblemKind};
+use crate::broker::reports::Reports;
 
-impl Broker {
+impl Reports {
     pub(super) fn of_replication(&self) -> impl Iterator<Item = Problem> {
         self.not_fetched().into_iter().chain(self.stalled_followers())
     }
 
     fn not_fetched(&self) -> Option<Problem> {
-        let failures = self.fetchers.failures(LASTING);
+        let failures = self.replicas.fetchers.failures(LASTING);
         let count = failures.iter().map(|failure| failure.partitions).sum();
         let text = format!(
             "{count} replicas of this broker cannot fetch from their leaders; {}",
             failures.first()?.text
         );
-        Some(Problem::new(Kind::ReplicasNotFetched, count, text))
+        Some(Problem::new(ProblemKind::ReplicasNotFetched, count, text))
     }
 
     fn stalled_followers(&self) -> Option<Problem> {
@@ -33,6 +34,6 @@ impl Broker {
             LASTING.as_secs(),
             followers.join(", ")
         );
-        Some(Problem::new(Kind::FollowersStalled, waiting.len(), text))
+        Some(Problem::new(ProblemKind::FollowersStalled, waiting.len(), text))
     }
 }

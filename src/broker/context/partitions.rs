@@ -90,7 +90,7 @@ impl Partitions {
     }
 
     /// Applies a set of changes atomically: topics to insert, and ids to remove. Only reconciliation calls it.
-    pub(super) fn change(&self, put: Vec<Arc<Topic>>, removed: &[TopicId]) {
+    pub(in crate::broker) fn change(&self, put: Vec<Arc<Topic>>, removed: &[TopicId]) {
         if put.is_empty() && removed.is_empty() {
             return;
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::broker::Broker;
+use super::BrokerContext;
 use crate::metadata::image::ClusterImage;
 
 /// The metadata images that a task receives until it must stop.
@@ -16,8 +16,8 @@ pub(in crate::broker) struct ImageUpdates {
 }
 
 impl ImageUpdates {
-    pub fn new(broker: &Broker, stop: CancellationToken) -> Self {
-        let mut images = broker.metadata().images();
+    pub fn new(cx: &BrokerContext, stop: CancellationToken) -> Self {
+        let mut images = cx.metadata.images();
         images.mark_changed();
         Self { images, stop }
     }

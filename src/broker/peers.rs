@@ -1,13 +1,96 @@
-//! Connections to other brokers that stay open between requests.
+//! Short requests to other brokers over Kafka's protocol.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
 use tokio::runtime::{self, Handle};
 
-use crate::broker::Broker;
+use super::context::BrokerContext;
 use crate::client::{BrokerConn, ClientError, Request};
+use crate::metadata::image::BrokerImage;
+use crate::security::client::ClientSecurity;
 use crate::types::{BrokerEpoch, BrokerId};
+
+/// Other brokers show this name in their logs and metrics.
+const CLIENT_ID: &str = "ketcd-broker";
+/// Time limit for opening a connection, and for each response.
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub struct Peers {
+    cx: Arc<BrokerContext>,
+    /// How this broker connects to others.
+    pub security: Arc<ClientSecurity>,
+    pool: ConnectionPool,
+}
+
+impl Peers {
+    pub fn new(cx: &Arc<BrokerContext>, security: Arc<ClientSecurity>) -> Arc<Self> {
+        Arc::new(Self { cx: Arc::clone(cx), security, pool: ConnectionPool::default() })
+    }
+
+    /// Sends a request to another broker. If an idle connection turns out to be closed, sends it again on a new one.
+    pub(super) async fn ask_broker<R: BrokerRequest>(
+        &self,
+        to: BrokerId,
+        request: &R,
+    ) -> Result<R::Response, Option<ClientError>> {
+        let registered = (to, self.cx.image().brokers.get(&to).ok_or(None)?.epoch);
+        if let Some(answer) = self.pool.ask_idle(registered, request).await? {
+            return Ok(answer);
+        }
+        let mut peer = self.connect(to).await?.ok_or(None)?;
+        let answer = request.send(&mut peer).await?;
+        self.pool.put_back(registered, peer);
+        Ok(answer)
+    }
+
+    /// Connects to another broker; `None` if it is not registered.
+    async fn connect(&self, to: BrokerId) -> Result<Option<BrokerConn>, ClientError> {
+        let listener = self.cx.broker_config().replication.inter_broker_listener.as_deref();
+        let Some(address) = self.cx.image().brokers.get(&to).and_then(|broker| address_of(broker, listener))
+        else {
+            return Ok(None);
+        };
+        BrokerConn::connect_as(&self.security, &address, CLIENT_ID, RESPONSE_TIMEOUT).await.map(Some)
+    }
+
+    /// The other registered brokers.
+    pub(super) fn others(&self) -> Vec<BrokerId> {
+        self.cx.image().brokers.keys().copied().filter(|id| *id != self.cx.id()).collect()
+    }
+
+    /// Reads a list that every other registered broker reports as the entry `name` of its configuration.
+    pub(super) async fn lists_of_others<T: DeserializeOwned>(
+        &self,
+        name: &str,
+    ) -> Vec<(BrokerId, Result<Vec<T>, String>)> {
+        let lists = self.others().into_iter().map(|id| async move {
+            let list = match self.ask_broker(id, &ReadReport(id, name)).await {
+                Ok(json) => serde_json::from_str(json.as_deref().unwrap_or("[]"))
+                    .map_err(|error| format!("broker {id} returns an unreadable list: {error}")),
+                // Without an error, its session has ended since the list was made.
+                Err(error) => Err(format!("broker {id} does not respond: {}", error?)),
+            };
+            Some((id, list))
+        });
+        join_all(lists).await.into_iter().flatten().collect()
+    }
+}
+
+struct ReadReport<'a>(BrokerId, &'a str);
+
+impl BrokerRequest for ReadReport<'_> {
+    type Response = Option<String>;
+
+    async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {
+        peer.broker_config_entry(self.0.get(), self.1).await
+    }
+}
 
 /// Idle connections kept for each broker. More requests at the same time open more.
 const IDLE_MAX: usize = 64;
@@ -17,7 +100,7 @@ type Registered = (BrokerId, BrokerEpoch);
 
 /// Idle connections by broker. Each is used only on the runtime that polls its socket: the thread of another one may be blocked by a disk.
 #[derive(Default)]
-pub(in crate::broker) struct ConnectionPool {
+struct ConnectionPool {
     idle: Mutex<BTreeMap<Registered, Vec<(runtime::Id, BrokerConn)>>>,
 }
 
@@ -62,7 +145,7 @@ impl ConnectionPool {
 }
 
 /// A request to another broker. It must be idempotent, because it may be sent twice.
-pub(in crate::broker) trait BrokerRequest: Sync {
+pub(super) trait BrokerRequest: Sync {
     type Response: Send;
 
     /// Sends the request and waits for the response.
@@ -71,7 +154,7 @@ pub(in crate::broker) trait BrokerRequest: Sync {
 }
 
 /// A request in the newest version that both brokers know.
-pub(in crate::broker) struct Newest<R>(pub R);
+pub(super) struct Newest<R>(pub R);
 
 impl<R: Request<Response: Send> + Sync> BrokerRequest for Newest<R> {
     type Response = R::Response;
@@ -81,22 +164,11 @@ impl<R: Request<Response: Send> + Sync> BrokerRequest for Newest<R> {
     }
 }
 
-impl Broker {
-    /// Sends a request to another broker. If an idle connection turns out to be closed, sends it again on a new one.
-    pub(in crate::broker) async fn ask_broker<R: BrokerRequest>(
-        &self,
-        to: BrokerId,
-        request: &R,
-    ) -> Result<R::Response, Option<ClientError>> {
-        let registered = (to, self.image().brokers.get(&to).ok_or(None)?.epoch);
-        if let Some(answer) = self.links.ask_idle(registered, request).await? {
-            return Ok(answer);
-        }
-        let mut peer = self.connect(to).await?.ok_or(None)?;
-        let answer = request.send(&mut peer).await?;
-        self.links.put_back(registered, peer);
-        Ok(answer)
-    }
+/// Returns the address at which other brokers reach `broker`.
+pub(super) fn address_of(peers: &BrokerImage, listener: Option<&str>) -> Option<String> {
+    let endpoint = peers.inter_broker_endpoint(listener)?;
+    let (host, port) = (&endpoint.host, endpoint.port);
+    Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
 #[cfg(test)]
@@ -106,7 +178,6 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::broker::ClientSecurity;
     use harness::TIMEOUT;
 
     const TO: Registered = (BrokerId(1), BrokerEpoch(1));

@@ -1,0 +1,202 @@
+//! What all parts of a broker use: its configuration, the metadata, its logs and partitions, and the clock.
+
+pub mod health;
+pub(super) mod image_updates;
+pub mod partitions;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use self::health::Health;
+use self::partitions::Partitions;
+use super::errors::ApiError;
+use crate::config::{BrokerConfig, Config, Dynamic, TopicConfig};
+use crate::log::LogDirs;
+use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaCounts, ReplicaEntry, TopicImage};
+use crate::metadata::{Metadata, MetadataError};
+use crate::protocol::error::ErrorCode;
+use crate::replication::election::ElectionRules;
+use crate::replication::{Partition, PartitionError};
+use crate::types::{BrokerId, Clock, TopicId, TopicName, TopicPartition};
+
+pub struct BrokerContext {
+    pub config: Arc<Config>,
+    pub metadata: Metadata,
+    pub log_dirs: Arc<LogDirs>,
+    pub partitions: Partitions,
+    pub clock: Clock,
+    pub health: Health,
+    /// Cancelled when the broker stops, so that waiting fetches return the records that are available.
+    pub(super) stopping: CancellationToken,
+    /// Revision of the newest image that [`super::reconcile`] has applied.
+    pub(super) applied: watch::Sender<i64>,
+    pub(super) replica_counts: Mutex<ReplicaCounts>,
+    /// The number of brokers, and since when it is unchanged.
+    broker_count: Mutex<(usize, Duration)>,
+    shared_topic_config: Mutex<Option<SharedTopicConfig>>,
+}
+
+impl BrokerContext {
+    pub fn new(config: Arc<Config>, metadata: Metadata, log_dirs: Arc<LogDirs>, clock: Clock) -> Arc<Self> {
+        Arc::new(Self {
+            config,
+            metadata,
+            log_dirs,
+            partitions: Partitions::default(),
+            clock,
+            health: Health::default(),
+            stopping: CancellationToken::new(),
+            applied: watch::Sender::new(0),
+            replica_counts: Mutex::default(),
+            broker_count: Mutex::default(),
+            shared_topic_config: Mutex::default(),
+        })
+    }
+
+    /// This broker's id.
+    pub fn id(&self) -> BrokerId {
+        self.metadata.broker_id()
+    }
+
+    /// The typed broker keys of the static configuration.
+    pub fn broker_config(&self) -> &BrokerConfig {
+        self.config.broker()
+    }
+
+    /// The newest image of the cluster.
+    pub fn image(&self) -> Arc<ClusterImage> {
+        self.metadata.image()
+    }
+
+    /// Id and broker epoch of this broker by its own session. The image may show another epoch, or none.
+    pub fn replica_entry(&self) -> ReplicaEntry {
+        let session = self.metadata.session();
+        ReplicaEntry { id: session.broker_id, epoch: session.broker_epoch }
+    }
+
+    /// Whether this broker is the controller, and is able to act now.
+    pub fn is_acting_controller(&self) -> bool {
+        let session = self.metadata.session();
+        session.is_controller() && session.reachable && !session.fenced
+    }
+
+    /// The dynamic values that `image` has for this broker.
+    pub fn dynamic<'a>(&self, image: &'a ClusterImage) -> Dynamic<'a> {
+        dynamic(image, self.id())
+    }
+
+    /// The effective configuration of a topic under `image`. Topics without settings of their own share one.
+    pub fn topic_config(&self, image: &ClusterImage, name: &TopicName) -> Arc<TopicConfig> {
+        if let Some(own) = image.config(&ConfigEntity::Topic(name.clone())) {
+            return Arc::new(self.config.topic_config(own, &self.dynamic(image)));
+        }
+        let defaults = [ConfigEntity::Broker(self.id()), ConfigEntity::ClusterDefault]
+            .map(|entity| image.config(&entity));
+        let mut shared = self.shared_topic_config.lock();
+        match &*shared {
+            Some((of, config)) if of.each_ref().map(Option::as_ref) == defaults => Arc::clone(config),
+            _ => {
+                let config = Arc::new(self.config.topic_config(&BTreeMap::new(), &self.dynamic(image)));
+                *shared = Some((defaults.map(Option::<&_>::cloned), Arc::clone(&config)));
+                config
+            }
+        }
+    }
+
+    /// Returns the settings that elections of a topic use under `image`.
+    pub fn election_rules(&self, image: &ClusterImage, topic: &TopicImage) -> ElectionRules {
+        let config = self.topic_config(image, &topic.name);
+        ElectionRules {
+            min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(usize::MAX),
+            unclean: config.unclean_leader_election_enable,
+        }
+    }
+
+    /// Edits the configuration of `entity` for this broker's own purposes.
+    pub async fn edit_config(
+        &self,
+        entity: ConfigEntity,
+        edit: impl Fn(&mut BTreeMap<String, String>) + Send + 'static,
+    ) -> Result<(), MetadataError> {
+        let change = move |current: &BTreeMap<String, String>| {
+            let mut entries = current.clone();
+            edit(&mut entries);
+            Ok::<_, MetadataError>(entries)
+        };
+        self.metadata.alter_config(entity, change).await?;
+        Ok(())
+    }
+
+    /// The replica of a partition on this broker.
+    ///
+    /// Errors: NOT_LEADER_OR_FOLLOWER if only other brokers have replicas, UNKNOWN_TOPIC_OR_PARTITION if the partition does not exist.
+    pub fn replica(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ApiError> {
+        let held = self.partitions.topic(topic).and_then(|topic| topic.partition(index).cloned());
+        held.ok_or_else(|| match self.not_leader_error(topic, index) {
+            Some(error) => error.into(),
+            None => ApiError::new(ErrorCode::UnknownTopicOrPartition, "the partition does not exist"),
+        })
+    }
+
+    /// The `NotLeader` error for a partition without a replica on this broker, with its current leader. `None` if the partition does not
+    /// exist.
+    pub fn not_leader_error_by_id(&self, topic: TopicId, index: i32) -> Option<PartitionError> {
+        let image = self.image();
+        let topic = image.topic_by_id(topic)?;
+        let state = topic.partition(index)?;
+        Some(PartitionError::NotLeader {
+            partition: TopicPartition::new(topic.name.clone(), index),
+            leader: state.leader.map(|leader| leader.id),
+            epoch: state.leader_epoch,
+        })
+    }
+
+    /// As [`Self::not_leader_error_by_id`], by name.
+    pub fn not_leader_error(&self, topic: &str, index: i32) -> Option<PartitionError> {
+        let id = *self.image().topic_names.get(topic)?;
+        self.not_leader_error_by_id(id, index)
+    }
+
+    /// Waits until this broker has applied the image of `revision`: its partitions are open and have their roles.
+    pub async fn wait_until_applied(&self, revision: i64, timeout: Duration) -> Result<(), MetadataError> {
+        let mut applied = self.applied.subscribe();
+        let reached = applied.wait_for(|at| *at >= revision);
+        match tokio::time::timeout(timeout, reached).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(MetadataError::NotYetVisible { revision, waited: timeout }),
+        }
+    }
+
+    /// Writes to the audit trail that `who` did `what`.
+    pub fn audit(&self, who: &str, what: String, revision: i64) {
+        self.metadata.audit(who, &what, revision);
+    }
+
+    pub(super) fn count_brokers(&self, image: &ClusterImage) {
+        let mut count = self.broker_count.lock();
+        if count.0 != image.brokers.len() {
+            *count = (image.brokers.len(), self.clock.elapsed());
+        }
+    }
+
+    /// How long the number of brokers has been unchanged.
+    pub(super) fn brokers_settled_for(&self) -> Duration {
+        self.clock.elapsed().saturating_sub(self.broker_count.lock().1)
+    }
+}
+
+/// The configuration shared by topics without settings of their own, and the dynamic broker values that it was computed from.
+type SharedTopicConfig = ([Option<Arc<BTreeMap<String, String>>>; 2], Arc<TopicConfig>);
+
+/// The dynamic values that `image` has for the broker `me`.
+pub fn dynamic(image: &ClusterImage, me: BrokerId) -> Dynamic<'_> {
+    Dynamic {
+        broker: image.config(&ConfigEntity::Broker(me)).map(Arc::as_ref),
+        cluster: image.config(&ConfigEntity::ClusterDefault).map(Arc::as_ref),
+    }
+}
