@@ -20,7 +20,6 @@ pub mod exit;
 pub mod group;
 pub mod log;
 pub mod meta;
-pub mod nodes;
 pub mod perf;
 pub(crate) mod prelude;
 pub mod run;
@@ -40,12 +39,12 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 
-pub use args::{Cli, Command};
-pub use exit::{CliError, Exit, Outcome};
-
+use self::runtime::block_on;
 use crate::config::sources::environment::is_service_variable;
 use crate::types::text::printable;
-use runtime::block_on;
+
+pub use args::{Cli, Command};
+pub use exit::{CliError, Exit, Outcome};
 
 /// Entry point: parses the arguments of the process, runs the command, prints errors, returns the exit code.
 pub fn main(web_ui: run::WebUi) -> ExitCode {

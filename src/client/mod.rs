@@ -22,18 +22,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-pub use kafka_protocol::messages;
-pub use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
 use messages::{ApiVersionsRequest, ApiVersionsResponse};
 
-pub use self::error::ClientError;
+use self::login::Reauthentication;
 use crate::net::{self, ConnectError, Connection, Unconfirmed};
+use crate::protocol::apis;
+use crate::protocol::codec::header;
 use crate::protocol::codec::message::FRAME_BYTES;
 use crate::protocol::codec::writer::Writer;
-use crate::protocol::codec::{apis, header};
 use crate::security::client::ClientSecurity;
+
+pub use kafka_protocol::messages;
+pub use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
+
+pub use self::error::ClientError;
 pub use halves::{RequestWriter, ResponseReader, Transport};
-use login::Reauthentication;
 
 /// The default port.
 pub const KAFKA_PORT: u16 = 9092;

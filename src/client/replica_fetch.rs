@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::error::ClientError;
 use super::{BrokerConn, Responder, messages};
-use crate::protocol::codec::apis;
+use crate::protocol::apis;
 use crate::protocol::messages::fetch_request::FetchRequest;
 use crate::protocol::messages::fetch_response::{FETCH_KEY, FetchResponse};
 use crate::security::client::ClientSecurity;

@@ -14,7 +14,7 @@ use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, encode
 use super::dispatch::reply::{CloseReason, Reply};
 use super::dispatch::wire::keep_first;
 use crate::broker::share::state::StateRequest;
-use crate::protocol::codec::apis;
+use crate::protocol::apis;
 use crate::protocol::messages::share_state::{
     ByTopic, DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState,
     ReadShareGroupStateSummary, WriteShareGroupState,

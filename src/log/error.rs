@@ -5,7 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::protocol::records::batch::BatchError;
-use crate::types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId};
+use crate::types::LeaderEpoch;
+use crate::types::Millis;
+use crate::types::Offset;
+use crate::types::ProducerEpoch;
+use crate::types::ProducerId;
 
 /// Why a log cannot be used. Cheap to clone, because every waiting request gets a copy.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -10,13 +10,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::changes::audit;
-use super::changes::producer_ids::{ProducerIds, first_after_rollback};
+use super::changes::producer_ids::ProducerIds;
 use super::context::EtcdContext;
 use super::error::MetadataError;
 use super::etcd::client::Connector;
 use super::etcd::members::Members;
 use super::etcd::upkeep::{self, EtcdDatabase};
 use super::handle::{Inner, Metadata, Task};
+use super::keys::first_after_rollback;
 use super::options::MetadataOptions;
 use super::session::Session;
 use super::session::register::Registrar;

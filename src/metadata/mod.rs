@@ -15,21 +15,23 @@ pub mod backup;
 mod changes;
 mod connect;
 mod context;
+pub mod copy;
 mod error;
 pub mod etcd;
 pub mod features;
 mod handle;
 pub mod image;
+pub mod inspect;
 pub mod keys;
 mod options;
 pub mod restore;
 mod session;
+mod state_file;
 pub mod txn;
 mod watch;
 
 pub use changes::audit::KEPT as AUDIT_ENTRIES_KEPT;
 pub use changes::partitions::PartitionOutcome;
-pub use changes::producer_ids::first_after_rollback;
 #[cfg(test)]
 pub use changes::producer_ids::next_block as next_producer_ids;
 pub use changes::topics::NewTopic;
@@ -38,6 +40,7 @@ pub use error::{MetadataError, Remedy};
 pub use etcd::start_wait::WaitReason;
 pub use etcd::upkeep::EtcdDatabase;
 pub use handle::Metadata;
+pub use keys::first_after_rollback;
 pub use options::{
     ConnectionOptions, MaintenanceOptions, MetadataOptions, Password, REQUEST_TIMEOUT, SESSION_TTL,
     TlsOptions,

@@ -1,16 +1,18 @@
 //! The Kafka protocol: framing, headers, request validation, record batches, codecs, error codes.
 //!
 //! This module handles all bytes of Kafka's protocol, on sockets and, as record batches, in files. The crate
-//! `kafka-protocol` decodes and encodes ordinary messages, and [`codec::guard`] validates its input. Others, such as Produce and
+//! `kafka-protocol` decodes and encodes ordinary messages, and [`guard`] validates its input. Others, such as Produce and
 //! Fetch, have their own codec ([`codec::message`]). Must not depend on connections, logs, metadata or the set of served APIs.
 //!
 //! No function here panics on bytes from a peer or a disk, or allocates memory according to an unchecked number in
 //! them.
 //!
-//! Read first: [`records::batch`], then [`codec::guard`].
+//! Read first: [`records::batch`], then [`guard`].
 
+pub mod apis;
 pub mod codec;
 pub mod error;
+pub mod guard;
 pub mod messages;
 pub mod records;
 #[cfg(test)]

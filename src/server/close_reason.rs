@@ -3,7 +3,7 @@
 use super::lifecycle::ServerState;
 use super::pipeline::Panicked;
 use crate::handlers::{CloseReason, Connection};
-use crate::protocol::codec::apis;
+use crate::protocol::apis;
 use crate::telemetry::events;
 use crate::telemetry::labels::CloseLabel;
 

@@ -16,8 +16,8 @@ pub mod timer;
 pub mod volume;
 
 pub use blocking::{blocked_calls, forbid_blocking};
-pub use files::data_file::DataFile;
 pub use files::lock::DirectoryLock;
 pub use files::map::Map;
+pub use volume::data_file::DataFile;
 pub use volume::faults::Faults;
 pub use volume::{Space, Volume};

@@ -169,7 +169,7 @@ async fn log_out(State(page): State<Arc<WebState>>, visitor: Visitor) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::run::load_options;
+    use crate::cli::config::load_options;
     use crate::config::{self, LoadOptions, Mode};
 
     fn why_not(set: &[(&str, &str)], from: [u8; 4]) -> Option<&'static str> {

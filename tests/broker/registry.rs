@@ -15,7 +15,7 @@ use ketcd::client::messages::{
 };
 use ketcd::client::{BrokerConn, Decodable, HeaderVersion, Request};
 use ketcd::handlers::REGISTRY;
-use ketcd::protocol::codec::apis;
+use ketcd::protocol::apis;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::messages::api_versions::ApiVersions;
 use ketcd::protocol::messages::classic_group::DeleteGroups;

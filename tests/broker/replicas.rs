@@ -28,7 +28,7 @@ use ketcd::client::messages::{
     DescribeProducersRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest, MetadataRequest,
     OffsetForLeaderEpochRequest, UnregisterBrokerRequest,
 };
-use ketcd::metadata::backup::inspect::StoredCluster;
+use ketcd::metadata::inspect::StoredCluster;
 use ketcd::metadata::{ConnectionOptions, keys::Keys};
 use tempfile::TempDir;
 

@@ -5,7 +5,7 @@ use ketcd::log::format::checkpoint::{
     encode_clean_shutdown, encode_epochs, encode_offsets, encode_partition_metadata,
 };
 use ketcd::log::format::index::{OffsetIndex, decode_times, encode_times};
-use ketcd::log::format::producer_snapshot;
+use ketcd::log::producer_snapshot;
 
 /// Size of the indexed segment, in bytes and in offsets.
 const SEGMENT_END: u32 = 1 << 20;

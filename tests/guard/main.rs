@@ -18,8 +18,8 @@ use bytes::Bytes;
 use harness::Random;
 use harness::bodies::codec;
 use harness::bodies::sample::{self, Mark, Sample, Tags};
-use ketcd::protocol::codec::apis::{APIS, Api, api};
-use ketcd::protocol::codec::guard::{self, DecodeError};
+use ketcd::protocol::apis::{APIS, Api, api};
+use ketcd::protocol::guard::{self, DecodeError};
 use ketcd::protocol::messages::fetch_request::FetchRequest;
 use ketcd::protocol::messages::produce::ProduceRequest;
 

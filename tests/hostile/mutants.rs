@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use bytes::{BufMut, BytesMut};
 use harness::bodies::sample::{Sample, Tags};
 use ketcd::handlers::REGISTRY;
-use ketcd::protocol::codec::apis::APIS;
+use ketcd::protocol::apis::APIS;
 
 use crate::broker::wire;
 use crate::hostile::is_long;

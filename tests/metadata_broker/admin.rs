@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use harness::store::Server;
 use harness::{TIMEOUT, eventually, in_time};
-use ketcd::metadata::backup::inspect::{Entry, StoredCluster};
 use ketcd::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry};
+use ketcd::metadata::inspect::{Entry, StoredCluster};
 use ketcd::metadata::txn::partitions::{PartitionChange, Precondition};
 use ketcd::metadata::{
     AUDIT_ENTRIES_KEPT, ConnectionOptions, Metadata, MetadataError, NewTopic, PartitionOutcome,

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use etcd_client::GetOptions;
 use harness::store::Server;
 use ketcd::metadata::ConnectionOptions;
-use ketcd::metadata::backup::copy::{self, Purpose};
-use ketcd::metadata::backup::inspect::StoredCluster;
+use ketcd::metadata::copy::{self, Purpose};
+use ketcd::metadata::inspect::StoredCluster;
 use ketcd::metadata::keys::Keys;
 use ketcd::types::Clock;
 

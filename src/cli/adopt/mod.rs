@@ -11,18 +11,18 @@ mod plan;
 
 use std::path::{Path, PathBuf};
 
+use self::original::SourceCluster;
+use self::plan::{Plan, empty, take_new_directory};
+use super::prelude::*;
 use super::terminal::output::bytes;
-use crate::cli::prelude::*;
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
 use crate::log::adopt::Target;
 use crate::metadata::backup::Backup;
-use crate::metadata::backup::copy::{self, Purpose};
-use crate::metadata::backup::inspect::StoredCluster;
+use crate::metadata::copy::{self, Purpose};
+use crate::metadata::inspect::StoredCluster;
 use crate::metadata::keys::Keys;
 use crate::metadata::{ConnectionOptions, MetadataError};
 use crate::sys::files::read;
-use original::SourceCluster;
-use plan::{Plan, empty, take_new_directory};
 
 /// Options of `ketcd adopt`.
 #[derive(Debug, clap::Args)]

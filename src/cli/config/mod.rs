@@ -5,11 +5,11 @@ mod dynamic;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::Args;
 
-use crate::cli::prelude::*;
-use crate::cli::run::load_options;
+use super::prelude::*;
 use crate::config::key::{Key, Support, Update};
 use crate::config::problem::Severity;
 use crate::config::registry::{BROKER_KEYS, TOPIC_KEYS, topic_synonym_of};
@@ -401,4 +401,11 @@ async fn convert(args: ConvertArgs) -> Outcome {
         return Err(refuse(&ConfigErrors { problems }));
     }
     output::file(&toml)
+}
+
+pub fn load_options(mode: Mode, file: Option<PathBuf>, set: Vec<(String, String)>) -> LoadOptions {
+    let mut options = LoadOptions::from_process(mode, Arc::new(sys::files::read::text));
+    options.file = file;
+    options.set = set.into_iter().map(|(key, value)| format!("{key}={value}")).collect();
+    options
 }

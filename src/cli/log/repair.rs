@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::lock_to_change;
 use crate::cli::prelude::*;
-use crate::log::recovery::repair::{Hole, holes, repair_holes};
+use crate::log::repair::{Hole, holes, repair_holes};
 use crate::sys::Volume;
 use crate::sys::files::read;
 

@@ -8,7 +8,8 @@ use jiff::Timestamp;
 
 use super::etcd::EtcdArgs;
 use crate::cli::prelude::*;
-use crate::metadata::backup::{Backup, FILE_NAME, changes, copy};
+use crate::metadata::backup::{Backup, FILE_NAME, changes};
+use crate::metadata::copy;
 use crate::sys::Volume;
 use crate::sys::files::{read, small_file};
 use crate::types::Clock;

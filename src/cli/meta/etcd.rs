@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::cli::prelude::*;
-use crate::metadata::backup::inspect::StoredCluster;
+use crate::metadata::inspect::StoredCluster;
 use crate::metadata::keys::Keys;
 use crate::metadata::{ConnectionOptions, MetadataError, TlsOptions};
 

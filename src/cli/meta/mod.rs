@@ -8,16 +8,16 @@ mod restore;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::cli::prelude::*;
-use crate::cli::terminal::output::json_line;
+use self::etcd::EtcdArgs;
+use super::prelude::*;
+use super::terminal::output::json_line;
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
-use crate::metadata::backup::copy::{self, Copied, Purpose};
-use crate::metadata::backup::inspect::{Entry, StoredCluster};
+use crate::metadata::copy::{self, Copied, Purpose};
+use crate::metadata::inspect::{Entry, StoredCluster};
 use crate::metadata::keys::Keys;
 use crate::metadata::{ConnectionOptions, MetadataError};
 use crate::sys::files::{read, small_file};
 use crate::types::Clock;
-use etcd::EtcdArgs;
 
 commands! {
     /// The commands of `ketcd meta`.

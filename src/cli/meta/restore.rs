@@ -6,8 +6,8 @@ use super::backup::{describe, file_at, read_backup};
 use super::etcd::EtcdArgs;
 use crate::cli::prelude::*;
 use crate::metadata::backup::Backup;
-use crate::metadata::backup::copy::{self, Purpose, TargetState};
 use crate::metadata::backup::difference::{self, TopicDefaults};
+use crate::metadata::copy::{self, Purpose, TargetState};
 use crate::metadata::keys::{ConfigEntity, Key};
 use crate::metadata::restore::held;
 

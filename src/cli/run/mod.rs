@@ -1,17 +1,17 @@
 //! `ketcd dev` and `ketcd broker`.
 
 mod dev_security;
+mod nodes;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use self::dev_security::DevSecurity;
-use super::config::refuse;
-use super::nodes;
+use super::config::{load_options, refuse};
+use super::prelude::*;
 use super::runtime::StopSignals;
 use crate::broker::Broker;
 use crate::broker::election::controlled_shutdown;
-use crate::cli::prelude::*;
 use crate::config::{self, Config, Entry, EtcdEndpoints, LoadOptions, Mode};
 use crate::embedded_etcd::StartError;
 use crate::log::OpenError;
@@ -176,13 +176,6 @@ pub async fn broker(args: BrokerArgs, web_ui: WebUi) -> Outcome {
         }
     })
     .await
-}
-
-pub fn load_options(mode: Mode, file: Option<PathBuf>, set: Vec<(String, String)>) -> LoadOptions {
-    let mut options = LoadOptions::from_process(mode, Arc::new(sys::files::read::text));
-    options.file = file;
-    options.set = set.into_iter().map(|(key, value)| format!("{key}={value}")).collect();
-    options
 }
 
 /// `--port P` sets three ports and `--data` sets the log directory, both as configuration keys. Options that were not given are left out,

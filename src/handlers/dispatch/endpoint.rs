@@ -16,7 +16,7 @@ use super::response_fields::ResponseFields;
 use crate::broker::Broker;
 use crate::broker::auth::permissions::{Denied, Permissions};
 use crate::config::ListenerConfig;
-use crate::protocol::codec::apis;
+use crate::protocol::apis;
 use crate::protocol::codec::message::FRAME_BYTES;
 use crate::protocol::codec::writer::Writer;
 use crate::protocol::error::ErrorCode;

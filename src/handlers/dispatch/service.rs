@@ -11,7 +11,8 @@ use super::endpoint::{RequestContext, malformed};
 use super::reply::{CloseReason, Concurrency, Connection, Reply, Service};
 use crate::broker::Broker;
 use crate::handlers::{api_versions, find, sasl_authenticate};
-use crate::protocol::codec::{apis, guard, header};
+use crate::protocol::codec::header;
+use crate::protocol::{apis, guard};
 use crate::telemetry::events;
 use crate::types::memory::MemoryPool;
 

@@ -1,5 +1,5 @@
 //! Takes over the logs of a stopped broker, of Apache Kafka or of ketcd, into a new log directory. The old directories stay unchanged: both
-//! use the same segments, through reflinks or hard links ([`crate::sys::files::hard_links`]).
+//! use the same segments, through reflinks or hard links ([`crate::sys::volume::hard_links`]).
 //!
 //! The new directory looks like that of a broker that was stopped cleanly, so its first start opens no log. Each log continues in a new
 //! segment.

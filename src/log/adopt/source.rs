@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use bytes::Buf as _;
 
-use crate::log::dirs::offset_checkpoints::{Checkpoint, OffsetCheckpoints, offset};
-use crate::log::dirs::on_disk::{read_epochs, read_topic_id};
 use crate::log::format::checkpoint::MetaProperties;
 use crate::log::format::clean_shutdown::LogEnd;
 use crate::log::format::index::{self, TIME_ENTRY_BYTES};
-use crate::log::format::names::KRAFT_DIRECTORY;
 use crate::log::format::names::{
-    CLEAN_SHUTDOWN, DELETE_DIRECTORY_SUFFIX, LEADER_EPOCH_CHECKPOINT, META_PROPERTIES, PARTITION_METADATA,
-    SWAP_SUFFIX, SegmentFile,
+    CLEAN_SHUTDOWN, DELETE_DIRECTORY_SUFFIX, KRAFT_DIRECTORY, LEADER_EPOCH_CHECKPOINT, META_PROPERTIES,
+    PARTITION_METADATA, SWAP_SUFFIX, SegmentFile,
 };
-use crate::log::format::producer_snapshot;
+use crate::log::format::offset;
+use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
+use crate::log::log_dir::on_disk::{read_epochs, read_topic_id};
+use crate::log::producers::snapshot;
 use crate::log::segment::scan::{ScanOptions, map_segment, scan_from};
 use crate::sys::{DirectoryLock, Volume};
 use crate::types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition};
@@ -303,7 +303,7 @@ impl Reader<'_> {
     /// Whether the producer state at the end is known, and the first offset of the first open transaction.
     fn first_undecided(&self, end_offset: i64) -> io::Result<(bool, Option<i64>)> {
         let bytes = self.volume.read(&SegmentFile::Snapshot.path(self.directory, end_offset))?;
-        let Some(producers) = bytes.and_then(|bytes| producer_snapshot::decode(&bytes)) else {
+        let Some(producers) = bytes.and_then(|bytes| snapshot::decode(&bytes)) else {
             return Ok((false, None));
         };
         Ok((true, producers.iter().filter_map(|(_, state)| state.transaction_start).min()))

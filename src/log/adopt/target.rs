@@ -7,17 +7,16 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::log::dirs::identity::{self, RunMarker};
-use crate::log::dirs::offset_checkpoints::{Checkpoint, OffsetCheckpoints, Offsets};
+use super::source::{SourceDirectory, SourceLog};
 use crate::log::format::checkpoint::MetaProperties;
 use crate::log::format::clean_shutdown::{LogEnd, LogEnds};
 use crate::log::format::names::{META_PROPERTIES, SegmentFile};
+use crate::log::log_dir::identity::{self, RunMarker};
+use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints, Offsets};
 use crate::sys::Volume;
-use crate::sys::files::hard_links::LinkOutcome;
 use crate::sys::files::small_file;
+use crate::sys::volume::hard_links::LinkOutcome;
 use crate::types::{BrokerId, ids, random};
-
-use super::source::{SourceDirectory, SourceLog};
 
 /// `meta.properties` until everything is written: no broker starts on it.
 const UNFINISHED: &str =

@@ -1,6 +1,4 @@
-//! The threads that may wait for a disk, and their periodic work.
+//! The threads that may wait for a disk, and the signal that ends periodic work.
 
-pub(super) mod housekeeping;
 pub(super) mod io_threads;
-mod retention;
 pub(super) mod stop_signal;

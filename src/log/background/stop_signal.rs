@@ -1,9 +1,11 @@
 //! How the background threads of the logs pause, and learn that they must end.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Condvar;
+use parking_lot::Mutex;
 
 #[derive(Debug, Default)]
 pub(in crate::log) struct Stop {

@@ -14,10 +14,9 @@
 //! | `source`, `target` | the segments that are read, and the segment that is written |
 //! | `run` | one cleaning of one log |
 //! | `space` | what changes on a full disk |
-//! | `swap` | replaces segments by cleaned ones, safe against crashes and concurrent changes (rule S11) |
 //! | `threads` | the threads, their I/O limit, the choice of the next log |
 //!
-//! Read first: `run`, then `filter`, then `swap`.
+//! Read first: `run`, then `filter`, then `recovery::swap` of the log, which replaces the segments (rule S11).
 
 mod choose;
 mod filter;
@@ -25,15 +24,12 @@ mod offset_map;
 mod run;
 mod source;
 mod space;
-pub(super) mod swap;
+
 mod target;
 pub(super) mod threads;
 mod transactions;
 
-use std::collections::HashSet;
-
 use super::error::Unusable;
-use crate::types::TopicPartition;
 
 pub use run::Cleaned;
 
@@ -64,28 +60,5 @@ impl From<Unusable> for Stopped {
             Unusable::Closed => Self::Aborted,
             other => Self::Unusable(other),
         }
-    }
-}
-
-impl super::LogDirs {
-    /// Changes the cleaner's configuration, including the number of its threads.
-    pub fn configure_cleaner(&self, config: crate::config::CleanerConfig) {
-        self.shared.cleaner.configure(&self.shared, config);
-    }
-
-    /// Whether the cleaner has a running thread.
-    pub fn is_cleaner_running(&self) -> bool {
-        self.shared.cleaner.is_running()
-    }
-
-    /// The logs that the cleaner skips because they cannot be cleaned.
-    pub fn uncleanable(&self) -> HashSet<TopicPartition> {
-        self.shared.cleaner.uncleanable()
-    }
-
-    /// Cleans the log that needs cleaning most, on the calling thread. `None` if no log is due. For tests and tools: the cleaner's
-    /// threads do this on their own.
-    pub fn clean_dirtiest(&self) -> Result<Option<Cleaned>, String> {
-        self.shared.cleaner.clean_dirtiest(&self.shared)
     }
 }

@@ -6,27 +6,27 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{CleanerConfig, TopicConfig};
-use crate::log::AbortedTransaction;
-use crate::log::dirs::offset_checkpoints::{Checkpoint, offset};
-use crate::log::error::{ReadError, Unusable};
-use crate::log::format::names::SegmentFile;
-use crate::log::partition_log::Log;
-use crate::log::segment::Segment;
-use crate::log::write::writer_queue::WriterState;
-use crate::protocol::records;
-use crate::protocol::records::batch::BatchHeader;
-use crate::types::TopicPartition;
-
 use super::choose::CleaningPlan;
 use super::filter::{self, BatchRetention, Filter, LastRecord};
 use super::offset_map::OffsetMap;
 use super::source::{IoThrottle, Source, has_segment};
-use super::swap::{self, DeleteWhen};
 use super::target::Target;
 use super::threads::Control;
 use super::transactions::CleanedTransactions;
 use super::{Stopped, space};
+use crate::config::{CleanerConfig, TopicConfig};
+use crate::log::AbortedTransaction;
+use crate::log::error::{ReadError, Unusable};
+use crate::log::format::names::SegmentFile;
+use crate::log::format::offset;
+use crate::log::log_dir::offset_checkpoints::Checkpoint;
+use crate::log::partition_log::Log;
+use crate::log::partition_log::recovery::swap::{self, DeleteWhen};
+use crate::log::partition_log::writer_queue::WriterState;
+use crate::log::segment::Segment;
+use crate::protocol::records;
+use crate::protocol::records::batch::BatchHeader;
+use crate::types::TopicPartition;
 
 /// The result of a cleaning.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -353,7 +353,7 @@ impl Run<'_> {
         group: &[Arc<Segment>],
         filter: &mut Filter<'_>,
         mut target: Target,
-    ) -> Result<Option<super::swap::CleanedSegment>, Stopped> {
+    ) -> Result<Option<swap::CleanedSegment>, Stopped> {
         let mut is_same = group.len() == 1;
         for segment in group {
             is_same &= self

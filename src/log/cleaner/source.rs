@@ -3,15 +3,14 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use super::Stopped;
+use super::threads::Control;
 use crate::log::format::names::SegmentFile;
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
 use crate::log::segment::scan::{next_position, read_ahead};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::Map;
-
-use super::Stopped;
-use super::threads::Control;
 
 /// Bytes between two checks whether the cleaning should continue.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -97,7 +96,7 @@ impl Source {
     /// Maps a segment of the log. Of the active segment, maps the current content.
     pub fn open(log: &Arc<Log>, segment: &Arc<Segment>) -> Result<Self, Stopped> {
         // A concurrent swap renames files and replaces the segment.
-        let _no_swap = log.swapping.read();
+        let _no_swap = log.hold_file_names();
         if segment.is_replaced() {
             return Err(Stopped::Aborted);
         }

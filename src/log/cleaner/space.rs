@@ -7,8 +7,8 @@
 //! markers ([`super::filter::Filter::has_left_records`]) and the indexes of aborted transactions. The cleaner's checkpoint
 //! does not move, so the next cleaning repeats the work, also after a crash.
 
-use crate::log::dirs::log_dir::LogDir;
 use crate::log::error::Unusable;
+use crate::log::log_dir::LogDir;
 
 /// The cleaner leaves the disk's reserve divided by this for checkpoints and snapshots.
 const RESERVE_PART: u64 = 8;

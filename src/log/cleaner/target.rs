@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
+use super::Stopped;
+use super::source::IoThrottle;
 use crate::log::error::Unusable;
 use crate::log::format::index::{self, OffsetIndex};
 use crate::log::format::names::{CLEANED_SUFFIX, SegmentFile};
 use crate::log::partition_log::Log;
+use crate::log::partition_log::recovery::swap::CleanedSegment;
 use crate::log::segment::scan::Scan;
 use crate::protocol::records::batch::BatchHeader;
 use crate::sys::DataFile;
-
-use super::Stopped;
-use super::source::IoThrottle;
-use super::swap::CleanedSegment;
 
 /// The segment that a cleaning writes. Only the cleaner uses it before the swap.
 pub struct Target {

@@ -9,24 +9,22 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use crate::config::{CleanerConfig, TopicConfig};
-use crate::log::background::io_threads::{Work, join};
-use crate::log::background::stop_signal::Stop;
-use crate::log::dirs::LogDirsInner;
-use crate::log::dirs::offset_checkpoints::Checkpoint;
-use crate::log::format::names::SegmentFile;
-use crate::log::partition_log::Log;
-use crate::log::segment::{BlockingIo, Segment};
-use crate::log::write::writer_queue::WriterState;
-use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
-use crate::telemetry::events;
-use crate::types::throttle::Throttle;
-use crate::types::{Millis, TopicId, TopicPartition};
-
 use super::Stopped;
 use super::choose::{self, CleaningPlan, LogInfo, SegmentInfo};
 use super::run::{self, Cleaned};
 use super::space::ROLLED_BYTES_MIN;
+use crate::config::{CleanerConfig, TopicConfig};
+use crate::log::background::io_threads::{Work, join};
+use crate::log::background::stop_signal::Stop;
+use crate::log::format::names::SegmentFile;
+use crate::log::log_dir::offset_checkpoints::Checkpoint;
+use crate::log::partition_log::writer_queue::WriterState;
+use crate::log::partition_log::{Log, LogTable};
+use crate::log::segment::{BlockingIo, Segment};
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use crate::telemetry::events;
+use crate::types::throttle::Throttle;
+use crate::types::{Millis, TopicId, TopicPartition};
 
 /// Shortest time until the next try for a log that could not be cleaned, e.g. because its disk was full.
 const RETRY_MS: Millis = 15_000;
@@ -40,6 +38,7 @@ pub struct Cleaner {
 
 #[derive(Debug, Default)]
 pub struct Control {
+    logs: Arc<LogTable>,
     config: ArcSwap<CleanerConfig>,
     stop: Stop,
     throttle: Mutex<Throttle>,
@@ -51,7 +50,7 @@ pub struct Control {
     /// exist.
     postponed: Mutex<HashMap<TopicPartition, (Weak<Log>, Millis)>>,
     /// Verdicts about logs that were closed since. Bound: logs that exist.
-    looked: Mutex<HashMap<TopicPartition, LastCheck>>,
+    last_checks: Mutex<HashMap<TopicPartition, LastCheck>>,
 }
 
 /// The inputs of a verdict about a closed log: while they are the same, opening the log would give the same verdict.
@@ -66,32 +65,32 @@ struct LastCheck {
 
 impl Cleaner {
     /// A cleaner that does nothing yet.
-    pub fn new(config: CleanerConfig) -> Self {
+    pub fn new(config: CleanerConfig, logs: Arc<LogTable>) -> Self {
         Self {
-            control: Arc::new(Control { config: ArcSwap::from_pointee(config), ..Control::default() }),
+            control: Arc::new(Control { config: ArcSwap::from_pointee(config), logs, ..Control::default() }),
             threads: Mutex::new(Vec::new()),
         }
     }
 
     /// Applies `config` and starts missing threads.
-    pub fn configure(&self, shared: &Arc<LogDirsInner>, config: CleanerConfig) {
+    pub fn configure(&self, config: CleanerConfig) {
         self.control.config.store(Arc::new(config));
         self.control.stop.wake();
-        self.start(shared);
+        self.start();
     }
 
     /// Starts the configured threads that do not run.
-    pub fn start(&self, shared: &Arc<LogDirsInner>) {
+    pub fn start(&self) {
         let wanted = self.control.config.load().running_threads();
         let mut threads = self.threads.lock();
         for number in 0..wanted {
             if self.control.is_stopped() || threads.get(number).is_some_and(|thread| !thread.is_finished()) {
                 continue;
             }
-            let (weak, control) = (Arc::downgrade(shared), Arc::clone(&self.control));
+            let control = Arc::clone(&self.control);
             let started = std::thread::Builder::new()
                 .name(format!("cleaner-{number}"))
-                .spawn(move || control.serve(number, &weak));
+                .spawn(move || control.serve(number));
             match (started, threads.get_mut(number)) {
                 (Ok(thread), Some(place)) => *place = thread,
                 (Ok(thread), None) => threads.push(thread),
@@ -132,8 +131,8 @@ impl Cleaner {
     }
 
     /// See [`crate::log::LogDirs::clean_dirtiest`].
-    pub fn clean_dirtiest(&self, shared: &Arc<LogDirsInner>) -> Result<Option<Cleaned>, String> {
-        match self.control.next(shared) {
+    pub fn clean_dirtiest(&self) -> Result<Option<Cleaned>, String> {
+        match self.control.next() {
             Some(job) => self.control.clean(&job).map(Some),
             None => Ok(None),
         }
@@ -178,11 +177,9 @@ impl Control {
         }
     }
 
-    fn serve(self: Arc<Self>, number: usize, shared: &Weak<LogDirsInner>) {
+    fn serve(self: Arc<Self>, number: usize) {
         while !self.is_stopped() && number < self.config.load().running_threads() {
-            // Release the directories before the work: they may be closed meanwhile.
-            let Some(job) = shared.upgrade().map(|shared| self.next(&shared)) else { return };
-            match job {
+            match self.next() {
                 Some(job) => {
                     // `clean` handled the error.
                     drop(self.clean(&job));
@@ -196,10 +193,9 @@ impl Control {
     }
 
     /// The log that needs cleaning most (`grabFilthiestCompactedLog`).
-    fn next(self: &Arc<Self>, shared: &Arc<LogDirsInner>) -> Option<Job> {
-        let logs: Vec<Arc<Log>> = shared.logs.lock().values().cloned().collect();
+    fn next(self: &Arc<Self>) -> Option<Job> {
+        let logs: Vec<Arc<Log>> = self.logs.lock().values().cloned().collect();
         self.forget_outdated(&logs);
-        let now = shared.clock.now_ms();
         let mut ratio_max = 0.0f64;
         let mut best: Option<(Arc<Log>, CleaningPlan)> = None;
         for log in logs {
@@ -213,6 +209,7 @@ impl Control {
             if is_disk_full {
                 self.roll_large_segment(&log);
             }
+            let now = log.log_dir().clock.now_ms();
             let Some(verdict) = self.verdict(&log, is_disk_full, now) else { continue };
             ratio_max = ratio_max.max(verdict.ratio());
             let is_better = best.as_ref().is_none_or(|(_, best)| verdict.ratio() > best.ratio());
@@ -242,16 +239,16 @@ impl Control {
     /// Forgets deleted logs, and that a log cannot be cleaned if its bad segment was replaced.
     fn forget_outdated(&self, logs: &[Arc<Log>]) {
         let mut uncleanable = self.uncleanable.lock();
-        let mut looked = self.looked.lock();
+        let mut last_checks = self.last_checks.lock();
         let mut postponed = self.postponed.lock();
-        if uncleanable.is_empty() && looked.is_empty() && postponed.is_empty() {
+        if uncleanable.is_empty() && last_checks.is_empty() && postponed.is_empty() {
             return;
         }
         let known: HashMap<_, _> = logs.iter().map(|log| (log.partition(), log)).collect();
         uncleanable.retain(|(partition, id), bad| {
             known.get(partition).is_some_and(|log| log.topic_id() == *id && may_have(log, bad))
         });
-        looked.retain(|partition, _| known.contains_key(partition));
+        last_checks.retain(|partition, _| known.contains_key(partition));
         postponed.retain(|partition, _| known.contains_key(partition));
     }
 
@@ -306,17 +303,17 @@ impl Control {
             return None;
         }
         if !log.is_open() {
-            let looked = self.looked.lock().get(log.partition()).cloned();
-            let holds = looked.filter(|looked| {
-                Arc::ptr_eq(&looked.topic, &topic)
-                    && (looked.first_dirty, looked.active_base, looked.stable_end)
+            let last = self.last_checks.lock().get(log.partition()).cloned();
+            let holds = last.filter(|last| {
+                Arc::ptr_eq(&last.topic, &topic)
+                    && (last.first_dirty, last.active_base, last.stable_end)
                         == (first_dirty, active_base, stable_end)
-                    && looked.verdict.is_disk_full == is_disk_full
-                    && now <= looked.verdict.holds_until
-                    && !looked.verdict.is_due(&topic)
+                    && last.verdict.is_disk_full == is_disk_full
+                    && now <= last.verdict.holds_until
+                    && !last.verdict.is_due(&topic)
             });
-            if let Some(looked) = holds {
-                return Some(looked.verdict);
+            if let Some(last) = holds {
+                return Some(last.verdict);
             }
             self.with_log(log, |log, state| log.writer(state).map(drop)).ok()?.ok()?;
         }
@@ -333,8 +330,8 @@ impl Control {
             });
             stored.ok()?;
         }
-        let looked = LastCheck { topic, first_dirty, active_base, stable_end, verdict };
-        self.looked.lock().insert(log.partition().clone(), looked);
+        let last = LastCheck { topic, first_dirty, active_base, stable_end, verdict };
+        self.last_checks.lock().insert(log.partition().clone(), last);
         Some(verdict)
     }
 

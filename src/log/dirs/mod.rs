@@ -1,18 +1,14 @@
 //! The log directories of a broker: opening them and their logs.
 
-mod deleting;
-pub(super) mod failing;
-pub(super) mod hang;
-pub(super) mod identity;
-pub(super) mod log_dir;
-pub(super) mod offset_checkpoints;
-pub(super) mod on_disk;
-mod open_logs;
+mod housekeeping;
 mod owner;
 mod removal;
+mod reserved_names;
+pub(super) mod scrub;
 mod start;
 mod stop;
 pub(super) mod strays;
+mod tasks;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -23,28 +19,29 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::config::TopicConfig;
-use crate::sys::{Faults, host};
-use crate::types::mutation::{Mutation, mutated};
-use crate::types::{BrokerId, Clock, MaybeFuture, TopicId, TopicPartition, random};
-
-use self::deleting::{Disposal, ReservedNames};
-use self::failing::FailingLog;
-use self::hang::Hang;
-use self::identity::NO_IO_ERRORS;
-use self::log_dir::{LogDir, LogDirsOptions, LogOptions};
-use self::on_disk::Found;
-use self::open_logs::open_logs_max;
+use self::housekeeping::{Housekeeper, HousekeepingState};
+use self::reserved_names::ReservedNames;
 use self::start::{Locked, Opened};
 use self::strays::Stray;
-use super::background::housekeeping::{Housekeeper, HousekeepingState};
 use super::background::io_threads::{Storage, Work};
 use super::callbacks::Listener;
 use super::cleaner::threads::Cleaner;
 use super::error::OpenError;
+use super::log_dir::hang::Hang;
+use super::log_dir::identity::NO_IO_ERRORS;
+use super::log_dir::on_disk::Found;
+use super::log_dir::removals::Disposal;
+use super::log_dir::strays::NAME_IS_TAKEN;
+use super::log_dir::{LogDir, LogDirsOptions, LogOptions};
 use super::moves::Moves;
-use super::partition_log::{ClosedLogState, Log};
-use super::write::writer_queue::Closed;
+use super::partition_log::failing::FailingLog;
+use super::partition_log::registry::{LogRegistry, open_logs_max};
+use super::partition_log::writer_queue::Closed;
+use super::partition_log::{ClosedLogState, Log, LogTable};
+use crate::config::TopicConfig;
+use crate::sys::{Faults, host};
+use crate::types::mutation::{Mutation, mutated};
+use crate::types::{BrokerId, Clock, MaybeFuture, TopicId, TopicPartition, random};
 
 /// The log directories. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -61,7 +58,8 @@ pub(super) struct LogDirsInner {
     pub log_dirs: Vec<Arc<LogDir>>,
     /// Directories that could not be opened, and why.
     broken: Vec<(PathBuf, String)>,
-    pub logs: Mutex<HashMap<TopicPartition, Arc<Log>>>,
+    pub logs: Arc<LogTable>,
+    registry: Arc<LogRegistry>,
     /// Logs on the disk that were not opened yet.
     pub found: Mutex<HashMap<TopicPartition, Found>>,
     /// Logs that had records at the end of the last run and whose directories are missing.
@@ -163,6 +161,7 @@ impl LogDirs {
             open_files = limits.open_files,
             "log directories opened"
         );
+        let logs = Arc::default();
         let shared = Arc::new(LogDirsInner {
             node_id: options.node_id,
             clock: options.clock,
@@ -170,7 +169,7 @@ impl LogDirs {
             rounds: opened.log_dirs.iter().map(|_| Mutex::default()).collect(),
             log_dirs: opened.log_dirs,
             broken: opened.broken,
-            logs: Mutex::new(HashMap::new()),
+            registry: Arc::default(),
             found: Mutex::new(opened.found),
             missing: Mutex::new(opened.missing),
             seen_strays: Mutex::default(),
@@ -186,13 +185,14 @@ impl LogDirs {
             hang_began: Notify::new(),
             failure_listener: Listener::default(),
             housekeeper: Mutex::new(None),
-            cleaner: Cleaner::new(options.options.cleaner.clone()),
+            cleaner: Cleaner::new(options.options.cleaner.clone(), Arc::clone(&logs)),
+            logs,
             options: options.options,
             moves: opened.moves.into_moves(),
         });
         shared.record_failures();
         *shared.housekeeper.lock() = Some(Housekeeper::start(&shared));
-        shared.cleaner.start(&shared);
+        shared.cleaner.start();
         let dirs = Self { shared };
         // After a loss, the run marker must wait for the registration that reports it (rule B2).
         if !data_may_be_lost || mutated(Mutation::B2ProofEarly) {
@@ -334,7 +334,7 @@ impl LogDirs {
             Some(other) => drop(self.close_and_remove(
                 &mut logs,
                 &other,
-                Disposal::Stray(other.log_start_offset(), strays::NAME_IS_TAKEN),
+                Disposal::Stray(other.log_start_offset(), NAME_IS_TAKEN),
             )),
             None => {}
         }
@@ -362,7 +362,7 @@ impl LogDirs {
             (None, None) => (self.least_loaded()?, ClosedLogState::new_log()),
         };
         log_dir.logs.fetch_add(1, Ordering::Relaxed);
-        let log = Log::new(log_dir, partition.clone(), topic_id, config, known);
+        let log = Log::new(log_dir, &self.shared.registry, partition.clone(), topic_id, config, known);
         self.shared.names.wait_for_name(&log);
         if let Some(preferred) = preferred.filter(|_| exists) {
             drop(self.shared.moves.ask(&log, preferred));
@@ -451,7 +451,7 @@ impl LogDirs {
     /// Runs one round of housekeeping with all work that may be due, for tests and tools. The housekeeping threads run one each second.
     pub fn housekeep(&self) {
         let all = || self.shared.log_dirs.iter().zip(&self.shared.rounds);
-        all().for_each(|(log_dir, rounds)| rounds.lock().pass_moved_logs_on(log_dir));
+        all().for_each(|(log_dir, rounds)| rounds.lock().pass_moved_logs_on(&self.shared.registry, log_dir));
         for (log_dir, rounds) in all() {
             let mut rounds = rounds.lock();
             rounds.make_all_due();

@@ -7,23 +7,25 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::log::format::names::KRAFT_DIRECTORY;
+use super::LogDirs;
+use crate::log::error::OpenError;
+use crate::log::format::clean_shutdown::{LogEnd, UNKNOWN};
+use crate::log::format::names::{
+    DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, KRAFT_DIRECTORY, MOVED_DIRECTORY_SUFFIX,
+    STRAY_DIRECTORY_SUFFIX, SegmentFile,
+};
+use crate::log::log_dir::identity::{self, Identity, PossibleLoss};
+use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
+use crate::log::log_dir::on_disk::{Found, read_topic_id};
+use crate::log::log_dir::removals::Disposal;
+use crate::log::log_dir::strays::{NAME_IS_TAKEN, RenamedStray, TWO_LOGS, extent_on_disk, keep};
+use crate::log::log_dir::{LogDir, LogDirsOptions};
+use crate::log::moves::Interrupted;
+use crate::log::partition_log::ClosedLogState;
+use crate::log::partition_log::writer_queue::Closed;
 use crate::sys::volume::Entry;
 use crate::sys::{DirectoryLock, Volume};
-use crate::types::TopicPartition;
-
-use super::identity::{self, Identity, PossibleLoss};
-use super::log_dir::{LogDir, LogDirsOptions, RenamedStray};
-use super::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
-use super::on_disk::{Found, read_topic_id};
-use super::strays;
-use crate::log::error::OpenError;
-use crate::log::format::clean_shutdown::UNKNOWN;
-use crate::log::format::names::{
-    DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, STRAY_DIRECTORY_SUFFIX,
-    SegmentFile,
-};
-use crate::log::moves::Interrupted;
+use crate::types::{TopicId, TopicPartition};
 
 /// The state that [`LogDirs::open`] collects from all directories.
 #[derive(Default)]
@@ -175,12 +177,10 @@ impl Opened {
 /// whether the second one is used.
 fn set_one_aside(partition: &TopicPartition, first: &Found, second: &Found) -> bool {
     let name = partition.to_string();
-    let extent = |found: &Found| strays::extent_on_disk(&found.log_dir.volume, &name).ok();
+    let extent = |found: &Found| extent_on_disk(&found.log_dir.volume, &name).ok();
     let uses_second = first.topic_id == second.topic_id && extent(second) > extent(first);
     let surplus = if uses_second { first } else { second };
-    if let Err(error) =
-        strays::keep(&surplus.log_dir, partition, surplus.log_start(partition), strays::TWO_LOGS)
-    {
+    if let Err(error) = keep(&surplus.log_dir, partition, surplus.log_start(partition), TWO_LOGS) {
         tracing::error!(%partition, directory = %surplus.log_dir.path().display(), %error, "two log directories have a log of this partition: move this one away");
     }
     uses_second
@@ -200,4 +200,42 @@ fn is_outdated_export(volume: &Volume, name: &str) -> io::Result<bool> {
         b"Outdated, because ketcd ran again: stop it, and run `ketcd export-kraft`.\n",
     )?;
     Ok(true)
+}
+
+impl LogDirs {
+    /// Logs on the disk that were not opened yet, with their topic ids if the files contain them.
+    pub fn unopened(&self) -> Vec<(TopicPartition, Option<TopicId>)> {
+        self.shared.found.lock().iter().map(|(name, found)| (name.clone(), found.topic_id)).collect()
+    }
+
+    /// Returns the stored state of a log on the disk, if it belongs to `topic_id`. A log of another topic is moved aside.
+    pub(super) fn claim(
+        &self,
+        partition: &TopicPartition,
+        topic_id: TopicId,
+        found: Found,
+    ) -> Option<(Arc<LogDir>, ClosedLogState)> {
+        if found.topic_id.is_some_and(|id| id != topic_id) {
+            let fate = Disposal::Stray(found.log_start(partition), NAME_IS_TAKEN);
+            // The new log waits for this removal, which also logs its errors.
+            drop(self.remove_found(partition, &found, fate));
+            return None;
+        }
+        let known = match found.end {
+            Some(end) => ClosedLogState::clean(end),
+            None => {
+                let checkpoints = found.log_dir.checkpoints.lock();
+                let at = |kind: Checkpoint| checkpoints.get(kind, partition);
+                let (log_start, recovery_point) = (at(Checkpoint::LogStart), at(Checkpoint::RecoveryPoint));
+                let end = LogEnd {
+                    log_start,
+                    log_end: recovery_point.max(log_start),
+                    high_watermark: at(Checkpoint::HighWatermark),
+                    ..LogEnd::of_new_log()
+                };
+                ClosedLogState { closed: Closed::Unclean, recovery_point, end }
+            }
+        };
+        Some((found.log_dir, known))
+    }
 }

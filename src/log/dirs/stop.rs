@@ -7,17 +7,16 @@ use std::sync::atomic::Ordering;
 use futures_util::future::BoxFuture;
 use uuid::Uuid;
 
-use crate::types::BrokerEpoch;
-use crate::types::mutation::{Mutation, mutated};
-
-use super::identity::{self, NO_IO_ERRORS, PossibleLoss, RunMarker, newest_incarnations};
-use super::log_dir::LogDir;
+use super::housekeeping::{Housekeeper, WRITTEN, checkpoint};
 use super::{LogDirs, LogDirsInner};
-use crate::log::background::housekeeping::{Housekeeper, WRITTEN, checkpoint};
 use crate::log::background::io_threads::Work;
 use crate::log::error::Unusable;
 use crate::log::format::clean_shutdown::{LogEnd, LogEnds};
+use crate::log::log_dir::LogDir;
+use crate::log::log_dir::identity::{self, NO_IO_ERRORS, PossibleLoss, RunMarker, newest_incarnations};
 use crate::log::partition_log::Log;
+use crate::types::BrokerEpoch;
+use crate::types::mutation::{Mutation, mutated};
 
 impl LogDirs {
     /// To be called if a start ends before the broker has registered: the clean stop before it counts again. Otherwise a start without etcd

@@ -8,39 +8,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::log::background::io_threads::Work;
-use crate::sys::Volume;
-use crate::types::{LeaderEpoch, MaybeFuture, Offset, TopicId, TopicPartition, random};
-
 use super::LogDirs;
-use super::log_dir::{LogDir, RenamedStray};
-use super::offset_checkpoints::{Checkpoint, offset};
-use super::on_disk::{Found, read_epochs, read_topic_id};
-use crate::log::error::{FileError, OpenError, Unusable};
+use crate::log::background::io_threads::Work;
+use crate::log::error::{OpenError, Unusable};
 use crate::log::format::checkpoint;
-use crate::log::format::leader_epochs::Epochs;
-use crate::log::format::names::{
-    DELETE_DIRECTORY_SUFFIX, LOG_START_CHECKPOINT, PARTITION_METADATA, STRAY_DIRECTORY_SUFFIX,
-    aside_directory_name, index_of_stray, partition_of_stray,
-};
+use crate::log::format::names::{LOG_START_CHECKPOINT, index_of_stray, partition_of_stray};
+use crate::log::log_dir::LogDir;
+use crate::log::log_dir::offset_checkpoints::Checkpoint;
+use crate::log::log_dir::on_disk::{Found, read_topic_id, write_topic_id};
+use crate::log::log_dir::strays::{Extent, NAME_IS_TAKEN, RenamedStray, extent_on_disk, keep};
 use crate::log::partition_log::Log;
-use crate::log::producers::transactions::OngoingTransactions;
-use crate::log::recovery::listing::Listing;
-use crate::log::recovery::open::create;
-use crate::log::segment::scan::{ScanOptions, map_segment, scan};
-use crate::log::write::writer::Writer;
-
-/// The name of the operation [`Log::set_aside`] in error messages.
-const KEEP: &str = "keeping a log as a stray";
-/// Why a stray is renamed.
-pub(in crate::log) const NAME_IS_TAKEN: &str = "another topic uses the name of its directory";
-/// Why the log of a deleted topic is kept.
-pub const MAY_COME_BACK: &str = "its deletion can be undone";
-/// Why a log is kept although its topic exists.
-const LEADER_LACKS_RECORDS: &str = "the leader lacks committed records";
-/// Why one of two logs of a partition is kept aside.
-pub(super) const TWO_LOGS: &str =
-    "another log directory has a log of this partition with at least as many records";
+use crate::sys::Volume;
+use crate::types::{LeaderEpoch, MaybeFuture, TopicId, TopicPartition};
 
 /// A log whose topic is not in etcd.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,22 +33,6 @@ pub struct Stray {
     pub directory: PathBuf,
     /// Bytes of its files.
     pub size_bytes: u64,
-}
-
-impl RenamedStray {
-    /// Reads the topic id from the disk.
-    pub fn read(volume: &Volume, name: String) -> Self {
-        Self { topic_id: read_topic_id(volume, &name), name }
-    }
-}
-
-/// The end of a log. Of several copies, the one with the largest extent is the most complete.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Extent {
-    /// The newest leader epoch; -1 if there is none.
-    pub leader_epoch: LeaderEpoch,
-    /// The offset after the last record.
-    pub end: Offset,
 }
 
 impl LogDirs {
@@ -240,111 +203,6 @@ impl LogDirs {
         }
         deletions
     }
-}
-
-impl Log {
-    /// As [`Log::restart_at`], but keeps the old log as a stray: the leader was elected without its committed records, and this may be their
-    /// last copy. An operator can make a topic of it.
-    pub fn set_aside(self: &Arc<Self>, at: Offset) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(move |log, state| {
-            log.rewrite(state, KEEP, |writer| log.restart_keeping_stray(writer, at))
-        })
-    }
-
-    /// Truncates the log to `end`, for a follower whose log diverges from its leader's. If compaction removed records because of newer ones that
-    /// are truncated now, the log would lack keys that the leader has. Then it is kept as a stray and begins again, empty, at its log start:
-    /// everything is copied from the leader. If the leader's log begins elsewhere, rule F8 applies.
-    pub fn truncate_diverged(self: &Arc<Self>, end: Offset) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(
-            move |log, state| {
-                let cleaned = log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition());
-                if cleaned.is_none_or(|cleaned| cleaned <= end.get()) {
-                    return log.truncate(state, end);
-                }
-                tracing::warn!(partition = %log.partition(), %end, cleaned, "the log was compacted beyond the end of the truncation: it is copied from the leader again");
-                let begin = end.min(log.log_start_offset());
-                log.rewrite(state, KEEP, |writer| log.restart_keeping_stray(writer, begin))
-            },
-        )
-    }
-
-    fn restart_keeping_stray(self: &Arc<Self>, writer: &mut Writer, at: Offset) -> Result<(), FileError> {
-        let log_dir = self.log_dir();
-        // It may be the last copy: all of it must be on the disk.
-        self.finish_files(writer)?;
-        let _no_sync = self.syncing.lock();
-        self.write_epochs()?;
-        // The copies of all partitions have the same id, so that they can be adopted together.
-        write_topic_id(&log_dir.volume, &self.directory(), self.topic_id().of_strays())?;
-        if let Err(error) = keep(&log_dir, self.partition(), self.log_start_offset(), LEADER_LACKS_RECORDS) {
-            // If this fails too, the next start takes the log for a stray.
-            let _ = write_topic_id(&log_dir.volume, &self.directory(), self.topic_id());
-            return Err(error.into());
-        }
-        // ORDER: the old log is safe before its offsets are forgotten: until then, the next attempt must find them committed.
-        log_dir.store_offset(Checkpoint::RecoveryPoint, self.partition(), Offset::ZERO)?;
-        self.limit_checkpoints(at.get())?;
-        self.lower_known_end(0, at.get());
-        log_dir.store_offset(Checkpoint::LogStart, self.partition(), at)?;
-        *writer = create(self, at.get())?;
-        self.set_undecided(OngoingTransactions::default());
-        self.set_segments(Some(vec![Arc::clone(&writer.segment)]));
-        self.change_epochs(Epochs::clear);
-        self.size_bytes.store(0, Ordering::Relaxed);
-        Ok(())
-    }
-}
-
-fn write_topic_id(volume: &Volume, directory: &str, id: TopicId) -> std::io::Result<()> {
-    let path = format!("{directory}/{PARTITION_METADATA}");
-    volume.write_atomically(&path, checkpoint::encode_partition_metadata(id).as_bytes())
-}
-
-impl LogDir {
-    fn delete_stray(&self, stray: RenamedStray) -> Result<(), Unusable> {
-        let kept = stray.name.strip_suffix(STRAY_DIRECTORY_SUFFIX).unwrap_or(&stray.name);
-        let aside = format!("{kept}{DELETE_DIRECTORY_SUFFIX}");
-        let failed = |error| self.write_error("deletion of a stray log", error);
-        if let Err(error) = self.volume.rename(&stray.name, &aside) {
-            self.renamed_strays.lock().push(stray);
-            return Err(failed(error));
-        }
-        self.schedule_delete(vec![aside], 0);
-        self.root_dirty.store(true, Ordering::Release);
-        self.sync_root().map_err(failed)
-    }
-}
-
-/// Renames a partition's directory so that another log can use the name, and logs `why`. The old log is kept, with its start offset in the
-/// directory. The rename is not synced.
-pub(in crate::log) fn keep(
-    log_dir: &LogDir,
-    partition: &TopicPartition,
-    log_start: Offset,
-    why: &str,
-) -> std::io::Result<()> {
-    let name = aside_directory_name(partition, &random::uuid().simple().to_string(), STRAY_DIRECTORY_SUFFIX);
-    let start = checkpoint::encode_offsets([(partition, log_start.get())].into_iter());
-    log_dir.volume.write_atomically(&format!("{partition}/{LOG_START_CHECKPOINT}"), start.as_bytes())?;
-    log_dir.volume.rename(&partition.to_string(), &name)?;
-    if why != MAY_COME_BACK {
-        tracing::warn!(%partition, stray = name, "a log is kept as a stray: {why}");
-    }
-    log_dir.renamed_strays.lock().push(RenamedStray::read(&log_dir.volume, name));
-    Ok(())
-}
-
-/// The extent of the log in a partition's directory.
-pub(in crate::log) fn extent_on_disk(volume: &Arc<Volume>, directory: &str) -> std::io::Result<Extent> {
-    let newest = read_epochs(volume, directory)?.and_then(|epochs| epochs.last().map(|(epoch, _)| *epoch));
-    let mut extent = Extent { leader_epoch: LeaderEpoch(newest.unwrap_or(-1)), end: Offset::default() };
-    let bases = Listing::read(volume, directory)?.unwrap_or_default().bases;
-    let Some(base_offset) = bases.last().copied() else { return Ok(extent) };
-    let map = map_segment(volume, directory, base_offset)?;
-    let found = scan(&map, ScanOptions::known(base_offset), |_, _| {})?;
-    extent.leader_epoch = extent.leader_epoch.max(found.epoch);
-    extent.end = offset(found.end.offset);
-    Ok(extent)
 }
 
 fn describe(log_dir: &LogDir, name: &str) -> Stray {

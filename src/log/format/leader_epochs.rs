@@ -1,6 +1,7 @@
 //! The start offsets of leader epochs in a log (`LeaderEpochFileCache`), needed for truncation by epoch (rule F2).
 
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::LeaderEpoch;
+use crate::types::Offset;
 
 /// The epochs with records in the log, and those that its leader began, ascending in epoch and start offset. Usually a few entries.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]

@@ -5,4 +5,10 @@ pub(super) mod clean_shutdown;
 pub mod index;
 pub(crate) mod leader_epochs;
 pub mod names;
-pub mod producer_snapshot;
+
+use crate::types::Offset;
+
+/// Converts a raw offset of the log, which is never negative.
+pub(super) fn offset(raw: i64) -> Offset {
+    Offset::new(raw).unwrap_or_default()
+}

@@ -7,19 +7,18 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use crate::log::dirs::log_dir::LogDir;
-use crate::log::dirs::on_disk::write_epochs;
+use super::Stopped;
 use crate::log::error::Unusable;
 use crate::log::format::checkpoint;
 use crate::log::format::names::{
     DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, PARTITION_METADATA, SegmentFile, aside_directory_name,
 };
+use crate::log::log_dir::LogDir;
+use crate::log::log_dir::on_disk::write_epochs;
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
 use crate::sys::DataFile;
 use crate::types::random;
-
-use super::Stopped;
 
 /// Bytes copied at a time.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -229,7 +228,7 @@ impl LogDir {
 
 fn open_source(log: &Log, segment: &Segment) -> io::Result<Arc<DataFile>> {
     // A swap renames files: wait until it ends, then check whether the segment was replaced.
-    let _no_swap = log.swapping.read();
+    let _no_swap = log.hold_file_names();
     if segment.is_replaced() {
         return Err(ErrorKind::NotFound.into());
     }
@@ -250,7 +249,7 @@ mod tests {
         let log = fixture.log(config());
         data(&log, 5, 0, &[("k", Some("aborted"))]);
         marker(&log, 5, false);
-        let mut copy = Copy::begin(&log, &log.log_dir.load_full()).unwrap();
+        let mut copy = Copy::begin(&log, &Arc::clone(&log.log_dir())).unwrap();
         let mut catch_up = |log: &Log| copy.catch_up(log, false, |_, _| Ok(())).unwrap();
         let active = Arc::clone(log.segments().unwrap().last().unwrap());
         // A roll that fails when it writes the index files.

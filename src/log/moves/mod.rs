@@ -17,23 +17,21 @@ mod start;
 mod switch;
 mod thread;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::types::{MaybeFuture, TopicPartition};
-
-use super::dirs::LogDirs;
-use super::dirs::log_dir::LogDir;
+use self::copy::Copy;
 use super::error::Unusable;
+use super::log_dir::LogDir;
 use super::partition_log::Log;
+use crate::types::TopicPartition;
 
-use copy::Copy;
 pub(super) use start::Interrupted;
-pub(super) use switch::Switch;
+
 pub(super) use thread::Moves;
 
 /// Why a log is not moved (`ReplicaManager.alterReplicaLogDirs`).
@@ -174,60 +172,5 @@ impl Move {
             size_bytes: self.copied_bytes.load(Ordering::Relaxed),
             offset_lag: (self.log.log_end_offset().get() - copied_end).max(0),
         }
-    }
-}
-
-impl Log {
-    /// The log directory of the log. It changes only while the log's writer, `syncing` and `swapping` are held.
-    pub(super) fn log_dir(&self) -> arc_swap::Guard<Arc<LogDir>> {
-        self.log_dir.load()
-    }
-
-    pub(super) fn is_in(&self, log_dir: &Arc<LogDir>) -> bool {
-        Arc::ptr_eq(&self.log_dir.load(), log_dir)
-    }
-}
-
-impl LogDirs {
-    /// Moves the log of a partition to the log directory at this path. The future completes when the move would survive a restart, not when
-    /// the move ends: see [`LogDirs::future_logs`]. Cancels an earlier move of the log. If the log is in `directory` already, nothing else
-    /// happens.
-    pub fn move_log(
-        &self,
-        partition: &TopicPartition,
-        directory: &Path,
-    ) -> Result<MaybeFuture<()>, MoveError> {
-        let to = self.shared.log_dirs.iter().find(|log_dir| log_dir.is_at(directory));
-        let Some(to) = to else {
-            let path = directory.to_owned();
-            let is_broken = self.has_directory(directory);
-            return Err(if is_broken { MoveError::Offline(path) } else { MoveError::UnknownDirectory(path) });
-        };
-        if to.check().and(to.check_responsive()).is_err() {
-            return Err(MoveError::Offline(to.path()));
-        }
-        if to.is_cordoned() {
-            return Err(MoveError::Cordoned(to.path()));
-        }
-        let logs = self.shared.logs.lock();
-        let Some(log) = logs.get(partition) else {
-            self.shared.moves.prefer(partition, to.directory_id);
-            return Err(MoveError::NoLog);
-        };
-        if log.log_dir().check().and(log.check_responsive()).is_err() {
-            return Err(MoveError::Offline(log.log_dir().path()));
-        }
-        Ok(self.shared.moves.ask(log, to))
-    }
-
-    /// The logs that are being moved, and the progress of each.
-    pub fn future_logs(&self) -> Vec<FutureLog> {
-        self.shared.moves.under_way().iter().map(|one| one.describe()).collect()
-    }
-
-    /// Sets the total rate of all moves in bytes per second (`replica.alter.log.dirs.io.max.bytes.per.second`).
-    pub fn set_move_rate(&self, bytes_per_second: f64) {
-        // A rate of 0 does not limit.
-        self.shared.moves.throttle.set_rate(if bytes_per_second > 0.0 { bytes_per_second } else { f64::MAX });
     }
 }

@@ -6,17 +6,16 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::log::dirs::log_dir::{LogDir, RenamedStray};
-use crate::log::dirs::offset_checkpoints::offset;
-use crate::log::dirs::on_disk::{Found, read_topic_id};
-use crate::log::dirs::strays::{Extent, extent_on_disk};
+use super::switch::{MovedLog, Unfinished};
+use super::thread::Moves;
 use crate::log::format::names::{
     FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, REFUSED_COPY, STRAY_DIRECTORY_SUFFIX, partition_of,
 };
+use crate::log::format::offset;
+use crate::log::log_dir::LogDir;
+use crate::log::log_dir::on_disk::{Found, read_topic_id};
+use crate::log::log_dir::strays::{Extent, RenamedStray, extent_on_disk};
 use crate::types::{LeaderEpoch, TopicPartition};
-
-use super::switch::{MovedLog, Unfinished};
-use super::thread::Moves;
 
 /// The interrupted moves that a start finds.
 #[derive(Debug, Default)]

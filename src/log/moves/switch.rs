@@ -21,18 +21,17 @@ use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 
-use crate::log::dirs::log_dir::LogDir;
-use crate::log::dirs::offset_checkpoints::Checkpoint;
-use crate::log::error::Unusable;
-use crate::log::format::names::{FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, MOVED_LOG, REFUSED_COPY};
-use crate::log::partition_log::Log;
-use crate::log::write::writer::Writer;
-use crate::log::write::writer_queue::{Closed, WriterState};
-use crate::sys::files::small_file::if_present;
-use crate::types::{Millis, TopicPartition};
-
 use super::copy::Copy;
 use super::{Move, Stopped};
+use crate::log::error::Unusable;
+use crate::log::format::names::{FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, MOVED_LOG, REFUSED_COPY};
+use crate::log::log_dir::LogDir;
+use crate::log::log_dir::offset_checkpoints::Checkpoint;
+use crate::log::partition_log::Log;
+use crate::log::partition_log::writer::Writer;
+use crate::log::partition_log::writer_queue::{Closed, PendingSwitch, WriterState};
+use crate::sys::files::small_file::if_present;
+use crate::types::{Millis, TopicPartition};
 
 /// Most bytes that are copied while appends wait.
 pub const REST_BYTES_MAX: u64 = 4 << 20;
@@ -77,7 +76,7 @@ impl MovedLog {
 
 /// A log after step 2 of the switch: its next use carries out the other steps. An error may be temporary, for example a full disk.
 #[derive(Debug)]
-pub struct Switch {
+struct Switch {
     to: Arc<LogDir>,
     /// Name of the copy's directory in `to`.
     directory: String,
@@ -105,7 +104,7 @@ pub fn switch(log: &Arc<Log>, state: &mut WriterState, copy: &mut Copy, one: &Mo
     }
     log.segments().iter().flat_map(|all| all.iter()).for_each(|segment| segment.set_replaced());
     log.set_segments(None);
-    log.log_dir().closed_log(log);
+    log.note_files_closed();
     let (to, directory) = (Arc::clone(&copy.to), copy.directory.clone());
     *state = WriterState::Moved(Box::new(Switch { to, directory, closed }));
     log.writer(state)?;
@@ -136,10 +135,9 @@ fn moved_name(future: &str) -> String {
     format!("{}{MOVED_DIRECTORY_SUFFIX}", future.strip_suffix(FUTURE_DIRECTORY_SUFFIX).unwrap_or(future))
 }
 
-impl Switch {
-    /// Steps 3 to 5. Returns how to open the log: in its old directory if the new one has failed. After an error the call may be repeated;
-    /// otherwise the next start finishes the steps.
-    pub fn finish_switch(&self, log: &Arc<Log>) -> Result<Closed, Unusable> {
+impl PendingSwitch for Switch {
+    /// Steps 3 to 5.
+    fn finish_switch(&self, log: &Arc<Log>) -> Result<Closed, Unusable> {
         match self.to.check().and_then(|()| self.replace(log)) {
             Err(error) if self.to.check().is_err() && self.refuse_copy(log)? => {
                 tracing::warn!(partition = %log.partition(), %error, "the target of a move failed: the log stays where it is");
@@ -149,6 +147,12 @@ impl Switch {
         Ok(self.closed.clone())
     }
 
+    fn discard(&self) {
+        self.to.remove_copy(&self.directory);
+    }
+}
+
+impl Switch {
     /// Lets the log continue in its old directory, if that still has its name.
     fn refuse_copy(&self, log: &Log) -> Result<bool, Unusable> {
         let log_dir = log.log_dir();
@@ -163,21 +167,16 @@ impl Switch {
     }
 
     fn replace(&self, log: &Arc<Log>) -> Result<(), Unusable> {
-        let (from, to) = (log.log_dir.load_full(), &self.to);
+        let (from, to) = (Arc::clone(&log.log_dir()), &self.to);
         let failed = |error| to.write_error("move of a log", error);
         // ORDER: the rename of the copy is synced before anything of the old log is removed.
         to.volume.sync_directory("").map_err(failed)?;
         to.take_over(log.partition(), &MovedLog::of(log)).map_err(failed)?;
-        {
-            // The locks keep other threads from syncing the old files instead of the new ones, and from opening a file whose name changes.
-            let _no_sync = log.syncing.lock();
-            let _alone = log.swapping.write();
+        log.change_dir(to, || {
             from.rename_for_deletion(log.partition(), log.config_ref().file_delete_delay_ms)
                 .map_err(|error| from.write_error("move of a log", error))?;
-            to.volume.rename(&self.directory, &log.directory()).map_err(failed)?;
-            log.log_dir.swap(Arc::clone(to)).logs.fetch_sub(1, Ordering::Relaxed);
-            to.logs.fetch_add(1, Ordering::Relaxed);
-        }
+            to.volume.rename(&self.directory, &log.directory()).map_err(failed)
+        })?;
         log.activate();
         // The copy has replaced the log: what fails now is repeated by the next sync, or does no harm.
         if let Err(error) = to.volume.sync_directory("") {
@@ -189,11 +188,6 @@ impl Switch {
             to.forget_note(log.partition());
         }
         Ok(())
-    }
-
-    /// Removes the copy: the log is being deleted.
-    pub fn discard(&self) {
-        self.to.remove_copy(&self.directory);
     }
 }
 

@@ -9,17 +9,16 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::log::background::io_threads::{Work, join};
-use crate::log::background::stop_signal::Stop;
-use crate::log::dirs::log_dir::LogDir;
-use crate::log::partition_log::Log;
-use crate::log::write::writer_queue::WriterState;
-use crate::types::throttle::SharedThrottle;
-use crate::types::{MaybeFuture, TopicPartition};
-
 use super::copy::Copy;
 use super::switch::{REST_BYTES_MAX, switch};
-use super::{Move, Stopped};
+use super::{FutureLog, Move, Stopped};
+use crate::log::background::io_threads::{Work, join};
+use crate::log::background::stop_signal::Stop;
+use crate::log::log_dir::LogDir;
+use crate::log::partition_log::Log;
+use crate::log::partition_log::writer_queue::WriterState;
+use crate::types::throttle::SharedThrottle;
+use crate::types::{MaybeFuture, TopicPartition};
 
 /// Longest pause between two checks of the rate and of cancellation.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -89,7 +88,7 @@ impl Moves {
         }
         // A move that is already switching to its copy cannot be cancelled: the next move begins at its target.
         let goes_to = known.filter(|one| !one.cancel()).map(|one| Arc::clone(&one.to));
-        let (before, begun) = if Arc::ptr_eq(to, &goes_to.unwrap_or_else(|| log.log_dir.load_full())) {
+        let (before, begun) = if Arc::ptr_eq(to, &goes_to.unwrap_or_else(|| Arc::clone(&log.log_dir()))) {
             (requested.moves.remove(log.partition()), MaybeFuture::Ready(()))
         } else {
             let one = Arc::new(Move::new(log, to));
@@ -103,8 +102,8 @@ impl Moves {
         begun
     }
 
-    pub fn under_way(&self) -> Vec<Arc<Move>> {
-        self.requested.lock().moves.values().cloned().collect()
+    pub fn future_logs(&self) -> Vec<FutureLog> {
+        self.requested.lock().moves.values().map(|one| one.describe()).collect()
     }
 
     /// Cancels the running move and prevents new ones.

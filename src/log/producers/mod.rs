@@ -3,20 +3,19 @@
 //! Derived from the log alone (rule T10): appends and recovery both use
 //! [`Producers::record`].
 
-pub(super) mod replay;
+pub mod snapshot;
 pub(super) mod transactions;
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
+use self::transactions::Change;
+use super::append_options::{AppendOptions, Origin, VerificationGuard};
+use super::error::AppendError;
 use crate::protocol::records::batch::BatchHeader;
 use crate::protocol::records::marker::EndMarker;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{LeaderEpoch, Millis, Offset, Producer, ProducerEpoch, ProducerId};
-
-use self::transactions::Change;
-use super::error::AppendError;
-use super::write::validate::{AppendOptions, Origin, VerificationGuard};
 
 /// Batches kept per producer: the most that a client may repeat. Clients have five in flight on a connection, and after an election up to five
 /// more to the new leader before the old one has answered. Kafka keeps five: once the new leader has stored another batch, it refuses the first

@@ -1,6 +1,7 @@
 //! One segment of a log: a `.log` file, its map, its sparse index. Readers and the writer share it; reads of bytes take no lock.
 
 mod extension;
+pub(super) mod listing;
 pub(super) mod scan;
 pub(super) mod verified_ranges;
 
@@ -11,15 +12,14 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
-use crate::protocol::records::batch::BatchHeader;
-use crate::sys::{DataFile, Map};
-use crate::types::{Millis, Offset};
-
 use self::scan::{SegmentEnd, next_position};
 use self::verified_ranges::{CheckedRanges, Damage};
 use super::error::{ReadError, Unusable};
 use super::format::index::{OffsetEntry, OffsetIndex, TimeEntry};
 use super::producers::transactions::AbortedTransaction;
+use crate::protocol::records::batch::BatchHeader;
+use crate::sys::{DataFile, Map};
+use crate::types::{Millis, Offset};
 
 pub(super) use extension::step;
 

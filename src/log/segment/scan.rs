@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use crate::protocol::records::batch::BatchHeader;
-use crate::sys::{Map, Volume};
-use crate::types::{LeaderEpoch, Millis};
+use crate::sys::Map;
+use crate::sys::Volume;
+use crate::types::LeaderEpoch;
+use crate::types::Millis;
 
-use crate::log::format::index::{OffsetEntry, TimeEntry};
+use crate::log::format::index::OffsetEntry;
+use crate::log::format::index::TimeEntry;
 use crate::log::format::names::SegmentFile;
 
 /// Bytes read ahead at a time.

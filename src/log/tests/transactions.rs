@@ -175,7 +175,7 @@ fn follower_does_not_keep_every_ended_transaction_in_memory() {
         marker(&log, 5, true);
         commit_all(&log);
     }
-    assert!(log.undecided.lock().ended_count() <= 64);
+    assert!(log.ended_transactions() <= 64);
 }
 
 #[test]

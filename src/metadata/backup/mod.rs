@@ -6,9 +6,9 @@
 //! Format: see [`checksum`]. The contents are one JSON object.
 
 pub mod changes;
-pub mod copy;
+
 pub mod difference;
-pub mod inspect;
+
 mod of_image;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +18,11 @@ use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 use uuid::Uuid;
 
-use super::changes::producer_ids::first_after_rollback;
 use super::error::MetadataError;
 use super::features;
 use super::image::apply::{self, Change, KeyEvent};
 use super::image::{ClusterImage, ConfigEntity};
+use super::keys::first_after_rollback;
 use super::keys::{
     BrokerLastValue, ClusterValue, ConfigValue, Key, Keys, Position, ProducerIdsValue, Record,
 };

@@ -11,10 +11,10 @@ use super::{CurrentState, Decision};
 use crate::metadata::context::EtcdContext;
 use crate::metadata::error::MetadataError;
 use crate::metadata::keys::{Key, ProducerIdsValue, Record};
-use crate::metadata::session::state_file::StateFile;
+use crate::metadata::state_file::StateFile;
 use crate::metadata::txn::GuardedTxn;
+use crate::types::ProducerId;
 use crate::types::mutation::{Mutation, mutated};
-use crate::types::{Millis, ProducerId};
 
 /// Ids in one block.
 const BLOCK: i64 = 1_000;
@@ -28,12 +28,6 @@ pub(in crate::metadata) struct ProducerIds {
     state_file: StateFile,
     /// The lowest id that this process takes from etcd.
     first: i64,
-}
-
-/// The lowest id after an accepted rollback of etcd. It grows with the time by 100,000 a second, so it is above all ids that were
-/// assigned since any earlier backup.
-pub const fn first_after_rollback(now_ms: Millis) -> i64 {
-    now_ms.saturating_mul(100)
 }
 
 /// The next block of ids, from `next`, the counter in etcd, and not below `first`. `None` if no id is left.

@@ -14,17 +14,17 @@ use std::str::FromStr;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
+use crate::security::authorizer::{PatternType, ResourcePattern, ResourceType};
+use crate::types::quota::{QuotaEntity, QuotaName};
+use crate::types::{BrokerId, TopicId, TopicName};
+
 pub use record::{Record, VALUE_VERSION, ValueError};
-pub use restored::{HeldValue, Position, Setting};
+pub use restored::{HeldValue, Position, Setting, UNFINISHED, first_after_rollback};
 pub use values::{
     AclsValue, AuditValue, AutoIdValue, BrokerImage, BrokerLastValue, BrokerMetaValue, CandidateValue,
     ClusterValue, ConfigEntity, ConfigValue, Displaced, Endpoint, EpochsFrom, Levels, PartitionImage,
     ProducerIdsValue, ReplicaEntry, Substitute, TopicNameValue, TopicValue, Undo,
 };
-
-use crate::security::authorizer::{PatternType, ResourcePattern, ResourceType};
-use crate::types::quota::{QuotaEntity, QuotaName};
-use crate::types::{BrokerId, TopicId, TopicName};
 
 /// A decoded key of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{AclsValue, ConfigValue, Record};
 use crate::security::authorizer::AclEntry;
+use crate::types::Millis;
 
 /// Names a state of the metadata. A revision alone does not: after a restore, etcd uses revisions again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -57,4 +58,13 @@ pub struct HeldValue {
     /// The key is that of an internal topic that the restored metadata lacks. Brokers do not create it again.
     #[serde(default)]
     pub keeps_name_free: bool,
+}
+
+/// [`super::ClusterValue::restored_revision`] while the metadata of a cluster is being replaced.
+pub const UNFINISHED: i64 = i64::MAX;
+
+/// The lowest id after an accepted rollback of etcd. It grows with the time by 100,000 a second, so it is above all ids that were
+/// assigned since any earlier backup.
+pub const fn first_after_rollback(now_ms: Millis) -> i64 {
+    now_ms.saturating_mul(100)
 }

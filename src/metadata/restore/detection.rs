@@ -145,6 +145,10 @@ pub(in crate::metadata) fn copy_in(directory: &Path) -> Option<Backup> {
     changes::read(&directory.join(FILE_NAME)).ok()??.ok()
 }
 
+/// Number of consecutive responses with an older state after which etcd is refused. Old servers sometimes
+/// return a stale read.
+pub(in crate::metadata) const STALE_READS_MAX: u32 = 5;
+
 #[cfg(test)]
 mod tests {
     use super::*;

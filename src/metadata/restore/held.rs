@@ -5,11 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::metadata::backup::copy::batches;
 use crate::metadata::backup::difference::{Difference, Harm};
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::{HeldValue, Key, Keys, Record, Setting, TopicValue};
-use crate::metadata::txn::{Guard, GuardedTxn};
+use crate::metadata::txn::{Guard, GuardedTxn, batches};
 use crate::types::TopicName;
 
 /// The changes that undo the harm among `lost`, the changes of `known` that `fresh` lacks. `source` names a file with the state `known`.

@@ -4,7 +4,6 @@
 //! only (rule E5). This module decides when this broker must regard *itself* as fenced.
 
 pub(super) mod register;
-pub(super) mod state_file;
 pub(super) mod supervisor;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};

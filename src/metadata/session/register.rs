@@ -7,16 +7,16 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::{Session, deadline_of};
-use crate::metadata::backup::copy::UNFINISHED;
 use crate::metadata::error::MetadataError;
 use crate::metadata::etcd::client::Connector;
 use crate::metadata::features;
 use crate::metadata::image::apply::from_snapshot;
+use crate::metadata::keys::UNFINISHED;
 use crate::metadata::keys::{AutoIdValue, BrokerImage, BrokerLastValue, ClusterValue, Key, Keys, Record};
 use crate::metadata::options::MetadataOptions;
 use crate::metadata::restore::detection::{self, RestoreSigns};
 use crate::metadata::restore::history::{self, contradiction};
-use crate::metadata::session::state_file::{PersistedSession, StateFile};
+use crate::metadata::state_file::{PersistedSession, StateFile};
 use crate::metadata::txn::shapes::{self, ClusterKey};
 use crate::metadata::txn::{Outcome, Stored};
 use crate::metadata::watch::load::load;

@@ -19,6 +19,7 @@ use super::{Session, deadline_of};
 use crate::metadata::error::MetadataError;
 use crate::metadata::etcd::call_error::CallError;
 use crate::metadata::keys::Key;
+use crate::metadata::restore::detection::STALE_READS_MAX;
 use crate::metadata::txn::{Outcome, shapes};
 use crate::types::BrokerEpoch;
 
@@ -26,9 +27,6 @@ use crate::types::BrokerEpoch;
 const RETRY: Duration = Duration::from_millis(500);
 /// Time between attempts to register again if an operator has to act.
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
-/// Number of consecutive responses with an older state after which etcd is refused. Old servers sometimes
-/// return a stale read.
-pub(in crate::metadata) const STALE_READS_MAX: u32 = 5;
 /// Maximum wait for the revocation of the lease at a graceful stop.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(2);
 

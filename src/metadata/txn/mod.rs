@@ -276,6 +276,27 @@ impl GuardedTxn {
     }
 }
 
+/// Merges changes into as few transactions as etcd's limits allow.
+pub(super) fn batches(changes: impl IntoIterator<Item = GuardedTxn>) -> Vec<GuardedTxn> {
+    let mut batches: Vec<GuardedTxn> = Vec::new();
+    for change in changes {
+        let fits = |batch: &&mut GuardedTxn| {
+            batch.operations.len() + change.operations.len() <= OPERATIONS_MAX
+                && batch.guards.len() + change.guards.len() <= COMPARES_MAX
+                && batch.size_bytes() + change.size_bytes() <= BYTES_MAX
+        };
+        match batches.last_mut().filter(fits) {
+            Some(batch) => {
+                batch.guards.extend(change.guards);
+                batch.guards.dedup();
+                batch.operations.extend(change.operations);
+            }
+            None => batches.push(change),
+        }
+    }
+    batches
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -26,6 +26,10 @@ use tokio::time::{MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use self::delivery::Delivery;
+use self::ledger::KeyRevisions;
+use self::load::Pages;
+use self::responses::{Batch, End, Responses};
 use super::context::EtcdContext;
 use super::etcd::call_error::CallError;
 use super::image::ClusterImage;
@@ -34,12 +38,8 @@ use super::keys::{Key, prefix_end};
 use super::options::MetadataOptions;
 use super::restore::detection::{self, RestoreSigns};
 use super::restore::history;
-use super::session::state_file::StateFile;
+use super::state_file::StateFile;
 use crate::types::mutation::{Mutation, mutated};
-use delivery::Delivery;
-use ledger::KeyRevisions;
-use load::Pages;
-use responses::{Batch, End, Responses};
 
 /// Time between two attempts to reach etcd.
 const RETRY: Duration = Duration::from_millis(300);

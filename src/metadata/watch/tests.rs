@@ -10,8 +10,9 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
+use super::Feed;
 use super::cell::ImageCell;
-use super::{End, Feed};
+use super::responses::End;
 use crate::embedded_etcd::{EmbeddedEtcd, EmbeddedOptions};
 use crate::metadata::context::EtcdContext;
 use crate::metadata::etcd::client::Connector;

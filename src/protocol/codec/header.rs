@@ -7,7 +7,8 @@
 use bytes::{BufMut, Bytes};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{apis, varint};
+use super::varint;
+use crate::protocol::apis;
 
 pub const API_VERSIONS_KEY: i16 = 18;
 /// Maximum number of tagged fields, as in Apache Kafka 4.4 (rule X1).

@@ -28,10 +28,10 @@
 
 use bytes::Bytes;
 
-use super::apis::is_flexible;
 use super::fields::Kind;
 use super::reader::{DecodeError, Reader};
 use super::writer::{Chunks, Writer};
+use crate::protocol::apis::is_flexible;
 use crate::protocol::error::ErrorCode;
 
 /// The type of a field.
@@ -275,7 +275,7 @@ macro_rules! codec {
         const _: () = {
             use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
             use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, VersionRange};
-            use $crate::protocol::codec::{apis, message};
+            use $crate::protocol::{apis, codec::message};
 
             impl Message for $message {
                 const VERSIONS: VersionRange = match apis::api($key) {

@@ -1,9 +1,8 @@
-//! How the fields of messages are read, written and checked.
+//! How the fields of messages are read and written.
 
-pub mod apis;
 mod field_types;
 pub mod fields;
-pub mod guard;
+
 pub mod header;
 pub(crate) mod message;
 pub(crate) mod reader;

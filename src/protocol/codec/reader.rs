@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 
-use super::guard::{ELEMENTS_MAX, TAGGED_FIELDS_MAX};
 use super::varint;
+use crate::protocol::guard::{ELEMENTS_MAX, TAGGED_FIELDS_MAX};
 
 /// Bytes that are not a valid message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -3,9 +3,9 @@
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-use crate::protocol::codec::apis::{APIS, api};
-use crate::protocol::codec::guard::{self, DecodeError};
+use crate::protocol::apis::{APIS, api};
 use crate::protocol::codec::header;
+use crate::protocol::guard::{self, DecodeError};
 use crate::protocol::messages::api_versions::ApiVersions;
 use crate::protocol::messages::classic_group::{
     DeleteGroups, DescribeGroups, Heartbeat, JoinGroup, LeaveGroup, SyncGroup,

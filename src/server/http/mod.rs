@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::access::AdminAccess;
 use super::listener::{self, ServerError};
-use crate::protocol::codec::apis;
+use crate::protocol::apis;
 use crate::telemetry::exposition::Format;
 use crate::telemetry::metrics;
 use crate::types::text::printable;

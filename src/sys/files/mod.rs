@@ -1,10 +1,7 @@
-//! Files: data files and their maps, locks, and small files that are replaced as a whole.
+//! Files: maps, locks, and small files that are replaced as a whole.
 
-pub mod data_file;
-pub mod hard_links;
 pub mod lock;
 pub mod map;
-mod mmap_appender;
 pub mod owner;
 pub mod read;
 pub mod scratch;

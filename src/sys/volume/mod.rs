@@ -1,6 +1,9 @@
 //! One log directory on the disk: its files, its free space.
 
+pub mod data_file;
 pub mod faults;
+pub mod hard_links;
+mod mmap_appender;
 pub mod pending;
 
 use std::fs::{self, File, OpenOptions};
@@ -9,11 +12,10 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use self::data_file::DataFile;
 use self::faults::Faults;
 use self::pending::PendingCalls;
 use super::blocking::may_block;
-use super::files::data_file::DataFile;
-use super::files::hard_links;
 use super::files::small_file::{self, if_present};
 
 /// Access to the files of one log directory. Paths are relative to it. Every method may wait for a disk.

@@ -478,7 +478,7 @@ fn newest_records_are_synced_before_older_ones_are_removed() {
     roll(&log);
     // The sync after the roll is done. The cleaner must not rely on that.
     fixture.storage.settle();
-    log.recovery_point.store(0, Ordering::Release);
+    log.lower_known_end(0, i64::MAX);
     let cleaned = clean(&fixture);
     assert!(log.recovery_point().get() >= cleaned.end_offset);
 }

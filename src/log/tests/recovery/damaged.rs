@@ -3,8 +3,8 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::log::recovery::damage::STORED_LAST;
-use crate::log::recovery::repair;
+use crate::log::partition_log::recovery::damage::STORED_LAST;
+use crate::log::partition_log::recovery::repair;
 use crate::log::tests::support::*;
 use crate::log::{Log, Missing, Unusable};
 use crate::types::Offset;

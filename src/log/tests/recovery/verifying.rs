@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::config::TopicConfig;
 use crate::log::background::stop_signal::Stop;
-use crate::log::recovery::scrub;
+use crate::log::dirs::scrub;
 use crate::log::segment::scan::index_of;
 use crate::log::tests::support::*;
 use crate::log::{Log, ReadError, ReadOptions};

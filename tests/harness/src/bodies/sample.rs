@@ -1,6 +1,6 @@
 //! Random bodies, generated from the table of APIs, with a mark at every count and length.
 
-use ketcd::protocol::codec::apis::Api;
+use ketcd::protocol::apis::Api;
 use ketcd::protocol::codec::fields::{Field, Kind};
 use ketcd::protocol::codec::varint;
 

@@ -1,0 +1,273 @@
+//! `ketcd dev --nodes N`: a cluster on this machine. This process hosts the metadata store and starts each node as a separate process,
+//! which can be killed. Nodes that end are not restarted.
+//!
+//! Read first: [`plan`] (what is started), then [`run`].
+
+mod plan;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::signal::unix::SignalKind;
+
+use self::plan::{NodePlan, Plan};
+use super::{DevArgs, ETCD_PORT_OFFSET, load, scratch_of};
+use crate::cli::client::security::ClientSecurityArgs;
+use crate::cli::config::load_options;
+use crate::cli::prelude::*;
+use crate::cli::run;
+use crate::cli::runtime::{StopSignals, listen_for};
+use crate::config::Mode;
+use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions, StartError};
+use crate::sys::child::Child;
+use crate::sys::files::{read, small_file};
+use crate::telemetry::process;
+use crate::types::Clock;
+
+/// The default directory. It differs from the one of a single node, whose data belongs to another cluster.
+const DATA: &str = "./ketcd-cluster";
+/// Time limit for the nodes to find each other.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Pause between two checks whether they have.
+const START_POLL: Duration = Duration::from_millis(50);
+/// Time limit for a node to stop before it is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How much of a node's log is printed when it did not start.
+const TAIL_LINES: usize = 12;
+/// The longest log file whose tail is read.
+const TAIL_BYTES_MAX: u64 = 16 << 20;
+
+/// A running node.
+struct NodeProcess<'a> {
+    plan: &'a NodePlan,
+    child: Child,
+}
+
+/// Runs a cluster of `count` nodes until a signal stops it.
+pub async fn dev(args: DevArgs, count: u8) -> Outcome {
+    let begun = Clock::system().elapsed();
+    let scratch = scratch_of(&args)?;
+    let given = scratch.as_ref().map(|scratch| scratch.path().to_owned()).or(args.data);
+    let data = std::path::absolute(given.unwrap_or_else(|| PathBuf::from(DATA)))
+        .map_err(|error| CliError::failure(format!("the data directory: {error}")))?;
+    if read::exists(&data.join("meta.properties")) {
+        return Err(CliError::new(
+            Exit::Config,
+            "the directory holds the data of a single node, which is another cluster",
+        )
+        .at(data.display())
+        .help("another directory: ketcd dev --nodes 3 --data DIR"));
+    }
+    let plan = Plan::new(count, args.port, &data, &args.set)?;
+    let reused = read::exists(&data.join(embedded_etcd::FILE_NAME));
+    for node in &plan.nodes {
+        small_file::replace_unsynced(&node.file, node.properties.as_bytes())
+            .map_err(|error| CliError::failure(format!("{}: {error}", node.file.display())))?;
+    }
+    // Configuration errors are printed once, before any process starts.
+    let first = plan.nodes.first().map(|node| node.file.clone());
+    let mut options = load_options(Mode::Broker, first, Vec::new());
+    Plan::hidden_variables().for_each(|name| drop(options.env.remove(&name)));
+    load(&options, args.log_level.clone())?;
+    let path = (!args.ephemeral).then(|| data.join(embedded_etcd::FILE_NAME));
+    let mut stop = StopSignals::new()?;
+    let store = EmbeddedOptions {
+        path,
+        listen: ([127, 0, 0, 1], plan.etcd_port).into(),
+        ..EmbeddedOptions::default()
+    };
+    let store = EmbeddedEtcd::start(store).await.map_err(|error| store_error(&plan, error))?;
+    let mut nodes = Vec::new();
+    let ended = tokio::select! {
+        served = serve(&plan, args.log_level.as_deref(), &mut nodes) => match served {
+            Ok(()) => {
+                let seconds = (Clock::system().elapsed() - begun).as_secs_f64();
+                print_screen(&plan, &nodes, args.ephemeral, reused, seconds);
+                watch(&mut nodes, &mut stop).await
+            }
+            Err(error) => Err(error),
+        },
+        signal = stop.recv() => {
+            tracing::info!("{signal} during the start: stopped");
+            Ok(())
+        }
+    };
+    stop_all(&mut nodes).await;
+    store.shutdown().await;
+    tracing::info!("stopped");
+    ended
+}
+
+/// Starts the nodes and waits until they form a cluster.
+async fn serve<'a>(plan: &'a Plan, log_level: Option<&str>, nodes: &mut Vec<NodeProcess<'a>>) -> Outcome {
+    let program = std::env::current_exe().map_err(|error| {
+        CliError::new(Exit::Internal, format!("cannot find the path of this program: {error}"))
+    })?;
+    for node in &plan.nodes {
+        let mut arguments = vec!["broker".to_owned(), "--config".to_owned(), node.file.display().to_string()];
+        arguments.extend(log_level.iter().flat_map(|level| ["--log-level".to_owned(), (*level).to_owned()]));
+        let child = Child::start(&program, &arguments, Plan::hidden_variables(), &node.log)
+            .map_err(|error| CliError::failure(format!("node {} cannot be started: {error}", node.id)))?;
+        nodes.push(NodeProcess { plan: node, child });
+    }
+    let clock = Clock::system();
+    let until = clock.elapsed() + START_TIMEOUT;
+    loop {
+        for node in nodes.iter_mut() {
+            if let Some(ended) = node.child.ended().ok().flatten() {
+                return Err(did_not_start(node.plan, &format!("ended with {ended}")));
+            }
+        }
+        if is_formed(plan).await {
+            return Ok(());
+        }
+        if clock.elapsed() >= until {
+            let late = plan.nodes.last().map_or_else(
+                || CliError::failure("no nodes"),
+                |node| did_not_start(node, "or another node did not join the others in time"),
+            );
+            return Err(late);
+        }
+        tokio::time::sleep(START_POLL).await;
+    }
+}
+
+/// Whether every node shows all nodes. One node is not enough: it shows the others when they have registered, which is before they listen.
+async fn is_formed(plan: &Plan) -> bool {
+    let all = plan.nodes.iter().map(|node| i32::from(node.port)).collect();
+    for node in &plan.nodes {
+        if ports_known_to(node).await != all {
+            return false;
+        }
+    }
+    true
+}
+
+/// The ports of the brokers that a client of this node finds. If its port is taken, the client may reach another cluster.
+async fn ports_known_to(node: &NodePlan) -> BTreeSet<i32> {
+    let connect = ConnectArgs {
+        bootstrap: format!("127.0.0.1:{}", node.port),
+        timeout: Duration::from_secs(2),
+        security: ClientSecurityArgs::default(),
+    };
+    let Ok(mut cluster) = Cluster::connect(&connect).await else { return BTreeSet::new() };
+    let metadata = cluster.refresh(Some(&[]), false).await;
+    metadata.map(|metadata| metadata.brokers.iter().map(|broker| broker.port).collect()).unwrap_or_default()
+}
+
+/// Explains why the cluster's metadata store did not start: usually the same command runs already.
+fn store_error(plan: &Plan, error: StartError) -> CliError {
+    let cause = match &error {
+        StartError::Listen { listen, .. } => match process::listener_of(listen.port()) {
+            Some(holder) => {
+                format!("port {} is taken by {} (pid {})", listen.port(), holder.program, holder.pid)
+            }
+            None => format!("port {} is taken", listen.port()),
+        },
+        StartError::File(file) => file.to_string(),
+        _ => return run::start_error(&anyhow::Error::from(error)),
+    };
+    let count = plan.nodes.len();
+    let port = (plan.etcd_port - ETCD_PORT_OFFSET).saturating_add(10_000);
+    CliError::new(Exit::Config, format!("the metadata store of the cluster did not start: {cause}"))
+        .at(plan.data.display())
+        .help("if the cluster runs already, show it: ketcd cluster")
+        .help(format!("a second cluster: ketcd dev --nodes {count} --port {port} --data DIR"))
+}
+
+/// The error for a node that did not start. Prints the end of its log.
+fn did_not_start(node: &NodePlan, what: &str) -> CliError {
+    let text = read::small(&node.log, TAIL_BYTES_MAX).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    let lines: Vec<&str> = text.lines().collect();
+    let tail = lines.get(lines.len().saturating_sub(TAIL_LINES)..).unwrap_or_default();
+    let mut error = CliError::new(Exit::Config, format!("node {} {what}", node.id)).at(node.log.display());
+    if tail.iter().any(|line| line.contains("port ")) {
+        error = error.help("other ports: ketcd dev --nodes 3 --port 19092");
+    }
+    output::messages(&tail.iter().collect());
+    error
+}
+
+/// Logs when a node ends, until a signal stops this process.
+async fn watch(nodes: &mut Vec<NodeProcess<'_>>, stop: &mut StopSignals) -> Outcome {
+    let mut child = listen_for(SignalKind::child())?;
+    loop {
+        nodes.retain_mut(|node| {
+            let Some(ended) = node.child.ended().ok().flatten() else { return true };
+            tracing::warn!(
+                node = node.plan.id,
+                "node ended with {ended}; start it again with: ketcd broker --config {}",
+                node.plan.file.display()
+            );
+            false
+        });
+        tokio::select! {
+            _ = child.recv() => {}
+            signal = stop.recv() => {
+                tracing::info!("{signal}: stopping {} nodes", nodes.len());
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Stops all nodes at the same time; a second signal does not kill them earlier.
+async fn stop_all(nodes: &mut [NodeProcess<'_>]) {
+    let clock = Clock::system();
+    let until = clock.elapsed() + STOP_TIMEOUT;
+    nodes.iter_mut().for_each(|node| node.child.terminate());
+    while nodes.iter_mut().any(|node| matches!(node.child.ended(), Ok(None))) {
+        if clock.elapsed() >= until {
+            tracing::warn!("nodes did not stop in {} s and are killed", STOP_TIMEOUT.as_secs());
+            nodes.iter_mut().for_each(|node| node.child.kill());
+        }
+        tokio::time::sleep(START_POLL).await;
+    }
+}
+
+/// The start screen: addresses, directories, and commands to try.
+fn print_screen(plan: &Plan, nodes: &[NodeProcess<'_>], ephemeral: bool, reused: bool, seconds: f64) {
+    let state = match (ephemeral, reused) {
+        (true, _) => "removed at the end",
+        (_, true) => "reused",
+        (_, false) => "new",
+    };
+    let mut text = format!(
+        "ketcd {} dev cluster   {} nodes on this machine, metadata in this process\n\
+         \x20 web UI     http://127.0.0.1:{}\n\
+         \x20 etcd       http://127.0.0.1:{:<15} data   {} ({state})\n",
+        env!("CARGO_PKG_VERSION"),
+        nodes.len(),
+        plan.nodes.first().map_or(0, |node| node.admin_port),
+        plan.etcd_port,
+        plan.data.display(),
+    );
+    for node in nodes {
+        let NodePlan { id, port, admin_port, .. } = node.plan;
+        text.push_str(&format!(
+            "  node {id}     127.0.0.1:{port:<15} admin  http://127.0.0.1:{admin_port}   pid {}   log node-{id}.log\n",
+            node.child.pid()
+        ));
+    }
+    let bootstrap = match plan.nodes.first() {
+        Some(node) if node.port != 9092 => format!(" -b 127.0.0.1:{}", node.port),
+        _ => String::new(),
+    };
+    let victim = nodes.last();
+    text.push_str(&format!(
+        "ready in {seconds:.2} s. Try, in another terminal:\n\
+         \x20 ketcd topic create hello -p 3{bootstrap}\n\
+         \x20 echo hi | ketcd topic produce hello{bootstrap}\n\
+         \x20 kill -9 {pid}     node {id} is gone, the others take over\n\
+         \x20 ketcd topic consume hello --from start{bootstrap}\n\
+         \x20 ketcd broker --config {file}     starts it again\n\
+         Ctrl-C stops all nodes that were started here.\n",
+        pid = victim.map_or(0, |node| node.child.pid()),
+        id = victim.map_or(0, |node| node.plan.id),
+        file = victim.map_or(Path::new(""), |node| &node.plan.file).display(),
+    ));
+    // A closed stdout is not an error.
+    let _ = output::text(&Screen::lines(&text));
+}

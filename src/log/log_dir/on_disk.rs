@@ -1,0 +1,59 @@
+//! The logs that exist on the disk, and their topic ids.
+
+use std::io;
+use std::sync::Arc;
+
+use super::LogDir;
+use super::offset_checkpoints::Checkpoint;
+use crate::log::format::clean_shutdown::LogEnd;
+use crate::log::format::names::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
+use crate::log::format::{checkpoint, offset};
+use crate::sys::Volume;
+use crate::types::{Offset, TopicId, TopicPartition};
+
+/// A log on the disk that was not opened yet.
+#[derive(Debug, Clone)]
+pub(in crate::log) struct Found {
+    pub log_dir: Arc<LogDir>,
+    /// Its topic's id; `None` if `partition.metadata` is missing or damaged.
+    pub topic_id: Option<TopicId>,
+    /// Its exact end, after a clean shutdown.
+    pub end: Option<LogEnd>,
+}
+
+impl Found {
+    /// Its log start offset.
+    pub fn log_start(&self, partition: &TopicPartition) -> Offset {
+        offset(match &self.end {
+            Some(end) => end.log_start,
+            None => self.log_dir.checkpoints.lock().get(Checkpoint::LogStart, partition),
+        })
+    }
+}
+
+/// Reads the topic id from a partition's directory. Waits for the disk.
+pub(in crate::log) fn read_topic_id(volume: &Volume, directory: &str) -> Option<TopicId> {
+    let bytes = volume.read(&format!("{directory}/{PARTITION_METADATA}")).ok()??;
+    checkpoint::decode_partition_metadata(&bytes)
+}
+
+/// Writes the leader epochs to a partition's directory. Waits for the disk.
+pub(in crate::log) fn write_epochs(
+    volume: &Volume,
+    directory: &str,
+    epochs: &[(i32, i64)],
+) -> io::Result<()> {
+    let path = format!("{directory}/{LEADER_EPOCH_CHECKPOINT}");
+    volume.write_atomically(&path, checkpoint::encode_epochs(epochs).as_bytes())
+}
+
+/// Reads the leader epochs from a partition's directory; `None` if the checkpoint is missing or damaged. Waits for the disk.
+pub(in crate::log) fn read_epochs(volume: &Volume, directory: &str) -> io::Result<Option<Vec<(i32, i64)>>> {
+    let bytes = volume.read(&format!("{directory}/{LEADER_EPOCH_CHECKPOINT}"))?;
+    Ok(bytes.and_then(|bytes| checkpoint::decode_epochs(&bytes)))
+}
+
+pub(in crate::log) fn write_topic_id(volume: &Volume, directory: &str, id: TopicId) -> std::io::Result<()> {
+    let path = format!("{directory}/{PARTITION_METADATA}");
+    volume.write_atomically(&path, checkpoint::encode_partition_metadata(id).as_bytes())
+}

@@ -1,0 +1,131 @@
+//! What consumers with `read_committed` need: the last stable offset and the aborted transactions.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::log::background::io_threads::Work;
+use crate::log::error::ReadError;
+use crate::log::format::offset;
+use crate::log::partition_log::Log;
+use crate::log::producers::transactions::{self, AbortedTransaction, Change, OngoingTransactions};
+use crate::log::segment::{BlockingIo, Segment};
+use crate::types::{MaybeFuture, Offset};
+
+/// Committed transactions are removed from the list of ended ones when it is longer than this.
+const ENDED_MAX: usize = 64;
+
+/// A list of segments; see [`Log::segments_version`].
+#[derive(Debug)]
+pub struct SegmentListVersion(Option<Arc<Vec<Arc<Segment>>>>);
+
+/// The transactions of a log whose outcome is not committed.
+#[derive(Debug)]
+pub(in crate::log) struct Undecided {
+    transactions: Mutex<OngoingTransactions>,
+    /// A lower bound of their first offset; `i64::MAX` if there are none.
+    from: AtomicI64,
+}
+
+impl Undecided {
+    pub fn new(first: Option<i64>) -> Self {
+        Self {
+            transactions: Mutex::new(OngoingTransactions::new(first)),
+            from: first.unwrap_or(i64::MAX).into(),
+        }
+    }
+}
+
+impl Log {
+    /// End of the records that `read_committed` consumers may read: the high watermark, or the first offset of the first transaction
+    /// whose outcome is not committed.
+    pub fn last_stable_offset(&self) -> Offset {
+        let high_watermark = self.high_watermark();
+        if self.undecided.from.load(Ordering::Acquire) >= high_watermark.get() {
+            return high_watermark;
+        }
+        let mut undecided = self.undecided.transactions.lock();
+        let first = undecided.first(high_watermark.get()).unwrap_or(i64::MAX);
+        self.undecided.from.store(first, Ordering::Release);
+        drop(undecided);
+        offset(first).max(self.log_start_offset()).min(high_watermark)
+    }
+
+    /// Applies a change of a transaction, before the batch is published. Returns the transaction if it was aborted.
+    pub(in crate::log) fn change_transactions(&self, change: Change) -> Option<AbortedTransaction> {
+        let mut undecided = self.undecided.transactions.lock();
+        if let Change::Began(first_offset) = change {
+            self.undecided.from.fetch_min(first_offset, Ordering::AcqRel);
+        }
+        // A follower may never compute its last stable offset. The high watermark may stay behind for many transactions: the longer the list,
+        // the less often it is pruned.
+        let count = undecided.ended_count();
+        if count >= ENDED_MAX && count.is_power_of_two() && matches!(change, Change::Ended { .. }) {
+            undecided.first(self.high_watermark().get());
+        }
+        undecided.apply(change)
+    }
+
+    /// Replaces the undecided transactions, when the log is opened or truncated.
+    pub(in crate::log) fn set_undecided(&self, transactions: OngoingTransactions) {
+        let mut undecided = self.undecided.transactions.lock();
+        *undecided = transactions;
+        let first = undecided.first(self.high_watermark().get());
+        self.undecided.from.store(first.unwrap_or(i64::MAX), Ordering::Release);
+    }
+
+    /// First offset of the first open transaction.
+    pub(in crate::log) fn first_undecided(&self) -> Option<i64> {
+        self.undecided.transactions.lock().first_open()
+    }
+
+    /// The present list of segments, to find out with [`Log::has_segments`] whether it has changed since.
+    pub fn segments_version(&self) -> SegmentListVersion {
+        SegmentListVersion(self.segments())
+    }
+
+    /// Whether the log still has the list of segments `seen`.
+    pub fn has_segments(&self, seen: &SegmentListVersion) -> bool {
+        match (seen, self.segments_ref().as_ref()) {
+            (SegmentListVersion(Some(seen)), Some(now)) => Arc::ptr_eq(seen, now),
+            _ => false,
+        }
+    }
+
+    /// The aborted transactions with records in `from..to`, for consumers with `read_committed`
+    /// (`UnifiedLog.collectAbortedTransactions`).
+    ///
+    /// They belong to records that were read before only if the list of segments has not changed since: the cleaner removes aborted records
+    /// and their transactions together.
+    pub fn aborted_transactions(
+        self: &Arc<Self>,
+        from: Offset,
+        to: Offset,
+    ) -> MaybeFuture<Result<Vec<AbortedTransaction>, ReadError>> {
+        let (from, to) = (from.get(), to.get());
+        match self.aborted_now(from, to) {
+            Ok(found) => MaybeFuture::Ready(Ok(found)),
+            Err(_) => self.when_open(Work::Read, move |log| log.retry(|| log.aborted_now(from, to))),
+        }
+    }
+
+    fn aborted_now(&self, from: i64, to: i64) -> Result<Vec<AbortedTransaction>, BlockingIo> {
+        let segments = self.segments_ref();
+        let segments = segments.as_ref().ok_or(BlockingIo::Open)?;
+        let first = segments.partition_point(|segment| segment.end_offset() <= from);
+        let mut found = Vec::new();
+        for segment in segments.iter().skip(first) {
+            let is_complete = segment.with_aborted(|all| transactions::select(all, from, to, &mut found));
+            if is_complete.ok_or_else(|| BlockingIo::Segment(Arc::clone(segment)))? {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    #[cfg(test)]
+    pub(in crate::log) fn ended_transactions(&self) -> usize {
+        self.undecided.transactions.lock().ended_count()
+    }
+}

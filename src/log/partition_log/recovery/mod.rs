@@ -1,0 +1,11 @@
+//! Opens and closes logs, replaces segments so that a crash loses nothing, and finds and repairs damage.
+
+mod close;
+
+pub(in crate::log) mod damage;
+pub(super) mod open;
+pub mod repair;
+pub(super) mod replay;
+pub(super) mod sealed;
+pub(in crate::log) mod swap;
+pub(in crate::log) mod verify;

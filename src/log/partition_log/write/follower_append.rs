@@ -1,0 +1,219 @@
+//! Appends of a follower: the log gets the leader's batches unchanged (rules F5 and F8, KIP-101).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::config::TopicConfig;
+use crate::log::error::AppendError;
+use crate::log::format::offset;
+use crate::log::log_dir::offset_checkpoints::Checkpoint;
+use crate::log::partition_log::Log;
+use crate::log::partition_log::writer::Writer;
+use crate::log::partition_log::writer_queue::WriterState;
+use crate::protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
+use crate::types::mutation::{Mutation, mutated};
+use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
+
+impl Log {
+    /// Appends the leader's batches unchanged, with their offsets and epochs: all of them, or those before the first invalid one.
+    /// Offsets that compaction removed at the leader are missing here too.
+    ///
+    /// An empty log also accepts a batch that begins before the log start offset and ends after it: the leader's records were deleted up to
+    /// the middle of that batch. The log start offset does not change.
+    ///
+    /// Completes immediately, like [`Log::append`], unless the file must be opened, extended or rolled first. With `ketcd.flush=ack` or a
+    /// due `flush.messages` it completes after the sync: only then may the leader learn the new end.
+    ///
+    /// Errors: [`AppendError::Corrupt`], [`AppendError::NotContiguous`] if a batch begins before the log's end,
+    /// [`AppendError::StaleLeaderEpoch`] if epochs go down or exceed `current_epoch`; [`AppendError::Unusable`].
+    pub fn append_as_follower(
+        self: &Arc<Self>,
+        records: Bytes,
+        current_epoch: LeaderEpoch,
+    ) -> MaybeFuture<Result<(), AppendError>> {
+        self.append_as_follower_and_unlock(records, current_epoch, ())
+    }
+
+    /// As [`Log::append_as_follower`], for a caller that holds a lock: see [`Log::append_and_unlock`].
+    pub fn append_as_follower_and_unlock(
+        self: &Arc<Self>,
+        records: Bytes,
+        current_epoch: LeaderEpoch,
+        lock: impl Sized,
+    ) -> MaybeFuture<Result<(), AppendError>> {
+        let now = match self.dir_for_append() {
+            Ok(log_dir) => log_dir.clock.now_ms(),
+            Err(error) => return MaybeFuture::Ready(Err(error.into())),
+        };
+        let mut incoming = Incoming::of(&records, current_epoch);
+        let config = self.config_ref();
+        let Some(mut quick) = self.try_take_writer() else {
+            return self.durable(self.submit(move |log, state| incoming.write_all(log, state, now)), &config);
+        };
+        drop(lock);
+        let step = match quick.with(|writer| incoming.write_while_room(self, writer, &config, now)) {
+            Some(Ok(true)) => {
+                drop(quick);
+                MaybeFuture::Ready(Ok(()))
+            }
+            Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
+            Some(Ok(false)) | None => {
+                quick.continue_with(move |log, state| incoming.write_all(log, state, now))
+            }
+        };
+        self.durable(step, &config)
+    }
+
+    /// [`Log::append_as_follower`] for callers that hold the log's writer.
+    pub(in crate::log) fn append_here(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        records: Bytes,
+        epoch: LeaderEpoch,
+    ) -> Result<(), AppendError> {
+        Incoming::of(&records, epoch).write_all(self, state, self.log_dir().clock.now_ms())
+    }
+
+    /// Raises the log start offset to `to`, at most to the high watermark, because the leader's log begins there (F8). Whole segments are
+    /// deleted soon after. Runs on the log's queue, also if the result is dropped; after a failure, the next response of the leader repeats
+    /// it.
+    pub fn raise_log_start(self: &Arc<Self>, to: Offset) -> MaybeFuture<()> {
+        let to = to.min(self.high_watermark());
+        if to <= self.log_start_offset() {
+            return MaybeFuture::Ready(());
+        }
+        // Many logs may get here concurrently, and each write of the offsets would take two syncs.
+        self.submit(move |log, state| log.begin_later(state, to)).map(drop)
+    }
+
+    /// The end offset that counts for the high watermark: the log end, or with `ketcd.flush=ack` the end of the synced records.
+    pub fn durable_end_offset(&self) -> Offset {
+        let end = self.log_end_offset();
+        if self.config_ref().flush_ack { end.min(self.recovery_point()) } else { end }
+    }
+}
+
+/// Batches from the leader that are not appended yet.
+struct Incoming {
+    /// The valid batches before the first invalid one.
+    batches: VecDeque<(BatchHeader, Bytes)>,
+    bad: Option<AppendError>,
+    current_epoch: LeaderEpoch,
+}
+
+impl Incoming {
+    fn of(records: &Bytes, current_epoch: LeaderEpoch) -> Self {
+        let mut incoming = Self { batches: VecDeque::new(), bad: None, current_epoch };
+        for item in batch::split(records) {
+            let sound = item.and_then(|(header, bytes)| {
+                header.verify_crc(&bytes)?;
+                Ok((header, bytes))
+            });
+            match sound {
+                Ok(sound) => incoming.batches.push_back(sound),
+                Err(error) => {
+                    incoming.bad = Some(AppendError::Corrupt(error));
+                    break;
+                }
+            }
+        }
+        incoming
+    }
+
+    /// Appends batches as long as this does not wait for a disk. `Ok(false)`: some are left.
+    fn write_while_room(
+        &mut self,
+        log: &Log,
+        writer: &mut Writer,
+        config: &TopicConfig,
+        now: Millis,
+    ) -> Result<bool, AppendError> {
+        while let Some((header, bytes)) = self.batches.front() {
+            let continues = header.base_offset == writer.end.offset;
+            if !continues || !writer.has_room(header, bytes.len(), now, config) {
+                return Ok(false);
+            }
+            self.check_epoch(log, header)?;
+            write(log, writer, header, bytes, config)?;
+            self.batches.pop_front();
+        }
+        self.bad.take().map_or(Ok(true), Err)
+    }
+
+    /// Appends the remaining batches. May wait for the disk.
+    fn write_all(mut self, log: &Arc<Log>, state: &mut WriterState, now: Millis) -> Result<(), AppendError> {
+        let config = log.config();
+        let knew_end = log.is_recovered();
+        let end = log.writer(state)?.end.offset;
+        if let Some((first, _)) =
+            self.batches.front().filter(|(first, _)| !knew_end && first.base_offset != end)
+        {
+            // The records were fetched from an end that recovery did not find: this is no gap of the leader's log.
+            let (expected, got) = (offset(end), offset(first.base_offset));
+            return Err(AppendError::NotContiguous { expected, got });
+        }
+        while let Some((header, bytes)) = self.batches.pop_front() {
+            self.check_epoch(log, &header)?;
+            admit_offset(log, state, &header)?;
+            let writer = log.writer(state)?;
+            writer.make_room(log, &header, bytes.len(), now, &config)?;
+            write(log, writer, &header, &bytes, &config)?;
+        }
+        self.bad.map_or(Ok(()), Err)
+    }
+
+    fn check_epoch(&self, log: &Log, header: &BatchHeader) -> Result<(), AppendError> {
+        let got = LeaderEpoch(header.partition_leader_epoch);
+        let latest = log.latest_epoch().unwrap_or(LeaderEpoch(-1));
+        if (got < latest || got > self.current_epoch) && !mutated(Mutation::F5Blind) {
+            return Err(AppendError::StaleLeaderEpoch { latest, got });
+        }
+        Ok(())
+    }
+}
+
+fn write(
+    log: &Log,
+    writer: &mut Writer,
+    header: &BatchHeader,
+    bytes: &Bytes,
+    config: &TopicConfig,
+) -> Result<(), AppendError> {
+    let (head, body) = bytes.split_at(BATCH_HEADER_BYTES.min(bytes.len()));
+    writer.write(log, header, head, body, config)
+}
+
+/// Prepares the log for a batch that does not begin at the log's end, or refuses the batch.
+fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -> Result<(), AppendError> {
+    let writer = log.writer(state)?;
+    let (end, segment) = (writer.end.offset, writer.segment.base_offset());
+    if header.base_offset > end {
+        note_gap(log)?;
+        // Offsets in a segment are stored relative to its first one (`LogSegment.canConvertToRelativeOffset`).
+        if header.last_offset() - segment > i64::from(i32::MAX) {
+            log.begin_after_gap(state, header.base_offset)?;
+        }
+    } else if header.base_offset < end {
+        let is_empty = log.log_start_offset().get() == end;
+        if !is_empty || header.last_offset() < end {
+            return Err(AppendError::NotContiguous {
+                expected: offset(end),
+                got: offset(header.base_offset),
+            });
+        }
+        log.begin_within(state, header.base_offset)?;
+    }
+    Ok(())
+}
+
+/// Stores on disk that this log may have gaps, as the cleaner does. Otherwise recovery would treat a gap as damage.
+fn note_gap(log: &Log) -> Result<(), AppendError> {
+    if log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()).is_none() {
+        log.log_dir().store(Checkpoint::Cleaner, |offsets| {
+            offsets.entry(log.partition().clone()).or_insert(log.log_start_offset().get());
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,9 @@
+//! Appends, syncs, truncations and retention. An append passes [`validate`], [`append`], [`super::writer_queue`] and [`super::writer`].
+
+pub(in crate::log) mod append;
+mod follower_append;
+mod retention;
+mod set_aside;
+pub(super) mod sync;
+mod truncate;
+pub(super) mod validate;

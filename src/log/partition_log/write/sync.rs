@@ -1,0 +1,167 @@
+//! Syncs a log to disk: one sync for all waiting callers (group commit), the recovery point, and handling of failed syncs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::log::background::io_threads::Work;
+use crate::log::error::Unusable;
+use crate::log::partition_log::Log;
+use crate::log::partition_log::failing::Attempt;
+use crate::types::{MaybeFuture, Millis, Offset};
+
+/// What a log has not synced yet, and who waits for that.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Syncs {
+    queue: Mutex<SyncQueue>,
+    /// Held while files are synced and while the log is truncated, so that the recovery point never covers truncated records.
+    pub running: Mutex<()>,
+    /// Bytes appended with `ketcd.flush=ack` that are not synced yet.
+    pub unsynced_bytes: AtomicUsize,
+    /// Whether the partition's directory has file names that are not synced.
+    pub directory_dirty: AtomicBool,
+    /// Whether the log was removed: its directory's name may belong to another log. Changes under the lock `running`.
+    pub removed: AtomicBool,
+}
+
+/// Callers that wait for the next sync. Bound: appends in flight for this partition.
+#[derive(Debug, Default)]
+struct SyncQueue {
+    running: bool,
+    /// [`crate::types::Clock::elapsed_ms`] when housekeeping first found unsynced bytes.
+    unsynced_since_ms: Option<Millis>,
+    waiters: Vec<oneshot::Sender<Result<(), Unusable>>>,
+}
+
+impl Log {
+    /// Waits until all records appended before the call are on the disk. Concurrent callers share one sync.
+    pub fn flush(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
+        let (sender, step) = MaybeFuture::promise(|| Err(Unusable::Closed));
+        self.queue_sync(Some(sender));
+        step
+    }
+
+    /// Starts a sync without waiting for it.
+    pub(in crate::log) fn sync_soon(self: &Arc<Self>) {
+        self.queue_sync(None);
+    }
+
+    /// Whether bytes have waited for their sync for `flush_ms` or longer (`flush.ms`). Counts from the first call that found them.
+    pub(in crate::log) fn unsynced_for(&self, flush_ms: Millis) -> bool {
+        let now = self.log_dir().clock.elapsed_ms();
+        let mut queue = self.syncs.queue.lock();
+        let since = *queue.unsynced_since_ms.get_or_insert(now);
+        let is_due = now.saturating_sub(since) >= flush_ms;
+        if is_due {
+            queue.unsynced_since_ms = None;
+        }
+        is_due
+    }
+
+    fn queue_sync(self: &Arc<Self>, waiter: Option<oneshot::Sender<Result<(), Unusable>>>) {
+        let mut queue = self.syncs.queue.lock();
+        queue.waiters.extend(waiter);
+        if queue.running {
+            // The running sync may not cover the caller's bytes. `serve_syncs` checks for new waiters after it.
+            return;
+        }
+        queue.running = true;
+        drop(queue);
+        let log = Arc::clone(self);
+        self.log_dir().storage.run(Work::Sync, move || log.serve_syncs());
+    }
+
+    fn serve_syncs(self: Arc<Self>) {
+        loop {
+            let waiters = std::mem::take(&mut self.syncs.queue.lock().waiters);
+            let result = if self.needs_sync() { self.sync_now() } else { Ok(self.recovery_point()) };
+            for waiter in waiters {
+                // The caller may have stopped waiting.
+                let _ = waiter.send(result.clone().map(drop));
+            }
+            let mut queue = self.syncs.queue.lock();
+            if queue.waiters.is_empty() {
+                queue.running = false;
+                return;
+            }
+        }
+    }
+
+    /// Whether something changed since the last sync, or a sync would fail.
+    fn needs_sync(&self) -> bool {
+        let is_synced = self.is_recovered() && self.recovery_point() >= self.log_end_offset();
+        !is_synced
+            || self.is_removed()
+            || self.log_dir().check().is_err()
+            || self.log_dir().root_dirty.load(Ordering::Acquire)
+            || self.syncs.directory_dirty.load(Ordering::Acquire)
+            || self.epochs.is_dirty.load(Ordering::Acquire)
+    }
+
+    /// Syncs everything that is not synced yet and advances the recovery point (rule S7). Waits for the disk.
+    ///
+    /// Errors: [`Unusable::Offline`]: a failed sync takes the directory offline (rule S4). [`Unusable::Closed`] if the log was removed.
+    pub(in crate::log) fn sync_now(&self) -> Result<Offset, Unusable> {
+        let _one_at_a_time = self.syncs.running.lock();
+        // A log that is closed after a failed operation has records that are not synced, and no open file.
+        let is_unfinished = !self.is_open() && self.recovery_point() < self.log_end_offset();
+        if self.is_removed() || is_unfinished {
+            return Err(Unusable::Closed);
+        }
+        self.log_dir().check()?;
+        // ORDER: read the bytes before the end, and the end before the sync: all of these records lie below it, and the sync covers them.
+        let unsynced_bytes = self.syncs.unsynced_bytes.swap(0, Ordering::AcqRel);
+        let end = self.log_end_offset();
+        self.sync_all().inspect_err(|error| {
+            self.note_not_written(Attempt::Sync, error);
+            // The next sync reports these bytes.
+            self.syncs.unsynced_bytes.fetch_add(unsynced_bytes, Ordering::AcqRel);
+        })?;
+        if self.is_recovered() {
+            self.recovery_point.fetch_max(end.get(), Ordering::AcqRel);
+            self.publish_synced(end, unsynced_bytes);
+        }
+        Ok(end)
+    }
+
+    fn sync_all(&self) -> Result<(), Unusable> {
+        self.sync_files().map_err(|error| self.log_dir().fail("sync", &error))?;
+        // ORDER: sync file contents before file names (rule S10).
+        self.sync_names()
+            .map_err(|error| self.log_dir().fail_unless_temporary("sync of a directory", error))?;
+        // ORDER: recovery looks for epochs only in batches above the recovery point.
+        self.write_epochs()
+    }
+
+    fn sync_files(&self) -> std::io::Result<()> {
+        let segments = self.segments_ref();
+        let segments = segments.as_ref().map(|all| all.as_slice()).unwrap_or_default();
+        // Unsynced segments still have an open file. A cleaned segment, which is synced, may lie between them.
+        let unsynced: Vec<_> =
+            segments.iter().filter_map(|segment| Some((segment, segment.file()?))).collect();
+        let last = unsynced.len().saturating_sub(1);
+        for (number, (segment, file)) in unsynced.iter().enumerate() {
+            file.sync()?;
+            if number < last {
+                segment.close_file();
+                self.log_dir().opened_sealed(segment);
+            }
+        }
+        Ok(())
+    }
+
+    fn sync_names(&self) -> std::io::Result<()> {
+        if self.syncs.directory_dirty.swap(false, Ordering::AcqRel) {
+            let synced = self.log_dir().volume.sync_directory(&self.directory());
+            synced.inspect_err(|_| self.note_names_changed())?;
+        }
+        self.log_dir().sync_root()
+    }
+
+    /// Makes the next sync cover the names in the partition's directory.
+    pub(in crate::log) fn note_names_changed(&self) {
+        self.syncs.directory_dirty.store(true, Ordering::Release);
+    }
+}

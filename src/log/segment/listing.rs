@@ -1,0 +1,44 @@
+//! Lists the files of a partition's directory.
+
+use std::io;
+
+use crate::log::format::names::{DELETED_SUFFIX, SegmentFile};
+use crate::sys::Volume;
+
+/// Suffixes of files that an interrupted operation left behind.
+const LEFT_BEHIND: [&str; 4] = [DELETED_SUFFIX, ".cleaned", ".swap", ".tmp"];
+
+/// The files of a partition's directory.
+#[derive(Debug, Clone, Default)]
+pub(in crate::log) struct Listing {
+    /// Base offsets of the segments, ascending.
+    pub bases: Vec<i64>,
+    /// Offsets of the producer snapshots, ascending.
+    pub snapshots: Vec<i64>,
+    /// Base offsets of the segments with an index of aborted transactions.
+    pub aborted: Vec<i64>,
+    /// Names of files that an interrupted operation left behind.
+    pub left_behind: Vec<String>,
+}
+
+impl Listing {
+    /// `None` if there is no such directory.
+    pub fn read(volume: &Volume, directory: &str) -> io::Result<Option<Self>> {
+        let Some(entries) = volume.list(directory)? else { return Ok(None) };
+        let mut listing = Self::default();
+        for entry in entries {
+            if let Some(base) = SegmentFile::Log.base_offset(&entry.name) {
+                listing.bases.push(base);
+            } else if let Some(at) = SegmentFile::Snapshot.base_offset(&entry.name) {
+                listing.snapshots.push(at);
+            } else if let Some(base) = SegmentFile::TxnIndex.base_offset(&entry.name) {
+                listing.aborted.push(base);
+            } else if LEFT_BEHIND.iter().any(|suffix| entry.name.ends_with(suffix)) {
+                listing.left_behind.push(entry.name);
+            }
+        }
+        listing.bases.sort_unstable();
+        listing.snapshots.sort_unstable();
+        Ok(Some(listing))
+    }
+}

@@ -1,0 +1,182 @@
+//! Decodes the cluster's keys for `ketcd meta get|watch`. Read-only; needs no session.
+
+use std::fmt;
+
+use etcd_client::GetOptions;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::error::MetadataError;
+use super::etcd::client::Connector;
+use super::image::ClusterImage;
+use super::image::apply::{self, Change, KeyEvent};
+use super::keys::{AuditValue, CLUSTERS, Key, Keys, Record, prefix_end};
+use super::options::ConnectionOptions;
+use super::watch::load::load;
+use super::watch::responses::Responses;
+
+/// Maximum number of clusters that are searched in one etcd.
+const CLUSTERS_MAX: usize = 20;
+
+/// One key of the cluster, or a change of it.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Entry {
+    /// The whole key; bytes that are not UTF-8 are replaced.
+    pub key: String,
+    /// The family of the key; `None` if this version does not support the key.
+    pub kind: Option<String>,
+    /// The value as JSON if possible, else as text; `None` if the key was deleted.
+    pub value: Option<Value>,
+    /// Revision of the key's creation; 0 if it was deleted.
+    pub create_revision: i64,
+    /// Revision of the change.
+    pub mod_revision: i64,
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.value {
+            Some(value) => write!(f, "{} {} {value}", self.mod_revision, self.key),
+            None => write!(f, "{} {} deleted", self.mod_revision, self.key),
+        }
+    }
+}
+
+/// The keys of a cluster in an etcd, for programs without a session.
+pub struct StoredCluster {
+    pub(super) connector: Connector,
+    pub(super) keys: Keys,
+}
+
+/// A stream of changes of the cluster's keys.
+pub struct EntryStream {
+    // Keeps the request's half of the stream open.
+    _requests: etcd_client::WatchRequestSender,
+    responses: Responses,
+    keys: Keys,
+}
+
+impl StoredCluster {
+    /// The cluster with these keys. Connects on first use.
+    pub fn new(connection: ConnectionOptions, keys: Keys) -> Result<Self, MetadataError> {
+        Ok(Self { connector: Connector::new(connection)?, keys })
+    }
+
+    /// All keys in key order, and their revision. `filter`: only keys that contain this text after the prefix.
+    pub async fn list(&self, filter: &str) -> Result<(Vec<Entry>, i64), MetadataError> {
+        let snapshot = load(&self.connector, &self.keys).await?;
+        let entries = snapshot.entries.into_iter().map(|event| entry(&self.keys, event));
+        let wanted =
+            |entry: &Entry| entry.key.get(self.keys.prefix().len()..).is_some_and(|k| k.contains(filter));
+        Ok((entries.filter(wanted).collect(), snapshot.revision))
+    }
+
+    /// The names of the clusters that have keys under `/ketcd/` in this etcd, at most [`CLUSTERS_MAX`]. Sends one
+    /// request per cluster.
+    pub async fn clusters(&self) -> Result<Vec<String>, MetadataError> {
+        let end = prefix_end(CLUSTERS.as_bytes());
+        let mut from = CLUSTERS.as_bytes().to_vec();
+        let mut names = Vec::new();
+        for _ in 0..CLUSTERS_MAX {
+            let options = GetOptions::new().with_range(end.clone()).with_limit(1);
+            let page = self.connector.get(from, Some(options)).await?;
+            let Some(first) = page.kvs().first() else { break };
+            from = match Keys::cluster_of(first.key()) {
+                Some((name, prefix)) => {
+                    names.push(name);
+                    prefix_end(prefix.as_bytes())
+                }
+                None => [first.key(), &[0]].concat(),
+            };
+        }
+        Ok(names)
+    }
+
+    /// The cluster's metadata as one image, as a broker would load it now, and the audit trail, oldest first.
+    pub async fn look(&self) -> Result<(ClusterImage, Vec<AuditValue>), MetadataError> {
+        let snapshot = load(&self.connector, &self.keys).await?;
+        let audit =
+            snapshot.entries.iter().filter_map(|event| match (&event.change, self.keys.parse(&event.key)) {
+                (Change::Put { value, .. }, Ok(Key::Audit(_))) => Record::<AuditValue>::decode(value).ok(),
+                _ => None,
+            });
+        let audit = audit.map(|record| record.value).collect();
+        Ok((apply::from_snapshot(&self.keys, &snapshot.entries, snapshot.revision).image, audit))
+    }
+
+    /// Changes from `revision` on.
+    pub async fn watch(&self, revision: i64) -> Result<EntryStream, MetadataError> {
+        let from = self.keys.prefix().as_bytes().to_vec();
+        let to = prefix_end(&from);
+        let stream = self.connector.watch(from, to, revision).await?;
+        let (requests, responses) = stream.split();
+        Ok(EntryStream {
+            _requests: requests,
+            responses: Responses::new(responses, 0),
+            keys: self.keys.clone(),
+        })
+    }
+}
+
+impl EntryStream {
+    /// The next changes, always of whole revisions.
+    ///
+    /// Errors: [`MetadataError::Refused`] if the stream ended or the revision is compacted: list again and watch from there.
+    pub async fn next(&mut self) -> Result<Vec<Entry>, MetadataError> {
+        loop {
+            let batch = self.responses.next().await.map_err(|end| MetadataError::Refused {
+                what: "watching the keys".into(),
+                why: end.to_string(),
+            })?;
+            if !batch.events.is_empty() {
+                return Ok(batch.events.into_iter().map(|event| entry(&self.keys, event)).collect());
+            }
+        }
+    }
+}
+
+/// The name of the key's variant, without its values.
+fn kind(key: &Key) -> String {
+    let mut name = format!("{key:?}");
+    name.truncate(name.find('(').unwrap_or(name.len()));
+    name
+}
+
+fn entry(keys: &Keys, event: KeyEvent) -> Entry {
+    let (value, create_revision) = match event.change {
+        Change::Delete => (None, 0),
+        Change::Put { value, create_revision } => {
+            let text = || Value::String(String::from_utf8_lossy(&value).into_owned());
+            (Some(serde_json::from_slice(&value).unwrap_or_else(|_| text())), create_revision)
+        }
+    };
+    Entry {
+        kind: keys.parse(&event.key).ok().map(|key| kind(&key)),
+        key: String::from_utf8_lossy(&event.key).into_owned(),
+        value,
+        create_revision,
+        mod_revision: event.mod_revision,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn kind_in_json_is_a_name_without_rust_values() {
+        let keys = Keys::of_cluster("c");
+        for (key, name) in [
+            ("topics/name/orders", json!("TopicByName")),
+            ("brokers/live/1", json!("BrokerLive")),
+            ("cluster", json!("Cluster")),
+            ("of/later/versions", Value::Null),
+        ] {
+            let key = format!("{}{key}", keys.prefix()).into_bytes();
+            let entry = entry(&keys, KeyEvent { key, mod_revision: 1, change: Change::Delete });
+            assert_eq!(serde_json::to_value(entry).unwrap()["kind"], name);
+        }
+    }
+}
