@@ -150,16 +150,13 @@ impl ClientError {
     }
 
     pub(super) fn not_connected(address: &Arc<str>, error: ConnectError) -> Self {
+        let address = Arc::clone(address);
         match error {
-            ConnectError::Unresolved(why) => {
-                Self::Unresolved { address: Arc::clone(address), source: io::Error::other(why) }
-            }
-            ConnectError::Refused(_) => Self::Refused { address: Arc::clone(address) },
-            ConnectError::Timeout(after) => Self::ConnectTimeout { address: Arc::clone(address), after },
-            ConnectError::Remembered(_) => {
-                Self::Io { address: Arc::clone(address), source: io::Error::other(error) }
-            }
-            ConnectError::Io(source) => Self::io(address, source, "while connecting"),
+            ConnectError::Unresolved(why) => Self::Unresolved { address, source: io::Error::other(why) },
+            ConnectError::Refused(_) => Self::Refused { address },
+            ConnectError::Timeout(after) => Self::ConnectTimeout { address, after },
+            ConnectError::Remembered(_) => Self::Io { address, source: io::Error::other(error) },
+            ConnectError::Io(source) => Self::io(&address, source, "while connecting"),
         }
     }
 

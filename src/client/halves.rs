@@ -44,20 +44,14 @@ impl ResponseReader {
 
     /// The next response, without its length. Cancel-safe: data that was read stays buffered.
     pub async fn recv(&mut self) -> Result<Bytes, ClientError> {
+        let during = "before it responded";
         loop {
             if let Some(frame) = self.take_frame()? {
                 return Ok(frame);
             }
-            let read = self
-                .socket
-                .read_buf(&mut self.buffer)
-                .await
-                .map_err(|e| ClientError::io(&self.address, e, "before it responded"))?;
-            if read == 0 {
-                return Err(ClientError::Closed {
-                    address: Arc::clone(&self.address),
-                    during: "before it responded",
-                });
+            let read = self.socket.read_buf(&mut self.buffer).await;
+            if read.map_err(|e| ClientError::io(&self.address, e, during))? == 0 {
+                return Err(ClientError::Closed { address: Arc::clone(&self.address), during });
             }
         }
     }

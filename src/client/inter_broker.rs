@@ -4,21 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::messages::describe_configs_request::DescribeConfigsResource;
+use super::admin::configs::Resource;
+use super::admin::topic_name;
 use super::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use super::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use super::messages::{
     ApiVersionsRequest, BrokerId, DescribeConfigsRequest, ListGroupsRequest, ListOffsetsRequest,
-    OffsetFetchRequest, TopicName,
+    OffsetFetchRequest,
 };
-use super::{BrokerConn, ClientError, StrBytes};
+use super::{BrokerConn, ClientError};
 
-/// `ConfigResource.Type.BROKER` on the wire.
-const BROKER_RESOURCE: i8 = 4;
-/// `ListOffsetsRequest.EARLIEST_TIMESTAMP`.
-const START: i64 = -2;
-/// `ListOffsetsRequest.LATEST_TIMESTAMP`.
-const END: i64 = -1;
+/// Instead of a timestamp: the log start offset (`ListOffsetsRequest.EARLIEST_TIMESTAMP`).
+pub const START: i64 = -2;
+/// Instead of a timestamp: the log end offset (`ListOffsetsRequest.LATEST_TIMESTAMP`).
+pub const END: i64 = -1;
 
 /// The offsets of a partition that consumers can read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +31,18 @@ pub struct Range {
 /// Partition numbers by topic.
 pub type Partitions = BTreeMap<String, BTreeSet<i32>>;
 
+/// The part of [`offsets_request`] that asks for the offsets of these partitions at the timestamp `at`.
+pub fn offsets_of_topic(name: &str, partitions: impl Iterator<Item = i32>, at: i64) -> ListOffsetsTopic {
+    let partition = |index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(at);
+    let partitions = partitions.map(partition).collect();
+    ListOffsetsTopic::default().with_name(topic_name(name)).with_partitions(partitions)
+}
+
+/// Asks for offsets as a consumer does.
+pub fn offsets_request(topics: Vec<ListOffsetsTopic>) -> ListOffsetsRequest {
+    ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(topics)
+}
+
 impl BrokerConn {
     /// Returns as soon as the broker sends any response. Waits at most `limit`.
     pub async fn is_reachable(&mut self, limit: Duration) -> Result<(), ClientError> {
@@ -40,10 +51,7 @@ impl BrokerConn {
 
     /// The value of a key in the configuration of this broker; `None` if the key does not exist.
     pub async fn broker_config_entry(&mut self, id: i32, name: &str) -> Result<Option<String>, ClientError> {
-        let resource = DescribeConfigsResource::default()
-            .with_resource_type(BROKER_RESOURCE)
-            .with_resource_name(StrBytes::from_string(id.to_string()))
-            .with_configuration_keys(Some(vec![StrBytes::from_string(name.to_owned())]));
+        let resource = Resource::Broker(id).query(Some(&[name]));
         let answer = self.call(&DescribeConfigsRequest::default().with_resources(vec![resource])).await?;
         let entry =
             answer.results.into_iter().flat_map(|result| result.configs).find(|it| it.name.as_str() == name);
@@ -62,7 +70,7 @@ impl BrokerConn {
             return Ok(None);
         }
         let topics = OffsetFetchRequestTopics::default()
-            .with_name(TopicName(StrBytes::from_string(topic.to_owned())))
+            .with_name(topic_name(topic))
             .with_partition_indexes(vec![partition]);
         let groups = listed.groups.into_iter().map(|group| {
             OffsetFetchRequestGroup::default()
@@ -82,11 +90,8 @@ impl BrokerConn {
     /// The share groups of this coordinator; none while it loads its groups.
     pub async fn share_groups(&mut self) -> Result<Vec<Arc<str>>, ClientError> {
         let listed = self.call(&ListGroupsRequest::default()).await?.groups;
-        Ok(listed
-            .iter()
-            .filter(|it| it.group_type.as_str() == "share")
-            .map(|it| it.group_id.as_str().into())
-            .collect())
+        let share_groups = listed.iter().filter(|it| it.group_type.as_str() == "share");
+        Ok(share_groups.map(|it| it.group_id.as_str().into()).collect())
     }
 
     /// The offset ranges of partitions that this broker leads. Other partitions are left out.
@@ -106,20 +111,8 @@ impl BrokerConn {
         of: &Partitions,
         at: i64,
     ) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
-        let one = |index: &i32| {
-            ListOffsetsPartition::default()
-                .with_partition_index(*index)
-                .with_current_leader_epoch(-1)
-                .with_timestamp(at)
-        };
-        let topics = of.iter().map(|(name, partitions)| {
-            ListOffsetsTopic::default()
-                .with_name(TopicName(StrBytes::from_string(name.clone())))
-                .with_partitions(partitions.iter().map(one).collect())
-        });
-        let request =
-            ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(topics.collect());
-        let answer = self.call(&request).await?;
+        let topics = of.iter().map(|(name, indexes)| offsets_of_topic(name, indexes.iter().copied(), at));
+        let answer = self.call(&offsets_request(topics.collect())).await?;
         let partitions = answer.topics.iter().flat_map(|topic| {
             let known = topic.partitions.iter().filter(|partition| partition.error_code == 0);
             known.map(|partition| ((topic.name.to_string(), partition.partition_index), partition.offset))

@@ -246,16 +246,10 @@ impl BrokerConn {
 
     /// The highest version of an API that both sides support.
     pub fn version_of<R: Request>(&self) -> Result<i16, ClientError> {
-        self.versions
-            .get(&R::KEY)
-            .and_then(|&(low, high)| {
-                let version = high.min(R::VERSIONS.max);
-                (version >= low.max(R::VERSIONS.min)).then_some(version)
-            })
-            .ok_or_else(|| ClientError::NotServed {
-                address: Arc::clone(&self.address),
-                api: apis::name(R::KEY),
-            })
+        match self.versions.get(&R::KEY).map(|&(low, high)| (low, high.min(R::VERSIONS.max))) {
+            Some((low, version)) if version >= low.max(R::VERSIONS.min) => Ok(version),
+            _ => Err(ClientError::NotServed { address: Arc::clone(&self.address), api: apis::name(R::KEY) }),
+        }
     }
 
     /// Whether the broker supports an API in a version that this program supports.
@@ -326,11 +320,6 @@ impl BrokerConn {
     /// Splits the connection into two halves, to pipeline raw frames.
     pub fn into_halves(self) -> (ResponseReader, RequestWriter) {
         (self.reader, self.writer)
-    }
-
-    /// As [`BrokerConn::into_halves`], for a caller that also sends requests through `self` while it has none in flight.
-    pub(crate) const fn halves(&mut self) -> (&mut ResponseReader, &mut RequestWriter) {
-        (&mut self.reader, &mut self.writer)
     }
 
     async fn exchange(

@@ -4,7 +4,6 @@
 //! flight, so no request waits at the leader beyond the time at which one is due.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,8 +23,6 @@ const VERSION_MIN: i16 = 15;
 #[derive(Debug)]
 pub struct ReplicaConnection {
     peer: BrokerConn,
-    address: Arc<str>,
-    client_id: Arc<str>,
     version: i16,
     last_correlation_id: i32,
     /// Correlation ids of the requests in flight. The caller bounds their number, because it waits for responses.
@@ -47,14 +44,11 @@ impl ReplicaConnection {
     ) -> Result<Self, ClientError> {
         let peer = BrokerConn::connect_as(security, address, client_id, timeout).await?;
         let version = peer.version_of::<messages::FetchRequest>()?;
-        let address: Arc<str> = peer.address().into();
         if version < VERSION_MIN {
-            return Err(ClientError::NotServed { address, api: apis::name(FETCH_KEY) });
+            return Err(ClientError::NotServed { address: peer.address, api: apis::name(FETCH_KEY) });
         }
         Ok(Self {
             peer,
-            address,
-            client_id: client_id.into(),
             version,
             last_correlation_id: 0,
             under_way: VecDeque::new(),
@@ -75,15 +69,15 @@ impl ReplicaConnection {
         let shortened = self.waiting_until_next_login(request);
         let request = shortened.as_ref().unwrap_or(request);
         self.last_correlation_id = self.last_correlation_id.checked_add(1).unwrap_or(0);
-        let frame = request.encode_frame(self.version, self.last_correlation_id, &self.client_id);
-        self.peer.halves().1.send(&frame).await?;
+        let frame = request.encode_frame(self.version, self.last_correlation_id, &self.peer.client_id);
+        self.peer.writer.send(&frame).await?;
         self.under_way.push_back(self.last_correlation_id);
         Ok(())
     }
 
     async fn reauthenticate(&mut self) -> Result<(), ClientError> {
         while self.arrived.len() < self.under_way.len() {
-            self.arrived.push_back(self.peer.halves().0.recv().await?);
+            self.arrived.push_back(self.peer.reader.recv().await?);
         }
         self.peer.reauthenticate_if_due().await
     }
@@ -98,10 +92,10 @@ impl ReplicaConnection {
     pub async fn receive(&mut self) -> Result<FetchResponse, ClientError> {
         let frame = match self.arrived.pop_front() {
             Some(frame) => frame,
-            None => self.peer.halves().0.recv().await?,
+            None => self.peer.reader.recv().await?,
         };
         let expected = self.under_way.pop_front().unwrap_or(-1);
-        let from = Responder { address: &self.address, api_key: FETCH_KEY, version: self.version };
+        let from = Responder { address: &self.peer.address, api_key: FETCH_KEY, version: self.version };
         let body = from.body(&frame, expected, apis::is_flexible(FETCH_KEY, self.version))?;
         FetchResponse::decode(&body, self.version).map_err(|error| from.undecodable(&error))
     }

@@ -90,7 +90,7 @@ async fn validate_request(
     let Some(first) = changes.first_mut() else { return Ok(()) };
     match first.step.clone() {
         Step::CreateTopic(..) => create_topics(peer, changes, true).await.map(drop),
-        Step::Partitions(topic, total) => topics::validate_extension(peer, &topic, total).await,
+        Step::Partitions(topic, total) => topics::extend(peer, &topic, total, true).await,
         Step::Replicas { topic, replicas, .. } => {
             let topic = present.topics.get(&topic);
             first.error =
@@ -98,7 +98,7 @@ async fn validate_request(
             Ok(())
         }
         Step::Config(resource, _) => configs::validate(peer, &resource, config_values(changes)).await,
-        Step::Quota(entity, name, value) => quotas::validate(peer, &entity, &[(&name, value)]).await,
+        Step::Quota(entity, name, value) => quotas::alter(peer, &entity, &[(&name, value)], true).await,
         Step::DeleteTopic(..)
         | Step::Password(..)
         | Step::DeleteUser(..)
@@ -149,7 +149,7 @@ async fn send(peer: &mut BrokerConn, changes: &mut [Change], owner: &str) -> Res
     let Some(first) = changes.iter_mut().find(|change| change.error.is_none()) else { return Ok(Vec::new()) };
     match first.step.clone() {
         Step::CreateTopic(..) => return create_topics(peer, changes, false).await,
-        Step::Partitions(topic, total) => topics::extend(peer, &topic, total).await?,
+        Step::Partitions(topic, total) => topics::extend(peer, &topic, total, false).await?,
         Step::Replicas { topic, partitions, replicas } => {
             first.error = set_replicas(peer, &topic, partitions, replicas).await?.err();
         }
@@ -163,7 +163,7 @@ async fn send(peer: &mut BrokerConn, changes: &mut [Change], owner: &str) -> Res
         Step::DeleteUser(user, hashes) => users::delete(peer, &user, &hashes).await?,
         Step::CreateAcl(acl) => acls::create(peer, &acl).await?,
         Step::DeleteAcl(acl) => acls::delete(peer, &acl).await?,
-        Step::Quota(entity, name, value) => quotas::alter(peer, &entity, &[(&name, value)]).await?,
+        Step::Quota(entity, name, value) => quotas::alter(peer, &entity, &[(&name, value)], false).await?,
         Step::None => {}
     }
     Ok(Vec::new())

@@ -6,14 +6,12 @@ use std::time::Duration;
 use super::reader::leader;
 use super::records::{fetch_request, records, timestamp, version_max};
 use crate::cli::prelude::*;
+use crate::client::inter_broker::{offsets_of_topic, offsets_request};
 use crate::protocol::records::batch::split;
 use crate::protocol::records::walk;
 use crate::types::Millis;
 
-/// Instead of a timestamp: the log start offset.
-pub const START: Millis = -2;
-/// Instead of a timestamp: the log end offset.
-pub const END: Millis = -1;
+pub use crate::client::inter_broker::{END, START};
 
 impl Cluster {
     /// The offset of the first record of each partition with the timestamp `at` or a later one. Partitions without such a record or without
@@ -24,17 +22,7 @@ impl Cluster {
         at: Millis,
     ) -> Outcome<BTreeMap<i32, i64>> {
         let name = name_of(topic);
-        let partition = |index| {
-            list_offsets_request::ListOffsetsPartition::default()
-                .with_partition_index(index)
-                .with_current_leader_epoch(-1)
-                .with_timestamp(at)
-        };
-        let request = |partitions: Vec<i32>| {
-            let topic = list_offsets_request::ListOffsetsTopic::default().with_name(topic_name(&name));
-            let topic = topic.with_partitions(partitions.into_iter().map(partition).collect());
-            ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic])
-        };
+        let request = |led: Vec<i32>| offsets_request(vec![offsets_of_topic(&name, led.into_iter(), at)]);
         let mut found = BTreeMap::new();
         for answer in self.call_leaders(topic, request).await? {
             for one in answer.topics.iter().flat_map(|topic| &topic.partitions) {
@@ -58,11 +46,8 @@ impl Cluster {
             let request = fetch_request(topic, [(partition, offset)], 1, Duration::ZERO);
             let requests = vec![(leader(topic, partition).ok()?, request)];
             let answer = self.call_brokers(requests, version_max(topic)).await.pop()?.1.ok()?;
-            let data = answer
-                .responses
-                .into_iter()
-                .flat_map(|topic| topic.partitions)
-                .find(|data| data.error_code == 0)?;
+            let mut partitions = answer.responses.into_iter().flat_map(|topic| topic.partitions);
+            let data = partitions.find(|data| data.error_code == 0)?;
             let Some((header, batch)) = split(&data.records.unwrap_or_default()).next().transpose().ok()?
             else {
                 return Some(None);

@@ -151,8 +151,7 @@ fn number(name: &str, value: &str) -> Outcome<f64> {
     let plain = value.parse::<f64>().ok().filter(|number| number.is_finite());
     let size = || {
         let size = value.parse::<bytesize::ByteSize>().ok().filter(|_| name.ends_with("_byte_rate"))?;
-        u32::try_from(size.as_u64())
-            .map_or_else(|_| size.as_u64().to_string().parse().ok(), |size| Some(size.into()))
+        Some(size.as_u64() as f64)
     };
     plain.or_else(size).ok_or_else(|| CliError::usage(format!("{name}={value}: {value:?} is not a number")))
 }
@@ -161,11 +160,8 @@ async fn unset(args: UnsetArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.connect).await?;
     let mut names = args.quotas;
     if names.is_empty() {
-        names = quotas(&mut cluster, &args.entity)
-            .await?
-            .into_iter()
-            .flat_map(|row| row.quotas.into_keys())
-            .collect();
+        let rows = quotas(&mut cluster, &args.entity).await?;
+        names = rows.into_iter().flat_map(|row| row.quotas.into_keys()).collect();
     }
     if names.is_empty() {
         return Err(CliError::failure("there is no such quota").help("list the quotas: ketcd quota list"));
@@ -175,7 +171,7 @@ async fn unset(args: UnsetArgs) -> Outcome {
 }
 
 async fn alter(cluster: &mut Cluster, entity: &EntityArgs, operations: Vec<(&str, Option<f64>)>) -> Outcome {
-    quotas::alter(&mut cluster.first, &entity.get(), &operations).await?;
+    quotas::alter(&mut cluster.first, &entity.get(), &operations, false).await?;
     let names: Vec<&str> = operations.iter().map(|(name, _)| *name).collect();
     output::line(format!("changed {}", names.join(", ")))
 }

@@ -47,7 +47,7 @@ pub async fn run(args: AlterArgs) -> Outcome {
         cluster.alter_configs(&Resource::Topic(args.topic.clone()), changes).await?;
     }
     if let Some(total) = args.partitions {
-        topics::extend(&mut cluster.first, &args.topic, total).await?;
+        topics::extend(&mut cluster.first, &args.topic, total, false).await?;
     }
     let altered = Altered {
         name: args.topic,

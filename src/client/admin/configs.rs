@@ -134,11 +134,8 @@ pub async fn describe(
             let name = result.resource_name.to_string();
             if let Some(resource) = resources.iter().find(|one| result.error_code != 0 && one.name() == name)
             {
-                peer.check(
-                    format_args!("configuration of {resource}"),
-                    result.error_code,
-                    &result.error_message,
-                )?;
+                let what = format_args!("configuration of {resource}");
+                peer.check(what, result.error_code, &result.error_message)?;
             }
             let values = result.configs.into_iter().map(|config| ConfigValue {
                 key: config.name.to_string(),

@@ -32,11 +32,8 @@ pub async fn list(peer: &mut BrokerConn, entity: &QuotaEntity) -> Result<Quotas,
         let [user, client_id, ip] =
             [QuotaEntity::USER, QuotaEntity::CLIENT_ID, QuotaEntity::IP].map(|kind| {
                 let part = entry.entity.iter().find(|part| part.entity_type.as_str() == kind)?;
-                Some(
-                    part.entity_name
-                        .as_ref()
-                        .map_or(QuotaName::Default, |name| QuotaName::Is(name.to_string())),
-                )
+                let name = part.entity_name.as_ref();
+                Some(name.map_or(QuotaName::Default, |name| QuotaName::Is(name.to_string())))
             });
         let quotas = entry.values.iter().map(|quota| (quota.key.to_string(), quota.value)).collect();
         (QuotaEntity { user, client_id, ip }, quotas)
@@ -44,25 +41,8 @@ pub async fn list(peer: &mut BrokerConn, entity: &QuotaEntity) -> Result<Quotas,
     Ok(entries.collect())
 }
 
-/// Changes the values of quotas; `None` removes one.
+/// Changes the values of quotas; `None` removes one. With `validate_only`, the broker only checks the changes.
 pub async fn alter(
-    peer: &mut BrokerConn,
-    entity: &QuotaEntity,
-    changes: &[(&str, Option<f64>)],
-) -> Result<(), AdminError> {
-    send(peer, entity, changes, false).await
-}
-
-/// Fails where [`alter`] would, and changes nothing.
-pub async fn validate(
-    peer: &mut BrokerConn,
-    entity: &QuotaEntity,
-    changes: &[(&str, Option<f64>)],
-) -> Result<(), AdminError> {
-    send(peer, entity, changes, true).await
-}
-
-async fn send(
     peer: &mut BrokerConn,
     entity: &QuotaEntity,
     changes: &[(&str, Option<f64>)],

@@ -46,17 +46,8 @@ pub async fn create(
     peer.call(&request.with_validate_only(dry_run)).await
 }
 
-/// Adds partitions until a topic has `total`.
-pub async fn extend(peer: &mut BrokerConn, name: &str, total: i32) -> Result<(), AdminError> {
-    create_partitions(peer, name, total, false).await
-}
-
-/// Fails where [`extend`] would, and changes nothing.
-pub async fn validate_extension(peer: &mut BrokerConn, name: &str, total: i32) -> Result<(), AdminError> {
-    create_partitions(peer, name, total, true).await
-}
-
-async fn create_partitions(
+/// Adds partitions until a topic has `total`. With `validate_only`, the broker only checks the change.
+pub async fn extend(
     peer: &mut BrokerConn,
     name: &str,
     total: i32,
