@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 
 use super::client::reader::PartitionReader;
 use super::client::records::{produce_request, version_max};
-use super::client::{CLIENT_ID, addresses, bracketed, by_leader};
+use super::client::{CLIENT_ID, address_of, addresses, by_leader};
 use super::perf::batch::Batch;
 use super::perf::setup;
 use super::terminal::input::Acks;
@@ -87,10 +87,8 @@ impl Report {
         if let Some(key) = &failed.key {
             error = error.help(format!("check this broker setting: {key} (ketcd config explain {key})"));
         }
-        Err(match &failed.help {
-            Some(help) => error.help(help.clone()),
-            None => error,
-        })
+        error.cures.extend(failed.help.clone());
+        Err(error)
     }
 }
 
@@ -199,17 +197,12 @@ async fn check_cluster(report: &mut Report, args: &DoctorArgs, security: ClientS
     if report.note("metadata", found).is_none() {
         return Ok(());
     }
-    let brokers: Vec<(i32, String)> = metadata
-        .brokers
-        .iter()
-        .map(|broker| (broker.node_id.0, format!("{}:{}", bracketed(&broker.host), broker.port)))
-        .collect();
-    let looks = brokers.iter().map(|(broker, address)| {
-        advertised(&cluster.security, *broker, address, &id, args.common.connect.timeout)
-    });
+    let brokers = &metadata.brokers;
+    let timeout = args.common.connect.timeout;
+    let looks = brokers.iter().map(|broker| advertised(&cluster.security, broker, &id, timeout));
     let mut all_well = true;
-    for ((broker, _), result) in brokers.iter().zip(join_all(looks).await) {
-        all_well &= report.note(&format!("broker {broker}"), result).is_some();
+    for (broker, result) in brokers.iter().zip(join_all(looks).await) {
+        all_well &= report.note(&format!("broker {}", broker.node_id.0), result).is_some();
     }
     if all_well {
         write_and_read(report, &mut cluster, args.topic.as_deref(), brokers.len()).await;
@@ -220,17 +213,17 @@ async fn check_cluster(report: &mut Report, args: &DoctorArgs, security: ClientS
 /// Whether the address that a broker advertises leads to that broker.
 async fn advertised(
     security: &ClientSecurity,
-    broker: i32,
-    address: &str,
+    broker: &metadata_response::MetadataResponseBroker,
     cluster_id: &str,
     timeout: Duration,
 ) -> Outcome<((), String)> {
+    let address = address_of(broker);
     let wrong = |cause: String| {
         let help = "clients connect to this address: it must lead to this broker from where they run";
         fault(cause, ADVERTISED, help)
     };
     let failed = |error: ClientError| wrong(format!("advertises {error}"));
-    let mut peer = BrokerConn::connect_as(security, address, CLIENT_ID, timeout).await.map_err(failed)?;
+    let mut peer = BrokerConn::connect_as(security, &address, CLIENT_ID, timeout).await.map_err(failed)?;
     let answer =
         peer.call(&MetadataRequest::default().with_topics(Some(Vec::new()))).await.map_err(failed)?;
     let there = answer.cluster_id.map(|id| id.to_string()).unwrap_or_default();
@@ -238,13 +231,13 @@ async fn advertised(
         return Err(wrong(format!("advertises {address}, which is a broker of another cluster ({there})")));
     }
     // A broker describes only itself.
-    let itself = Resource::Broker(broker).query(Some(&[]));
+    let itself = Resource::Broker(broker.node_id.0).query(Some(&[]));
     let answer =
         peer.call(&DescribeConfigsRequest::default().with_resources(vec![itself])).await.map_err(failed)?;
     if answer.results.iter().any(|result| result.error_code == ErrorCode::InvalidRequest.code()) {
         return Err(wrong(format!("advertises {address}, which leads to another broker")));
     }
-    Ok(((), address.to_owned()))
+    Ok(((), address))
 }
 
 /// Writes and reads one record for each broker that leads a partition.

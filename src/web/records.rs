@@ -79,11 +79,7 @@ impl Search {
         }
         next.extend(&reading.next);
         Ok(Found {
-            next: next
-                .iter()
-                .map(|(index, offset)| format!("{index}:{offset}"))
-                .collect::<Vec<_>>()
-                .join(","),
+            next: output::list(next.iter().map(|(index, offset)| format!("{index}:{offset}"))),
             at_end: reading.is_at_end(),
             leaderless,
             too_large: reading.sink.too_large,

@@ -33,13 +33,7 @@ pub const CLIENT_ID: &str = "ketcd-cli";
 #[derive(Debug, Clone, clap::Args)]
 pub struct ConnectArgs {
     /// Brokers for the first connection: HOST[:PORT], separated by commas
-    #[arg(
-        short = 'b',
-        long = "bootstrap",
-        value_name = "HOST:PORT",
-        env = "KETCD_BROKERS",
-        default_value = "localhost:9092"
-    )]
+    #[arg(short, long, value_name = "HOST:PORT", env = "KETCD_BROKERS", default_value = "localhost:9092")]
     pub bootstrap: String,
     /// Timeout for connections and responses
     #[arg(long, value_name = "TIME", env = "KETCD_TIMEOUT", default_value = "10s", value_parser = humantime::parse_duration)]
@@ -244,7 +238,7 @@ impl Cluster {
         }
         let broker = self.metadata.brokers.iter().find(|broker| broker.node_id.0 == id);
         let broker = broker.ok_or_else(|| unknown_broker(id))?;
-        let address = format!("{}:{}", bracketed(&broker.host), broker.port);
+        let address = address_of(broker);
         BrokerConn::connect_as(&self.security, &address, CLIENT_ID, self.timeout).await.map_err(|error| {
             let is_advertised = error.is_unreachable() && !self.bootstrap.contains(&address);
             let error = CliError::from(error);
@@ -325,9 +319,20 @@ pub fn addresses(args: &ConnectArgs) -> Outcome<Vec<String>> {
     all.map(|address| check_address(address).map(|()| address.to_owned())).collect()
 }
 
-/// The host as written before a port: IPv6 addresses in brackets.
-pub fn bracketed(host: &str) -> String {
-    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
+/// The address that a broker advertises, with an IPv6 address in brackets.
+pub fn address_of(broker: &metadata_response::MetadataResponseBroker) -> String {
+    let (host, port) = (broker.host.as_str(), broker.port);
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// The ids of brokers as numbers.
+pub fn broker_ids(brokers: &[BrokerId]) -> Vec<i32> {
+    brokers.iter().map(|broker| broker.0).collect()
+}
+
+/// The error for a partition that is needed, and may get a leader soon.
+pub fn no_leader(topic: &str, partition: i32) -> CliError {
+    CliError::new(Exit::Temporary, format!("{topic}-{partition} has no leader now"))
 }
 
 fn unknown_broker(id: i32) -> CliError {

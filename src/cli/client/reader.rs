@@ -34,15 +34,8 @@ impl PartitionReader {
     ) -> Outcome<Self> {
         let peer = cluster.open(leader(topic, partition)?).await?;
         let version = peer.version_of::<FetchRequest>()?.min(version_max(topic));
-        Ok(Self {
-            peer,
-            topic: topic.clone(),
-            partition,
-            version,
-            bytes_max: 1 << 20,
-            checks_crc: true,
-            next,
-        })
+        let topic = topic.clone();
+        Ok(Self { peer, topic, partition, version, bytes_max: 1 << 20, checks_crc: true, next })
     }
 
     /// Sets the most bytes of a fetch, and whether the CRC of each batch is checked.

@@ -20,6 +20,13 @@ pub const fn version_max(topic: &MetadataResponseTopic) -> i16 {
     if topic.topic_id.is_nil() { 12 } else { i16::MAX }
 }
 
+/// Asks for a new producer id, or with `transactional_id` for the next epoch of that one.
+pub fn producer_id_request(transactional_id: Option<&str>, timeout_ms: i32) -> InitProducerIdRequest {
+    InitProducerIdRequest::default()
+        .with_transactional_id(transactional_id.map(|id| TransactionalId(text(id))))
+        .with_transaction_timeout_ms(timeout_ms)
+}
+
 /// Writes one batch to each partition.
 pub fn produce_request(
     topic: &MetadataResponseTopic,

@@ -13,11 +13,12 @@ use crate::cli::prelude::*;
 use crate::types::{Clock, Millis};
 
 /// A position in every partition of a topic, as `--from` and `--before` accept it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Start {
     /// `start`: the log start offset.
     Start,
     /// `end`: the log end offset.
+    #[default]
     End,
     Offset(i64),
     /// A negative number: that many records before the end of each partition.
@@ -118,10 +119,8 @@ impl Start {
         let places = ends.into_iter().map(|(partition, end)| {
             let start = starts.get(&partition).copied().unwrap_or(0);
             let end = end.max(start);
-            (
-                partition,
-                Position { start, offset: self.offset(start, newer.get(&partition).copied(), end), end },
-            )
+            let offset = self.offset(start, newer.get(&partition).copied(), end);
+            (partition, Position { start, offset, end })
         });
         Ok(places.collect())
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::cli::terminal::output;
 use crate::protocol::messages::consumer_protocol;
 
 /// Partitions by topic; `None` if the bytes are not a consumer assignment. Empty bytes are an empty assignment.
@@ -35,7 +36,7 @@ fn ranges(numbers: &[i32]) -> String {
     let text = |(first, last): &(i32, i32)| {
         if first == last { first.to_string() } else { format!("{first}-{last}") }
     };
-    runs.iter().map(text).collect::<Vec<_>>().join(",")
+    output::list(runs.iter().map(text))
 }
 
 #[cfg(test)]

@@ -78,8 +78,6 @@ pub async fn commit_as(
         offset_commit_request::OffsetCommitRequestPartition::default()
             .with_partition_index(*partition)
             .with_committed_offset(*offset)
-            .with_committed_leader_epoch(-1)
-            .with_committed_metadata(Some(text("")))
     };
     let request = |_| {
         let topics = offsets.iter().map(|(topic, partitions)| {

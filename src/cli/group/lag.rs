@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::committed::{Offsets, committed};
+use super::list::list;
 use super::members::{Group, Member, describe, no_such_group};
 use super::share::{Lags, start_offsets};
-use crate::cli::client::coordinators::Kind;
 use crate::cli::client::offsets::END;
 use crate::cli::prelude::*;
 use crate::types::Clock;
@@ -109,15 +109,11 @@ pub async fn lags(cluster: &mut Cluster, groups: &[String], topics: &[String]) -
 
 /// The names of all groups of consumers, including those that only have offsets.
 async fn all(cluster: &mut Cluster) -> Outcome<Vec<String>> {
-    let request = |_| ListGroupsRequest::default();
-    let answers = cluster.call_coordinators(Kind::Group, request, |answer| answer.error_code).await?;
-    let names: BTreeSet<String> = answers
-        .iter()
-        .flat_map(|(_, answer)| &answer.groups)
-        .filter(|group| matches!(group.protocol_type.as_str(), "consumer" | "share" | ""))
-        .map(|group| group.group_id.to_string())
-        .collect();
-    Ok(names.into_iter().collect())
+    let mut groups = list(cluster).await?;
+    groups.retain(|group| matches!(group.protocol_type.as_str(), "consumer" | "share" | ""));
+    // Two brokers may list a group while its coordinator moves.
+    groups.dedup_by(|a, b| a.group == b.group);
+    Ok(groups.into_iter().map(|listed| listed.group).collect())
 }
 
 /// The end offsets of all topics that the groups have committed to or are assigned.

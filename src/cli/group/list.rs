@@ -27,11 +27,11 @@ pub struct ListArgs {
 /// One group, as `-o json` prints it.
 #[derive(Debug, Serialize)]
 pub struct ListedGroup {
-    group: String,
+    pub(super) group: String,
     #[serde(rename = "type")]
     kind: String,
     state: String,
-    protocol_type: String,
+    pub(super) protocol_type: String,
     coordinator: i32,
 }
 

@@ -16,7 +16,7 @@ use crate::protocol::messages::share_group::{DescribedShareGroup, ShareGroupDesc
 pub type Partitions = BTreeMap<String, Vec<i32>>;
 
 /// A group, as `-o json` prints it.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct Group {
     /// The group id.
     pub group: String,
@@ -40,7 +40,7 @@ pub struct Group {
 }
 
 /// A member of a group, as `-o json` prints it.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct Member {
     /// The member id.
     pub member: String,
@@ -89,13 +89,12 @@ impl Group {
 
 /// Describes a group, as a consumer group, a classic one or a share group. `None` if it does not exist.
 pub async fn describe(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group>> {
-    let first_code = |code: Option<i16>| code.unwrap_or_default();
     let what = format!("group {name:?}");
     if cluster.first.serves::<ConsumerGroupDescribe>() {
         let request =
             |_| ConsumerGroupDescribe { groups: vec![name.into()], include_authorized_operations: false };
         let answer = cluster.call_coordinator(Kind::Group, name, request, |answer| {
-            first_code(answer.groups.first().map(|group| group.error.code()))
+            answer.groups.first().map_or(0, |group| group.error.code())
         });
         if let Some(found) = answer.await?.groups.into_iter().find(|found| is_found(found.error)) {
             cluster.check(what, found.error.code(), &found.message.as_deref().map(text))?;
@@ -104,7 +103,7 @@ pub async fn describe(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group
     }
     let request = |_| DescribeGroupsRequest::default().with_groups(vec![group_id(name)]);
     let answer = cluster.call_coordinator(Kind::Group, name, request, |answer| {
-        first_code(answer.groups.first().map(|group| group.error_code))
+        answer.groups.first().map_or(0, |group| group.error_code)
     });
     let Some(found) = answer.await?.groups.into_iter().next() else { return Ok(None) };
     // Up to version 5 a missing group is reported as Dead.
@@ -175,13 +174,12 @@ fn of_consumer(found: &DescribedConsumerGroup, coordinator: i32) -> Group {
 fn of_share(found: &DescribedShareGroup, coordinator: i32) -> Group {
     let members = found.members.iter().map(|member| Member {
         member: member.member.to_string(),
-        instance: None,
         client: member.client_id.to_string(),
         host: host(&member.client_host),
         rack: member.rack.as_deref().map(str::to_owned),
         epoch: Some(member.epoch),
         assignment: Some(partitions(&member.assignment)),
-        target: None,
+        ..Member::default()
     });
     Group {
         group: found.group.to_string(),
@@ -203,10 +201,8 @@ fn of_classic(found: describe_groups_response::DescribedGroup, coordinator: i32)
         instance: member.group_instance_id.map(|id| id.to_string()),
         client: member.client_id.to_string(),
         host: host(&member.client_host),
-        rack: None,
-        epoch: None,
         assignment: of_consumers.then(|| assignment::read(&member.member_assignment)).flatten(),
-        target: None,
+        ..Member::default()
     });
     Group {
         group: found.group_id.to_string(),
@@ -215,9 +211,8 @@ fn of_classic(found: describe_groups_response::DescribedGroup, coordinator: i32)
         coordinator: Some(coordinator),
         protocol_type: found.protocol_type.to_string(),
         assignor: found.protocol_data.to_string(),
-        epoch: None,
-        assignment_epoch: None,
         members: by_id(members),
+        ..Group::default()
     }
 }
 

@@ -47,12 +47,8 @@ pub async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Out
     check(cluster, format!("the offsets of group {group:?} were not moved"), answer.error, answer.message)?;
     for topic in answer.topics {
         for one in topic.partitions {
-            check(
-                cluster,
-                format!("the offset of {}-{} was not moved", topic.name, one.index),
-                one.error,
-                one.message,
-            )?;
+            let what = format!("the offset of {}-{} was not moved", topic.name, one.index);
+            check(cluster, what, one.error, one.message)?;
         }
     }
     Ok(())
@@ -65,12 +61,8 @@ pub async fn delete(cluster: &mut Cluster, group: &str, topics: &[String]) -> Ou
     let answer = cluster.call_coordinator(Kind::Group, group, request, |answer| answer.error.code()).await?;
     check(cluster, format!("offsets of group {group:?} were not deleted"), answer.error, answer.message)?;
     for topic in answer.topics.into_iter().filter(|it| it.error != ErrorCode::UnknownTopicOrPartition) {
-        check(
-            cluster,
-            format!("the offsets of {} were not deleted", topic.name),
-            topic.error,
-            topic.message,
-        )?;
+        let what = format!("the offsets of {} were not deleted", topic.name);
+        check(cluster, what, topic.error, topic.message)?;
     }
     Ok(())
 }

@@ -64,8 +64,7 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
         "follow": args.follow,
         "partitions": topic.partitions.len(),
     });
-    let connections = async { try_join_all(readers).await.map(|_| ()) };
-    run.measure("consume", settings, &mut cluster, &args.run, connections).await
+    run.measure("consume", settings, &mut cluster, &args.run, try_join_all(readers)).await
 }
 
 /// Reads until the future is dropped. Begins again at the first offset of `restart` when the second is reached.

@@ -83,13 +83,10 @@ pub async fn run(args: ProduceArgs) -> Outcome {
         links.push(PerfProducer::connect(&cluster, &topic, partition, args.acks, &batch).await?);
     }
     let start = run.now();
-    let connections = async {
-        let all = (0..).zip(links).map(|(share, link)| {
-            let schedule = args.rate.map(|rate| Schedule::new(start, rate, share, args.connections));
-            link.drive(&run, args.inflight, schedule)
-        });
-        try_join_all(all).await.map(|_| ())
-    };
+    let connections = (0..).zip(links).map(|(share, link)| {
+        let schedule = args.rate.map(|rate| Schedule::new(start, rate, share, args.connections));
+        link.drive(&run, args.inflight, schedule)
+    });
     let settings = json!({
         "record_size": args.record_size,
         "records_per_request": batch.records,
@@ -101,7 +98,7 @@ pub async fn run(args: ProduceArgs) -> Outcome {
         "rate": args.rate,
         "partitions": topic.partitions.len(),
     });
-    run.measure("produce", settings, &mut cluster, &args.run, connections).await
+    run.measure("produce", settings, &mut cluster, &args.run, try_join_all(connections)).await
 }
 
 /// A connection that writes one batch repeatedly to one partition.

@@ -1,7 +1,6 @@
 //! Controls a run: warm-up, measured time, samples at its start and end, and the counters that all connections share.
 
 use std::cell::{Cell, RefCell};
-use std::future::pending;
 use std::time::Duration;
 
 use super::report::{Latencies, LatencySummary, Report, Sample, Totals};
@@ -62,13 +61,13 @@ impl Run {
 
     /// Drives the connections through warm-up and measured time, then drops them and prints the report of `command`. `settings` are the options
     /// that define the run.
-    pub async fn measure(
+    pub async fn measure<T>(
         &self,
         command: &'static str,
         settings: serde_json::Value,
         cluster: &mut Cluster,
         args: &RunArgs,
-        connections: impl Future<Output = Outcome>,
+        connections: impl Future<Output = Outcome<T>>,
     ) -> Outcome {
         let time = async {
             tokio::time::sleep(args.warmup).await;
@@ -84,7 +83,8 @@ impl Run {
         };
         let (before, after) = tokio::select! {
             samples = time => samples?,
-            error = failed(connections) => return Err(error),
+            // Connections that end without an error do not end the run.
+            Err(error) = connections => return Err(error),
         };
         let mut report =
             Report::new(command, cluster.address(), settings, self.totals.get(), &before, &after);
@@ -108,13 +108,5 @@ impl Run {
     /// With a limit of records, the duration does not end the run.
     fn time(&self, args: &RunArgs) -> Duration {
         if self.records_max.is_some() { Duration::from_secs(24 * 3600) } else { args.duration }
-    }
-}
-
-/// The error for a connection that ended early.
-async fn failed(connections: impl Future<Output = Outcome>) -> CliError {
-    match connections.await {
-        Ok(()) => pending().await,
-        Err(error) => error,
     }
 }

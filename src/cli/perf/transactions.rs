@@ -10,7 +10,7 @@ use super::run::Run;
 use super::setup::{self, RunArgs};
 use crate::cli::client::by_leader;
 use crate::cli::client::coordinators::Kind;
-use crate::cli::client::records::{produce_request, version_max};
+use crate::cli::client::records::{produce_request, producer_id_request, version_max};
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::Acks;
 use crate::client::BrokerConn;
@@ -55,10 +55,7 @@ pub async fn run(args: TransactionsArgs) -> Outcome {
         producers.push(Producer::open(&mut cluster, &topic, &id, &value, per_partition).await?);
     }
     let run = Run::new(None);
-    let connections = async {
-        let all = producers.into_iter().map(|producer| producer.repeat(&run));
-        try_join_all(all).await.map(|_| ())
-    };
+    let connections = try_join_all(producers.into_iter().map(|producer| producer.repeat(&run)));
     let settings = json!({
         "producers": args.producers,
         "records": per_partition * topic.partitions.len(),
@@ -94,14 +91,7 @@ impl<'a> Producer<'a> {
         value: &'a [u8],
         records: usize,
     ) -> Outcome<Self> {
-        let wire_id = TransactionalId(text(id));
-        let init = |_| {
-            InitProducerIdRequest::default()
-                .with_transactional_id(Some(wire_id.clone()))
-                .with_transaction_timeout_ms(60_000)
-                .with_producer_id(ProducerId(-1))
-                .with_producer_epoch(-1)
-        };
+        let init = |_| producer_id_request(Some(id), 60_000);
         let answer =
             cluster.call_coordinator(Kind::Transaction, id, init, |answer| answer.error_code).await?;
         cluster.check("init", answer.error_code, &None)?;
@@ -111,7 +101,7 @@ impl<'a> Producer<'a> {
         }
         let coordinator = cluster.coordinator(Kind::Transaction, id).await?;
         Ok(Self {
-            id: wire_id,
+            id: TransactionalId(text(id)),
             producer: answer.producer_id,
             epoch: answer.producer_epoch,
             coordinator: cluster.open(coordinator).await?,

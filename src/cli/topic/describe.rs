@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::list::is_under_replicated;
 use super::usage::{Usage, UsageArgs, Usages};
+use crate::cli::client::broker_ids;
 use crate::cli::client::offsets::{END, START};
 use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
@@ -93,7 +94,6 @@ async fn describe_topic(
     let starts = cluster.offsets(topic, START).await?;
     let ends = cluster.offsets(topic, END).await?;
     let configs = cluster.describe_configs(&Resource::Topic(name.to_owned())).await?;
-    let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
     let mut partitions: Vec<Partition> = topic
         .partitions
         .iter()
@@ -101,9 +101,9 @@ async fn describe_topic(
             partition: partition.partition_index,
             leader: Some(partition.leader_id.0).filter(|id| *id >= 0),
             leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
-            replicas: ids(&partition.replica_nodes),
-            isr: ids(&partition.isr_nodes),
-            offline_replicas: ids(&partition.offline_replicas),
+            replicas: broker_ids(&partition.replica_nodes),
+            isr: broker_ids(&partition.isr_nodes),
+            offline_replicas: broker_ids(&partition.offline_replicas),
             start_offset: starts.get(&partition.partition_index).copied(),
             end_offset: ends.get(&partition.partition_index).copied(),
             usage: usages.of(name, Some(partition.partition_index)),

@@ -16,12 +16,8 @@ pub struct Meter {
 
 impl Meter {
     pub fn start(verb: &'static str, is_shown: bool) -> Self {
-        Self {
-            verb,
-            begun: Clock::system().elapsed(),
-            progress: is_shown.then(Progress::start),
-            shown_records: 0,
-        }
+        let begun = Clock::system().elapsed();
+        Self { verb, begun, progress: is_shown.then(Progress::start), shown_records: 0 }
     }
 
     /// Takes the totals so far. `part`: how much is done, and of how much, where the end is known.

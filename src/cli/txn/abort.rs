@@ -2,8 +2,8 @@
 //! (`Admin.fenceProducers`).
 
 use super::describe::describe;
-use super::transactional_id;
 use crate::cli::client::coordinators::Kind;
+use crate::cli::client::records::producer_id_request;
 use crate::cli::prelude::*;
 
 /// Options of `ketcd txn abort`.
@@ -42,13 +42,7 @@ pub async fn run(args: AbortArgs) -> Outcome {
 async fn abort(cluster: &mut Cluster, id: &str) -> Outcome<String> {
     // InitProducerId would create an unknown id.
     let before = describe(cluster, id).await?;
-    let request = |_| {
-        InitProducerIdRequest::default()
-            .with_transactional_id(Some(transactional_id(id)))
-            .with_transaction_timeout_ms(before.timeout_ms)
-            .with_producer_id(ProducerId(-1))
-            .with_producer_epoch(-1)
-    };
+    let request = |_| producer_id_request(Some(id), before.timeout_ms);
     // The request is refused while the markers of the aborted transaction are being written.
     retry(Some(cluster.timeout), async || {
         let answer = cluster.call_coordinator(Kind::Transaction, id, request, |it| it.error_code).await?;

@@ -1,6 +1,5 @@
 //! `ketcd txn describe`: DescribeTransactions.
 
-use super::transactional_id;
 use crate::cli::client::coordinators::Kind;
 use crate::cli::prelude::*;
 use crate::types::Clock;
@@ -57,7 +56,7 @@ pub async fn run(args: DescribeArgs) -> Outcome {
 /// The state of a transactional id.
 pub async fn describe(cluster: &mut Cluster, id: &str) -> Outcome<Described> {
     let request =
-        |_| DescribeTransactionsRequest::default().with_transactional_ids(vec![transactional_id(id)]);
+        |_| DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(id))]);
     let code = |answer: &DescribeTransactionsResponse| {
         answer.transaction_states.first().map_or(0, |state| state.error_code)
     };

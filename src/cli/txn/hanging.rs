@@ -114,9 +114,7 @@ async fn known_partitions(
 ) -> Outcome<BTreeSet<(i64, String)>> {
     let producers: BTreeSet<i64> = open.iter().map(|one| one.producer_id).collect();
     let filters: Vec<ProducerId> = producers.into_iter().map(ProducerId).collect();
-    let request = |_| {
-        ListTransactionsRequest::default().with_producer_id_filters(filters.clone()).with_duration_filter(-1)
-    };
+    let request = |_| ListTransactionsRequest::default().with_producer_id_filters(filters.clone());
     let listed = cluster.call_coordinators(Kind::Transaction, request, |answer| answer.error_code).await?;
     let mut known = BTreeSet::new();
     for one in listed.into_iter().flat_map(|(_, answer)| answer.transaction_states) {
@@ -147,6 +145,5 @@ async fn abort(cluster: &mut Cluster, one: &OpenTransaction) -> Outcome {
             cluster.check(what, partition.error_code, &None)?;
         }
     }
-    output::line(format!("{}-{}: aborted", one.topic, one.partition))?;
-    Ok(())
+    output::line(format!("{}-{}: aborted", one.topic, one.partition))
 }

@@ -20,8 +20,3 @@ commands! {
         Hanging(hanging::HangingArgs) => hanging::run,
     }
 }
-
-/// A transactional id for a request.
-fn transactional_id(id: &str) -> TransactionalId {
-    TransactionalId(text(id))
-}

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::cli::client::coordinators::Kind;
+use crate::cli::client::no_leader;
 use crate::cli::client::start::Start;
 use crate::cli::group::committed::{Offsets, commit_as, committed, first_code};
 use crate::cli::group::{assignment, group_id};
@@ -23,6 +24,7 @@ const SESSION_MS: i32 = 45_000;
 /// Interval between heartbeats, and between commits.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+#[derive(Default)]
 pub struct Member {
     group: String,
     /// Where a partition without a usable offset begins.
@@ -40,17 +42,7 @@ pub struct Member {
 
 impl Member {
     pub fn new(group: String, from: Start) -> Self {
-        let (assigned, read, committed) = Default::default();
-        Self {
-            group,
-            from,
-            id: StrBytes::default(),
-            generation: None,
-            assigned,
-            read,
-            committed,
-            next_heartbeat: Duration::ZERO,
-        }
+        Self { group, from, ..Self::default() }
     }
 
     /// Notes that all records before these offsets have left this process.
@@ -212,14 +204,9 @@ impl Member {
         let topic = cluster.topic(topic).await?;
         let places = self.from.resolve(cluster, &topic, &[]).await?;
         let offsets = partitions.iter().map(|partition| {
-            let no_leader = || {
-                CliError::new(Exit::Temporary, format!("{}-{partition} has no leader now", name_of(&topic)))
-            };
-            let place = places.get(partition).ok_or_else(no_leader)?;
-            Ok((
-                *partition,
-                self.committed.get(partition).map_or(place.offset, |offset| place.start.max(*offset)),
-            ))
+            let place = places.get(partition).ok_or_else(|| no_leader(&name_of(&topic), *partition))?;
+            let committed = self.committed.get(partition);
+            Ok((*partition, committed.map_or(place.offset, |offset| place.start.max(*offset))))
         });
         offsets.collect()
     }
@@ -232,9 +219,8 @@ impl Member {
                 ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration,
             ) => {}
             _ => {
-                return cluster
-                    .check(format_args!("group {:?}: {what}", self.group), code, &None)
-                    .map(|()| true);
+                cluster.check(format_args!("group {:?}: {what}", self.group), code, &None)?;
+                return Ok(true);
             }
         }
         self.generation = None;
@@ -264,10 +250,8 @@ fn ranges<'m>(
         let (count, mut partitions) = (counts.get(&topic).copied().unwrap_or_default(), 0..);
         for (place, member) in members.iter().enumerate() {
             let share = count / members.len() + usize::from(place < count % members.len());
-            ranges
-                .entry(member)
-                .or_default()
-                .push((topic.as_str().into(), partitions.by_ref().take(share).collect()));
+            let range = partitions.by_ref().take(share).collect();
+            ranges.entry(member).or_default().push((topic.as_str().into(), range));
         }
     }
     ranges

@@ -54,14 +54,7 @@ pub struct ConsumeArgs {
     #[arg(short = 'f', long, value_name = "FORMAT", default_value = "%s\\n", value_parser = Pattern::parse)]
     format: Pattern,
     /// Output format
-    #[arg(
-        short = 'o',
-        long = "output",
-        value_name = "plain|json",
-        value_enum,
-        hide_possible_values = true,
-        default_value_t = RecordFormat::Plain
-    )]
+    #[arg(short, long, value_name = "plain|json", default_value = "plain", hide_possible_values = true)]
     output: RecordFormat,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -185,11 +178,8 @@ impl TopicReader<Printer> {
             .iter()
             .map(|(partition, next)| Some((ends.get(partition)? - next).max(0).unsigned_abs()));
         let unread = unread.sum::<Option<u64>>().map(|unread| unread.min(left));
-        self.sink.meter.show(
-            records,
-            bytes,
-            unread.filter(|unread| *unread > 0).map(|unread| (records, records + unread)),
-        );
+        let part = unread.filter(|unread| *unread > 0).map(|unread| (records, records + unread));
+        self.sink.meter.show(records, bytes, part);
         if unread == Some(0) && left > 0 && std::mem::take(&mut self.sink.says_that_it_waits) {
             let hint = if records == 0 { "; --from start reads earlier ones" } else { "" };
             message!("at the end of {}: waiting for new records, until Ctrl-C{hint}", self.name);

@@ -126,8 +126,6 @@ struct Producer<'a> {
     args: &'a ProduceArgs,
     sender: Sender,
     partitioner: Partitioner,
-    /// Names and values for every record.
-    headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
     /// The most bytes of a batch.
     batch_bytes: usize,
     batches: BTreeMap<i32, BatchBuilder>,
@@ -160,11 +158,6 @@ impl<'a> Producer<'a> {
             args,
             partitioner: Partitioner::new(sender.partition_count(), available),
             sender,
-            headers: args
-                .headers
-                .iter()
-                .map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())))
-                .collect(),
             batch_bytes: args.batch_bytes.min(limit),
             batches: BTreeMap::new(),
             sent_lines: 0,
@@ -175,16 +168,14 @@ impl<'a> Producer<'a> {
 
     /// Adds a line. Sends the others first if a batch would become too large, or if the line is wrong.
     async fn add(&mut self, line: Outcome<Line>) -> Outcome {
-        let line = match line {
-            Ok(line) => line,
-            Err(error) => return self.refuse_line(error).await,
-        };
-        let partition = match self.partition_of(&line) {
-            Ok(partition) => partition,
+        let placed = line.and_then(|line| self.partition_of(&line).map(|partition| (line, partition)));
+        let (line, partition) = match placed {
+            Ok(placed) => placed,
             Err(error) => return self.refuse_line(error).await,
         };
         let own = line.headers.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
-        let headers: Vec<_> = own.chain(self.headers.iter().copied()).collect();
+        let common = self.args.headers.iter().map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
+        let headers: Vec<_> = own.chain(common).collect();
         let header_bytes = headers.iter().map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len) + 10);
         let content = line.key.as_ref().map_or(0, Vec::len) + line.value.as_ref().map_or(0, Vec::len);
         let bytes = content + header_bytes.sum::<usize>() + RECORD_OVERHEAD_BYTES;

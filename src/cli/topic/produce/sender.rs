@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::cli::client::by_leader;
-use crate::cli::client::records::{produce_request, version_max};
+use crate::cli::client::records::{produce_request, producer_id_request, version_max};
+use crate::cli::client::{by_leader, no_leader};
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::Acks;
 use crate::protocol::records::BatchBuilder;
@@ -133,9 +133,7 @@ impl Sender {
             }
         }
         let Some((partition, _)) = left.first_key_value() else { return Ok(()) };
-        let no_leader =
-            || CliError::new(Exit::Temporary, format!("{}-{partition} has no leader now", self.name));
-        Err(last.unwrap_or_else(no_leader))
+        Err(last.unwrap_or_else(|| no_leader(&self.name, *partition)))
     }
 
     fn check(&self, result: &produce_response::PartitionProduceResponse) -> Outcome {
@@ -173,11 +171,7 @@ async fn find_or_create(cluster: &mut Cluster, name: &str) -> Outcome<MetadataRe
 
 /// A new producer id. A broker without a prefetched block of ids returns a retriable error.
 async fn producer_id(cluster: &mut Cluster) -> Outcome<(i64, i16)> {
-    let request = InitProducerIdRequest::default()
-        .with_transactional_id(None)
-        .with_transaction_timeout_ms(i32::MAX)
-        .with_producer_id((-1).into())
-        .with_producer_epoch(-1);
+    let request = producer_id_request(None, i32::MAX);
     retry(Some(cluster.timeout), async || {
         let answer = cluster.ask(&request).await?;
         cluster.check("no producer id", answer.error_code, &None)?;

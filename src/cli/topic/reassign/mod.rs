@@ -5,6 +5,7 @@ pub(in crate::cli) mod running;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::cli::client::broker_ids;
 use crate::cli::prelude::*;
 use crate::client::admin::configs::{self, Resource};
 use crate::client::admin::replicas::{self, Candidate, MIN_IN_SYNC};
@@ -106,9 +107,8 @@ pub async fn run(args: ReassignArgs) -> Outcome {
 /// The partitions whose replicas change.
 async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outcome<Vec<Move>> {
     let partitions = cluster.topic(topic).await?.partitions;
-    let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
     let current: BTreeMap<i32, Vec<i32>> =
-        partitions.iter().map(|one| (one.partition_index, ids(&one.replica_nodes))).collect();
+        partitions.iter().map(|one| (one.partition_index, broker_ids(&one.replica_nodes))).collect();
     let target: BTreeMap<i32, Vec<i32>> = if args.partitions.is_empty() {
         let mut candidates = Candidate::all_in(&cluster.metadata);
         candidates.retain(|broker| args.brokers.is_empty() || args.brokers.contains(&broker.id));

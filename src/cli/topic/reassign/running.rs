@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cli::client::broker_ids;
 use crate::cli::prelude::*;
 use crate::client::admin::topics;
 
@@ -23,20 +24,17 @@ pub struct Reassignment {
 pub async fn running(cluster: &mut Cluster, topic: Option<&str>) -> Outcome<Vec<Reassignment>> {
     let mut of = None;
     if let Some(name) = topic {
-        of = Some((
-            name,
-            cluster.topic(name).await?.partitions.iter().map(|one| one.partition_index).collect(),
-        ));
+        let partitions = cluster.topic(name).await?.partitions;
+        of = Some((name, partitions.iter().map(|one| one.partition_index).collect()));
     }
-    let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect::<Vec<_>>();
     let mut all = Vec::new();
     for topic in topics::reassignments(&mut cluster.first, of).await? {
         all.extend(topic.partitions.iter().map(|one| Reassignment {
             topic: topic.name.to_string(),
             partition: one.partition_index,
-            replicas: ids(&one.replicas),
-            adding: ids(&one.adding_replicas),
-            removing: ids(&one.removing_replicas),
+            replicas: broker_ids(&one.replicas),
+            adding: broker_ids(&one.adding_replicas),
+            removing: broker_ids(&one.removing_replicas),
             copied_bytes: None,
             total_bytes: None,
         }));
