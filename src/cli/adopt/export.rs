@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::original::{has_metadata_of_kafka, newest_backup, newest_of, read_directories};
+use super::original::{has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories};
 use crate::cli::prelude::*;
 use crate::log::adopt::SourceDirectory;
 use crate::log::format::names::KRAFT_DIRECTORY;
@@ -57,11 +57,8 @@ pub async fn run(args: ExportArgs) -> Outcome {
     let brokers = brokers_of(&metadata);
     check_brokers(&brokers, &directories, is_part)?;
     // The snapshots of all machines must be equal: Kafka tells them apart by their names only.
-    let logs = directories
-        .iter()
+    let places: Directories = logs_in(&directories)
         .filter(|_| !is_part)
-        .flat_map(|directory| directory.logs.iter().map(move |log| (directory, log)));
-    let places: Directories = logs
         .map(|(directory, log)| {
             let broker = BrokerId(directory.meta.node_id);
             ((log.topic_id, log.partition.partition, broker), directory.meta.directory_id)

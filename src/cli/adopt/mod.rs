@@ -9,7 +9,7 @@ mod original;
 mod part;
 mod plan;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::terminal::output::bytes;
 use crate::cli::prelude::*;
@@ -97,20 +97,16 @@ pub async fn run(args: AdoptArgs) -> Outcome {
 
 /// Writes the new directories. Returns how many bytes were copied.
 async fn write(plan: &Plan, args: &AdoptArgs) -> Outcome<u64> {
-    let cannot = |path: &Path| {
-        let path = path.to_owned();
-        move |error: std::io::Error| CliError::cannot_write(&path, &error)
-    };
     let total = plan.logs().count();
     let mut progress = Progress::start();
     let (mut done, mut copied, mut targets) = (0, 0, Vec::new());
     for broker in plan.brokers() {
         let path = plan.directory_of(broker);
-        let failed = cannot(&path);
+        let failed = |error: std::io::Error| CliError::cannot_write(&path, &error);
         let mut target =
-            Target::create(&path, broker, Some(plan.original.cluster_id.clone())).map_err(&failed)?;
+            Target::create(&path, broker, Some(plan.original.cluster_id.clone())).map_err(failed)?;
         for (source, log) in plan.logs().filter(|(source, _)| source.meta.node_id == broker.get()) {
-            copied += target.add(source, log).map_err(&failed)?;
+            copied += target.add(source, log).map_err(failed)?;
             done += 1;
             progress.show(|| format!("{done} of {total} logs taken over"));
         }
@@ -122,7 +118,7 @@ async fn write(plan: &Plan, args: &AdoptArgs) -> Outcome<u64> {
         store(&plan.metadata, args).await?;
     }
     for (broker, path, target) in targets {
-        target.finish(plan.incarnation(broker)).map_err(cannot(&path))?;
+        target.finish(plan.incarnation(broker)).map_err(|error| CliError::cannot_write(&path, &error))?;
     }
     Ok(copied)
 }
@@ -135,12 +131,8 @@ async fn store(metadata: &Backup, args: &AdoptArgs) -> Outcome {
     let store = EmbeddedEtcd::start(options).await.map_err(|error| failed(error.into()))?;
     let connection = ConnectionOptions::new(vec![store.endpoint()]);
     let written: Result<_, MetadataError> = async {
-        copy::write(
-            &StoredCluster::new(connection, Keys::of_cluster(&args.cluster))?,
-            metadata,
-            Purpose::Move,
-        )
-        .await
+        let stored = StoredCluster::new(connection, Keys::of_cluster(&args.cluster))?;
+        copy::write(&stored, metadata, Purpose::Move).await
     }
     .await;
     store.shutdown().await;

@@ -1,6 +1,6 @@
 //! The cluster in the given directories.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
@@ -10,7 +10,7 @@ use crate::cli::meta::backup::read_backup;
 use crate::cli::prelude::*;
 use crate::config::registry::BROKER_KEYS;
 use crate::config::{self, AlterOp, Change, Config, Dynamic, LoadOptions, Mode, Owner, validate_change};
-use crate::log::adopt::{SourceDirectory, SourceError};
+use crate::log::adopt::{SourceDirectory, SourceError, SourceLog};
 use crate::log::format::names::KRAFT_DIRECTORY;
 use crate::metadata::backup::{self, Backup};
 use crate::metadata::image::ConfigEntity;
@@ -76,8 +76,7 @@ impl SourceCluster {
 
     /// Reads and checks every record.
     pub fn verify(&self) -> Outcome {
-        let directories = self.directories.iter();
-        let logs: Vec<_> = directories.flat_map(|it| it.logs.iter().map(move |log| (it, log))).collect();
+        let logs: Vec<_> = logs_in(&self.directories).collect();
         let mut progress = Progress::start();
         for (done, (directory, log)) in logs.iter().enumerate() {
             progress.show(|| format!("{done} of {} logs verified", logs.len()));
@@ -87,6 +86,11 @@ impl SourceCluster {
         }
         Ok(())
     }
+}
+
+/// All logs, each with the directory that has it.
+pub fn logs_in(directories: &[SourceDirectory]) -> impl Iterator<Item = (&SourceDirectory, &SourceLog)> {
+    directories.iter().flat_map(|directory| directory.logs.iter().map(move |log| (directory, log)))
 }
 
 /// Checks the batches of a segment up to the position `end`.
@@ -135,11 +139,8 @@ fn cluster_id(directories: &[SourceDirectory]) -> Outcome<String> {
     let mut ids = directories.iter().map(|directory| (directory, directory.meta.cluster_id.clone()));
     let (first, id) = ids.next().ok_or_else(|| CliError::usage("name a directory"))?;
     if let Some((other, _)) = ids.find(|(_, other)| *other != id) {
-        return Err(CliError::failure("the directories belong to different clusters").at(format!(
-            "{} and {}",
-            first.path().display(),
-            other.path().display()
-        )));
+        let place = format!("{} and {}", first.path().display(), other.path().display());
+        return Err(CliError::failure("the directories belong to different clusters").at(place));
     }
     id.ok_or_else(|| {
         CliError::failure("the directory was never used: it has no cluster.id").at(first.path().display())
@@ -210,17 +211,13 @@ fn check_all_named(directories: &[SourceDirectory], of: impl Fn(i32) -> Vec<uuid
 
 /// Kafka creates the log of a replica immediately. If it is missing, the directory was copied incompletely.
 fn check_logs(directories: &[SourceDirectory], metadata: &KafkaMetadata) -> Outcome {
-    let mut logs: BTreeMap<i32, Vec<_>> = BTreeMap::new();
-    for directory in directories {
-        logs.entry(directory.meta.node_id).or_default().extend(&directory.logs);
-    }
+    let brokers: BTreeSet<i32> = directories.iter().map(|directory| directory.meta.node_id).collect();
+    let logs = logs_in(directories).map(|(it, log)| (it.meta.node_id, log.topic_id, log.partition.partition));
+    let logs: BTreeSet<_> = logs.collect();
     for (id, topic) in &metadata.topics {
         for partition in topic.partitions.values() {
-            for (broker, logs) in logs.iter().filter(|(broker, _)| partition.replicas.contains(broker)) {
-                let is_it = |log: &&&crate::log::adopt::SourceLog| {
-                    log.topic_id == *id && log.partition.partition == partition.partition_id
-                };
-                if !logs.iter().any(|log| is_it(&log)) {
+            for broker in brokers.iter().filter(|broker| partition.replicas.contains(broker)) {
+                if !logs.contains(&(*broker, *id, partition.partition_id)) {
                     return Err(CliError::failure(format!(
                         "the directories of broker {broker} have no log of {}-{}",
                         topic.name, partition.partition_id

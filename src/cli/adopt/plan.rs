@@ -1,11 +1,11 @@
 //! What is imported into the new directories, and what does not.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
-use super::original::{SourceCluster, System};
+use super::original::{SourceCluster, System, logs_in};
 use crate::cli::log::lock_to_change;
 use crate::cli::prelude::*;
 use crate::cli::terminal::output::bytes;
@@ -59,14 +59,12 @@ impl Plan {
     /// the metadata stays as it is.
     pub fn new(original: SourceCluster, data: &Path, is_part: bool) -> Outcome<Self> {
         check_empty(data)?;
-        let brokers: BTreeSet<BrokerId> = original
-            .directories
-            .iter()
-            .filter(|directory| original.system == System::Ketcd || !directory.logs.is_empty())
-            .map(|directory| BrokerId(directory.meta.node_id))
-            .collect();
-        let incarnations: BTreeMap<BrokerId, Uuid> =
-            brokers.into_iter().map(|id| (id, random::uuid())).collect();
+        let mut incarnations = BTreeMap::new();
+        for directory in &original.directories {
+            if original.system == System::Ketcd || !directory.logs.is_empty() {
+                incarnations.entry(BrokerId(directory.meta.node_id)).or_insert_with(random::uuid);
+            }
+        }
         let before = original.metadata.image();
         check_missing(&original, &before)?;
         let mut metadata = original.metadata.clone();
@@ -116,8 +114,7 @@ impl Plan {
 
     /// The logs that are imported, with the directories that have them.
     pub fn logs(&self) -> impl Iterator<Item = (&SourceDirectory, &SourceLog)> {
-        let logs = self.original.directories.iter().flat_map(|it| it.logs.iter().map(move |log| (it, log)));
-        logs.filter(|(_, log)| self.image.topics.contains_key(&log.topic_id))
+        logs_in(&self.original.directories).filter(|(_, log)| self.image.topics.contains_key(&log.topic_id))
     }
 
     /// The command that serves the new directory.
@@ -312,9 +309,8 @@ fn check_missing(original: &SourceCluster, image: &ClusterImage) -> Outcome {
             partition.is_some_and(|partition| partition.replicas.contains(&BrokerId(directory.meta.node_id)))
         };
         let elsewhere = |name: &crate::types::TopicPartition| {
-            let same_broker =
-                original.directories.iter().filter(|it| it.meta.node_id == directory.meta.node_id);
-            same_broker.flat_map(|it| &it.logs).any(|log| log.partition == *name)
+            logs_in(&original.directories)
+                .any(|(it, log)| it.meta.node_id == directory.meta.node_id && log.partition == *name)
         };
         if let Some(missing) = directory.missing.iter().find(|name| is_known(name) && !elsewhere(name)) {
             return Err(CliError::failure(format!(
@@ -329,15 +325,13 @@ fn check_missing(original: &SourceCluster, image: &ClusterImage) -> Outcome {
 
 /// The logs in the directories, with the partition and the broker of each.
 pub fn found_logs(original: &SourceCluster) -> impl Iterator<Item = (BrokerId, TopicId, i32, ReplicaLog)> {
-    let logs =
-        original.directories.iter().flat_map(|it| it.logs.iter().map(move |log| (it.meta.node_id, log)));
-    logs.map(|(broker, log)| {
+    logs_in(&original.directories).map(|(directory, log)| {
         let found = ReplicaLog {
             leader_epoch: log.leader_epoch,
             end: log.end_offset(),
             high_watermark: log.high_watermark,
         };
-        (BrokerId(broker), log.topic_id, log.partition.partition, found)
+        (BrokerId(directory.meta.node_id), log.topic_id, log.partition.partition, found)
     })
 }
 

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use super::index::{self, OffsetEntry, TimeEntry};
-use super::{base_offset, files};
+use super::{base_offset, segments};
 use crate::cli::client::records::{records, timestamp, timestamp_type};
 use crate::cli::prelude::*;
 use crate::cli::terminal::output::{Stdout, json_line, text_line};
@@ -66,20 +66,14 @@ struct Record<'a> {
 /// Runs the command.
 pub async fn run(args: DumpArgs) -> Outcome {
     let mut out = output::stdout();
-    let files = files(&args.path, &["log"])?;
-    if files.is_empty() {
-        return Err(CliError::failure("no .log files there")
-            .at(args.path.display())
-            .help("name a partition's directory, such as ketcd-data/orders-0"));
-    }
+    let files = segments(&args.path, "name a partition's directory, such as ketcd-data/orders-0")?;
     let several = files.len() > 1;
     let mut ended = Ok(());
     for file in &files {
         if several && args.output.format != Format::Json {
             text_line(file.display(), &mut out)?;
         }
-        let one = dump(file, &args, &mut out);
-        if let Err(error) = one {
+        if let Err(error) = dump(file, &args, &mut out) {
             if error.quiet {
                 return Err(error);
             }

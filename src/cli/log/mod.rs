@@ -38,29 +38,29 @@ pub fn lock_to_change(directory: &Path) -> Outcome<DirectoryLock> {
     })
 }
 
-/// The files in `path` with one of `extensions`: the file itself, those of a partition's directory, or those of all partitions in a data
-/// directory, sorted by name.
-fn files(path: &Path, extensions: &[&str]) -> Outcome<Vec<PathBuf>> {
+/// The segments in `path`: the file itself, those of a partition's directory, or those of all partitions in a data directory, sorted by
+/// name. Fails with `help` if there is none.
+fn segments(path: &Path, help: &str) -> Outcome<Vec<PathBuf>> {
     let cannot = |error| CliError::cannot_read(path, &error);
-    let fits = |path: &Path| {
-        path.extension().and_then(|extension| extension.to_str()).is_some_and(|ext| extensions.contains(&ext))
-    };
     if !read::is_directory(path) {
         read::FileReader::open(path).map_err(cannot)?;
         return Ok(vec![path.to_owned()]);
     }
     let mut found = Vec::new();
     for (entry, is_directory) in read::directory(path).map_err(cannot)? {
-        if is_directory {
-            let inner = read::directory(&entry).map_err(cannot)?;
-            found.extend(
-                inner.into_iter().filter(|(file, is_dir)| !is_dir && fits(file)).map(|(file, _)| file),
-            );
-        } else if fits(&entry) {
-            found.push(entry);
-        }
+        let entries =
+            if is_directory { read::directory(&entry).map_err(cannot)? } else { vec![(entry, false)] };
+        found.extend(entries.into_iter().filter(is_segment).map(|(file, _)| file));
+    }
+    if found.is_empty() {
+        return Err(CliError::failure("no .log files there").at(path.display()).help(help));
     }
     Ok(found)
+}
+
+/// Whether an entry of a directory is a `.log` file.
+fn is_segment((file, is_directory): &(PathBuf, bool)) -> bool {
+    !is_directory && file.extension().is_some_and(|extension| extension == "log")
 }
 
 /// The base offset in a file's name.

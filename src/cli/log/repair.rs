@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::lock_to_change;
+use super::{is_segment, lock_to_change};
 use crate::cli::prelude::*;
 use crate::log::recovery::repair::{Hole, holes, repair_holes};
 use crate::sys::Volume;
@@ -64,9 +64,6 @@ pub async fn run(args: RepairArgs) -> Outcome {
     let path = partition.root();
     let (Some(root), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
         return Err(cannot(std::io::ErrorKind::InvalidInput.into()));
-    };
-    let is_segment = |(file, is_directory): &(PathBuf, bool)| {
-        !is_directory && file.extension().is_some_and(|extension| extension == "log")
     };
     if !read::directory(path).map_err(cannot)?.iter().any(is_segment) {
         return Err(CliError::failure("there are no segments").at(path.display()).help(hint));

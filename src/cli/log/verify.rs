@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::{base_offset, files, index};
+use super::{base_offset, index, segments};
 use crate::cli::client::records::records;
 use crate::cli::prelude::*;
 use crate::protocol::records::batch::BatchHeader;
@@ -50,12 +50,7 @@ struct SegmentReport {
 
 /// Runs the command.
 pub async fn run(args: VerifyArgs) -> Outcome {
-    let files = files(&args.path, &["log"])?;
-    if files.is_empty() {
-        return Err(CliError::failure("no .log files there")
-            .at(args.path.display())
-            .help("name a data directory such as ketcd-data, or a partition's in it"));
-    }
+    let files = segments(&args.path, "name a data directory such as ketcd-data, or a partition's in it")?;
     let verdicts = verify(&files, &args)?;
     let bad: usize = verdicts.iter().map(|verdict| verdict.problems.len()).sum();
     let table = Table::new(&["SEGMENT", "BATCHES", "RECORDS", "SIZE", "OFFSETS", "STATE"]);
@@ -264,7 +259,7 @@ mod tests {
         fn problems(&self, allow_gaps: bool) -> Vec<String> {
             let output = OutputArgs { format: Format::Json };
             let args = VerifyArgs { path: self.0.path().to_owned(), records: true, allow_gaps, output };
-            let files = files(&args.path, &["log"]).unwrap();
+            let files = segments(&args.path, "").unwrap();
             verify(&files, &args).unwrap().into_iter().flat_map(|verdict| verdict.problems).collect()
         }
     }
