@@ -229,10 +229,8 @@ pub fn read<S: DeserializeOwned>(document: &Value) -> Result<(Document<S>, Vec<S
     let mut note = |path: serde_ignored::Path<'_>| unread.push(fields::path_of(&path));
     let read = serde_path_to_error::deserialize(serde_ignored::Deserializer::new(&document, &mut note));
     unread.iter().try_for_each(|path| fields::check_unread(&document, path))?;
-    Ok((
-        read.map_err(|error| without_rust_types(&error.to_string()))?,
-        unread.iter().map(|path| path.join(".")).collect(),
-    ))
+    let read = read.map_err(|error| without_rust_types(&error.to_string()))?;
+    Ok((read, unread.iter().map(|path| path.join(".")).collect()))
 }
 
 /// The parser's errors name the type of this program that was expected.
@@ -265,12 +263,8 @@ fn unquote_numbers(value: &mut Value) {
 /// A document as YAML, without the fields that have no value.
 pub fn write<S: Serialize>(kind: &str, name: &str, spec: S) -> Result<String, String> {
     let api_version = if kind == SETTINGS { "ketcd/v1" } else { "kafka.strimzi.io/v1" }.to_owned();
-    let document = Document {
-        api_version,
-        kind: kind.to_owned(),
-        metadata: Metadata { name: name.to_owned() },
-        spec: Some(spec),
-    };
+    let metadata = Metadata { name: name.to_owned() };
+    let document = Document { api_version, kind: kind.to_owned(), metadata, spec: Some(spec) };
     let mut document = serde_json::to_value(document).map_err(|error| error.to_string())?;
     remove_nulls(&mut document);
     serde_saphyr::to_string(&document).map_err(|error| error.to_string())

@@ -68,19 +68,16 @@ impl Files {
             read::text(path).map(|text| self.add_text(&path.display().to_string(), folder, text))
         } else if depth < DEPTH_MAX {
             read::directory(path).map(|entries| {
-                entries
-                    .iter()
-                    .filter(|(path, _)| is_read(path))
-                    .for_each(|(path, _)| self.add_below(path, depth + 1));
+                for (path, _) in entries.iter().filter(|(path, _)| is_read(path)) {
+                    self.add_below(path, depth + 1);
+                }
             })
         } else {
             Err(std::io::Error::other("folders are nested too deeply"))
         };
         if let Err(error) = read {
-            self.errors.push(FileError {
-                place: path.display().to_string(),
-                cause: format!("cannot read: {error}"),
-            });
+            let cause = format!("cannot read: {error}");
+            self.errors.push(FileError { place: path.display().to_string(), cause });
         }
     }
 

@@ -78,13 +78,8 @@ fn may_be_meant_for_kafka(kind: &str, group: Option<&str>) -> bool {
 }
 
 pub fn annotations(document: &Value) -> Result<Annotations, String> {
-    let keys = |field: &str| {
-        document
-            .get("metadata")
-            .and_then(|it| it.get(field)?.as_object())
-            .into_iter()
-            .flat_map(|it| it.keys())
-    };
+    let metadata = |field: &str| document.get("metadata")?.get(field)?.as_object();
+    let keys = |field: &str| metadata(field).into_iter().flat_map(|it| it.keys());
     if let Some(key) = keys("labels").find(|key| [MANAGED, PAUSE].contains(&key.as_str())) {
         return Err(format!("{key} is an annotation, not a label: put it below metadata.annotations"));
     }

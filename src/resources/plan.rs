@@ -216,12 +216,8 @@ impl Plan {
         {
             let partitions = usize::try_from(total.max(had)).unwrap_or_default();
             let step = Step::Replicas { topic: name.to_owned(), partitions, replicas };
-            self.changes.push(Change::of_value(
-                format!("topic {name}, replicas"),
-                Some(old),
-                Some(replicas),
-                step,
-            ));
+            let subject = format!("topic {name}, replicas");
+            self.changes.push(Change::of_value(subject, Some(old), Some(replicas), step));
         }
         let own = present.configs.keys().filter(|key| !is_reassignment_key(key));
         let Some(configs) = &wanted.configs else {

@@ -111,10 +111,8 @@ impl Desired {
                 text.split_once(':').is_some_and(|(kind, name)| !kind.is_empty() && !name.is_empty())
             };
             let principal = rule.principal.take().filter(is_whole);
-            self.add_acl(
-                &principal.ok_or("an entry of spec.acls needs a principal, such as User:alice")?,
-                rule,
-            )?;
+            let principal = principal.ok_or("an entry of spec.acls needs a principal, such as User:alice")?;
+            self.add_acl(&principal, rule)?;
         }
         Ok(())
     }
