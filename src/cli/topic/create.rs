@@ -22,7 +22,7 @@ pub struct CreateArgs {
     /// Number of replicas of each partition; -1: the broker's default.replication.factor
     #[arg(
         short = 'r',
-        long,
+        long = "replication-factor",
         value_name = "N",
         default_value_t = -1,
         allow_negative_numbers = true
