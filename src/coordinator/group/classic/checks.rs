@@ -40,11 +40,8 @@ impl ClassicGroup {
     }
 
     fn check_committer(&self, request: &OffsetCommit) -> Result<(), ErrorCode> {
-        match self.check_member(&request.member, request.instance.as_deref()) {
-            ErrorCode::None if request.generation != self.generation => Err(ErrorCode::IllegalGeneration),
-            ErrorCode::None => Ok(()),
-            error => Err(error),
-        }
+        self.check_member(&request.member, request.instance.as_deref())?;
+        self.check_generation(request.generation)
     }
 
     /// Whether the subscribed topics are known. They are not if the members are not consumers.

@@ -58,20 +58,15 @@ impl ClassicGroup {
             return Err((ErrorCode::InconsistentGroupProtocol, request.member));
         }
         if request.member.is_empty() {
-            return self.join_new(context, request, ticket);
+            self.join_new(context, request, ticket);
+        } else if self.pending.contains(&request.member) && request.instance.is_none() {
+            self.join_as(context, request.member.clone(), request, ticket);
+        } else {
+            let checked = self.check_member(&request.member, request.instance.as_deref());
+            checked.map_err(|error| (error, request.member.clone()))?;
+            self.join_again(context, request, ticket);
         }
-        if self.pending.contains(&request.member) && request.instance.is_none() {
-            let member = request.member.clone();
-            self.join_as(context, member, request, ticket);
-            return Ok(());
-        }
-        match self.check_member(&request.member, request.instance.as_deref()) {
-            ErrorCode::None => {
-                self.join_again(context, request, ticket);
-                Ok(())
-            }
-            error => Err((error, request.member)),
-        }
+        Ok(())
     }
 
     /// Whether `group.max.size` allows another member. During the join phase only members with a parked join count, so
@@ -102,26 +97,26 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(protocol_type) && protocols.iter().any(is_common)
     }
 
-    /// Whether `member` is in the group and matches `instance`: NONE, UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID
-    /// (KIP-345).
-    pub(super) fn check_member(&self, member: &str, instance: Option<&str>) -> ErrorCode {
+    /// Checks that `member` is in the group and matches `instance` (KIP-345).
+    ///
+    /// Errors: UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID.
+    pub(super) fn check_member(&self, member: &str, instance: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance) = instance {
             match self.static_members.get(instance) {
-                None => return ErrorCode::UnknownMemberId,
-                Some(known) if &**known != member => return ErrorCode::FencedInstanceId,
+                None => return Err(ErrorCode::UnknownMemberId),
+                Some(known) if &**known != member => return Err(ErrorCode::FencedInstanceId),
                 Some(_) => {}
             }
         }
-        if self.members.contains_key(member) { ErrorCode::None } else { ErrorCode::UnknownMemberId }
+        if self.members.contains_key(member) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
+    }
+
+    pub(super) fn check_generation(&self, generation: i32) -> Result<(), ErrorCode> {
+        if generation == self.generation { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
     }
 
     /// Handles the join of a client without a member id.
-    fn join_new(
-        &mut self,
-        context: &mut Context<'_>,
-        request: JoinGroup,
-        ticket: Ticket,
-    ) -> Result<(), (ErrorCode, Name)> {
+    fn join_new(&mut self, context: &mut Context<'_>, request: JoinGroup, ticket: Ticket) {
         if self.unwritten {
             // Writes the new group, so that it is still listed after a change of coordinators.
             self.write(context);
@@ -142,7 +137,6 @@ impl ClassicGroup {
         } else {
             self.join_as(context, fresh, request, ticket);
         }
-        Ok(())
     }
 
     /// Adds a member and begins a rebalance, or joins the one under way.

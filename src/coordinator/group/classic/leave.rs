@@ -10,7 +10,8 @@ impl ClassicGroup {
     /// LeaveGroup. Returns the result for each member; one rebalance follows for all. A static member may be identified
     /// by its instance id alone.
     pub fn leave(&mut self, context: &mut Context<'_>, leavers: &[MemberIdentity]) -> Vec<ErrorCode> {
-        let errors: Vec<_> = leavers.iter().map(|leaver| self.leave_one(context, leaver)).collect();
+        let errors: Vec<_> =
+            leavers.iter().map(|leaver| self.leave_one(context, leaver).err().unwrap_or_default()).collect();
         let mut results = leavers.iter().zip(&errors);
         if let Some((gone, _)) = results.find(|(_, error)| **error == ErrorCode::None) {
             let reason = Reason::by("members leave", &gone.member, gone.reason.as_deref());
@@ -19,18 +20,16 @@ impl ClassicGroup {
         errors
     }
 
-    fn leave_one(&mut self, context: &mut Context<'_>, leaver: &MemberIdentity) -> ErrorCode {
-        let named = if leaver.member.is_empty() {
-            leaver.instance.as_ref().and_then(|instance| self.static_member(instance)).cloned()
+    fn leave_one(&mut self, context: &mut Context<'_>, leaver: &MemberIdentity) -> Result<(), ErrorCode> {
+        let member = if leaver.member.is_empty() {
+            let known = leaver.instance.as_ref().and_then(|instance| self.static_members.get(instance));
+            known.ok_or(ErrorCode::UnknownMemberId)?.clone()
         } else if self.pending.contains(&leaver.member) {
-            Some(leaver.member.clone())
+            leaver.member.clone()
         } else {
-            match self.check_member(&leaver.member, leaver.instance.as_deref()) {
-                ErrorCode::None => Some(leaver.member.clone()),
-                error => return error,
-            }
+            self.check_member(&leaver.member, leaver.instance.as_deref())?;
+            leaver.member.clone()
         };
-        let Some(member) = named else { return ErrorCode::UnknownMemberId };
         tracing::info!(
             group = %self.group,
             %member,
@@ -38,6 +37,6 @@ impl ClassicGroup {
             "member leaves"
         );
         self.remove(context, &member);
-        ErrorCode::None
+        Ok(())
     }
 }

@@ -67,8 +67,7 @@ impl Member {
             rebalance_timeout_ms: value.rebalance_timeout_ms,
             session_timeout_ms: value.session_timeout_ms,
             assignment: value.assignment,
-            waiting: Waiting::No,
-            is_new: false,
+            ..Self::default()
         }
     }
 

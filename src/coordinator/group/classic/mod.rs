@@ -106,12 +106,6 @@ pub enum Phase {
     },
 }
 
-impl Phase {
-    fn stable() -> Self {
-        Self::Stable { unsynced: BTreeSet::new() }
-    }
-}
-
 impl ClassicGroup {
     /// A group without members, not written yet.
     pub fn new(group: Name, now: Now) -> Self {
@@ -146,9 +140,10 @@ impl ClassicGroup {
         leader: Option<Name>,
         members: BTreeMap<Name, Member>,
     ) -> Self {
+        let stable = Phase::Stable { unsynced: BTreeSet::new() };
         let mut assembled = Self {
             group,
-            phase: if members.is_empty() { Phase::Empty } else { Phase::stable() },
+            phase: if members.is_empty() { Phase::Empty } else { stable },
             generation,
             protocol_type: (!protocol_type.is_empty()).then_some(protocol_type),
             protocol,
@@ -162,8 +157,7 @@ impl ClassicGroup {
 
     /// Runs after the shard was loaded: restarts the sessions of the members.
     pub fn loaded(&mut self, context: &mut Context<'_>) {
-        let sessions: Vec<Name> = self.members.keys().cloned().collect();
-        for member in &sessions {
+        for member in self.members.keys() {
             self.arm_session(context, member);
         }
         if self.members.len() > context.settings.max_size {
@@ -199,11 +193,6 @@ impl ClassicGroup {
     /// Whether `member` is the leader.
     pub fn is_leader(&self, member: &str) -> bool {
         self.leader.as_deref() == Some(member)
-    }
-
-    /// The member id for `instance`.
-    pub fn static_member(&self, instance: &str) -> Option<&Name> {
-        self.static_members.get(instance)
     }
 
     /// Writes the present state: a generation with its assignment, or an empty group.

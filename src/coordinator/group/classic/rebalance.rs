@@ -192,12 +192,9 @@ impl ClassicGroup {
         if self.leader.as_ref().is_some_and(joined) {
             return true;
         }
-        let next = self.members.iter().find(|(_, member)| member.awaits_join()).map(|(id, _)| id.clone());
-        if next.is_some() {
-            self.leader = next;
-            return true;
-        }
-        false
+        let Some(next) = self.members.keys().find(|id| joined(id)) else { return false };
+        self.leader = Some(next.clone());
+        true
     }
 
     /// `None` without members.
@@ -209,10 +206,9 @@ impl ClassicGroup {
     fn reset_assignments(&mut self, context: &mut Context<'_>) {
         let ids: Vec<Name> = self.members.keys().cloned().collect();
         for id in &ids {
-            if let Some(member) = self.members.get_mut(id) {
-                member.assignment = bytes::Bytes::new();
-            }
-            if self.members.get(id).is_some_and(|member| matches!(member.waiting, Waiting::Sync(_))) {
+            let Some(member) = self.members.get_mut(id) else { continue };
+            member.assignment = bytes::Bytes::new();
+            if matches!(member.waiting, Waiting::Sync(_)) {
                 self.release(context, id, ErrorCode::RebalanceInProgress);
                 self.arm_session(context, id);
             }
@@ -221,10 +217,8 @@ impl ClassicGroup {
 
     /// Starts a rebalance after a member was removed.
     pub(super) fn after_removal(&mut self, context: &mut Context<'_>, reason: &Reason<'_>) {
-        match self.phase {
-            Phase::Stable { .. } | Phase::Completing { .. } => self.prepare_rebalance(context, reason),
-            Phase::Preparing { .. } => self.complete_if_all_joined(context),
-            Phase::Empty => {}
+        if self.phase != Phase::Empty {
+            self.rebalance(context, reason);
         }
     }
 

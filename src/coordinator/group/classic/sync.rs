@@ -16,19 +16,11 @@ impl ClassicGroup {
     /// The leader's sync makes the group stable and is written. Members missing in its list get an empty assignment;
     /// unknown members are ignored.
     pub fn sync(&mut self, context: &mut Context<'_>, request: SyncGroup, ticket: Ticket) {
-        let error = self.check_sync(&request);
-        if error != ErrorCode::None {
+        if let Err(error) = self.check_sync(context, &request) {
             context.answer(ticket, Response::Sync(SyncGroupResponse::with_error(error)));
             return;
         }
         let member = &request.member;
-        if self.is_leader(member) && !self.has_room_for_sync(&request.assignments, context.settings) {
-            // Kafka returns this error if a group's record is too large for its log. The other members keep waiting
-            // for a valid sync of the leader.
-            let error = ErrorCode::UnknownServerError;
-            context.answer(ticket, Response::Sync(SyncGroupResponse::with_error(error)));
-            return;
-        }
         self.synced(context, member);
         if matches!(self.phase, Phase::Completing { .. }) {
             // The client timed out on an earlier sync or sent two concurrently.
@@ -45,23 +37,30 @@ impl ClassicGroup {
         }
     }
 
-    fn check_sync(&self, request: &SyncGroup) -> ErrorCode {
+    fn check_sync(&self, context: &Context<'_>, request: &SyncGroup) -> Result<(), ErrorCode> {
         let differs =
             |theirs: &Option<Name>, ours: &Option<Name>| theirs.is_some() && ours.is_some() && theirs != ours;
-        match self.check_member(&request.member, request.instance.as_deref()) {
-            ErrorCode::None => {}
-            error => return error,
-        }
-        if request.generation != self.generation {
-            ErrorCode::IllegalGeneration
-        } else if differs(&request.protocol_type, &self.protocol_type)
-            || differs(&request.protocol, &self.protocol)
+        self.check_member(&request.member, request.instance.as_deref())?;
+        self.check_generation(request.generation)?;
+        if differs(&request.protocol_type, &self.protocol_type) || differs(&request.protocol, &self.protocol)
         {
-            ErrorCode::InconsistentGroupProtocol
-        } else if matches!(self.phase, Phase::Preparing { .. }) {
-            ErrorCode::RebalanceInProgress
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
+        self.check_not_preparing()?;
+        if self.is_leader(&request.member) && !self.has_room_for_sync(&request.assignments, context.settings)
+        {
+            // Kafka returns this error if a group's record is too large for its log. The other members keep waiting
+            // for a valid sync of the leader.
+            return Err(ErrorCode::UnknownServerError);
+        }
+        Ok(())
+    }
+
+    fn check_not_preparing(&self) -> Result<(), ErrorCode> {
+        if matches!(self.phase, Phase::Preparing { .. }) {
+            Err(ErrorCode::RebalanceInProgress)
         } else {
-            ErrorCode::None
+            Ok(())
         }
     }
 
@@ -114,15 +113,10 @@ impl ClassicGroup {
         }
     }
 
-    pub fn heartbeat(&mut self, context: &mut Context<'_>, request: &Heartbeat) -> ErrorCode {
-        match self.check_member(&request.member, request.instance.as_deref()) {
-            ErrorCode::None if request.generation != self.generation => ErrorCode::IllegalGeneration,
-            ErrorCode::None => {
-                self.arm_session(context, &request.member);
-                let joins = matches!(self.phase, Phase::Preparing { .. });
-                if joins { ErrorCode::RebalanceInProgress } else { ErrorCode::None }
-            }
-            error => error,
-        }
+    pub fn heartbeat(&mut self, context: &mut Context<'_>, request: &Heartbeat) -> Result<(), ErrorCode> {
+        self.check_member(&request.member, request.instance.as_deref())?;
+        self.check_generation(request.generation)?;
+        self.arm_session(context, &request.member);
+        self.check_not_preparing()
     }
 }

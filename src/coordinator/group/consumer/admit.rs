@@ -81,7 +81,7 @@ impl ConsumerGroup {
         let id = if request.member.is_empty() { &request.fresh_member } else { &request.member };
         let known = match &request.instance {
             None => match self.members.get(id) {
-                None if !joins => return Err(self.unknown(id)),
+                None if !joins => return Err(unknown_member(id, &self.group)),
                 known => known,
             },
             Some(instance) => match self.static_member(instance) {
@@ -94,7 +94,7 @@ impl ConsumerGroup {
                     }
                     Some(owner)
                 }
-                owner => Some(self.check_instance(owner, id, instance)?),
+                _ => Some(self.check_instance(id, instance)?),
             },
         };
         if let Some(known) = known {
@@ -118,14 +118,17 @@ impl ConsumerGroup {
         self.members.get(self.index.statics.get(instance)?)
     }
 
-    /// Checks that `owner`, the member with this instance id, is `member`.
-    pub(super) fn check_instance<'a>(
-        &self,
-        owner: Option<&'a Member>,
-        member: &str,
-        instance: &str,
-    ) -> Result<&'a Member, Refused> {
-        let Some(owner) = owner else {
+    /// The member of a request, found by its instance id if it has one.
+    pub(super) fn known_member(&self, member: &str, instance: Option<&str>) -> Result<&Member, Refused> {
+        match instance {
+            None => self.members.get(member).ok_or_else(|| unknown_member(member, &self.group)),
+            Some(instance) => self.check_instance(member, instance),
+        }
+    }
+
+    /// Checks that the member with this instance id is `member`.
+    pub(super) fn check_instance(&self, member: &str, instance: &str) -> Result<&Member, Refused> {
+        let Some(owner) = self.static_member(instance) else {
             let message = format!("Instance id {instance} is unknown.");
             return Err(Refused::new(ErrorCode::UnknownMemberId, message));
         };
@@ -139,11 +142,6 @@ impl ConsumerGroup {
         Ok(owner)
     }
 
-    /// The error for a `member` that is not in the group.
-    pub(super) fn unknown(&self, member: &str) -> Refused {
-        unknown_member(member, &self.group)
-    }
-
     /// Resolves the request's pattern if no member subscribes to it yet.
     fn new_matches(
         &self,
@@ -151,19 +149,15 @@ impl ConsumerGroup {
         heartbeat: &ConsumerHeartbeat,
         known: Option<&Member>,
     ) -> Result<Option<Vec<Name>>, Refused> {
-        let Some(pattern) = heartbeat.request.topic_regex.as_ref().filter(|pattern| !pattern.is_empty())
-        else {
-            return Ok(None);
-        };
+        let pattern = heartbeat.request.topic_regex.as_ref().filter(|pattern| !pattern.is_empty());
+        let Some(pattern) = pattern else { return Ok(None) };
         if known.and_then(Member::pattern) == Some(pattern) || self.matches.contains_key(pattern) {
             return Ok(None);
         }
         let invalid = |message: String| Refused::new(ErrorCode::InvalidRegularExpression, message);
         let compiled = TopicPattern::new(pattern).map_err(invalid)?;
-        compiled
-            .resolve(context.image, &heartbeat.visible)
-            .map(Some)
-            .map_err(|error| invalid(error.to_string()))
+        let matched = compiled.resolve(context.image, &heartbeat.visible);
+        matched.map(Some).map_err(|error| invalid(error.to_string()))
     }
 }
 

@@ -66,12 +66,10 @@ impl ConsumerGroup {
         }
         let known = match &request.instance {
             Some(instance) if has_no_id => self.static_member(instance),
-            Some(instance) => Some(self.check_instance(self.static_member(instance), &id, instance)?),
+            Some(instance) => Some(self.check_instance(&id, instance)?),
             None => None,
         };
-        let Some(preferred) = request.protocols.first().cloned() else {
-            return Err(ErrorCode::InconsistentGroupProtocol);
-        };
+        let preferred = request.protocols.first().cloned().ok_or(ErrorCode::InconsistentGroupProtocol)?;
         let subscription = consumer_protocol::subscription(&preferred.metadata);
         let subscription = subscription.map_err(|_| ErrorCode::UnknownServerError)?;
         // Kafka accepts any member id here. A removed member may still have partitions that now belong to others, so
@@ -173,7 +171,7 @@ impl ConsumerGroup {
     }
 
     fn try_sync(&self, context: &mut Context<'_>, request: &SyncGroup) -> Result<bytes::Bytes, ErrorCode> {
-        let member = self.classic_member(&request.member, request.instance.as_ref(), request.generation)?;
+        let member = self.classic_member(&request.member, request.instance.as_deref(), request.generation)?;
         let preferred = member.metadata.classic.as_ref().and_then(|classic| classic.protocols.first());
         let preferred = preferred.ok_or(ErrorCode::UnknownMemberId)?;
         let differs = |sent: &Option<Name>, known: &str| sent.as_deref().is_some_and(|sent| sent != known);
@@ -188,8 +186,7 @@ impl ConsumerGroup {
         self.disarm_classic(context, &member.id);
         self.arm_session(context, &member.id);
         let version = consumer_protocol::version(&preferred.metadata).unwrap_or(0);
-        let assigned = current.assigned.iter().map(|(topic, partitions)| (topic, partitions.keys()));
-        Ok(consumer_protocol::encode_assignment(version, &by_name(context.image, assigned)))
+        Ok(consumer_protocol::encode_assignment(version, &by_name(context.image, &current.assigned)))
     }
 
     /// Heartbeat of a classic member: REBALANCE_IN_PROGRESS if it can move closer to its target.
@@ -198,7 +195,7 @@ impl ConsumerGroup {
         context: &mut Context<'_>,
         request: &Heartbeat,
     ) -> Result<(), ErrorCode> {
-        let instance = request.instance.as_ref();
+        let instance = request.instance.as_deref();
         let id = self.classic_member(&request.member, instance, request.generation)?.id.clone();
         self.arm_session(context, &id);
         if self.is_stale {
@@ -228,31 +225,21 @@ impl ConsumerGroup {
     }
 
     fn leaver(&self, leaver: &MemberIdentity) -> Result<&Name, Refused> {
-        let known = match &leaver.instance {
-            None => self.members.get(&leaver.member).ok_or_else(|| self.unknown(&leaver.member))?,
-            Some(instance) => {
-                let owner = self.static_member(instance);
-                let member = match owner {
-                    Some(owner) if leaver.member.is_empty() => &owner.id,
-                    _ => &leaver.member,
-                };
-                self.check_instance(owner, member, instance)?
-            }
-        };
-        Ok(&known.id)
+        let instance = leaver.instance.as_deref();
+        match instance.and_then(|instance| self.static_member(instance)) {
+            Some(owner) if leaver.member.is_empty() => Ok(&owner.id),
+            _ => Ok(&self.known_member(&leaver.member, instance)?.id),
+        }
     }
 
     /// Finds the classic member of a request and checks its generation.
     fn classic_member(
         &self,
-        id: &Name,
-        instance: Option<&Name>,
+        id: &str,
+        instance: Option<&str>,
         generation: i32,
     ) -> Result<&Member, ErrorCode> {
-        let member = match instance {
-            None => self.members.get(id).ok_or(ErrorCode::UnknownMemberId)?,
-            Some(instance) => self.check_instance(self.static_member(instance), id, instance)?,
-        };
+        let member = self.known_member(id, instance)?;
         if !member.is_classic() {
             return Err(ErrorCode::UnknownMemberId);
         }

@@ -6,7 +6,6 @@
 use super::ConsumerGroup;
 use super::member::{Member, Owned};
 use crate::coordinator::group::command::{CommitTopic, OffsetCommit, OffsetFetch};
-use crate::coordinator::group::context::Context;
 use crate::protocol::error::ErrorCode;
 use crate::types::TopicId;
 
@@ -15,7 +14,7 @@ impl ConsumerGroup {
     ///
     /// Errors: UNKNOWN_MEMBER_ID; for an epoch that is too new STALE_MEMBER_EPOCH, or ILLEGAL_GENERATION for a classic member;
     /// UNSUPPORTED_VERSION if the response would be STALE_MEMBER_EPOCH but the request version does not support it.
-    pub fn check_commit(&mut self, _: &mut Context<'_>, request: &OffsetCommit) -> Result<(), ErrorCode> {
+    pub fn check_commit(&self, request: &OffsetCommit) -> Result<(), ErrorCode> {
         if self.is_admin_commit(request) {
             return Ok(());
         }

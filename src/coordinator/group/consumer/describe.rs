@@ -15,17 +15,14 @@ const MEMBER_CONSUMER: i8 = 1;
 impl ConsumerGroup {
     /// For ConsumerGroupDescribe.
     pub fn described(&self, context: &Context<'_>) -> DescribedConsumerGroup {
+        let members = self.members.values().map(|member| self.described_member(context.image, member));
         DescribedConsumerGroup {
             group: self.group.clone(),
             state: self.state().name().into(),
             epoch: self.epoch,
             assignment_epoch: self.assignment_epoch,
             assignor: self.assignor(context.settings),
-            members: self
-                .members
-                .values()
-                .map(|member| self.described_member(context.image, member))
-                .collect(),
+            members: members.collect(),
             ..DescribedConsumerGroup::default()
         }
     }

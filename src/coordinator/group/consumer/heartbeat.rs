@@ -58,11 +58,7 @@ impl ConsumerGroup {
         context: &mut Context<'_>,
         request: &ConsumerGroupHeartbeat,
     ) -> Result<Response, Refused> {
-        let member = match &request.instance {
-            None => self.members.get(&request.member).ok_or_else(|| self.unknown(&request.member))?,
-            Some(instance) => self.check_instance(self.static_member(instance), &request.member, instance)?,
-        };
-        let id = member.id.clone();
+        let id = self.known_member(&request.member, request.instance.as_deref())?.id.clone();
         if request.epoch == LEAVE_STATIC {
             self.leave_temporarily(context, &id);
         } else {

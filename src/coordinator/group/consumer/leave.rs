@@ -20,8 +20,7 @@ impl ConsumerGroup {
         // A new coordinator does not know when the last member left. Offsets must expire although coordinators change every day.
         let expired = context.settings.offsets_retention_ms.saturating_sub(KEPT_AFTER_LOAD_MS).max(0);
         self.empty_since = context.now.wall_ms.saturating_sub(expired);
-        let members: Vec<Name> = self.members.keys().cloned().collect();
-        for member in &members {
+        for member in self.members.keys() {
             self.arm_session(context, member);
             self.arm_rebalance(context, member);
         }

@@ -9,11 +9,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-
 use super::ConsumerGroup;
 use super::member::{Current, Member, MemberState, Owned};
-use crate::coordinator::group::classic::{self, CONSUMER, ClassicGroup, Waiting};
+use crate::coordinator::group::classic::{self, CONSUMER, ClassicGroup};
 use crate::coordinator::group::command::{GroupState, Name, Partitions, PartitionsByName};
 use crate::coordinator::group::context::Context;
 use crate::coordinator::group::heartbeats::{Refused, sorted_names};
@@ -119,14 +117,12 @@ impl Upgrade {
         members.iter_mut().for_each(|(_, member)| keep_free(&mut member.assigned, &mut owned));
         members.iter_mut().for_each(|(_, member)| keep_free(&mut member.claimed, &mut owned));
         for (member, taken) in &members {
-            let value = Some(taken.metadata.clone());
-            self.write(ConsumerRecord::Member(member.clone(), value));
+            self.write(ConsumerRecord::Member(member.clone(), Some(taken.metadata.clone())));
         }
         let value = ConsumerGroupValue { epoch, metadata_hash: self.group.hash_topics(image) };
         self.write(ConsumerRecord::Group(Some(value)));
         for (member, taken) in &members {
-            let value = Some(taken.assigned.clone());
-            self.write(ConsumerRecord::Target(member.clone(), value));
+            self.write(ConsumerRecord::Target(member.clone(), Some(taken.assigned.clone())));
         }
         let value = TargetAssignmentEpochValue { epoch, timestamp: 0 };
         self.write(ConsumerRecord::TargetEpoch(Some(value)));
@@ -303,26 +299,19 @@ fn classic_member(image: &ClusterImage, member: &Member, protocol: Option<&str>)
         rebalance_timeout_ms: metadata.rebalance_timeout_ms,
         session_timeout_ms: classic.session_timeout_ms,
         protocols: classic.protocols,
-        assignment: Bytes::new(),
-        waiting: Waiting::No,
-        is_new: false,
+        ..classic::Member::default()
     };
     let version = consumer_protocol::version(&known.metadata(protocol)).unwrap_or(0);
-    let owned = member.current.owned();
-    let owned = owned.iter().map(|(topic, partitions)| (topic, partitions.keys()));
-    known.assignment = consumer_protocol::encode_assignment(version, &by_name(image, owned));
+    known.assignment =
+        consumer_protocol::encode_assignment(version, &by_name(image, &member.current.owned()));
     Some(known)
 }
 
 /// Partitions by topic name, for classic members. Topics that no longer exist are left out.
-pub(super) fn by_name<'a, P, I>(image: &ClusterImage, partitions: P) -> PartitionsByName
-where
-    P: IntoIterator<Item = (&'a TopicId, I)>,
-    I: IntoIterator<Item = &'a i32>,
-{
-    let named = partitions.into_iter().filter_map(|(id, partitions)| {
+pub(super) fn by_name(image: &ClusterImage, owned: &Owned) -> PartitionsByName {
+    let named = owned.iter().filter_map(|(id, partitions)| {
         let topic = image.topic_by_id(*id)?;
-        Some((topic.name.as_str().into(), partitions.into_iter().copied().collect()))
+        Some((topic.name.as_str().into(), partitions.keys().copied().collect()))
     });
     let mut named: PartitionsByName = named.collect();
     named.sort_unstable();

@@ -9,7 +9,7 @@ use super::member::Member;
 use super::reconcile::Reconciliation;
 use crate::config::GroupConfig;
 use crate::coordinator::group::assignor::{Assignment, GroupSpec, MemberSpec, NOTHING, TopicSpec, assign};
-use crate::coordinator::group::command::{Name, Partitions};
+use crate::coordinator::group::command::{GroupState, Name, Partitions};
 use crate::coordinator::group::context::Context;
 use crate::coordinator::group::records::{ConsumerRecord, TargetAssignmentEpochValue};
 use crate::metadata::image::{ClusterImage, TopicImage};
@@ -22,10 +22,7 @@ impl ConsumerGroup {
     /// Computes the target of the group epoch, if it is missing and the assignment interval allows it. Otherwise sets
     /// a deadline for it.
     pub(super) fn maybe_assign(&mut self, context: &mut Context<'_>) {
-        if self.epoch > self.assignment_epoch
-            && !self.members.is_empty()
-            && self.assignment_wait_ms(context) == 0
-        {
+        if self.state() == GroupState::Assigning && self.assignment_wait_ms(context) == 0 {
             let target = self.compute_target(context);
             self.write_target(context, target);
         }

@@ -4,7 +4,7 @@
 use super::ConsumerGroup;
 use super::member::{Member, MemberState};
 use crate::config::Range;
-use crate::coordinator::group::command::Name;
+use crate::coordinator::group::command::{GroupState, Name};
 use crate::coordinator::group::context::Context;
 use crate::coordinator::group::heartbeats::{assignment_wait_ms, short_interval};
 use crate::coordinator::group::timers::TimerKey;
@@ -63,7 +63,7 @@ impl ConsumerGroup {
     /// Sets the deadline at which a pending target may be computed; cancels it if none is pending.
     pub(super) fn arm_assignment(&self, context: &mut Context<'_>) {
         let key = TimerKey::Assignment(self.group.clone());
-        if self.epoch > self.assignment_epoch && !self.members.is_empty() {
+        if self.state() == GroupState::Assigning {
             let wait_ms = self.assignment_wait_ms(context);
             context.timers.set(key, context.now.elapsed_ms + wait_ms);
         } else {

@@ -160,9 +160,7 @@ impl Shard for GroupShard {
     /// Starts the sessions and creates the groups that have only offsets.
     fn loaded(&mut self, context: &mut Context<'_>) {
         for group in self.offsets.groups() {
-            self.groups
-                .entry(group.clone())
-                .or_insert_with(|| Group::Classic(ClassicGroup::new(group.clone(), context.now)));
+            self.add_group_of_offsets(context, &group);
         }
         set_next_expiry(context, false);
         for group in self.groups.values_mut() {
@@ -180,13 +178,14 @@ impl Shard for GroupShard {
                     Response::Sync(SyncGroupResponse::with_error(ErrorCode::UnknownMemberId))
                 }
             },
-            Command::Heartbeat(request) => Response::Heartbeat(match self.groups.get_mut(&request.group) {
-                Some(Group::Classic(group)) => group.heartbeat(context, &request),
-                Some(Group::Consumer(group)) => {
-                    group.heartbeat_classic(context, &request).err().unwrap_or_default()
-                }
-                Some(Group::Share(_)) | None => ErrorCode::UnknownMemberId,
-            }),
+            Command::Heartbeat(request) => {
+                let checked = match self.groups.get_mut(&request.group) {
+                    Some(Group::Classic(group)) => group.heartbeat(context, &request),
+                    Some(Group::Consumer(group)) => group.heartbeat_classic(context, &request),
+                    Some(Group::Share(_)) | None => Err(ErrorCode::UnknownMemberId),
+                };
+                Response::Heartbeat(checked.err().unwrap_or_default())
+            }
             Command::Leave(request) => Response::Leave(self.leave(context, &request)),
             Command::ConsumerHeartbeat(heartbeat) => {
                 Response::ConsumerHeartbeat(self.consumer_heartbeat(context, &heartbeat))

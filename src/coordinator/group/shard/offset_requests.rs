@@ -15,7 +15,7 @@ impl GroupShard {
         let checked = match self.groups.get_mut(&request.group) {
             _ if is_too_large(context, request) => Err(ErrorCode::InvalidCommitOffsetSize),
             Some(Group::Classic(group)) => group.check_commit(context, request),
-            Some(Group::Consumer(group)) => group.check_commit(context, request),
+            Some(Group::Consumer(group)) => group.check_commit(request),
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             None if request.generation < 0 => Ok(()),
             None if request.knows_stale_epoch => Err(ErrorCode::GroupIdNotFound),
@@ -69,7 +69,7 @@ impl GroupShard {
     }
 
     /// Creates a group that has only offsets. It needs no record: a replay of its offsets creates it again.
-    fn add_group_of_offsets(&mut self, context: &Context<'_>, name: &Name) {
+    pub(super) fn add_group_of_offsets(&mut self, context: &Context<'_>, name: &Name) {
         if !self.groups.contains_key(name) && self.offsets.has_group(name) {
             self.groups.insert(name.clone(), Group::Classic(ClassicGroup::new(name.clone(), context.now)));
         }
