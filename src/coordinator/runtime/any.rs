@@ -68,18 +68,17 @@ impl<S: Shard> AnyCoordinator for Coordinator<S> {
         let before = self.shards.load_full();
         let mut after = BTreeMap::new();
         for led in led {
-            let same = before
-                .get(&led.index)
-                .filter(|shard| (shard.topic, shard.epoch) == (led.topic, led.epoch) && !shard.is_gone())
-                .cloned();
-            let shard = same.unwrap_or_else(|| {
+            let old = before.get(&led.index);
+            let same =
+                old.filter(|shard| (shard.topic, shard.epoch) == (led.topic, led.epoch) && !shard.is_gone());
+            let shard = same.cloned().unwrap_or_else(|| {
                 // ORDER: the old epoch ends before the new one starts to read.
-                if let Some(old) = before.get(&led.index) {
+                if let Some(old) = old {
                     old.resign();
                 }
-                OwnedShard::begin(led.index, led.topic, led.epoch, led.log, Arc::clone(&self.shared))
+                OwnedShard::begin(led, Arc::clone(&self.shared))
             });
-            after.insert(led.index, shard);
+            after.insert(shard.index, shard);
         }
         for (index, old) in before.iter() {
             if !after.contains_key(index) {

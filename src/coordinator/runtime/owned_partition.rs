@@ -12,6 +12,7 @@ use tracing::{error, info};
 use super::active::{Active, Reply, Target, Work};
 use super::alarm::NEVER;
 use super::batches::{self, Replayed};
+use super::coordinator::OwnedPartition;
 use super::log::{CoordinatorLog, ShardLogError};
 use super::shard::{Context, CoordinatorResult, Shard};
 use super::shared::Shared;
@@ -64,13 +65,8 @@ impl<S: Shard> State<S> {
 
 impl<S: Shard> OwnedShard<S> {
     /// Starts to load. Completes immediately if the log is empty.
-    pub fn begin(
-        index: i32,
-        topic: TopicId,
-        epoch: LeaderEpoch,
-        log: Arc<dyn CoordinatorLog>,
-        shared: Arc<Shared<S>>,
-    ) -> Arc<Self> {
+    pub fn begin(led: OwnedPartition, shared: Arc<Shared<S>>) -> Arc<Self> {
+        let OwnedPartition { index, topic, epoch, log } = led;
         let deadline = AtomicI64::new(NEVER);
         let (has_new_image, state) = (AtomicBool::new(false), Mutex::new(State::Loading(0)));
         let shard = Self { index, topic, epoch, log, shared, deadline, has_new_image, state };
@@ -310,7 +306,7 @@ impl<S: Shard> OwnedShard<S> {
         self.deadline.store(NEVER, Ordering::SeqCst);
         active.end(refused.code());
         if leads {
-            self.shared.count(|totals| totals.dropped += 1);
+            self.shared.totals.lock().dropped += 1;
             error!(
                 partition = self.index,
                 epoch = %self.epoch,
@@ -348,7 +344,7 @@ impl<S: Shard> OwnedShard<S> {
             match this.replayed(attempt).await {
                 Ok(Some((shard, end, replayed))) => {
                     let took = this.shared.clock.elapsed().saturating_sub(begun);
-                    this.shared.count(|totals| totals.loaded(took, &replayed));
+                    this.shared.totals.lock().loaded(took, &replayed);
                     this.log_loaded(took, &replayed);
                     this.activate(attempt, shard, end);
                 }

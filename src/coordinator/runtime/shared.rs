@@ -41,10 +41,6 @@ impl<S: Shard> Shared<S> {
         Now { wall_ms: self.clock.now_ms(), elapsed_ms }
     }
 
-    pub fn count(&self, add: impl FnOnce(&mut Totals)) {
-        add(&mut self.totals.lock());
-    }
-
     pub fn next_ticket(&self) -> Ticket {
         Ticket(self.tickets.fetch_add(1, Ordering::Relaxed))
     }

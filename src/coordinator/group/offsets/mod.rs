@@ -68,9 +68,7 @@ impl Offsets {
             }
             (None, _) => {
                 self.pending.remove(group, topic, partition);
-                if let Some(key) = self.table.key(group, topic, partition) {
-                    self.table.remove(key);
-                }
+                self.table.remove(group, topic, partition);
             }
         }
     }
@@ -196,8 +194,7 @@ impl Offsets {
         let Some(requested) = &request.topics else { return self.fetch_all(image, request) };
         let fetched = |topic: &OffsetFetchTopic| {
             let partitions = topic.partitions.iter().map(|index| {
-                let key = self.table.key(&request.group, &topic.name, *index);
-                let entry = key.and_then(|key| self.table.get(key));
+                let entry = self.table.get(&request.group, &topic.name, *index);
                 let entry = entry.filter(|entry| is_same(entry.topic_id, topic.id));
                 self.fetch_one(request, &topic.name, topic.id, *index, entry)
             });
@@ -235,16 +232,9 @@ impl Offsets {
             let error = ErrorCode::UnstableOffsetCommit;
             return FetchedOffset { index, error, ..FetchedOffset::default() };
         }
-        entry.map_or_else(
-            || FetchedOffset { index, ..FetchedOffset::default() },
-            |entry| FetchedOffset {
-                index,
-                offset: entry.offset,
-                leader_epoch: entry.leader_epoch,
-                metadata: entry.metadata(),
-                error: ErrorCode::None,
-            },
-        )
+        let Some(entry) = entry else { return FetchedOffset { index, ..FetchedOffset::default() } };
+        let table::StoredOffset { offset, leader_epoch, .. } = *entry;
+        FetchedOffset { index, offset, leader_epoch, metadata: entry.metadata(), error: ErrorCode::None }
     }
 
     /// Deletes offsets of topics without subscribers; returns GROUP_SUBSCRIBED_TO_TOPIC for topics that the group
@@ -260,10 +250,7 @@ impl Offsets {
             let error = if reads(topic) { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
             if error == ErrorCode::None {
                 for partition in partitions {
-                    let committed = self
-                        .table
-                        .key(&request.group, topic, *partition)
-                        .is_some_and(|key| self.table.get(key).is_some());
+                    let committed = self.table.get(&request.group, topic, *partition).is_some();
                     if committed || self.pending.contains(&request.group, topic, *partition) {
                         self.delete_one(context, &request.group, topic, *partition);
                     }
@@ -380,11 +367,9 @@ impl Offsets {
         before: &Name,
         partition: i32,
     ) {
-        let stored = |topic: &str| self.table.get(self.table.key(group, topic, partition)?);
+        let stored = |topic: &str| self.table.get(group, topic, partition);
         let Some(entry) = stored(before) else { return };
-        let Some(now) = context.image.topic_by_id(entry.topic_id) else {
-            return;
-        };
+        let Some(now) = context.image.topic_by_id(entry.topic_id) else { return };
         let is_newer = stored(now.name.as_str()).is_some_and(|there| there.topic_id == now.id);
         if !is_newer && !self.pending.contains(group, &now.name.as_str().into(), partition) {
             let (topic, value) = (Name::from(now.name.as_str()), Some(entry.value()));
@@ -396,10 +381,8 @@ impl Offsets {
     /// As [`Offsets::forget_deleted_topics`], for offsets of open transactions.
     fn forget_pending_of_deleted_topics(&mut self, context: &mut Context<'_>) -> bool {
         let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.turn.records.len());
-        let gone = self
-            .pending
-            .newest()
-            .filter(|((_, topic, _), value)| is_gone(context.image, topic, value.topic_id));
+        let pending = self.pending.newest();
+        let gone = pending.filter(|((_, topic, _), value)| is_gone(context.image, topic, value.topic_id));
         let gone: Vec<GroupPartition> = gone.map(|(key, _)| key.clone()).take(records_left + 1).collect();
         for (group, topic, partition) in gone.iter().take(records_left) {
             self.delete_one(context, group, topic, *partition);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::coordinator::group::command::Name;
 
 /// Names by number and numbers by name. The number of an unused name is reused.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Names<T> {
     numbers: BTreeMap<Name, u32>,
     slots: Vec<Option<Slot<T>>>,
@@ -19,12 +19,6 @@ pub(super) struct Slot<T> {
     /// Data about the name.
     pub(super) about: T,
     uses: u32,
-}
-
-impl<T> Default for Names<T> {
-    fn default() -> Self {
-        Self { numbers: BTreeMap::new(), slots: Vec::new(), free: Vec::new() }
-    }
 }
 
 impl<T: Default> Names<T> {

@@ -44,16 +44,10 @@ struct Open {
 }
 
 /// The values of the last producers: of at least `COUNT`, and at most twice as many.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Recent<V, const COUNT: usize> {
     newest: BTreeMap<ProducerId, V>,
     older: BTreeMap<ProducerId, V>,
-}
-
-impl<V, const COUNT: usize> Default for Recent<V, COUNT> {
-    fn default() -> Self {
-        Self { newest: BTreeMap::new(), older: BTreeMap::new() }
-    }
 }
 
 impl<V, const COUNT: usize> Recent<V, COUNT> {

@@ -116,18 +116,19 @@ impl Table {
         }
     }
 
-    pub(super) fn remove(&mut self, key: OffsetKey) {
+    pub(super) fn remove(&mut self, group: &str, topic: &str, partition: i32) {
+        let Some(key) = self.key(group, topic, partition) else { return };
         if self.entries.remove(&key).is_some() {
             self.groups.release(key.group);
             self.topics.release(key.topic);
         }
     }
 
-    pub(super) fn get(&self, key: OffsetKey) -> Option<&StoredOffset> {
-        self.entries.get(&key)
+    pub(super) fn get(&self, group: &str, topic: &str, partition: i32) -> Option<&StoredOffset> {
+        self.entries.get(&self.key(group, topic, partition)?)
     }
 
-    pub(super) fn key(&self, group: &str, topic: &str, partition: i32) -> Option<OffsetKey> {
+    fn key(&self, group: &str, topic: &str, partition: i32) -> Option<OffsetKey> {
         Some(OffsetKey { group: self.groups.number(group)?, topic: self.topics.number(topic)?, partition })
     }
 
@@ -188,9 +189,6 @@ impl Table {
 
 /// The keys of a group for the topics with these numbers.
 const fn keys(group: u32, first: u32, last: u32) -> RangeInclusive<OffsetKey> {
-    OffsetKey { group, topic: first, partition: i32::MIN }..=OffsetKey {
-        group,
-        topic: last,
-        partition: i32::MAX,
-    }
+    let start = OffsetKey { group, topic: first, partition: i32::MIN };
+    start..=OffsetKey { group, topic: last, partition: i32::MAX }
 }

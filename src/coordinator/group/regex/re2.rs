@@ -122,12 +122,7 @@ fn escape(rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), String
             }
             if rest.peek() == Some(&'{') || out.ends_with('{') {
                 // The braces belong to the name, not to a repetition.
-                for c in rest.by_ref() {
-                    out.push(c);
-                    if c == '}' {
-                        break;
-                    }
-                }
+                copy_to_closing_brace(rest, out);
             } else {
                 out.extend(rest.next());
             }
@@ -135,21 +130,24 @@ fn escape(rest: &mut Peekable<Chars<'_>>, out: &mut String) -> Result<(), String
         Some('x') => {
             out.push_str(r"\x");
             if rest.peek() == Some(&'{') {
-                for c in rest.by_ref() {
-                    out.push(c);
-                    if c == '}' {
-                        break;
-                    }
-                }
+                copy_to_closing_brace(rest, out);
             }
         }
         Some(c @ '0'..='7') => octal(c, rest, out),
         Some(c @ ('u' | 'U')) => return Err(format!("invalid escape sequence: `\\{c}`")),
-        Some('<') => out.push('<'),
-        Some('>') => out.push('>'),
+        Some(c @ ('<' | '>')) => out.push(c),
         Some(c) => out.extend(['\\', c]),
     }
     Ok(())
+}
+
+fn copy_to_closing_brace(rest: &mut Peekable<Chars<'_>>, out: &mut String) {
+    for c in rest.by_ref() {
+        out.push(c);
+        if c == '}' {
+            break;
+        }
+    }
 }
 
 /// Handles an octal escape of at most three digits, after the backslash and `first`. A single digit other than `0`

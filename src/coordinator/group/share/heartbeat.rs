@@ -160,7 +160,7 @@ impl ShareGroup {
         }
         let members =
             self.members.iter().map(|(id, member)| (id, subscribed(context.image, &member.metadata)));
-        for (id, partitions) in simple::assign(&members.collect(), self.states.initialized(), &self.targets) {
+        for (id, partitions) in simple::assign(&members.collect(), self.initialized(), &self.targets) {
             if self.targets.get(&id) != Some(&partitions) {
                 self.write(context, ShareRecord::Target(id, Some(MemberAssignment { partitions })));
             }

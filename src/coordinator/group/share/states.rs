@@ -38,10 +38,6 @@ enum Purpose {
 }
 
 impl States {
-    pub(super) const fn initialized(&self) -> &Partitions {
-        &self.initialized
-    }
-
     fn is_initialized(&self, (topic, index): (TopicId, i32)) -> bool {
         self.initialized.get(&topic).is_some_and(|indexes| indexes.contains(&index))
     }
@@ -252,9 +248,7 @@ impl ShareGroup {
             topics.collect()
         };
         let (unsettled, initialized) = (listed(states.unsettled), listed(states.initialized));
-        self.write(
-            context,
-            ShareRecord::States(Some(ShareStatesValue { unsettled, initialized, deleting: Vec::new() })),
-        );
+        let value = ShareStatesValue { unsettled, initialized, deleting: Vec::new() };
+        self.write(context, ShareRecord::States(Some(value)));
     }
 }
