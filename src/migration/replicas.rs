@@ -67,10 +67,8 @@ pub fn adopt(
         _ => true,
     });
     for (broker, incarnation) in incarnations {
-        backup.put(
-            &Key::BrokerLast(*broker),
-            BrokerLastValue { incarnation: *incarnation, directories: Vec::new() },
-        );
+        let value = BrokerLastValue { incarnation: *incarnation, directories: Vec::new() };
+        backup.put(&Key::BrokerLast(*broker), value);
     }
     let mut left_out = BTreeSet::new();
     for topic in image.topics.values().filter(|topic| !topic.deleting) {

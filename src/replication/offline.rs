@@ -179,8 +179,7 @@ fn without_log(
     let members = || state.isr.iter().chain(&state.elr);
     // This is empty if another broker has already given up being the last known leader: the role never returns to that broker.
     let others = || members().map(|entry| entry.id).filter(|id| *id != me.id && state.replicas.contains(id));
-    let accepts_leadership =
-        |id: &BrokerId| image.brokers.get(id).is_some_and(|live| live.accepts_leadership());
+    let accepts_leadership = |id: &BrokerId| election::accepts_leadership(image, *id);
     let change = others().find(accepts_leadership).filter(|_| is_last_known).and_then(|next| {
         let preconditions = [Precondition::BrokerEpochCurrent(me)].into_iter();
         let preconditions = preconditions.chain(members::lost(image, members()));

@@ -56,6 +56,12 @@ pub struct PartitionAssignment {
     pub size_bytes: u64,
 }
 
+impl PartitionAssignment {
+    const fn move_to(&self, replicas: Vec<BrokerId>, copies: usize) -> Move {
+        Move { topic: self.topic, partition: self.partition, replicas, copies }
+    }
+}
+
 /// New replicas of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
@@ -210,10 +216,8 @@ impl<'a> Draft<'a> {
 
     /// Replaces the replica on `from` by one on `to`.
     fn replace(&mut self, index: usize, from: BrokerId, to: BrokerId) {
-        let (Some(placed), Some(replicas)) = (self.partitions.get(index), self.replicas.get_mut(index))
-        else {
-            return;
-        };
+        let Some(placed) = self.partitions.get(index) else { return };
+        let Some(replicas) = self.replicas.get_mut(index) else { return };
         if let Some(replica) = replicas.iter_mut().find(|id| **id == from) {
             *replica = to;
             self.changed.insert(index);
@@ -241,21 +245,16 @@ impl<'a> Draft<'a> {
     }
 
     fn empty_leaving(&mut self) {
-        for index in 0..self.partitions.len() {
-            let leaving: Vec<BrokerId> = self
-                .replicas_of(index)
-                .iter()
-                .copied()
-                .filter(|id| self.part(*id) == BrokerPolicy::Leaves)
-                .collect();
+        for (index, placed) in self.partitions.iter().enumerate() {
+            let mut leaving = self.replicas_of(index).to_vec();
+            leaving.retain(|id| self.part(*id) == BrokerPolicy::Leaves);
             for from in leaving {
                 if !self.is_open(index) {
                     continue;
                 }
-                match (self.taker(index, from), self.partitions.get(index)) {
-                    (Some(to), _) => self.replace(index, from, to),
-                    (None, Some(placed)) => self.stuck.push((placed.topic, placed.partition)),
-                    (None, None) => {}
+                match self.taker(index, from) {
+                    Some(to) => self.replace(index, from, to),
+                    None => self.stuck.push((placed.topic, placed.partition)),
                 }
             }
         }
@@ -378,12 +377,7 @@ impl<'a> Draft<'a> {
         let after = leaders::even(&takers, self.replicas.clone(), is_moving);
         let other_order = |(index, replicas): (usize, Vec<BrokerId>)| {
             let placed = self.partitions.get(index)?;
-            (self.replicas_of(index) != replicas).then_some(Move {
-                topic: placed.topic,
-                partition: placed.partition,
-                replicas,
-                copies: 0,
-            })
+            (self.replicas_of(index) != replicas).then(|| placed.move_to(replicas, 0))
         };
         let leaders = after.into_iter().enumerate().filter_map(other_order).collect();
         Plan { leaders, ..self.into_plan() }
@@ -393,12 +387,7 @@ impl<'a> Draft<'a> {
         let changed = self.changed.iter().filter_map(|index| {
             let (placed, replicas) = (self.partitions.get(*index)?, self.replicas_of(*index));
             let copies = replicas.iter().filter(|id| !placed.replicas.contains(id)).count();
-            (replicas != placed.replicas).then(|| Move {
-                topic: placed.topic,
-                partition: placed.partition,
-                replicas: replicas.to_vec(),
-                copies,
-            })
+            (replicas != placed.replicas).then(|| placed.move_to(replicas.to_vec(), copies))
         });
         Plan { moves: changed.collect(), leaders: Vec::new(), stuck: self.stuck }
     }

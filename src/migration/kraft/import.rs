@@ -58,10 +58,7 @@ pub fn import(
     import.acls(metadata.acls.values());
     import.users(metadata.users.values());
     if !metadata.tokens.is_empty() {
-        import.leave_out(
-            format!("{} delegation tokens", metadata.tokens.len()),
-            "left out: clients must get new ones",
-        );
+        import.leave_out(format!("{} delegation tokens", metadata.tokens.len()), "clients must get new ones");
     }
     if metadata.producer_ids_next > 0 {
         import.backup.put(&Key::ProducerIds, ProducerIdsValue { next: metadata.producer_ids_next });
@@ -70,25 +67,23 @@ pub fn import(
 }
 
 impl Import<'_> {
-    fn leave_out(&mut self, what: impl Into<String>, why: impl Into<String>) {
-        self.differences.push(Difference { what: what.into(), why: why.into() });
+    fn leave_out(&mut self, what: String, why: &str) {
+        self.differences.push(Difference { what, why: format!("left out: {why}") });
     }
 
     fn topic(&mut self, id: TopicId, topic: &KafkaTopic, metadata: &KafkaMetadata) {
         let what = format!("topic {}", topic.name);
         let Ok(name) = TopicName::new(&topic.name) else {
-            return self.leave_out(what, "left out: the name is not valid");
+            return self.leave_out(what, "the name is not valid");
         };
         let config = metadata.configs.get(&(TOPIC, topic.name.clone()));
         if config.and_then(|config| config.get(REMOTE_STORAGE)).is_some_and(|value| value == "true") {
-            return self.leave_out(
-                what,
-                "left out: its older records are in remote storage, which ketcd does not read",
-            );
+            return self
+                .leave_out(what, "its older records are in remote storage, which ketcd does not read");
         }
         if !topic.partitions.keys().copied().eq(0..i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))
         {
-            return self.leave_out(what, "left out: the metadata lacks one of its partitions");
+            return self.leave_out(what, "the metadata lacks one of its partitions");
         }
         let replicas = |partition: &Partition| partition.replicas.iter().copied().map(BrokerId).collect();
         let value = TopicValue {
@@ -127,9 +122,7 @@ impl Import<'_> {
             match checked {
                 Ok(()) => drop(accepted.insert(key.clone(), value.clone())),
                 // Without the value: it may be a secret.
-                Err(why) => {
-                    self.leave_out(format!("configuration {key} of {described}"), format!("left out: {why}"))
-                }
+                Err(why) => self.leave_out(format!("configuration {key} of {described}"), &why),
             }
         }
         if let Some(entity) = entity.filter(|_| !accepted.is_empty()) {
@@ -146,7 +139,7 @@ impl Import<'_> {
                 "user" => entity.user = Some(name),
                 "client-id" => entity.client_id = Some(name),
                 "ip" => entity.ip = Some(name),
-                other => return self.leave_out(format!("quota of a {other}"), "left out: unknown type"),
+                other => return self.leave_out(format!("quota of a {other}"), "unknown type"),
             }
         }
         let known = quotas.iter().filter(|(key, _)| Quota::named(key).is_some());
@@ -162,7 +155,7 @@ impl Import<'_> {
                 Some((resource, entry)) => drop(acls.entry(resource).or_default().insert(entry)),
                 None => self.leave_out(
                     format!("ACL of {} for {}", rule.principal, rule.resource_name),
-                    "left out: unknown type",
+                    "unknown type",
                 ),
             }
         }
@@ -177,7 +170,7 @@ impl Import<'_> {
             let Some(hash) = Hash::from_code(one.mechanism) else {
                 self.leave_out(
                     format!("password of user {}", one.name),
-                    format!("left out: unknown mechanism {}", one.mechanism),
+                    &format!("unknown mechanism {}", one.mechanism),
                 );
                 continue;
             };

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::KafkaMetadata;
-use crate::migration::kraft_records::{MetadataRecord, MetadataRecordError};
+use crate::migration::kraft_records::MetadataRecord;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::protocol::records::compression::decompress;
 use crate::protocol::records::segment_reader::{SegmentBatch, SegmentError, SegmentReader};
@@ -140,11 +140,8 @@ impl Replay {
                 return Ok(());
             }
             if header.base_offset > self.next_offset {
-                return Err(format!(
-                    "records {} to {} are missing",
-                    self.next_offset,
-                    header.base_offset - 1
-                ));
+                let last_missing = header.base_offset - 1;
+                return Err(format!("records {} to {last_missing} are missing", self.next_offset));
             }
             self.next_offset = header.next_offset();
             self.epoch = header.partition_leader_epoch;
@@ -162,7 +159,7 @@ impl Replay {
             let record = record.map_err(|error| error.to_string())?;
             let offset = header.base_offset + i64::from(record.offset_delta);
             let decoded = MetadataRecord::decode(record.value.unwrap_or_default());
-            self.record(decoded.map_err(|error: MetadataRecordError| format!("offset {offset}: {error}"))?);
+            self.record(decoded.map_err(|error| format!("offset {offset}: {error}"))?);
         }
         Ok(())
     }

@@ -128,7 +128,7 @@ fn can_lead(image: &ClusterImage, me: ReplicaEntry, state: &PartitionImage) -> b
 }
 
 /// Whether the broker is registered and accepts leadership.
-fn accepts_leadership(image: &ClusterImage, id: BrokerId) -> bool {
+pub(super) fn accepts_leadership(image: &ClusterImage, id: BrokerId) -> bool {
     image.brokers.get(&id).is_some_and(|live| live.accepts_leadership())
 }
 

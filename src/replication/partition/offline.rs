@@ -55,11 +55,8 @@ impl Partition {
 
     /// Why this replica is offline; `None` if it is online.
     pub fn offline_state(&self) -> Option<(OfflineReason, Stage)> {
-        self.assigned
-            .read()
-            .offline_state
-            .as_ref()
-            .map(|offline_state| (offline_state.reason, *offline_state.stage.borrow()))
+        let assigned = self.assigned.read();
+        assigned.offline_state.as_ref().map(|it| (it.reason, *it.stage.borrow()))
     }
 
     /// Brings the replica back online: it takes its role from the newest image. The log must be intact to its end, or be the best copy
