@@ -111,6 +111,24 @@ fn read_only_hint(name: &str) -> &'static str {
     if is_file { " (the broker reads a file that changes again by itself)" } else { "" }
 }
 
+/// A configuration before and after a request.
+#[derive(Clone, Copy)]
+struct Diff<'a> {
+    current: &'a BTreeMap<String, String>,
+    after: &'a BTreeMap<String, String>,
+}
+
+impl<'a> Diff<'a> {
+    fn changes(self, name: &str) -> bool {
+        self.after.get(name) != self.current.get(name)
+    }
+
+    /// The value of a key that the request sets to another value than before.
+    fn new_value(self, name: &str) -> Option<&'a String> {
+        self.after.get(name).filter(|_| self.changes(name))
+    }
+}
+
 /// The configuration of `owner` after `changes` to `current`. Rules across keys apply only to keys that change: values that were stored
 /// before may break them, for example after the broker's file changed.
 pub fn validate_change(
@@ -125,16 +143,17 @@ pub fn validate_change(
         Owner::Broker | Owner::AllBrokers => Some(config.settings().get(key.name)?.value),
     };
     let after = apply(owner, current, changes, under)?;
+    let diff = Diff { current, after: &after };
     match owner {
-        Owner::Topic => check_topic(config, dynamic, current, &after)?,
-        Owner::Group => check_group(config, dynamic, current, &after)?,
+        Owner::Topic => check_topic(config, dynamic, diff)?,
+        Owner::Group => check_group(config, dynamic, diff)?,
         Owner::Broker | Owner::AllBrokers => {
-            check_broker(current, changes, &after)?;
+            check_broker(changes, diff)?;
             let dynamic = match owner {
                 Owner::Broker => Dynamic { broker: Some(&after), ..*dynamic },
                 _ => Dynamic { broker: None, cluster: Some(&after) },
             };
-            check_connection_limits(config, &dynamic, current, &after)?;
+            check_connection_limits(config, &dynamic, diff)?;
         }
     }
     Ok(after)
@@ -156,48 +175,35 @@ fn may_change(owner: Owner, key: &Key) -> Result<(), AlterError> {
     match (key.update, owner) {
         (Update::ReadOnly, _) => Err(AlterError::read_only(key.name)),
         (Update::PerBroker, Owner::AllBrokers) => {
-            let name = key.name;
-            Err(AlterError::Config(format!(
-                "configuration {name} cannot be set for all brokers: set it for each"
-            )))
+            let text = format!("configuration {} cannot be set for all brokers: set it for each", key.name);
+            Err(AlterError::Config(text))
         }
         _ => Ok(()),
     }
 }
 
 /// Rules across keys, and those that Kafka has only for requests.
-fn check_broker(
-    current: &BTreeMap<String, String>,
-    changes: &[Change],
-    after: &BTreeMap<String, String>,
-) -> Result<(), AlterError> {
-    for name in WITH_RULES.into_iter().filter(|name| after.get(*name) != current.get(*name)) {
-        let Some(value) = after.get(name) else { continue };
+fn check_broker(changes: &[Change], diff: Diff<'_>) -> Result<(), AlterError> {
+    for name in WITH_RULES {
+        let Some(value) = diff.new_value(name) else { continue };
         if let Some(rule) = value.parse().ok().and_then(|value| broken_rule(name, value)) {
             return Err(AlterError::invalid(name, value, rule));
         }
     }
     // As in Kafka, only the broker's file can end compaction this way. An earlier version may have stored it.
-    let ends_compaction = |change: &&Change| {
-        change.name == "log.cleaner.threads" && after.get(&change.name).is_some_and(|threads| threads == "0")
-    };
-    if let Some(change) = changes.iter().find(ends_compaction) {
-        return Err(AlterError::invalid(&change.name, "0", "must be at least 1"));
+    let name = "log.cleaner.threads";
+    let is_requested = changes.iter().any(|change| change.name == name);
+    if is_requested && diff.after.get(name).is_some_and(|threads| threads == "0") {
+        return Err(AlterError::invalid(name, "0", "must be at least 1"));
     }
     Ok(())
 }
 
-/// Refuses limits that lock out all clients: they are stored in etcd, and only a client could take them back. `dynamic` includes `after`.
-fn check_connection_limits(
-    config: &Config,
-    dynamic: &Dynamic<'_>,
-    current: &BTreeMap<String, String>,
-    after: &BTreeMap<String, String>,
-) -> Result<(), AlterError> {
+/// Refuses limits that lock out all clients: they are stored in etcd, and only a client could take them back. `dynamic` includes the changes.
+fn check_connection_limits(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Result<(), AlterError> {
     const PER_IP: &str = "max.connections.per.ip";
     const OVERRIDES: &str = "max.connections.per.ip.overrides";
-    let changes = |name: &str| after.get(name) != current.get(name);
-    if let Some(text) = after.get(OVERRIDES).filter(|_| changes(OVERRIDES))
+    if let Some(text) = diff.new_value(OVERRIDES)
         && let Some(entry) = connection_overrides(text).1.first()
     {
         let rule = format!("has {entry:?}, which is not IP-ADDRESS:COUNT");
@@ -205,13 +211,13 @@ fn check_connection_limits(
     }
     let limits = config.connection_limits(dynamic);
     let admits_none = limits.per_ip_max == 0 && limits.per_ip_overrides.values().all(|max| *max == 0);
-    if admits_none && (changes(PER_IP) || changes(OVERRIDES)) {
+    if admits_none && (diff.changes(PER_IP) || diff.changes(OVERRIDES)) {
         let rule = format!("can be 0 only while {OVERRIDES} admits an address");
         return Err(AlterError::invalid(PER_IP, "0", &rule));
     }
     let totals =
         [("max.connections", limits.max == 0), ("max.connection.creation.rate", limits.per_second == 0)];
-    if let Some((name, _)) = totals.into_iter().find(|(name, is_zero)| *is_zero && changes(name))
+    if let Some((name, _)) = totals.into_iter().find(|(name, is_zero)| *is_zero && diff.changes(name))
         && config.broker().protected_listener().is_none()
     {
         let rule = "must be at least 1, unless brokers have a listener of their own";
@@ -321,17 +327,11 @@ fn changed_list(
 }
 
 /// Rules across keys (`LogConfig.validateTopicLogConfigValues`).
-fn check_topic(
-    config: &Config,
-    dynamic: &Dynamic<'_>,
-    current: &BTreeMap<String, String>,
-    after: &BTreeMap<String, String>,
-) -> Result<(), AlterError> {
-    let changes = |name: &str| after.get(name) != current.get(name);
-    if !changes("min.compaction.lag.ms") && !changes("max.compaction.lag.ms") {
+fn check_topic(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Result<(), AlterError> {
+    if !diff.changes("min.compaction.lag.ms") && !diff.changes("max.compaction.lag.ms") {
         return Ok(());
     }
-    let topic = config.topic_config(after, dynamic);
+    let topic = config.topic_config(diff.after, dynamic);
     if topic.min_compaction_lag_ms > topic.max_compaction_lag_ms {
         let (min, max) = (topic.min_compaction_lag_ms, topic.max_compaction_lag_ms);
         return Err(AlterError::contradiction("min.compaction.lag.ms", min, "max.compaction.lag.ms", max));
@@ -340,20 +340,13 @@ fn check_topic(
 }
 
 /// Rules across keys (`GroupConfig.validateValues`).
-fn check_group(
-    config: &Config,
-    dynamic: &Dynamic<'_>,
-    current: &BTreeMap<String, String>,
-    after: &BTreeMap<String, String>,
-) -> Result<(), AlterError> {
-    let changes = |name: &str| after.get(name) != current.get(name);
+fn check_group(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Result<(), AlterError> {
     let number = |name: &str| {
         let key = GROUP_KEYS.get(name).expect("the caller names a key of the registry");
-        let set = after.get(name).and_then(|text| value::parse(key, text).ok());
+        let set = diff.after.get(name).and_then(|text| value::parse(key, text).ok());
         set.or_else(|| config.topic_default(key, dynamic)).map_or(0, |value| value.integer())
     };
-    for Key { name, .. } in GROUP_KEYS.iter().filter(|key| after.contains_key(key.name) && changes(key.name))
-    {
+    for Key { name, .. } in GROUP_KEYS.iter().filter(|key| diff.new_value(key.name).is_some()) {
         let bound = |which: &str| {
             let key = BROKER_KEYS.get(&format!("group.{}", name.replacen('.', which, 1)));
             key.map(|key| (key.name, config.settings().integer(key.name)))
@@ -366,21 +359,18 @@ fn check_group(
             return Err(AlterError::contradiction(name, wanted, most, max));
         }
     }
-    if let Some(DeadLetterTopic { name, .. }) = DeadLetterTopic::of(Some(after))
-        && changes(DEAD_LETTER_TOPIC)
+    if let Some(DeadLetterTopic { name, .. }) = DeadLetterTopic::of(Some(diff.after))
+        && diff.changes(DEAD_LETTER_TOPIC)
         && (name.starts_with("__") || TopicName::new(name).is_err())
     {
-        return Err(AlterError::invalid(
-            DEAD_LETTER_TOPIC,
-            name,
-            "must be the name of a topic, without __ at its start",
-        ));
+        let rule = "must be the name of a topic, without __ at its start";
+        return Err(AlterError::invalid(DEAD_LETTER_TOPIC, name, rule));
     }
     for (session, heartbeat) in [
         ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"),
         ("share.session.timeout.ms", "share.heartbeat.interval.ms"),
     ] {
-        if (changes(session) || changes(heartbeat)) && number(session) <= number(heartbeat) {
+        if (diff.changes(session) || diff.changes(heartbeat)) && number(session) <= number(heartbeat) {
             let rule = format!("must be more than {heartbeat} = {}", number(heartbeat));
             return Err(AlterError::invalid(session, &number(session).to_string(), &rule));
         }

@@ -8,7 +8,7 @@ use super::merge::Settings;
 use super::problem::Problem;
 use super::registry::{BrokerConfig, EtcdConfig, EtcdEndpoints, ReplicationConfig, connection_overrides};
 use super::sources::machine;
-use super::sources::origin::{Origin, ReadText};
+use super::sources::origin::ReadText;
 use super::sources::template::Pod;
 use super::{checks, initial_topics, listeners, security};
 use crate::types::BrokerId;
@@ -78,19 +78,14 @@ fn check_per_ip_overrides(settings: &Settings, problems: &mut Vec<Problem>) {
     let (_, others) = connection_overrides(&text);
     for entry in others {
         // Kafka resolves host names.
-        problems.push(
-            Problem::warning(format!("{key} has no effect for {entry:?}, which is not IP-ADDRESS:COUNT"))
-                .at(&settings.origin(key))
-                .help(format!("{key}=10.0.0.7:100,10.0.0.8:0")),
-        );
+        let what = format!("has no effect for {entry:?}, which is not IP-ADDRESS:COUNT");
+        problems.push(settings.warning(key, &what).help(format!("{key}=10.0.0.7:100,10.0.0.8:0")));
     }
 }
 
 /// A client that can write to etcd controls the cluster: the connection to etcd must not be weaker than those of clients (rule X15).
 fn check_etcd(config: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>) {
-    let EtcdEndpoints::Servers(urls) = &config.etcd.endpoints else { return };
-    let is_plain = urls.iter().any(|url| url.starts_with("http://"));
-    if is_plain && config.is_secured() && !settings.boolean("etcd.insecure") {
+    if is_plain(&config.etcd.endpoints) && config.is_secured() && !settings.boolean("etcd.insecure") {
         problems.push(
             Problem::error("clients authenticate, but the connection to etcd is not encrypted")
                 .at(&settings.origin("etcd.endpoints"))
@@ -100,6 +95,10 @@ fn check_etcd(config: &BrokerConfig, settings: &Settings, problems: &mut Vec<Pro
     }
 }
 
+fn is_plain(endpoints: &EtcdEndpoints) -> bool {
+    matches!(endpoints, EtcdEndpoints::Servers(urls) if urls.iter().any(|url| url.starts_with("http://")))
+}
+
 fn node_id(settings: &Settings, problems: &mut Vec<Problem>) -> Option<BrokerId> {
     let number = |name: &str| {
         let number = settings.get(name).map(|setting| setting.value.integer()).filter(|id| *id >= 0);
@@ -107,12 +106,10 @@ fn node_id(settings: &Settings, problems: &mut Vec<Problem>) -> Option<BrokerId>
     };
     match (number("node.id"), number("broker.id")) {
         (Some(node), Some(broker)) if node != broker => {
-            problems.push(
-                Problem::error(format!("broker.id = {broker} contradicts node.id = {node}"))
-                    .at(&settings.origin("broker.id"))
-                    .detail(format!("node.id is set at {}", settings.origin("node.id").place()))
-                    .help("broker.id is the older name of node.id: remove it"),
-            );
+            let problem = settings
+                .error("broker.id", &format!("= {broker} contradicts node.id = {node}"))
+                .detail(format!("node.id is set at {}", settings.origin("node.id").place()));
+            problems.push(problem.help("broker.id is the older name of node.id: remove it"));
             None
         }
         (node, broker) => node.or(broker),
@@ -131,17 +128,12 @@ fn socket_address(settings: &Settings, name: &str, problems: &mut Vec<Problem>) 
     let text = settings.text(name)?;
     let address = text.replace("localhost:", "127.0.0.1:");
     let address = if address.starts_with(':') { format!("[::]{address}") } else { address };
-    match address.parse() {
-        Ok(address) => Some(address),
-        Err(_) => {
-            problems.push(
-                Problem::error(format!("{name} = {text:?} is not an address and a port"))
-                    .at(&settings.origin(name))
-                    .help(format!("e.g. {name}=127.0.0.1:9192")),
-            );
-            None
-        }
+    let address = address.parse::<SocketAddr>().ok();
+    if address.is_none() {
+        let problem = settings.error(name, &format!("= {text:?} is not an address and a port"));
+        problems.push(problem.help(format!("e.g. {name}=127.0.0.1:9192")));
     }
+    address
 }
 
 fn etcd(keys: EtcdConfig, settings: &Settings, problems: &mut Vec<Problem>) -> EtcdConfig {
@@ -151,7 +143,6 @@ fn etcd(keys: EtcdConfig, settings: &Settings, problems: &mut Vec<Problem>) -> E
     let endpoints = etcd_endpoints(settings, problems);
     let credentials = pair(settings, "etcd.user", "etcd.password", problems);
     let tls_identity = pair(settings, "etcd.tls.cert", "etcd.tls.key", problems);
-    let plain = matches!(&endpoints, EtcdEndpoints::Servers(urls) if urls.iter().any(|url| url.starts_with("http://")));
     let creates_login = settings.boolean("etcd.login.create");
     if creates_login && credentials.as_ref().is_some_and(|(user, _)| user != "root") {
         problems.push(
@@ -160,7 +151,7 @@ fn etcd(keys: EtcdConfig, settings: &Settings, problems: &mut Vec<Problem>) -> E
                 .help("set etcd.user=root, or create the user yourself and remove etcd.login.create"),
         );
     }
-    if credentials.is_some() && plain && !creates_login && !settings.boolean("etcd.insecure") {
+    if credentials.is_some() && is_plain(&endpoints) && !creates_login && !settings.boolean("etcd.insecure") {
         problems.push(
             Problem::error("etcd.password would be sent without encryption")
                 .at(&settings.origin("etcd.endpoints"))
@@ -190,31 +181,24 @@ fn pair(
         (Some(_), None) => (one, other),
         (None, Some(_)) => (other, one),
     };
-    problems.push(
-        Problem::error(format!("{set} is set without {unset}"))
-            .at(&settings.origin(set))
-            .help(format!("set {unset} too, or remove {set}")),
-    );
+    let problem = settings.error(set, &format!("is set without {unset}"));
+    problems.push(problem.help(format!("set {unset} too, or remove {set}")));
     None
 }
 
 fn etcd_endpoints(settings: &Settings, problems: &mut Vec<Problem>) -> EtcdEndpoints {
     let texts = settings.list("etcd.endpoints");
-    let origin = settings.origin("etcd.endpoints");
     if texts.iter().any(|text| text == "embedded") {
         if texts.len() > 1 {
-            problems.push(
-                Problem::error("etcd.endpoints mixes embedded with addresses")
-                    .at(&origin)
-                    .help("either etcd.endpoints=embedded, or a list of addresses"),
-            );
+            let problem = settings.error("etcd.endpoints", "mixes embedded with addresses");
+            problems.push(problem.help("either etcd.endpoints=embedded, or a list of addresses"));
         }
         let listen = socket_address(settings, "etcd.embedded.listen", problems);
         return EtcdEndpoints::Embedded {
             listen: listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 0))),
         };
     }
-    if texts.is_empty() && !settings.is_set_by_user("etcd.endpoints") && origin == Origin::Default {
+    if texts.is_empty() && settings.layers("etcd.endpoints").next().is_none() {
         problems.push(
             Problem::error("etcd.endpoints is not set")
                 .detail("a broker keeps its metadata in etcd")
@@ -232,10 +216,9 @@ fn etcd_endpoints(settings: &Settings, problems: &mut Vec<Problem>) -> EtcdEndpo
             servers.push(url.trim_end_matches('/').to_owned());
             continue;
         }
+        let what = format!("has {text:?}, which is not an address of etcd");
         let mut problem =
-            Problem::error(format!("etcd.endpoints has {text:?}, which is not an address of etcd"))
-                .at(&origin)
-                .help("write http://host:2379 or https://host:2379");
+            settings.error("etcd.endpoints", &what).help("write http://host:2379 or https://host:2379");
         problem.details.extend(parsed.and_then(Result::err));
         problems.push(problem);
     }

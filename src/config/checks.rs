@@ -28,45 +28,34 @@ fn node(keys: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>) {
     problems.extend(no_broker(&settings.list("process.roles"), &settings.origin("process.roles")));
     // `{zone}` is empty on a node without a zone.
     if keys.rack.is_none() && settings.is_set_by_user("broker.rack") {
-        problems.push(
-            Problem::warning("broker.rack is empty: replicas are placed without regard to zones")
-                .at(&settings.origin("broker.rack"))
-                .help("label the nodes with topology.kubernetes.io/zone; Kubernetes copies that to pods from 1.35 on"),
-        );
+        let what = "is empty: replicas are placed without regard to zones";
+        let help =
+            "label the nodes with topology.kubernetes.io/zone; Kubernetes copies that to pods from 1.35 on";
+        problems.push(settings.warning("broker.rack", what).help(help));
     }
     // Kafka's tools accept any text. Refuse only what does not fit into meta.properties or on one line.
     let fits = |id: &String| id.len() <= 249 && id.bytes().all(|b| b.is_ascii_graphic());
     if let Some(id) = keys.cluster_id.as_ref().filter(|id| !fits(id)) {
-        problems.push(
-            Problem::error(format!("cluster.id = {id:?} cannot be a cluster id"))
-                .at(&settings.origin("cluster.id"))
-                .help("use 22 characters of base64, as kafka-storage random-uuid prints them, or remove the key"),
-        );
+        let problem = settings.error("cluster.id", &format!("= {id:?} cannot be a cluster id"));
+        let help = "use 22 characters of base64, as kafka-storage random-uuid prints them, or remove the key";
+        problems.push(problem.help(help));
     }
 }
 
 fn replication(settings: &Settings, problems: &mut Vec<Problem>) {
     let factor = settings.integer("default.replication.factor");
     if !(1..=i64::from(i16::MAX)).contains(&factor) {
-        problems.push(
-            Problem::error(format!(
-                "default.replication.factor = \"{factor}\" must be from 1 to {}",
-                i16::MAX
-            ))
-            .at(&settings.origin("default.replication.factor"))
-            .help("1 on one broker, 3 in production"),
-        );
+        let what = format!("= \"{factor}\" must be from 1 to {}", i16::MAX);
+        let help = "1 on one broker, 3 in production";
+        problems.push(settings.error("default.replication.factor", &what).help(help));
     }
     let in_sync = settings.integer("min.insync.replicas");
     if in_sync > factor && factor >= 1 {
-        problems.push(
-            Problem::warning(format!(
-                "min.insync.replicas = {in_sync} is more than default.replication.factor = {factor}"
-            ))
-            .at(&settings.origin("min.insync.replicas"))
-            .detail("topics created without a replication factor could not be written with acks=all")
-            .help("raise default.replication.factor or lower min.insync.replicas"),
-        );
+        let what = format!("= {in_sync} is more than default.replication.factor = {factor}");
+        let problem = settings
+            .warning("min.insync.replicas", &what)
+            .detail("topics created without a replication factor could not be written with acks=all");
+        problems.push(problem.help("raise default.replication.factor or lower min.insync.replicas"));
     }
 }
 
@@ -86,34 +75,28 @@ fn sizes(settings: &Settings, problems: &mut Vec<Problem>) {
     let message = settings.integer("message.max.bytes");
     let request = settings.integer("socket.request.max.bytes");
     if message > request {
-        problems.push(
-            Problem::warning(format!(
-                "message.max.bytes = {message} is more than socket.request.max.bytes = {request}"
-            ))
-            .at(&settings.origin("message.max.bytes"))
-            .detail("a batch of that size does not fit into a request")
-            .help("raise socket.request.max.bytes or lower message.max.bytes"),
-        );
+        let what = format!("= {message} is more than socket.request.max.bytes = {request}");
+        let problem = settings
+            .warning("message.max.bytes", &what)
+            .detail("a batch of that size does not fit into a request");
+        problems.push(problem.help("raise socket.request.max.bytes or lower message.max.bytes"));
     }
     for name in WITH_RULES {
         let Some(setting) = settings.get(name) else { continue };
         let value = setting.value.integer();
         if let Some(rule) = broken_rule(name, value) {
-            let headline = format!("{name} = \"{value}\" {rule}");
-            let problem = match name {
-                "log.roll.ms" => Problem::warning(headline).detail("only their size limits segments now"),
-                _ => Problem::error(headline),
-            };
-            problems.push(problem.at(&settings.origin(name)));
+            let what = format!("= \"{value}\" {rule}");
+            problems.push(match name {
+                "log.roll.ms" => settings.warning(name, &what).detail("only their size limits segments now"),
+                _ => settings.error(name, &what),
+            });
         }
     }
 }
 
 fn groups(keys: &GroupConfig, settings: &Settings, problems: &mut Vec<Problem>) {
-    let mut error = |name: &str, what: String, help: &str| {
-        let problem = Problem::error(format!("{name} {what}")).at(&settings.origin(name));
-        problems.push(problem.help(help));
-    };
+    let mut error =
+        |name: &str, what: String, help: &str| problems.push(settings.error(name, &what).help(help));
     let share = &keys.share;
     let sessions = [
         (keys.consumer_heartbeat_interval_ms, keys.consumer_session_timeout_ms),

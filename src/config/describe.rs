@@ -187,17 +187,10 @@ impl Config {
     fn derived_value(&self, name: &str) -> Option<String> {
         let broker = self.broker();
         match name {
-            "log.dirs" => Some(
-                broker.log_dirs.iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(","),
-            ),
-            "advertised.listeners" => Some(
-                broker
-                    .advertised_listeners
-                    .iter()
-                    .map(|one| format!("{}://{}:{}", one.name, one.host, one.port))
-                    .collect::<Vec<_>>()
-                    .join(","),
-            ),
+            "log.dirs" => Some(joined(&broker.log_dirs, |dir| dir.display().to_string())),
+            "advertised.listeners" => Some(joined(&broker.advertised_listeners, |one| {
+                format!("{}://{}:{}", one.name, one.host, one.port)
+            })),
             "etcd.prefix" => Some(broker.etcd.prefix.clone()),
             "log.flush.interval.ms" => {
                 Some(self.settings().integer("log.flush.scheduler.interval.ms").to_string())
@@ -205,6 +198,11 @@ impl Config {
             _ => None,
         }
     }
+}
+
+/// A list in Kafka's text form.
+fn joined<T>(entries: &[T], text: impl Fn(&T) -> String) -> String {
+    entries.iter().map(text).collect::<Vec<_>>().join(",")
 }
 
 fn row(key: &'static Key, value: Option<String>, source: ConfigSource, synonyms: Vec<Synonym>) -> ConfigRow {

@@ -168,28 +168,20 @@ fn is_wildcard(host: &str) -> bool {
 }
 
 fn duplicates(bound: &[Endpoint], origin: &Origin, problems: &mut Vec<Problem>) {
+    let every = |endpoint: &Endpoint| endpoint.host.is_empty() || is_wildcard(&endpoint.host);
     for (number, one) in bound.iter().enumerate() {
         for other in bound.iter().skip(number + 1) {
+            let mut twice = |what: String, help: &str| {
+                let headline = format!("listeners {what} twice: {} and {}", one.text, other.text);
+                problems.push(Problem::error(headline).at(origin).help(help));
+            };
             if one.name == other.name {
-                problems.push(
-                    Problem::error(format!("listeners names {} twice: {} and {}", one.name, one.text, other.text))
-                        .at(origin)
-                        .help("give each listener a name of its own, and its protocol in listener.security.protocol.map"),
-                );
+                let help = "give each listener a name of its own, and its protocol in listener.security.protocol.map";
+                twice(format!("names {}", one.name), help);
             }
-            let every = |endpoint: &Endpoint| endpoint.host.is_empty() || is_wildcard(&endpoint.host);
-            if one.port != 0
-                && one.port == other.port
-                && (one.host == other.host || every(one) || every(other))
-            {
-                problems.push(
-                    Problem::error(format!(
-                        "listeners has port {} twice: {} and {}",
-                        one.port, one.text, other.text
-                    ))
-                    .at(origin)
-                    .help("give each listener a port of its own"),
-                );
+            let shares_address = one.host == other.host || every(one) || every(other);
+            if one.port != 0 && one.port == other.port && shares_address {
+                twice(format!("has port {}", one.port), "give each listener a port of its own");
             }
         }
     }
@@ -202,27 +194,18 @@ fn protocols(
     controllers: &BTreeSet<String>,
     problems: &mut Vec<Problem>,
 ) -> BTreeMap<String, SecurityProtocol> {
-    let text = settings.text("listener.security.protocol.map").unwrap_or_default();
-    let origin = settings.origin("listener.security.protocol.map");
+    let key = "listener.security.protocol.map";
+    let text = settings.text(key).unwrap_or_default();
     let mut map: BTreeMap<String, SecurityProtocol> = BTreeMap::new();
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
-        let parts = entry.split_once(':');
-        match parts.and_then(|(name, protocol)| {
-            Some((name, SecurityProtocol::named(&protocol.trim().to_ascii_uppercase())?))
-        }) {
-            Some((name, protocol)) => {
-                map.insert(name.trim().to_ascii_uppercase(), protocol);
-            }
-            None => problems.push(
-                Problem::error(format!(
-                    "listener.security.protocol.map has {entry:?}, which is not NAME:PROTOCOL"
-                ))
-                .at(&origin)
-                .help(format!(
-                    "protocols are {}",
-                    SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ")
-                )),
-            ),
+        if let Some((name, protocol)) = entry.split_once(':')
+            && let Some(protocol) = SecurityProtocol::named(&protocol.trim().to_ascii_uppercase())
+        {
+            map.insert(name.trim().to_ascii_uppercase(), protocol);
+        } else {
+            let known = SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ");
+            let problem = settings.error(key, &format!("has {entry:?}, which is not NAME:PROTOCOL"));
+            problems.push(problem.help(format!("protocols are {known}")));
         }
     }
     for Endpoint { name, text: listener, .. } in bound.iter().filter(|one| !map.contains_key(&one.name)) {
@@ -314,6 +297,7 @@ fn inter_broker(
     let (by_protocol, by_name) = ("security.inter.broker.protocol", "inter.broker.listener.name");
     let protocol_of = |name: &str| protocols.get(name).copied().unwrap_or(SecurityProtocol::Plaintext);
     let names: Vec<&str> = advertised.iter().map(|endpoint| endpoint.name.as_str()).collect();
+    let help = format!("advertised are {}", names.join(", "));
     let Some(name) = settings.text(by_name) else {
         if !settings.is_set_by_user(by_protocol) {
             let first = advertised.first().filter(|_| !names.contains(&"PLAINTEXT"))?;
@@ -322,31 +306,19 @@ fn inter_broker(
         let protocol = SecurityProtocol::named(&settings.text(by_protocol)?.to_ascii_uppercase())?;
         let found = advertised.iter().find(|endpoint| protocol_of(&endpoint.name) == protocol);
         if found.is_none() {
-            problems.push(
-                Problem::error(format!(
-                    "{by_protocol} = {:?} is not the protocol of an advertised listener",
-                    protocol.name()
-                ))
-                .at(&settings.origin(by_protocol))
-                .help(format!("advertised are {}", names.join(", "))),
-            );
+            let what = format!("= {:?} is not the protocol of an advertised listener", protocol.name());
+            problems.push(settings.error(by_protocol, &what).help(help));
         }
         return found.map(|endpoint| (endpoint.name.clone(), protocol));
     };
     if settings.is_set_by_user(by_protocol) {
-        problems.push(
-            Problem::error(format!("{by_protocol} and {by_name} are both set"))
-                .at(&settings.origin(by_protocol))
-                .help(format!("remove {by_protocol}: the listener determines the protocol")),
-        );
+        let problem = settings.error(by_protocol, &format!("and {by_name} are both set"));
+        problems.push(problem.help(format!("remove {by_protocol}: the listener determines the protocol")));
     }
     let name = name.to_ascii_uppercase();
     if !names.contains(&name.as_str()) {
-        problems.push(
-            Problem::error(format!("{by_name} = {name:?} is not an advertised listener"))
-                .at(&settings.origin(by_name))
-                .help(format!("advertised are {}", names.join(", "))),
-        );
+        let what = format!("= {name:?} is not an advertised listener");
+        problems.push(settings.error(by_name, &what).help(help));
     }
     let protocol = protocol_of(&name);
     Some((name, protocol))

@@ -92,29 +92,19 @@ pub fn inspect(options: &LoadOptions) -> (Settings, Vec<Problem>) {
 
 fn merge(options: &LoadOptions) -> Merger<'_> {
     let mut merger = Merger::new(&options.env, &options.read);
-    let bundle = options.mode.bundle().iter();
-    let bundle = bundle.map(|(name, value)| Entry {
-        name: (*name).to_owned(),
-        value: (*value).to_owned(),
-        origin: Origin::Mode,
-    });
+    let bundle = options.mode.bundle().iter().map(|(name, value)| Entry::new(name, value, Origin::Mode));
     merger.add(bundle.collect(), true);
     if let Some(file) = &options.file {
         read_file(file, &mut merger);
     }
-    let mut problems = Vec::new();
-    let entries = environment::read(&options.env, &options.read, &mut problems);
-    merger.problems.append(&mut problems);
+    let entries = environment::read(&options.env, &options.read, &mut merger.problems);
     merger.add(entries, false);
     merger.add(options.flags.clone(), true);
     for text in &options.set {
         let origin =
             Origin::Flag { flag: format!("--set {}", text.split('=').next().unwrap_or_default().trim()) };
         match text.split_once('=') {
-            Some((name, value)) => {
-                let entry = Entry { name: name.trim().to_owned(), value: value.to_owned(), origin };
-                merger.add(vec![entry], true);
-            }
+            Some((name, value)) => merger.add(vec![Entry::new(name.trim(), value, origin)], true),
             None => merger.problems.push(
                 Problem::error(format!("{text:?} is not key=value"))
                     .at(&origin)
@@ -138,19 +128,13 @@ fn read_file(file: &Path, merger: &mut Merger<'_>) {
             return;
         }
     };
-    let mut problems = Vec::new();
     if let Some(variables) = environment::in_file(&text) {
-        let entries = environment::read(&variables, merger.read, &mut problems);
-        merger.problems.append(&mut problems);
+        let entries = environment::read(&variables, merger.read, &mut merger.problems);
         return merger.add(entries, false);
     }
     let toml = file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
-    let entries = if toml {
-        toml_file::read(&path, &text, &mut problems)
-    } else {
-        properties::read(&path, &text, &mut problems)
-    };
-    merger.problems.append(&mut problems);
+    let read = if toml { toml_file::read } else { properties::read };
+    let entries = read(&path, &text, &mut merger.problems);
     merger.add(entries, toml);
 }
 

@@ -116,6 +116,16 @@ impl Settings {
         self.get(name).map_or(Origin::Default, |setting| setting.origin)
     }
 
+    /// An error at the origin of `name`. `what` is the rest of a sentence that starts with the name.
+    pub(super) fn error(&self, name: &str, what: &str) -> Problem {
+        Problem::error(format!("{name} {what}")).at(&self.origin(name))
+    }
+
+    /// As [`Settings::error`], for a probable mistake.
+    pub(super) fn warning(&self, name: &str, what: &str) -> Problem {
+        Problem { severity: Severity::Warning, ..self.error(name, what) }
+    }
+
     /// The value of `name`; an empty text if it has none.
     pub(super) fn value(&self, name: &str) -> Value {
         self.get(name).map_or(Value::UNSET, |setting| setting.value)
@@ -142,17 +152,13 @@ impl Settings {
         setting.map_or_else(|| self.value(name), |setting| setting.value.clone())
     }
 
-    /// The value of `name` for a listener, without that for all listeners.
-    pub(super) fn own_value_of_listener(&self, listener: &str, name: &str) -> Option<Value> {
-        self.setting_of_listener(listener, None, name).map(|setting| setting.value.clone())
-    }
-
     pub(super) fn origin_of_listener(&self, listener: &str, name: &str) -> Origin {
         let setting = self.setting_of_listener(listener, None, name);
         setting.map_or_else(|| self.origin(name), |setting| setting.origin.clone())
     }
 
-    fn setting_of_listener(
+    /// The value of `name` for a listener, without that for all listeners.
+    pub(super) fn setting_of_listener(
         &self,
         listener: &str,
         mechanism: Option<Mechanism>,
@@ -244,11 +250,10 @@ impl<'a> Merger<'a> {
             }
             (Ok(value), None) => self.settings.put(key.name, Setting { value, origin: entry.origin }),
             (Err(rule), _) => {
-                let problem = invalid(key, &entry, &rule);
                 // The plug-in class is not available, so the default applies.
                 let is_class = matches!(key.check, Check::BuiltInClass(_));
-                let severity = if is_class { Severity::Warning } else { problem.severity };
-                self.problems.push(Problem { severity, ..problem });
+                let severity = if is_class { Severity::Warning } else { Severity::Error };
+                self.problems.push(Problem { severity, ..invalid(key, &entry, &rule) });
             }
         }
     }

@@ -47,14 +47,9 @@ impl Keys<'_> {
         let name = "sasl.jaas.config";
         let text: Option<String> =
             self.settings.value_of_listener(self.listener, Some(mechanism), name).into();
-        match JaasConfig::parse(&text?) {
-            Ok(config) => Some(config),
-            Err(why) => {
-                let help = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"USER\" password=\"PASSWORD\";";
-                problems.push(self.problem(name, format!("{name} {why}")).help(help));
-                None
-            }
-        }
+        let help = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"USER\" password=\"PASSWORD\";";
+        let report = |why: &&str| problems.push(self.problem(name, format!("{name} {why}")).help(help));
+        JaasConfig::parse(&text?).inspect_err(report).ok()
     }
 
     fn tls(&self) -> TlsSettings {
@@ -75,9 +70,8 @@ impl Keys<'_> {
     fn tls_of(&self, protocol: SecurityProtocol) -> Option<TlsSettings> {
         let mut tls = protocol.has_tls().then(|| self.tls())?;
         // As in Kafka (KIP-684): clients with a password need no certificate, unless this listener asks for one.
-        if protocol.has_sasl()
-            && self.settings.own_value_of_listener(self.listener, "ssl.client.auth").is_none()
-        {
+        let own = self.settings.setting_of_listener(self.listener, None, "ssl.client.auth");
+        if protocol.has_sasl() && own.is_none() {
             tls.client_auth = ClientAuth::None;
         }
         Some(tls)
@@ -208,11 +202,8 @@ pub(super) fn access(
         allows_without_acls: settings.boolean("allow.everyone.if.no.acl.found"),
     };
     for user in config.superusers.iter().filter(|user| !user.contains(':')) {
-        problems.push(
-            Problem::error(format!("super.users has {user:?}, which is not a principal"))
-                .at(&settings.origin("super.users"))
-                .help(format!("write User:{user}; separate several with semicolons")),
-        );
+        let problem = settings.error("super.users", &format!("has {user:?}, which is not a principal"));
+        problems.push(problem.help(format!("write User:{user}; separate several with semicolons")));
     }
     if let Some(Credentials { user, .. }) = credentials
         && !config.superusers.contains(&format!("User:{user}"))

@@ -52,19 +52,10 @@ pub fn to_toml(path: &str, text: &str) -> (String, Vec<Problem>) {
             Ok(value) => toml_value(key, &value.to_text()),
             Err(_) => quoted(&entry.value),
         };
-        let line = match key.tier {
-            Support::Effective => {
-                let left_out = left_out.iter().filter(|(key, _)| *key == entry.name);
-                let notes = left_out.map(|(_, endpoint)| {
-                    format!("\n# without {endpoint}, a listener of Kafka's own metadata quorum\n")
-                });
-                notes.collect::<String>() + &format!("{name} = {text}\n")
-            }
-            Support::NoEffect(reason) => format!("\n# {reason}\n#{name} = {text}\n"),
-            // The key stays, so that ketcd refuses both files for the same reason.
-            Support::Refused(hint) => format!("\n# {hint}\n{name} = {text}\n"),
-        };
-        toml.push_str(&line);
+        for (_, endpoint) in left_out.iter().filter(|(name, _)| *name == entry.name) {
+            toml.push_str(&format!("\n# without {endpoint}, a listener of Kafka's own metadata quorum\n"));
+        }
+        toml.push_str(&with_support(format!("{name} = {text}\n"), key.tier));
     }
     (toml, problems)
 }
@@ -72,15 +63,22 @@ pub fn to_toml(path: &str, text: &str) -> (String, Vec<Problem>) {
 /// The line of a key that is not in the registry.
 fn other_key(entry: &Entry, controllers: &BTreeSet<String>) -> String {
     let line = format!("{} = {}\n", quoted(&entry.name), quoted(&entry.value));
-    if ListenerKey::parse(&entry.name).is_some_and(|key| controllers.contains(&key.listener)) {
-        return format!("\n# a listener of Kafka's own metadata quorum\n#{line}");
-    }
-    let tier = key_of_listener(&entry.name).map(|key| key.tier);
-    match tier.or_else(|| why_ignored(&entry.name).map(Support::NoEffect)) {
-        Some(Support::Effective) => line,
-        Some(Support::Refused(hint)) => format!("\n# {hint}\n{line}"),
-        Some(Support::NoEffect(reason)) => format!("\n# {reason}\n#{line}"),
-        None => format!("\n# not a key of Kafka or ketcd\n#{line}"),
+    let tier = if ListenerKey::parse(&entry.name).is_some_and(|key| controllers.contains(&key.listener)) {
+        Support::NoEffect("a listener of Kafka's own metadata quorum")
+    } else {
+        let reason = why_ignored(&entry.name).unwrap_or("not a key of Kafka or ketcd");
+        key_of_listener(&entry.name).map_or(Support::NoEffect(reason), |key| key.tier)
+    };
+    with_support(line, tier)
+}
+
+/// The line of a key, with a comment if ketcd does not support it.
+fn with_support(line: String, tier: Support) -> String {
+    match tier {
+        Support::Effective => line,
+        Support::NoEffect(reason) => format!("\n# {reason}\n#{line}"),
+        // The key stays, so that ketcd refuses both files for the same reason.
+        Support::Refused(hint) => format!("\n# {hint}\n{line}"),
     }
 }
 

@@ -97,7 +97,7 @@ pub fn read(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<
             let origin = Origin::Env { name: variable.clone() };
             if let Some(key) = other {
                 if prefix == "KAFKA_" && !value.is_empty() {
-                    entries.push(Entry { name: key.to_owned(), value: value.clone(), origin });
+                    entries.push(Entry::new(key, value, origin));
                 }
                 continue;
             }
@@ -113,7 +113,7 @@ pub fn read(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<
             let of_scripts =
                 |name: &&str| variable == name || name.ends_with('_') && variable.starts_with(*name);
             if IMAGE_VARIABLES.iter().any(of_scripts) {
-                entries.push(Entry { name: variable.clone(), value: value.clone(), origin });
+                entries.push(Entry::new(variable, value, origin));
                 continue;
             }
             let name = name_of(rest);
@@ -252,7 +252,7 @@ fn read_secret(
     problems: &mut Vec<Problem>,
 ) -> Option<Entry> {
     match read(Path::new(path)) {
-        Ok(text) => Some(Entry { name: name.to_owned(), value: password_in(&text).to_owned(), origin }),
+        Ok(text) => Some(Entry::new(name, password_in(&text), origin)),
         Err(error) => {
             problems.push(
                 Problem::error(format!("{path:?} cannot be read"))

@@ -25,10 +25,8 @@ impl Providers {
             _ => return false,
         };
         let name = entry.name.strip_prefix("config.providers.").and_then(|rest| rest.strip_suffix(".class"));
-        name.is_some_and(|name| {
-            self.0.insert(name.to_owned(), kind);
-            true
-        })
+        self.0.extend(name.map(|name| (name.to_owned(), kind)));
+        name.is_some()
     }
 
     /// Returns `text` with the built-in names.
@@ -61,14 +59,8 @@ fn resolve(text: &str, env: &BTreeMap<String, String>, read: &ReadText) -> Resul
         let Some((inside, behind)) = after.split_once('}') else { break };
         resolved.push_str(before);
         match inside.split_once(':') {
-            Some((provider, argument)) => {
-                push_value(&mut resolved, &provide(provider, argument, env, read)?);
-            }
-            None => {
-                resolved.push_str("${");
-                resolved.push_str(inside);
-                resolved.push('}');
-            }
+            Some((provider, argument)) => push_value(&mut resolved, &provide(provider, argument, env, read)?),
+            None => resolved.extend(["${", inside, "}"]),
         }
         rest = behind;
     }
@@ -101,18 +93,16 @@ fn provide(
     }
 }
 
+fn read_file(path: &str, read: &ReadText) -> Result<String, String> {
+    read(Path::new(path)).map_err(|error| format!("names {path}, which cannot be read: {error}"))
+}
+
 fn read_trimmed(path: &str, read: &ReadText) -> Result<String, String> {
-    match read(Path::new(path)) {
-        Ok(text) => Ok(password_in(&text).to_owned()),
-        Err(error) => Err(format!("names {path}, which cannot be read: {error}")),
-    }
+    Ok(password_in(&read_file(path, read)?).to_owned())
 }
 
 fn property(path: &str, key: &str, read: &ReadText) -> Result<String, String> {
-    let text =
-        read(Path::new(path)).map_err(|error| format!("names {path}, which cannot be read: {error}"))?;
-    let mut problems = Vec::new();
-    properties::read(path, &text, &mut problems)
+    properties::read(path, &read_file(path, read)?, &mut Vec::new())
         .into_iter()
         .rfind(|entry| entry.name == key)
         .map(|entry| entry.value)

@@ -47,20 +47,12 @@ impl Reader<'_> {
                 prefix => format!("{prefix}.{}", name.get_ref()),
             };
             let origin = self.place(&value.span());
-            match value.get_ref() {
-                DeValue::Table(inner) => self.table(&name, inner),
-                DeValue::Array(entries) => {
-                    let texts: Option<Vec<String>> =
-                        entries.iter().map(|entry| scalar(entry.get_ref())).collect();
-                    match texts {
-                        Some(texts) => self.entries.push(Entry { name, value: texts.join(","), origin }),
-                        None => self.not_a_value(&name, &origin),
-                    }
-                }
-                other => match scalar(other) {
-                    Some(value) => self.entries.push(Entry { name, value, origin }),
-                    None => self.not_a_value(&name, &origin),
-                },
+            if let DeValue::Table(inner) = value.get_ref() {
+                self.table(&name, inner);
+            } else if let Some(value) = scalar_or_list(value.get_ref()) {
+                self.entries.push(Entry { name, value, origin });
+            } else {
+                self.not_a_value(&name, &origin);
             }
         }
     }
@@ -70,6 +62,12 @@ impl Reader<'_> {
             Problem::error(format!("{name} is neither a text, a number, a boolean nor a list of these"));
         self.problems.push(problem.at(origin).help("write times and dates as texts in quotes"));
     }
+}
+
+fn scalar_or_list(value: &DeValue<'_>) -> Option<String> {
+    let DeValue::Array(entries) = value else { return scalar(value) };
+    let texts: Option<Vec<String>> = entries.iter().map(|entry| scalar(entry.get_ref())).collect();
+    Some(texts?.join(","))
 }
 
 /// The text of a value that is not a table, an array or a date.
