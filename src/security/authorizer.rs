@@ -166,10 +166,11 @@ impl AclEntry {
             && (self.host == client.host || self.host == ANY || is_same_address(&self.host, client.host))
     }
 
-    /// Whether an ALLOW of this ACL includes `operation` (`AclAuthorizer`'s implied operations).
-    fn implies(&self, operation: Operation) -> bool {
+    /// Whether this ACL is an ALLOW that includes `operation` (`AclAuthorizer`'s implied operations).
+    fn allows(&self, operation: Operation) -> bool {
         use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         match operation {
+            _ if self.permission != Permission::Allow => false,
             _ if self.operation == All || self.operation == operation => true,
             Describe => matches!(self.operation, Read | Write | Delete | Alter),
             DescribeConfigs => self.operation == AlterConfigs,
@@ -206,7 +207,7 @@ impl AccessConfig {
                 if entry.denies(operation) {
                     return false;
                 }
-                is_allowed |= entry.permission == Permission::Allow && entry.implies(operation);
+                is_allowed |= entry.allows(operation);
             }
         }
         is_allowed || (!has_rules && self.allows_without_acls)
@@ -234,7 +235,7 @@ impl AccessConfig {
         if denied.iter().any(|resource| resource.covers_all()) {
             return false;
         }
-        let allows = |entry: &AclEntry| entry.permission == Permission::Allow && entry.implies(operation);
+        let allows = |entry: &AclEntry| entry.allows(operation);
         let mut allowed =
             of_kind().filter(|(_, entries)| has(entries, &allows)).map(|(resource, _)| resource);
         allowed.any(|resource| !denied.iter().any(|denied| denied.covers(resource)))
@@ -269,11 +270,7 @@ impl ResourcePattern {
 }
 
 /// The ACLs of all patterns that match the resource called `name`.
-fn matching<'a>(
-    acls: &'a Acls,
-    kind: ResourceType,
-    name: &str,
-) -> impl Iterator<Item = &'a Arc<BTreeSet<AclEntry>>> {
+fn matching<'a>(acls: &'a Acls, kind: ResourceType, name: &str) -> Vec<&'a Arc<BTreeSet<AclEntry>>> {
     let pattern = |pattern, name: &str| ResourcePattern { kind, pattern, name: name.to_owned() };
     let mut found = Vec::new();
     if !acls.is_empty() {
@@ -283,7 +280,7 @@ fn matching<'a>(
         }
         prefixes(acls, pattern(PatternType::Prefixed, name), &mut found);
     }
-    found.into_iter()
+    found
 }
 
 /// Finds the patterns that are a prefix of `at.name`, the longest first. Each step continues at the part that the name and the next

@@ -37,14 +37,8 @@ pub fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
 /// The most specific common name in the subject of a certificate.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let certificate = CertificateInner::<Raw>::from_der(certificate).ok()?;
-    text(
-        certificate
-            .tbs_certificate()
-            .subject()
-            .iter()
-            .filter(|attribute| attribute.oid == COMMON_NAME)
-            .last()?,
-    )
+    let subject = certificate.tbs_certificate().subject();
+    text(subject.iter().filter(|attribute| attribute.oid == COMMON_NAME).last()?)
 }
 
 fn attribute(attribute: &AttributeTypeAndValue) -> String {

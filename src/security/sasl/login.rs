@@ -128,16 +128,12 @@ impl Login {
     /// Takes the exchange to handle the client's next message.
     pub fn take_exchange(&self) -> Result<ServerExchange, IllegalSaslState> {
         let mut state = self.exchange.lock();
-        match std::mem::replace(&mut *state, Exchange::Failed) {
-            Exchange::Open(exchange) => {
-                *state = Exchange::None;
-                Ok(exchange)
-            }
-            Exchange::None => {
-                *state = Exchange::None;
+        match std::mem::take(&mut *state) {
+            Exchange::Open(exchange) => Ok(exchange),
+            other => {
+                *state = other;
                 Err(IllegalSaslState)
             }
-            Exchange::Failed => Err(IllegalSaslState),
         }
     }
 

@@ -34,11 +34,7 @@ impl Hash {
     }
 
     fn digest(self, bytes: &[u8]) -> Vec<u8> {
-        let algorithm = match self {
-            Self::Sha256 => &digest::SHA256,
-            Self::Sha512 => &digest::SHA512,
-        };
-        digest::digest(algorithm, bytes).as_ref().to_vec()
+        digest::digest(self.hmac().digest_algorithm(), bytes).as_ref().to_vec()
     }
 
     fn sign(self, key: &[u8], text: &[u8]) -> Vec<u8> {
@@ -145,22 +141,16 @@ impl ClientFirst {
     pub fn parse(message: &[u8]) -> Result<Self, &'static str> {
         let text = std::str::from_utf8(message).map_err(|_| "the first message is not UTF-8")?;
         let mut parts = text.splitn(3, ',');
-        let (binding, acts_as, bare) = (parts.next(), parts.next(), parts.next());
-        let (Some(binding), Some(acts_as), Some(bare)) = (binding, acts_as, bare) else {
+        let (Some(binding), Some(acts_as), Some(bare)) = (parts.next(), parts.next(), parts.next()) else {
             return Err("the first message has no header");
         };
         if !["n", "y"].contains(&binding) {
             return Err("channel binding is not supported");
         }
         let mut fields = bare.split(',');
-        let user = fields
-            .next()
-            .and_then(|field| field.strip_prefix("n="))
-            .ok_or("the first message has no user")?;
-        let nonce = fields
-            .next()
-            .and_then(|field| field.strip_prefix("r="))
-            .ok_or("the first message has no nonce")?;
+        let mut next_field = |prefix: &str| fields.next().and_then(|field| field.strip_prefix(prefix));
+        let user = next_field("n=").ok_or("the first message has no user")?;
+        let nonce = next_field("r=").ok_or("the first message has no nonce")?;
         let user = unescaped(user).ok_or("the user's name is malformed")?;
         // A client cannot act as another user (CVE-2017-12610).
         if !acts_as.is_empty() && acts_as.strip_prefix("a=").and_then(unescaped).as_ref() != Some(&user) {
@@ -269,9 +259,8 @@ fn xor(left: &[u8], right: &[u8]) -> Option<Vec<u8>> {
 
 /// A name in which `=2C` means `,` and `=3D` means `=`.
 fn unescaped(name: &str) -> Option<String> {
-    let mut text = String::new();
     let mut parts = name.split('=');
-    text.push_str(parts.next()?);
+    let mut text = parts.next()?.to_owned();
     for part in parts {
         let (character, rest) = match (part.strip_prefix("2C"), part.strip_prefix("3D")) {
             (Some(rest), _) => (',', rest),

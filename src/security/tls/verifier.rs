@@ -40,12 +40,9 @@ impl Verifier {
             .revocation_lists
             .iter()
             .map(|list| OwnedCertRevocationList::from_der(list).map(Into::into));
+        let subjects = anchors.iter().chain(&peers).map(|one| DistinguishedName::in_sequence(&one.subject));
         Ok(Self {
-            subjects: anchors
-                .iter()
-                .chain(&peers)
-                .map(|one| DistinguishedName::in_sequence(&one.subject))
-                .collect(),
+            subjects: subjects.collect(),
             anchors,
             revocation_lists: lists
                 .collect::<Result<_, _>>()
@@ -164,12 +161,8 @@ macro_rules! handshake_signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            verify_tls12_signature(
-                message,
-                Normalized::of(certificate).certificate(),
-                signature,
-                &self.algorithms,
-            )
+            let normalized = Normalized::of(certificate);
+            verify_tls12_signature(message, normalized.certificate(), signature, &self.algorithms)
         }
 
         fn verify_tls13_signature(
@@ -178,12 +171,8 @@ macro_rules! handshake_signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            verify_tls13_signature(
-                message,
-                Normalized::of(certificate).certificate(),
-                signature,
-                &self.algorithms,
-            )
+            let normalized = Normalized::of(certificate);
+            verify_tls13_signature(message, normalized.certificate(), signature, &self.algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -207,10 +196,8 @@ impl ServerCertVerifier for Verifier {
         };
         self.verify(end_entity, &normalized, intermediates, KeyUsage::server_auth(), now)?;
         if self.checks_name {
-            rustls::client::verify_server_name(
-                &ParsedCertificate::try_from(normalized.certificate())?,
-                server_name,
-            )?;
+            let certificate = ParsedCertificate::try_from(normalized.certificate())?;
+            rustls::client::verify_server_name(&certificate, server_name)?;
         }
         Ok(ServerCertVerified::assertion())
     }

@@ -33,7 +33,7 @@ pub fn entries(bytes: &[u8], password: Password<'_>) -> Result<Entries, TlsError
 }
 
 fn read_entries(input: &mut &[u8]) -> Option<Entries> {
-    take(input, MAGIC.len())?;
+    input.split_off(..MAGIC.len())?;
     input.try_get_u32().ok().filter(|version| *version == VERSION)?;
     let mut entries = Entries::default();
     for _ in 0..input.try_get_u32().ok()? {
@@ -60,14 +60,10 @@ fn certificate(input: &mut &[u8]) -> Option<CertificateDer<'static>> {
 
 fn text<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = input.try_get_u16().ok()?;
-    take(input, length.into())
+    input.split_off(..usize::from(length))
 }
 
 fn data<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = input.try_get_u32().ok()?;
-    take(input, length.try_into().ok()?)
-}
-
-fn take<'a>(input: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    input.split_off(..length)
+    input.split_off(..usize::try_from(length).ok()?)
 }
