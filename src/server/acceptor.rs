@@ -14,7 +14,7 @@ use super::connection::ConnectionTask;
 use super::identify;
 use super::lifecycle::ServerState;
 use super::listener::ServerError;
-use super::options::{ListenerSecurity, ServerOptions};
+use super::options::{ListenerOptions, ServerOptions};
 use super::runtimes::DataRuntimes;
 use crate::broker::share::sessions::ShareConnection;
 use crate::handlers::Connection;
@@ -33,9 +33,9 @@ const UNSENT_BYTES_MAX: u32 = 512 << 10;
 /// Minimum time between two log lines about accept errors.
 const ERROR_LINE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts the acceptor thread on bound sockets. It ends when `stop` fires, and closes them.
+/// Starts the acceptor thread on the bound sockets of each listener. It ends when `stop` fires, and closes them.
 pub(super) fn start(
-    listeners: Vec<(Arc<str>, Vec<TcpListener>)>,
+    sockets: Vec<Vec<TcpListener>>,
     shared: Arc<ServerState>,
     runtimes: Arc<DataRuntimes>,
     stop: CancellationToken,
@@ -43,43 +43,20 @@ pub(super) fn start(
     let name = "ketcd-accept".to_owned();
     let failed = |source| ServerError::Thread { name: name.clone(), source };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-    let mut accepting = Vec::new();
-    {
+    for (listener, sockets) in shared.options.listeners.iter().zip(sockets) {
         let _context = runtime.enter();
-        for (listener, sockets) in listeners {
-            for socket in sockets {
-                let socket = tokio::net::TcpListener::from_std(socket).map_err(failed)?;
-                accepting.push((listener.clone(), socket));
-            }
+        for socket in sockets {
+            let socket = tokio::net::TcpListener::from_std(socket).map_err(failed)?;
+            let (shared, runtimes) = (shared.clone(), runtimes.clone());
+            runtime.spawn(Acceptor { listener: listener.clone(), socket, shared, runtimes }.run());
         }
     }
-    std::thread::Builder::new()
-        .name(name.clone())
-        .spawn(move || {
-            for (listener, socket) in accepting {
-                let options = shared.options.listeners.iter().find(|options| options.name == listener);
-                let identification = options.map(|options| options.identification.clone());
-                let is_protected = options.is_some_and(|options| options.is_protected);
-                let acceptor = Acceptor {
-                    listener,
-                    identification: identification.unwrap_or_default(),
-                    is_protected,
-                    socket,
-                    shared: shared.clone(),
-                    runtimes: runtimes.clone(),
-                };
-                runtime.spawn(acceptor.run());
-            }
-            runtime.block_on(stop.cancelled());
-        })
-        .map_err(failed)
+    let thread = std::thread::Builder::new().name(name.clone());
+    thread.spawn(move || runtime.block_on(stop.cancelled())).map_err(failed)
 }
 
 struct Acceptor {
-    listener: Arc<str>,
-    identification: ListenerSecurity,
-    /// See [`super::ListenerOptions::is_protected`].
-    is_protected: bool,
+    listener: ListenerOptions,
     socket: tokio::net::TcpListener,
     shared: Arc<ServerState>,
     runtimes: Arc<DataRuntimes>,
@@ -94,7 +71,7 @@ impl Acceptor {
             match accepted.and_then(|(stream, peer)| Ok((stream.into_std()?, peer))) {
                 Ok((stream, peer)) => {
                     self.hand_over(stream, peer);
-                    if !self.is_protected {
+                    if !self.listener.is_protected {
                         self.keep_to_rate().await;
                     }
                 }
@@ -135,21 +112,21 @@ impl Acceptor {
             .iter()
             .any(|limit| errno == Some(limit.raw_os_error()));
         let help = if out_of_files { "raise the limit of open files (ulimit -n)" } else { "" };
-        tracing::warn!(listener = %self.listener, %error, help, "cannot accept connections; trying again");
+        tracing::warn!(listener = %self.listener.name, %error, help, "cannot accept connections; trying again");
     }
 
     fn hand_over(&self, stream: TcpStream, peer: SocketAddr) {
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let about = Arc::new(Connection {
-            listener: self.listener.clone(),
+            listener: self.listener.name.clone(),
             peer,
             refused_batches: RefusedBatches::default(),
             share_sessions: ShareConnection::default(),
-            login: identify::before_handshake(&self.identification),
+            login: identify::before_handshake(&self.listener.identification),
         });
         let Some(runtime) = self.runtimes.least_loaded() else { return };
         let admitted = if self.shared.service.admits_connection(peer.ip()) {
-            self.shared.admission.admit(peer.ip(), runtime.load.clone(), self.is_protected)
+            self.shared.admission.admit(peer.ip(), runtime.load.clone(), self.listener.is_protected)
         } else {
             Err(TooMany::New)
         };
@@ -157,17 +134,13 @@ impl Acceptor {
             Ok(open) => open,
             Err(too_many) => {
                 events::closed(CloseLabel::TooMany);
-                CloseEvent::logged(
-                    CloseLabel::TooMany,
-                    too_many.to_string(),
-                    "close connections, or raise the limit",
-                )
-                .log(&self.shared, &about);
+                let hint = "close connections, or raise the limit";
+                CloseEvent::logged(CloseLabel::TooMany, too_many.to_string(), hint).log(&self.shared, &about);
                 return;
             }
         };
         let (shared, stop) = (self.shared.clone(), runtime.stop.clone());
-        let identification = self.identification.clone();
+        let identification = self.listener.identification.clone();
         runtime.handle.spawn(async move {
             let mut open = open; // captures the whole value: its drop ends the count
             open.because = CloseLabel::Network;

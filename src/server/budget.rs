@@ -177,12 +177,8 @@ impl FrameMemory {
         let goal = length.min(arrived + STEP_BYTES);
         if self.covered_bytes < goal {
             let (step, rest) = (goal - self.covered_bytes, length - self.covered_bytes);
-            ready!(self.held.poll_grow(
-                cx,
-                step,
-                rest,
-                receiving.may_grow(step, self.pool.memory.open_bytes())
-            ));
+            let may_use_open = receiving.may_grow(step, self.pool.memory.open_bytes());
+            ready!(self.held.poll_grow(cx, step, rest, may_use_open));
             self.covered_bytes = if self.held.is_assured() { length } else { goal };
             receiving.set(self.held.open_bytes());
         }

@@ -63,10 +63,8 @@ fn principal(
     let refused = |what: &str, hint| CloseEvent::logged(CloseLabel::NotAuthenticated, what.to_owned(), hint);
     let Some(certificate) = certificate else { return Ok(Principal::anonymous()) };
     let name = subject(certificate).ok_or_else(|| {
-        refused(
-            "the client's certificate cannot be read",
-            "give the client a certificate that follows RFC 5280",
-        )
+        let what = "the client's certificate cannot be read";
+        refused(what, "give the client a certificate that follows RFC 5280")
     })?;
     rules.apply(&name).ok_or_else(|| {
         let what = "no rule maps the name in the client's certificate to a principal";
@@ -75,23 +73,21 @@ fn principal(
 }
 
 fn handshake_failed(error: &io::Error) -> CloseEvent {
-    let is_tls = error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>());
-    if !is_tls {
+    let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) else {
         return CloseEvent::quiet(CloseLabel::Network);
-    }
-    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    };
     let help = match cause {
-        Some(rustls::Error::InvalidMessage(_)) => {
+        rustls::Error::InvalidMessage(_) => {
             "the client does not use TLS: set security.protocol=SSL or SASL_SSL in it"
         }
-        Some(rustls::Error::AlertReceived(_)) => {
+        rustls::Error::AlertReceived(_) => {
             "the client refuses this broker's certificate: check its trusted certificates, and the host name"
         }
-        Some(rustls::Error::NoCertificatesPresented) => {
+        rustls::Error::NoCertificatesPresented => {
             "give the client a certificate, or change ssl.client.auth; a client does not send one whose key or signature the broker \
              cannot verify (P-521, ECDSA with SHA-512), and a Java client none from a CA outside ssl.truststore.location"
         }
-        Some(rustls::Error::InvalidCertificate(_) | rustls::Error::Other(_)) => {
+        rustls::Error::InvalidCertificate(_) | rustls::Error::Other(_) => {
             "check the client's certificate and ssl.truststore.location"
         }
         _ => "check the TLS settings of that client",

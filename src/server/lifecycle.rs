@@ -86,7 +86,8 @@ pub struct Stopped {
 pub struct Bound {
     options: ServerOptions,
     listeners: Vec<BoundListener>,
-    sockets: Vec<(Arc<str>, Vec<TcpListener>)>,
+    /// The sockets of each listener, in the order of the options.
+    sockets: Vec<Vec<TcpListener>>,
 }
 
 impl Bound {
@@ -97,13 +98,8 @@ impl Bound {
         if options.listeners.is_empty() {
             return Err(ServerError::NoListener);
         }
-        let mut listeners = Vec::new();
-        let mut sockets = Vec::new();
-        for listener in &options.listeners {
-            let (bound, its_sockets) = bind(listener)?;
-            sockets.push((bound.name.clone(), its_sockets));
-            listeners.push(bound);
-        }
+        let bound: Result<Vec<_>, ServerError> = options.listeners.iter().map(bind).collect();
+        let (listeners, sockets) = bound?.into_iter().unzip();
         Ok(Self { options, listeners, sockets })
     }
 
@@ -121,7 +117,7 @@ impl Bound {
     /// Starts to accept connections. [`Bound::serve`] must follow soon.
     pub fn listen(&self) -> Result<(), ServerError> {
         let mut listeners = self.options.listeners.iter().zip(&self.sockets);
-        listeners.try_for_each(|(listener, (_, sockets))| listen(listener, sockets, self.options.backlog))
+        listeners.try_for_each(|(listener, sockets)| listen(listener, sockets, self.options.backlog))
     }
 
     /// Starts the data threads and serves `service`.
@@ -143,8 +139,7 @@ impl Bound {
             grace_ms: AtomicU64::new(0),
             options,
         });
-        let all = sockets.iter().flat_map(|(_, sockets)| sockets);
-        let addresses = all.filter_map(|socket| socket.local_addr().ok()).collect();
+        let addresses = sockets.iter().flatten().filter_map(|socket| socket.local_addr().ok()).collect();
         let stop_accepting = CancellationToken::new();
         let acceptor = acceptor::start(sockets, shared.clone(), runtimes.clone(), stop_accepting.clone())
             .inspect_err(|_| runtimes.end())?;

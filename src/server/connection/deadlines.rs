@@ -66,33 +66,24 @@ impl ConnectionTask {
     /// The reason to close the connection, if a deadline has passed.
     pub(super) fn overdue(&self) -> Option<CloseEvent> {
         let now = self.now;
-        match &self.phase {
-            Phase::Draining { ending, deadline } | Phase::Lingering { ending, deadline } => {
-                (*deadline <= now).then(|| ending.clone())
-            }
-            Phase::Open => {
-                if self.frame_deadline().is_some_and(|deadline| deadline <= now) {
-                    let what = "a request did not arrive completely in time".to_owned();
-                    return Some(CloseEvent::logged(
-                        CloseLabel::Stalled,
-                        what,
-                        "check the network to that client",
-                    ));
-                }
-                if self.unread_deadline().is_some_and(|deadline| deadline <= now) {
-                    let what = "the client does not read its responses".to_owned();
-                    return Some(CloseEvent::logged(CloseLabel::Stalled, what, "check that client"));
-                }
-                if self.login_deadline().is_some_and(|deadline| deadline <= now) {
-                    let what = format!("no SASL authentication within {IDENTIFIED_WITHIN:?}");
-                    return Some(CloseEvent::logged(CloseLabel::NotAuthenticated, what, "check that client"));
-                }
-                if self.idle_deadline() > now || self.pipeline.has_outgoing() {
-                    return None;
-                }
-                (!self.pipeline.awaits_responses()).then(|| CloseEvent::quiet(CloseLabel::Idle))
-            }
+        if let Phase::Draining { ending, deadline } | Phase::Lingering { ending, deadline } = &self.phase {
+            return (*deadline <= now).then(|| ending.clone());
         }
+        let has_passed = |deadline: Option<Duration>| deadline.is_some_and(|deadline| deadline <= now);
+        if has_passed(self.frame_deadline()) {
+            let what = "a request did not arrive completely in time".to_owned();
+            return Some(CloseEvent::logged(CloseLabel::Stalled, what, "check the network to that client"));
+        }
+        if has_passed(self.unread_deadline()) {
+            let what = "the client does not read its responses".to_owned();
+            return Some(CloseEvent::logged(CloseLabel::Stalled, what, "check that client"));
+        }
+        if has_passed(self.login_deadline()) {
+            let what = format!("no SASL authentication within {IDENTIFIED_WITHIN:?}");
+            return Some(CloseEvent::logged(CloseLabel::NotAuthenticated, what, "check that client"));
+        }
+        let is_busy = self.pipeline.has_outgoing() || self.pipeline.awaits_responses();
+        (self.idle_deadline() <= now && !is_busy).then(|| CloseEvent::quiet(CloseLabel::Idle))
     }
 
     /// After a failure, the connection is closed with the response.
@@ -115,10 +106,8 @@ impl ConnectionTask {
     /// Deadline for the client to read some of its responses: earlier if all clients together have too much unread data.
     fn unread_deadline(&self) -> Option<Duration> {
         let options = &self.shared.options;
-        Some(
-            self.unread_since?
-                .saturating_add(options.unread_time(self.unread.sum() > options.unread_bytes_max)),
-        )
+        let since = self.unread_since?;
+        Some(since.saturating_add(options.unread_time(self.unread.sum() > options.unread_bytes_max)))
     }
 
     pub(super) fn next_deadline(&self) -> Duration {
