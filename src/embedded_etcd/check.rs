@@ -87,15 +87,11 @@ fn txn_fields(request: &PbTxnRequest, remaining: usize) -> Result<(), RequestErr
 /// Both branches of a nested Txn may put the same key: only one of them runs.
 fn changed_keys(ops: &[PbTxnRequestOp]) -> Result<(BTreeSet<&[u8]>, Vec<KeyRange<'_>>), RequestError> {
     let mut puts = BTreeSet::new();
-    let mut deletes: Vec<KeyRange<'_>> = ops
-        .iter()
-        .filter_map(|op| match &op.request {
-            Some(PbTxnOpRequest::RequestDeleteRange(delete)) => {
-                Some(key_range(&delete.key, &delete.range_end))
-            }
-            _ => None,
-        })
-        .collect();
+    let mut deletes: Vec<KeyRange<'_>> = Vec::new();
+    for op in ops {
+        let Some(PbTxnOpRequest::RequestDeleteRange(delete)) = &op.request else { continue };
+        deletes.push(key_range(&delete.key, &delete.range_end));
+    }
 
     for op in ops {
         let Some(PbTxnOpRequest::RequestTxn(nested)) = &op.request else { continue };

@@ -25,12 +25,10 @@ pub async fn run(service: Service) {
             }
             continue;
         }
-        if service.submit(|execution| execution.expire()).await.is_err() {
-            tokio::select! {
-                biased;
-                () = service.closing.cancelled() => return,
-                () = tokio::time::sleep(LONGEST_SLEEP) => {}
-            }
+        if service.submit(|execution| execution.expire()).await.is_err()
+            && service.closing.run_until_cancelled(tokio::time::sleep(LONGEST_SLEEP)).await.is_none()
+        {
+            return;
         }
     }
 }

@@ -225,10 +225,7 @@ impl File {
 
     /// Returns unused space of the file to the system.
     pub fn defragment(&mut self) -> Result<(), FileError> {
-        match self.database.compact() {
-            Ok(_) => Ok(()),
-            Err(error) => Err(self.error(error.into())),
-        }
+        self.database.compact().map(drop).map_err(|error| self.error(error.into()))
     }
 }
 

@@ -136,12 +136,9 @@ impl Mvcc {
     pub fn insert(&mut self, change: Arc<Version>) {
         self.revision = self.revision.max(change.at.main);
         self.stored_bytes += change.size_bytes();
-        match self.index.get_mut(&change.key) {
-            Some(versions) => versions.push(Arc::clone(&change)),
-            None => {
-                self.index.insert(Arc::clone(&change.key), vec![Arc::clone(&change)]);
-            }
-        }
+        // The capacity is 1, because many keys never get a second version.
+        let versions = self.index.entry(Arc::clone(&change.key)).or_insert_with(|| Vec::with_capacity(1));
+        versions.push(Arc::clone(&change));
         // During a replay, versions below the compaction are current values, not history.
         if change.at.main >= self.compacted {
             self.log_bytes += change.size_bytes();

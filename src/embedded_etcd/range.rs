@@ -80,14 +80,8 @@ pub fn range(map: &Mvcc, request: &PbRangeRequest, current: i64) -> Result<PbRan
     if response.more {
         found.truncate(limit);
     }
-    response.kvs = found
-        .into_iter()
-        .map(
-            |(version, live)| {
-                if request.keys_only { key_only(version, live) } else { key_value(version, live) }
-            },
-        )
-        .collect();
+    let convert = if request.keys_only { key_only } else { key_value };
+    response.kvs = found.into_iter().map(|(version, live)| convert(version, live)).collect();
     Ok(response)
 }
 

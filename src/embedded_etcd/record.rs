@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Buf as _;
+
 use super::mvcc::{Key, Live, Revision, Version};
 
 /// One durable change. Memory and file change only through records.
@@ -55,32 +57,27 @@ pub fn encode(version: &Version) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode`]; `None` if the bytes are invalid.
-pub fn decode(at: Revision, bytes: &[u8]) -> Option<Version> {
-    let (&kind, rest) = bytes.split_first()?;
-    match kind {
+pub fn decode(at: Revision, mut bytes: &[u8]) -> Option<Version> {
+    match bytes.try_get_u8().ok()? {
         LIVE => {
-            let (create_revision, rest) = number(rest)?;
-            let (version, rest) = number(rest)?;
-            let (lease, rest) = number(rest)?;
-            let (key, value) = key_and_rest(rest)?;
+            let create_revision = bytes.try_get_i64().ok()?;
+            let version = bytes.try_get_i64().ok()?;
+            let lease = bytes.try_get_i64().ok()?;
+            let (key, value) = key_and_rest(bytes)?;
             let live = Live { create_revision, version, lease, value: value.into() };
             Some(Version { key, at, live: Some(live) })
         }
         DELETED => {
-            let (key, rest) = key_and_rest(rest)?;
+            let (key, rest) = key_and_rest(bytes)?;
             rest.is_empty().then_some(Version { key, at, live: None })
         }
         _ => None,
     }
 }
 
-fn number(bytes: &[u8]) -> Option<(i64, &[u8])> {
-    bytes.split_first_chunk().map(|(field, rest)| (i64::from_be_bytes(*field), rest))
-}
-
-fn key_and_rest(bytes: &[u8]) -> Option<(Key, &[u8])> {
-    let (length, rest) = bytes.split_first_chunk()?;
-    let (key, rest) = rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
+fn key_and_rest(mut bytes: &[u8]) -> Option<(Key, &[u8])> {
+    let length = usize::try_from(bytes.try_get_u32().ok()?).ok()?;
+    let (key, rest) = bytes.split_at_checked(length)?;
     Some((key.into(), rest))
 }
 

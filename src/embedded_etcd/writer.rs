@@ -85,21 +85,12 @@ impl VisibleStore {
 
     /// Makes revisions up to `revision` visible.
     pub fn publish(&self, revision: i64) {
-        self.visible.send_if_modified(|visible| {
-            let moved = *visible != revision;
-            *visible = revision;
-            moved
-        });
+        self.visible.send_if_modified(|visible| std::mem::replace(visible, revision) != revision);
     }
 
     /// Bytes of the file after the last commit; 0 without a file.
     pub fn file_bytes(&self) -> u64 {
         self.file_bytes.load(Ordering::Relaxed)
-    }
-
-    /// Sets the size of the file.
-    pub fn set_file_bytes(&self, bytes: u64) {
-        self.file_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Notifies of changes of the visible revision.
@@ -220,7 +211,7 @@ impl Writer {
 
     fn publish_size(&self) {
         if let Disk::Open(file) = &self.disk {
-            self.state.set_file_bytes(file.size_bytes());
+            self.state.file_bytes.store(file.size_bytes(), Ordering::Relaxed);
         }
     }
 

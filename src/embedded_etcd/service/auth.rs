@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use etcd_client::proto::{PbAuthenticateRequest, PbAuthenticateResponse};
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service as HttpService, http};
-use tonic::server::{Grpc, NamedService, UnaryService};
+use tonic::server::{Grpc, NamedService};
 use tonic::service::Interceptor;
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
@@ -65,7 +65,10 @@ impl HttpService<http::Request<Body>> for AuthServer {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let login = self.clone();
+        let service = self.0.clone();
+        let login = tower::service_fn(move |request: Request<PbAuthenticateRequest>| {
+            std::future::ready(service.authenticate(request.get_ref()))
+        });
         Box::pin(async move {
             match request.uri().path().rsplit('/').next() {
                 Some("Authenticate") => Ok(Grpc::new(ProstCodec::default()).unary(login, request).await),
@@ -75,16 +78,6 @@ impl HttpService<http::Request<Body>> for AuthServer {
                 }
             }
         })
-    }
-}
-
-impl UnaryService<PbAuthenticateRequest> for AuthServer {
-    type Response = PbAuthenticateResponse;
-    type Future = BoxFuture<Response<PbAuthenticateResponse>, Status>;
-
-    fn call(&mut self, request: Request<PbAuthenticateRequest>) -> Self::Future {
-        let answer = self.0.authenticate(&request.into_inner());
-        Box::pin(std::future::ready(answer))
     }
 }
 
@@ -98,7 +91,7 @@ impl Service {
                 "etcdserver: authentication failed, invalid user ID or password",
             ));
         }
-        let header = Some(self.header(self.state.read().1));
-        Ok(Response::new(PbAuthenticateResponse { header, token: login.token.clone() }))
+        let token = login.token.clone();
+        Ok(Response::new(PbAuthenticateResponse { header: self.current_header(), token }))
     }
 }

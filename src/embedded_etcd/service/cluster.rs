@@ -11,39 +11,29 @@ use super::{RpcResult, Service, not_served};
 
 #[tonic::async_trait]
 impl PbClusterService for Service {
-    async fn member_list(&self, _request: Request<PbMemberListRequest>) -> RpcResult<PbMemberListResponse> {
-        let visible = self.state.read().1;
+    async fn member_list(&self, _: Request<PbMemberListRequest>) -> RpcResult<PbMemberListResponse> {
         let member = PbMember {
             id: self.identity.member_id,
             name: "ketcd-embedded".to_owned(),
             client_ur_ls: vec![self.endpoint.to_string()],
             ..Default::default()
         };
-        Ok(Response::new(PbMemberListResponse { header: Some(self.header(visible)), members: vec![member] }))
+        Ok(Response::new(PbMemberListResponse { header: self.current_header(), members: vec![member] }))
     }
 
-    async fn member_add(&self, _request: Request<PbMemberAddRequest>) -> RpcResult<PbMemberAddResponse> {
+    async fn member_add(&self, _: Request<PbMemberAddRequest>) -> RpcResult<PbMemberAddResponse> {
         not_served("MemberAdd")
     }
 
-    async fn member_remove(
-        &self,
-        _request: Request<PbMemberRemoveRequest>,
-    ) -> RpcResult<PbMemberRemoveResponse> {
+    async fn member_remove(&self, _: Request<PbMemberRemoveRequest>) -> RpcResult<PbMemberRemoveResponse> {
         not_served("MemberRemove")
     }
 
-    async fn member_update(
-        &self,
-        _request: Request<PbMemberUpdateRequest>,
-    ) -> RpcResult<PbMemberUpdateResponse> {
+    async fn member_update(&self, _: Request<PbMemberUpdateRequest>) -> RpcResult<PbMemberUpdateResponse> {
         not_served("MemberUpdate")
     }
 
-    async fn member_promote(
-        &self,
-        _request: Request<PbMemberPromoteRequest>,
-    ) -> RpcResult<PbMemberPromoteResponse> {
+    async fn member_promote(&self, _: Request<PbMemberPromoteRequest>) -> RpcResult<PbMemberPromoteResponse> {
         not_served("MemberPromote")
     }
 }

@@ -23,7 +23,7 @@ impl PbKvService for Service {
 
     type RangeStreamStream = ResponseStream<PbRangeStreamResponse>;
 
-    async fn range_stream(&self, _request: Request<PbRangeRequest>) -> RpcResult<Self::RangeStreamStream> {
+    async fn range_stream(&self, _: Request<PbRangeRequest>) -> RpcResult<Self::RangeStreamStream> {
         not_served("RangeStream")
     }
 

@@ -16,8 +16,7 @@ impl Service {
     fn renew(&self, id: i64) -> PbLeaseKeepAliveResponse {
         let now = self.clock.elapsed();
         let ttl = self.state.write().leases.renew(id, now).unwrap_or(0);
-        let revision = self.state.read().1;
-        PbLeaseKeepAliveResponse { header: Some(self.header(revision)), id, ttl }
+        PbLeaseKeepAliveResponse { header: self.current_header(), id, ttl }
     }
 }
 
@@ -79,10 +78,7 @@ impl PbLeaseService for Service {
         Ok(Response::new(response))
     }
 
-    async fn lease_leases(
-        &self,
-        _request: Request<PbLeaseLeasesRequest>,
-    ) -> RpcResult<PbLeaseLeasesResponse> {
+    async fn lease_leases(&self, _: Request<PbLeaseLeasesRequest>) -> RpcResult<PbLeaseLeasesResponse> {
         let (store, visible) = self.state.read();
         let leases = store.leases.ids().map(|id| PbLeaseStatus { id }).collect();
         Ok(Response::new(PbLeaseLeasesResponse { header: Some(self.header(visible)), leases }))

@@ -16,14 +16,13 @@ use super::{ResponseStream, RpcResult, Service, not_served};
 
 #[tonic::async_trait]
 impl PbMaintenanceService for Service {
-    async fn alarm(&self, _request: Request<PbAlarmRequest>) -> RpcResult<PbAlarmResponse> {
-        let visible = self.state.read().1;
-        Ok(Response::new(PbAlarmResponse { header: Some(self.header(visible)), alarms: Vec::new() }))
+    async fn alarm(&self, _: Request<PbAlarmRequest>) -> RpcResult<PbAlarmResponse> {
+        Ok(Response::new(PbAlarmResponse { header: self.current_header(), alarms: Vec::new() }))
     }
 
     /// Returns the size of the file after the last commit, and of the keys and values in it. Without a file only the
     /// latter.
-    async fn status(&self, _request: Request<PbStatusRequest>) -> RpcResult<PbStatusResponse> {
+    async fn status(&self, _: Request<PbStatusRequest>) -> RpcResult<PbStatusResponse> {
         let (store, visible) = self.state.read();
         let in_use = i64::try_from(store.map.stored_bytes()).unwrap_or(i64::MAX);
         let file = i64::try_from(self.state.file_bytes()).unwrap_or(i64::MAX);
@@ -40,32 +39,31 @@ impl PbMaintenanceService for Service {
         }))
     }
 
-    async fn defragment(&self, _request: Request<PbDefragmentRequest>) -> RpcResult<PbDefragmentResponse> {
+    async fn defragment(&self, _: Request<PbDefragmentRequest>) -> RpcResult<PbDefragmentResponse> {
         let (reply, answer) = oneshot::channel();
         self.send(Command::Defragment { reply }, answer).await?;
-        let visible = self.state.read().1;
-        Ok(Response::new(PbDefragmentResponse { header: Some(self.header(visible)) }))
+        Ok(Response::new(PbDefragmentResponse { header: self.current_header() }))
     }
 
-    async fn hash(&self, _request: Request<PbHashRequest>) -> RpcResult<PbHashResponse> {
+    async fn hash(&self, _: Request<PbHashRequest>) -> RpcResult<PbHashResponse> {
         not_served("Hash")
     }
 
-    async fn hash_kv(&self, _request: Request<PbHashKvRequest>) -> RpcResult<PbHashKvResponse> {
+    async fn hash_kv(&self, _: Request<PbHashKvRequest>) -> RpcResult<PbHashKvResponse> {
         not_served("HashKV")
     }
 
     type SnapshotStream = ResponseStream<PbSnapshotResponse>;
 
-    async fn snapshot(&self, _request: Request<PbSnapshotRequest>) -> RpcResult<Self::SnapshotStream> {
+    async fn snapshot(&self, _: Request<PbSnapshotRequest>) -> RpcResult<Self::SnapshotStream> {
         not_served("Snapshot")
     }
 
-    async fn move_leader(&self, _request: Request<PbMoveLeaderRequest>) -> RpcResult<PbMoveLeaderResponse> {
+    async fn move_leader(&self, _: Request<PbMoveLeaderRequest>) -> RpcResult<PbMoveLeaderResponse> {
         not_served("MoveLeader")
     }
 
-    async fn downgrade(&self, _request: Request<PbDowngradeRequest>) -> RpcResult<PbDowngradeResponse> {
+    async fn downgrade(&self, _: Request<PbDowngradeRequest>) -> RpcResult<PbDowngradeResponse> {
         not_served("Downgrade")
     }
 }

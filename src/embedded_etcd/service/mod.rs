@@ -86,6 +86,11 @@ impl Service {
         self.complete(Some(header(revision)))
     }
 
+    /// The header with the newest visible revision.
+    fn current_header(&self) -> Option<PbResponseHeader> {
+        Some(self.header(self.state.read().1))
+    }
+
     /// Adds the ids to a header of the store.
     pub fn complete(&self, header: Option<PbResponseHeader>) -> PbResponseHeader {
         PbResponseHeader {

@@ -77,9 +77,7 @@ impl WatchStream {
                     Err(_) => return Err(Gone),
                 },
                 moved = moves.changed() => {
-                    if moved.is_err() {
-                        return Err(Gone);
-                    }
+                    moved.map_err(|_| Gone)?;
                     self.send_all_events().await?;
                 }
                 _ = notes.tick() => self.send_progress().await?,
