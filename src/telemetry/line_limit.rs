@@ -40,9 +40,8 @@ impl<K: Hash + Eq> LineLimit<K> {
                 known.kept_back = known.kept_back.saturating_add(1);
                 return None;
             }
-            let kept_back = known.kept_back;
-            *known = LineState { last_line: now, kept_back: 0 };
-            return Some(kept_back);
+            known.last_line = now;
+            return Some(std::mem::take(&mut known.kept_back));
         }
         if peers.len() >= PEERS_MAX {
             peers.retain(|_, known| now.saturating_sub(known.last_line) < LINE_INTERVAL);

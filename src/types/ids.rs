@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -170,16 +172,14 @@ pub struct InvalidUuid {
 
 /// Kafka's text form of a UUID: unpadded URL-safe base64 (`org.apache.kafka.common.Uuid`).
 pub fn encode_uuid(uuid: Uuid) -> String {
-    use base64::Engine as _;
-    base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(uuid.as_bytes())
+    URL_SAFE_NO_PAD.encode(uuid.as_bytes())
 }
 
 /// Reads Kafka's text form of a UUID.
 ///
 /// Errors: [`InvalidUuid`] if `text` is not 16 bytes in unpadded URL-safe base64.
 pub fn decode_uuid(text: &str) -> Result<Uuid, InvalidUuid> {
-    use base64::Engine as _;
-    base64::engine::general_purpose::URL_SAFE_NO_PAD
+    URL_SAFE_NO_PAD
         .decode(text)
         .ok()
         .and_then(|bytes| Uuid::from_slice(&bytes).ok())

@@ -104,10 +104,8 @@ impl TopicPartition {
     pub fn from_directory_name(name: &str) -> Option<Self> {
         let (topic, partition) = name.rsplit_once('-')?;
         let index: i32 = partition.parse().ok().filter(|index| *index >= 0)?;
-        (index.to_string() == partition)
-            .then(|| TopicName::new(topic).ok())
-            .flatten()
-            .map(|topic| Self::new(topic, index))
+        let topic = TopicName::new(topic).ok()?;
+        (index.to_string() == partition).then_some(Self::new(topic, index))
     }
 }
 

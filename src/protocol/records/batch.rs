@@ -341,13 +341,9 @@ pub fn split(records: &Bytes) -> impl Iterator<Item = Result<(BatchHeader, Bytes
 /// Errors: [`BatchError::Truncated`] if there are fewer than 61 bytes; nothing is changed.
 pub fn patch_crc(batch: &mut [u8]) -> Result<(), BatchError> {
     let crc = crc32c::crc32c(batch.get(CRC_FROM..).unwrap_or_default());
-    set(header_mut(batch)?, 17, crc.to_be_bytes());
+    let truncated = BatchError::Truncated { have: batch.len(), need: BATCH_HEADER_BYTES };
+    set(batch.first_chunk_mut().ok_or(truncated)?, 17, crc.to_be_bytes());
     Ok(())
-}
-
-fn header_mut(bytes: &mut [u8]) -> Result<&mut [u8; BATCH_HEADER_BYTES], BatchError> {
-    let truncated = BatchError::Truncated { have: bytes.len(), need: BATCH_HEADER_BYTES };
-    bytes.first_chunk_mut().ok_or(truncated)
 }
 
 fn field<const N: usize>(raw: &[u8; BATCH_HEADER_BYTES], at: usize) -> [u8; N] {

@@ -142,18 +142,14 @@ impl BatchBuilder {
 
     /// Builds the batch. Without records it only occupies `base_offset`, like a batch emptied by compaction.
     pub fn build(self) -> Bytes {
-        let compressed;
         let records = match self.codec {
-            Codec::None => self.records.as_slice(),
-            codec => {
-                compressed = compression::compress(codec, self.level, &self.records);
-                compressed.as_slice()
-            }
+            Codec::None => self.records,
+            codec => compression::compress(codec, self.level, &self.records),
         };
         let mut header = self.header;
         header.last_offset_delta = header.last_offset_delta.max(0);
         header.attributes |= i16::from(self.codec.id());
-        header.write(records).into()
+        header.write(&records).into()
     }
 }
 
