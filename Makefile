@@ -73,7 +73,7 @@ browser: build-needs ## Test the page in Chromium with 10,000 topics, and measur
 
 steps: build-needs ## Kill a broker and the commands after every step that changes something: nothing acknowledged is lost, and a repetition completes
 	@$(SETUP)/strace.sh
-	@KETCD_STEPS=1 $(TEST) steps
+	@KETCD_STEPS=1 $(TEST) crash_points
 	$(CARGO) test --locked --lib -- log::tests
 
 hostile: build-needs ## Test malicious clients against a broker with 512 MiB, and their effect on a normal client
@@ -83,7 +83,7 @@ clients: build-needs etcd peers ## Test real clients and Apache Kafka's tools ag
 	@$(TEST) clients
 
 groups-long: build-needs peers ## Test groups of real clients with ten times as many kills and rebalances
-	KETCD_TEST_LONG=1 $(CARGO) test --locked --test system -- groups::many groups::broker_dies
+	KETCD_TEST_LONG=1 $(CARGO) test --locked --test system -- groups::many groups::broker_crashes
 
 torture: build-needs ## Test damaged data directories: a new seed, TIMES=n (40) times as many random cases, and every pair of files
 	@$(NEW_SEED); \

@@ -9,12 +9,12 @@
 
 mod broker;
 mod cli;
+mod crash_points;
 mod docs;
 mod hostile;
 mod metadata;
 mod metadata_broker;
 mod released;
 mod server;
-mod steps;
 mod tidy;
 mod torture;

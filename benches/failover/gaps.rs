@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use harness::cluster::Options;
-use harness::load::directory::Directory;
 use harness::load::history::{History, Op, State};
+use harness::load::leaders::Directory;
 use harness::load::producer::{Producer, Sending};
 use harness::{Cluster, client};
 

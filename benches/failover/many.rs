@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use harness::cluster::Options;
-use harness::load::directory::Directory;
 use harness::load::history::History;
+use harness::load::leaders::Directory;
 use harness::load::producer::{Producer, Sending};
 use harness::measure::{Mark, ms};
 use harness::{Cluster, TIMEOUT};

@@ -2,18 +2,18 @@
 //!
 //! Text snapshots are in `snapshots/`; `KETCD_BLESS=1 cargo test --test integration cli::` updates them (check the difference).
 
+mod aliases;
 mod apply;
 mod commands;
+mod concurrent_writes;
 mod configuration;
-mod daily;
+mod dynamic_config;
 mod errors;
 mod escapes;
 mod files;
 mod groups;
-mod habits;
 mod help;
 mod inputs;
-mod meanwhile;
 mod prune;
 mod replicas;
 mod snapshot;

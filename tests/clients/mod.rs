@@ -22,9 +22,9 @@ mod transactions;
 
 mod adopt;
 mod aiokafka;
+mod cli_against_kafka;
 mod confluent_kafka;
 mod connect;
-mod everyday;
 mod franz_go;
 mod java;
 mod java_4_4;

@@ -6,5 +6,5 @@
 mod bank;
 mod checker_tests;
 mod operators;
-mod queues;
 mod scenarios;
+mod share_consumers;

@@ -3,10 +3,10 @@
 
 mod brokers;
 mod chart;
+mod custom_overlay;
 mod kafka;
 mod monitoring;
 mod objects;
-mod own;
 mod rendered;
 mod schema;
 mod testcontainers;

@@ -1,4 +1,4 @@
-//! Truncated requests and requests with wrong lengths, for every API. `tests/guard` measures how much memory decoding them
+//! Truncated requests and requests with wrong lengths, for every API. `tests/request_guard` measures how much memory decoding them
 //! allocates.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Requests of every API and version with wrong counts and lengths. `tests/guard` measures the allocations of decoding
+//! Requests of every API and version with wrong counts and lengths. `tests/request_guard` measures the allocations of decoding
 //! them; here a whole broker gets them.
 
 use std::io::Write;

@@ -3,13 +3,13 @@
 
 mod admin;
 mod copy;
-mod ends;
-mod guard;
+mod deregistration;
 mod images;
 mod long;
+mod maintenance;
 mod outage;
-mod passing;
 mod proxy;
 mod server;
 mod sessions;
-mod upkeep;
+mod start_checks;
+mod transient_errors;

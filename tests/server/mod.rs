@@ -1,8 +1,8 @@
 //! The server over real sockets, with a test service that echoes, waits or fails as the request demands.
 
 mod admin;
-mod bounds;
 mod lifecycle;
+mod limits;
 mod order;
 mod service;
-mod strangers;
+mod wrong_protocol;

@@ -12,7 +12,7 @@ cd "$repository" || exit
 # The tests that `make test` leaves out, as `PROGRAM NAME`: those of the program `system`, and those in a module of one of these names.
 long='^system |::(long|etcd_3_4|etcd_3_7)::'
 # These sets take longest, so they start first.
-first=(clients cluster process sim unit steps)
+first=(clients cluster process sim unit crash_points)
 # Most tests wait, so more of them run than there are cores. Those that need the processor queue for it (`Weight` of the harness).
 sets_at_once=$(($(nproc) + 1))
 tests_at_once=6
@@ -29,7 +29,7 @@ touch "$reports"/{skipped,queued}
 
 # Prints the paths of the test programs.
 build() {
-    local targets=(--lib --test integration --test guard --test fuzz)
+    local targets=(--lib --test integration --test request_guard --test fuzz)
     [ "$1" = short ] || targets+=(--test system)
     "${CARGO:-cargo}" test --locked --no-run --message-format json-render-diagnostics "${targets[@]}" |
         sed -n 's/.*"executable":"\([^"]*\/deps\/[^"]*\)".*/\1/p'

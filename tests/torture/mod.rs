@@ -4,7 +4,7 @@
 //! `make torture` runs `KETCD_TORTURE` times as many random cases, and every pair of damaged files. A failure message names the damaged
 //! files.
 
-mod beside;
+mod auxiliary_files;
 mod disk_full;
 mod image;
 mod segments;

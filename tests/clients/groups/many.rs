@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use harness::Weight;
 use serde_json::{Value, json};
 
-use super::flavour::{Flavour, long, together};
 use super::member::{Member, Partition, all_consumed, all_of, committed, produce, settled};
+use super::variant::{Flavour, long, together};
 use crate::clients::family::Family;
 use crate::clients::fixture::{Clients, SHORT_SESSION_MS, broker_with_sessions};
 

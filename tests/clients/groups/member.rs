@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use harness::Wait;
 use serde_json::{Value, json};
 
-use super::flavour::Flavour;
+use super::variant::Flavour;
 use crate::clients::agent::Agent;
 use crate::clients::fixture::Clients;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::flavour::{ALL, Flavour, everywhere};
 use super::member::{Member, all_consumed, all_of, committed, in_events, produce, settled, times_consumed};
+use super::variant::{ALL, Flavour, everywhere};
 use crate::clients::fixture::shared;
 
 #[test]

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::flavour::{Flavour, everywhere};
 use super::member::{Member, all_consumed, all_of, produce, settled};
+use super::variant::{Flavour, everywhere};
 use crate::clients::fixture::shared;
 
 #[test]

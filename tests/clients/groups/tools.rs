@@ -6,8 +6,8 @@ use harness::disk::files_below;
 use harness::{Broker, skip};
 use serde_json::json;
 
-use super::flavour::Flavour;
 use super::member::{Member, all_consumed, all_of, committed, produce, settled};
+use super::variant::Flavour;
 use crate::clients::family::Family;
 use crate::clients::fixture::{Clients, shared};
 use crate::clients::kafka_tools::{Tools, assert_contains};

@@ -25,8 +25,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use harness::load::agent::{Agent, Family};
-use harness::load::directory::Directory;
 use harness::load::history::History;
+use harness::load::leaders::Directory;
 use harness::{Cluster, TIMEOUT, Wait, skip};
 
 pub use checker::Report;

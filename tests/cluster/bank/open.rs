@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use harness::client::text;
-use harness::load::directory::Directory;
 use harness::load::history::History;
+use harness::load::leaders::Directory;
 use harness::{Cluster, TIMEOUT, Wait};
 use ketcd::client::messages::ListTransactionsRequest;
 use ketcd::client::{BrokerConn, ClientError};

@@ -16,10 +16,11 @@ use harness::{Cluster, Random, disk, scenario};
 
 use super::{cluster, name_servers};
 use crate::cluster::bank::{self, Bank};
-use crate::cluster::queues::{self, Queues};
+use crate::cluster::share_consumers::{self, Queues};
 
 /// Small segments, so that they are sealed soon, and a frequent scrub that finds damage in segments that clients no longer read.
-const SETTINGS: [&str; 3] = ["log.segment.bytes=1048576", "log.scrub.interval.ms=1000", queues::SETTING];
+const SETTINGS: [&str; 3] =
+    ["log.segment.bytes=1048576", "log.scrub.interval.ms=1000", share_consumers::SETTING];
 
 /// 1,000,000 records in a few minutes, without faults.
 const TRANSACTIONS: bank::Work = bank::Work { producers: 6, per_second: 1000 };

@@ -3,23 +3,23 @@
 use harness::cluster::Options;
 use harness::{Cluster, skip};
 
-mod alone;
 mod bank;
 mod chaos;
 mod disks;
-mod etcd_away;
+mod etcd_outage;
 mod groups;
 mod kills;
-mod losses;
 mod name_servers;
+mod network_partitions;
 mod pauses;
 mod reassignment;
-mod routes;
+mod rolling_restart;
 mod scale;
 #[cfg(feature = "seeded-bugs")]
 mod seeded;
 mod share;
-mod stops;
+mod single_broker;
+mod unreplicated_records;
 mod zones;
 
 /// Starts a cluster; `None` if the test is skipped.

@@ -2,28 +2,28 @@
 
 use harness::scenario;
 
-use super::losses;
+use super::unreplicated_records;
 
 #[test]
 #[should_panic(expected = "LostWrite")]
 fn b2_ignored_is_found() {
-    scenario::run(losses::power_failure_of_a_leader(Some("B2Ignored")));
+    scenario::run(unreplicated_records::power_failure_of_a_leader(Some("B2Ignored")));
 }
 
 #[test]
 #[should_panic(expected = "LostWrite")]
 fn u1_unknown_ignored_is_found() {
-    scenario::run(losses::power_failure_of_a_leader(Some("U1UnknownIgnored")));
+    scenario::run(unreplicated_records::power_failure_of_a_leader(Some("U1UnknownIgnored")));
 }
 
 #[test]
 #[should_panic(expected = "LostWrite")]
 fn u2_no_elr_is_found() {
-    scenario::run(losses::power_failure_of_the_last(Some("U2NoElr")));
+    scenario::run(unreplicated_records::power_failure_of_the_last(Some("U2NoElr")));
 }
 
 #[test]
 #[should_panic]
 fn l10_no_divergence_is_found() {
-    scenario::run(losses::divergence(Some("L10NoDivergence")));
+    scenario::run(unreplicated_records::divergence(Some("L10NoDivergence")));
 }

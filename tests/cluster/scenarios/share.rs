@@ -13,7 +13,7 @@ use ketcd::protocol::error::ErrorCode;
 use ketcd::types::ids::encode_uuid;
 
 use super::cluster;
-use crate::cluster::queues::{self, Queues};
+use crate::cluster::share_consumers::{self, Queues};
 
 /// Creates the topic `jobs` with the same replicas for each partition, and lets the group `workers` begin with its oldest records.
 async fn create_jobs(cluster: &Cluster, partitions: i32, replicas: &[i32]) {
@@ -40,7 +40,7 @@ async fn member(cluster: &Cluster) -> ShareMember {
 #[test]
 fn share_groups_get_every_record_and_no_acknowledged_one_again() {
     scenario::run(async {
-        let settings = vec![queues::SETTING.to_owned()];
+        let settings = vec![share_consumers::SETTING.to_owned()];
         let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };
         let work = Work { partitions: 3, clients: 0, ..Work::default() };
         let mut load = Load::start(&cluster, work).await;
@@ -73,7 +73,7 @@ fn seek(cluster: &Cluster, to: &str) {
 /// The group has passed 11 records, of which an unclean election keeps one. Then the new leader gets `records`, while no member fetches.
 fn records_after_an_unclean_election_are_delivered(records: usize, passes_by_seek: bool) {
     scenario::run(async {
-        let settings = vec![queues::SETTING.to_owned()];
+        let settings = vec![share_consumers::SETTING.to_owned()];
         let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };
         create_jobs(&cluster, 1, &[2, 3]).await;
         write(&cluster, 0, 1).await;
@@ -156,7 +156,7 @@ fn seek_of_a_topic_fails_while_one_of_its_partitions_has_no_leader() {
 fn partitions_load_over_few_connections_and_those_without_a_coordinator_do_not_stop_the_others() {
     scenario::run(async {
         const PARTITIONS: i32 = 200;
-        let settings = [queues::SETTING, "share.coordinator.state.topic.replication.factor=1"]
+        let settings = [share_consumers::SETTING, "share.coordinator.state.topic.replication.factor=1"]
             .map(str::to_owned)
             .to_vec();
         let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };

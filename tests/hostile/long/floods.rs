@@ -11,7 +11,7 @@ use ketcd::protocol::records::compression::Codec;
 
 use crate::broker::fixture::{self, Topic};
 use crate::broker::wire;
-use crate::hostile::long::polite::Polite;
+use crate::hostile::long::normal_client::Polite;
 use crate::hostile::shared::Limited;
 use crate::hostile::{MIB, is_long};
 

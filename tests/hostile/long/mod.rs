@@ -9,4 +9,4 @@
 mod connections;
 mod floods;
 mod large_log;
-mod polite;
+mod normal_client;

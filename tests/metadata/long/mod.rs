@@ -1,8 +1,8 @@
 //! The tests that take long, or that need a real etcd and are not cases for every server.
 
+mod differential;
 mod etcdctl;
 mod outage;
-mod twins;
 
 use harness::store::Kind;
 

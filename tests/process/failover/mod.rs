@@ -1,12 +1,12 @@
 //! Three brokers and one etcd: which replica leads when a broker dies, freezes, stops or drains.
 
 mod adoption;
-mod answers;
 mod brokers;
 mod clients;
+mod controlled_shutdown;
+mod crashes;
 mod damage;
-mod deaths;
-mod ends;
-mod guards;
 mod replacement;
 mod resources;
+mod responses;
+mod safeguards;

@@ -4,14 +4,14 @@
 //! image (rule E7), applies roles (rule B3), sends ballots and ISR changes, and passes their outcomes to the cores.
 
 mod context;
-mod deciding;
+mod decisions;
 mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 pub use context::{Context, Fact, Reply};
-pub use deciding::election_of;
+pub use decisions::election_of;
 
 use super::etcd::{Answer, Request, TTL};
 use super::log::Log;

@@ -5,7 +5,7 @@
 //! thread, virtual time, everything derived from one seed.
 //!
 //! - [`world`] holds the state, advances time and delivers messages; [`network`] delays, loses and repeats them;
-//! - [`led`] is a partition of an internal topic with its coordinator, [`partition`] one with records;
+//! - [`coordinator`] is a partition of an internal topic with its coordinator, [`partition`] one with records;
 //! - [`markers`] writes markers until every partition has its own;
 //! - [`client`] is a producer instance, [`checker`] knows what readers may see;
 //! - [`seeds`] runs many seeds and finds seeded bugs, [`scripts`] are scenarios written by hand.
@@ -15,7 +15,7 @@
 
 mod checker;
 mod client;
-mod led;
+mod coordinator;
 mod markers;
 mod network;
 mod partition;

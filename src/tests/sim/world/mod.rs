@@ -1,7 +1,7 @@
 //! The simulated cluster and its clock. Each step executes the earliest event and then checks the invariants.
 
+mod external_events;
 mod network;
-mod people;
 mod restoring;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use super::node::Node;
 use super::process::{Context, Process, TICK, Topic};
 use super::schedule::Chaos;
 use super::storage::Disks;
-pub use people::Deed;
+pub use external_events::Deed;
 pub use restoring::Restoring;
 
 use crate::types::BrokerId;

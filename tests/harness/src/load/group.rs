@@ -11,8 +11,8 @@ use ketcd::protocol::error::ErrorCode;
 
 use super::TOPIC;
 use super::agent::{Agent, Family};
-use super::directory::Directory;
 use super::history::{History, Op, State};
+use super::leaders::Directory;
 use crate::client::{code, named, text};
 use crate::{Cluster, Wait, eventually};
 

@@ -2,12 +2,12 @@
 
 pub mod agent;
 pub mod checker;
-pub mod directory;
 pub mod disk_faults;
 pub mod faults;
 pub mod group;
 pub mod health;
 pub mod history;
+pub mod leaders;
 pub mod producer;
 pub mod reader;
 pub mod replicas;
@@ -23,8 +23,8 @@ use tokio::task::JoinHandle;
 
 use self::agent::{Agent, Family};
 use self::checker::{FINAL, Report};
-use self::directory::Directory;
 use self::history::{History, Op, State, now_ms};
+use self::leaders::Directory;
 use self::producer::{Producer, Sending};
 use self::reader::Reader;
 pub use self::target::Target;

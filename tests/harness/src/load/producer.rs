@@ -9,8 +9,8 @@ use ketcd::client::BrokerConn;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 
-use super::directory::Directory;
 use super::history::{History, Op, State, now_ms};
+use super::leaders::Directory;
 use crate::client::{code, produce_request, producer_id};
 
 /// The last version that identifies topics by name.

@@ -10,8 +10,8 @@ use ketcd::client::{BrokerConn, ClientError};
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::{batch, walk};
 
-use super::directory::Directory;
 use super::history::{History, Op, runs};
+use super::leaders::Directory;
 use crate::TIMEOUT;
 use crate::client::{code, fetch_partition, fetch_request, named};
 

@@ -14,7 +14,7 @@ use self::producer_ids::ProducerIds;
 use super::PARTITIONS;
 use super::checker::Checker;
 use super::client::{Client, transactional_id};
-use super::led::{Led, time};
+use super::coordinator::{Led, time};
 use super::markers::Senders;
 use super::network::{Caller, Lane, Network, Place, Produce, Request, Response, Weather};
 use super::partition::{Next, Partition};

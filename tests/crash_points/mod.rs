@@ -42,7 +42,7 @@ fn at_every_step(mut attempt: impl FnMut(&[String]) -> bool) {
     let stride = std::env::var("KETCD_STEPS").map_or(STRIDE, |stride| stride.parse().unwrap());
     let mut steps = (1..STEPS_MAX).step_by(stride);
     let last = steps.find(|step| {
-        let kill = format!("|sh '{}/tests/steps/kill.sh' {step}", env!("CARGO_MANIFEST_DIR"));
+        let kill = format!("|sh '{}/tests/crash_points/kill.sh' {step}", env!("CARGO_MANIFEST_DIR"));
         let (trace, delay) = (format!("trace=execve,{STEPS}"), format!("inject={STEPS}:delay_enter={DELAY}"));
         attempt(&["strace", "-f", "-y", "-qq", "-o", &kill, "-e", &trace, "-e", &delay].map(str::to_owned))
     });

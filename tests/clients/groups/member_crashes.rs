@@ -3,8 +3,8 @@
 use harness::Weight;
 use serde_json::json;
 
-use super::flavour::everywhere;
 use super::member::{Member, all_consumed, all_of, produce, settled};
+use super::variant::everywhere;
 use crate::clients::fixture::{Clients, SHORT_SESSION_MS, broker_with_sessions};
 
 #[test]

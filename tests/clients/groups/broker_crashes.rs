@@ -6,8 +6,8 @@ use std::time::Duration;
 use harness::{Wait, Weight, pause_blocking, skip};
 use serde_json::{Value, json};
 
-use super::flavour::{Flavour, long};
 use super::member::{Member, Partition, all_consumed, all_of, settled};
+use super::variant::{Flavour, long};
 use crate::clients::family::Family::{self, ConfluentKafka, FranzGo, Java};
 use crate::clients::fixture::{Clients, SHORT_SESSION_MS, broker_with_sessions};
 
