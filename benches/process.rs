@@ -4,7 +4,7 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 
-use harness::measure::{Mark, create, ms, start_broker};
+use harness::measure::{Measurement, create, ms, start_broker};
 use harness::{TIMEOUT, logs};
 use ketcd::client::messages::TopicName;
 use ketcd::client::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -29,7 +29,7 @@ async fn produce(peer: &mut BrokerConn, topic: &str, partitions: std::ops::Range
 }
 
 /// Time from exec to the first acknowledged produce, with a new data directory (including topic creation), and with one that has the topic.
-async fn starts(clock: &Clock) -> [Mark; 2] {
+async fn starts(clock: &Clock) -> [Measurement; 2] {
     let (mut fresh, mut again) = (Vec::new(), Vec::new());
     for _ in 0..RUNS {
         let data = tempfile::tempdir().unwrap();
@@ -47,13 +47,13 @@ async fn starts(clock: &Clock) -> [Mark; 2] {
         broker.stop();
     }
     [
-        Mark { name: "exec to first acknowledged produce, new directory", unit: "ms", runs: fresh },
-        Mark { name: "exec to first acknowledged produce, clean restart", unit: "ms", runs: again },
+        Measurement { name: "exec to first acknowledged produce, new directory", unit: "ms", runs: fresh },
+        Measurement { name: "exec to first acknowledged produce, clean restart", unit: "ms", runs: again },
     ]
 }
 
 /// Creates a topic of 1,000 partitions: time until one partition accepts a record, and until each has accepted one.
-async fn thousand(clock: &Clock) -> [Mark; 2] {
+async fn thousand(clock: &Clock) -> [Measurement; 2] {
     let (mut producible, mut produced) = (Vec::new(), Vec::new());
     for _ in 0..RUNS {
         let data = tempfile::tempdir().unwrap();
@@ -68,13 +68,13 @@ async fn thousand(clock: &Clock) -> [Mark; 2] {
         broker.stop();
     }
     [
-        Mark { name: "1,000 partitions created, first one produced to", unit: "ms", runs: producible },
-        Mark { name: "1,000 partitions created, every one produced to", unit: "ms", runs: produced },
+        Measurement { name: "1,000 partitions created, first one produced to", unit: "ms", runs: producible },
+        Measurement { name: "1,000 partitions created, every one produced to", unit: "ms", runs: produced },
     ]
 }
 
 /// 4,000 partitions with one record each: the time of a clean start, and the memory of an idle partition.
-async fn four_thousand(clock: &Clock) -> [Mark; 3] {
+async fn four_thousand(clock: &Clock) -> [Measurement; 3] {
     let (mut start, mut unused, mut used) = (Vec::new(), Vec::new(), Vec::new());
     let data = tempfile::tempdir().unwrap();
     let mut broker = start_broker(data.path(), &[]);
@@ -96,9 +96,9 @@ async fn four_thousand(clock: &Clock) -> [Mark; 3] {
         broker.stop();
     }
     [
-        Mark { name: "clean start with 4,000 partitions, to first produce", unit: "ms", runs: start },
-        Mark { name: "an idle partition, never used", unit: "KiB", runs: unused },
-        Mark { name: "an idle partition with data, after a restart", unit: "KiB", runs: used },
+        Measurement { name: "clean start with 4,000 partitions, to first produce", unit: "ms", runs: start },
+        Measurement { name: "an idle partition, never used", unit: "KiB", runs: unused },
+        Measurement { name: "an idle partition with data, after a restart", unit: "KiB", runs: used },
     ]
 }
 
@@ -117,5 +117,5 @@ fn main() {
         marks.extend(four_thousand(&clock).await);
         marks
     });
-    marks.into_iter().for_each(Mark::print);
+    marks.into_iter().for_each(Measurement::print);
 }

@@ -8,7 +8,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use harness::measure::{Mark, ms, start_broker};
+use harness::measure::{Measurement, ms, start_broker};
 use harness::{Broker, TIMEOUT};
 use ketcd::client::messages::{
     DescribeTransactionsRequest, FindCoordinatorRequest, InitProducerIdRequest, TransactionalId,
@@ -20,7 +20,7 @@ use ketcd::types::Clock;
 const RUNS: usize = 3;
 const CONNECTIONS: usize = 64;
 /// Retriable coordinator errors: load in progress, not available, not coordinator.
-const PASSING: [i16; 3] = [14, 15, 16];
+const RETRIABLE_ERRORS: [i16; 3] = [14, 15, 16];
 
 fn main() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -50,7 +50,7 @@ fn main() {
         let [per_second, p50, p99, cpu] = names;
         let mark = |name, unit, at: usize| {
             let runs = runs.iter().map(|run| run[at]).collect();
-            Mark { name, unit, runs }.print();
+            Measurement { name, unit, runs }.print();
         };
         mark(per_second, "/s", 0);
         mark(p50, "us", 1);
@@ -92,7 +92,7 @@ fn id(number: usize) -> TransactionalId {
 }
 
 /// Creates transactional ids in the only partition of the coordinator and restarts the broker. Measures the time until it describes one.
-async fn load() -> Mark {
+async fn load() -> Measurement {
     let ids = std::env::var("KETCD_BENCH_IDS").map_or(1_000_000, |ids| ids.parse().expect("a number"));
     let data = tempfile::tempdir().unwrap();
     let start = || start_broker(data.path(), &["--set", "transaction.state.log.num.partitions=1"]);
@@ -125,14 +125,14 @@ async fn load() -> Mark {
             let answer = peer.call_within(&request, 0, TIMEOUT).await.expect("an answer");
             match answer.transaction_states[0].error_code {
                 0 => break,
-                code => assert!(PASSING.contains(&code), "describe: error {code}"),
+                code => assert!(RETRIABLE_ERRORS.contains(&code), "describe: error {code}"),
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         runs.push(ms(clock.elapsed() - begun));
         broker.stop();
     }
-    Mark { name: "1,000,000 transactional ids loaded after a restart", unit: "ms", runs }
+    Measurement { name: "1,000,000 transactional ids loaded after a restart", unit: "ms", runs }
 }
 
 async fn init(peer: &mut BrokerConn, number: usize) {
@@ -143,7 +143,7 @@ async fn init(peer: &mut BrokerConn, number: usize) {
         let answer = peer.call_within(&request, 4, TIMEOUT).await.expect("an answer");
         match answer.error_code {
             0 => return,
-            code => assert!(PASSING.contains(&code), "init: error {code}"),
+            code => assert!(RETRIABLE_ERRORS.contains(&code), "init: error {code}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -25,7 +25,7 @@ def librdkafka(bootstrap, topic, partitions):
         if error is None:
             acknowledged(message.partition())
 
-    def turn():
+    def step():
         for partition in range(partitions):
             producer.produce(topic, partition=partition, value=b"x" * 100, on_delivery=delivered)
         # Answers are taken as they come, not after the pause.
@@ -33,7 +33,7 @@ def librdkafka(bootstrap, topic, partitions):
         while (left := until - time.monotonic()) > 0:
             producer.poll(left)
 
-    return turn
+    return step
 
 
 def kafka_python(bootstrap, topic, partitions):
@@ -41,13 +41,13 @@ def kafka_python(bootstrap, topic, partitions):
 
     producer = KafkaProducer(bootstrap_servers=bootstrap.split(","))
 
-    def turn():
+    def step():
         for partition in range(partitions):
             sent = producer.send(topic, b"x" * 100, partition=partition)
             sent.add_callback(lambda metadata: acknowledged(metadata.partition))
         time.sleep(PAUSE)
 
-    return turn
+    return step
 
 
 def listen():
@@ -58,7 +58,7 @@ def listen():
 if __name__ == "__main__":
     client, bootstrap, topic, partitions = sys.argv[1:]
     threading.Thread(target=listen, daemon=True).start()
-    turn = {"librdkafka": librdkafka, "kafka-python": kafka_python}[client](bootstrap, topic, int(partitions))
+    step = {"librdkafka": librdkafka, "kafka-python": kafka_python}[client](bootstrap, topic, int(partitions))
     while True:
-        turn()
+        step()
         sys.stdout.flush()

@@ -16,7 +16,7 @@ const KILLS: u64 = 9;
 /// to this time. A restarted broker gets this time before the next broker is killed, whose partitions it may then lead.
 const RECONNECT: Duration = Duration::from_secs(10);
 /// How long acknowledgements are recorded after a kill: twice the longest gap measured with librdkafka.
-const AFTER: Duration = Duration::from_secs(4);
+const RECORDED_AFTER_KILL: Duration = Duration::from_secs(4);
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/failover");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,12 +70,12 @@ impl Client {
 type Acks = Arc<Mutex<BTreeMap<usize, Vec<f64>>>>;
 
 /// A client that sends until it is dropped.
-struct Sending {
+struct RunningClient {
     child: Child,
     acks: Acks,
 }
 
-impl Sending {
+impl RunningClient {
     fn start(client: Client, bootstrap: &str) -> Self {
         let arguments = [bootstrap, TOPIC, &PARTITIONS.to_string()];
         let mut child = client.command().args(arguments).spawn().expect("run `make peers` first");
@@ -109,7 +109,7 @@ impl Sending {
     }
 }
 
-impl Drop for Sending {
+impl Drop for RunningClient {
     fn drop(&mut self) {
         self.child.stdin.take();
         self.child.wait().ok();
@@ -121,7 +121,7 @@ pub async fn longest(client: Client) -> Vec<f64> {
     let options = crate::options();
     let mut cluster = Cluster::start(options).await.expect("a cluster");
     cluster.create_topic(TOPIC, PARTITIONS as i32, 3, &[]).await;
-    let sending = Sending::start(client, &cluster.bootstraps().join(","));
+    let sending = RunningClient::start(client, &cluster.bootstraps().join(","));
     let mut gaps = Vec::new();
     let ids = cluster.ids();
     for kill in 0..KILLS {
@@ -133,7 +133,7 @@ pub async fn longest(client: Client) -> Vec<f64> {
         tokio::time::sleep(Duration::from_millis(1_000 + ketcd::types::random::below(1_000))).await;
         let victim = ids[kill as usize % ids.len()];
         cluster.kill(victim);
-        tokio::time::sleep(AFTER).await;
+        tokio::time::sleep(RECORDED_AFTER_KILL).await;
         gaps.push(sending.longest_gap());
         cluster.restart(victim).await;
     }

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use harness::cluster::Options;
 use harness::load::history::{History, Op, State};
-use harness::load::leaders::Directory;
-use harness::load::producer::{Producer, Sending};
+use harness::load::leaders::Leaders;
+use harness::load::producer::{Producer, ProducerOptions};
 use harness::{Cluster, client};
 
 const TOPIC: &str = "gaps";
 const PARTITIONS: i32 = 30;
 /// How long acknowledgements are recorded before and after the fault.
-const QUIET: Duration = Duration::from_secs(2);
+const RECORDED_AROUND_FAULT: Duration = Duration::from_secs(2);
 /// How long an answer may take before the leader is looked up again: a paused broker does not answer.
-const ANSWER: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The fault to cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,22 +61,22 @@ pub async fn longest(fault: Fault) -> f64 {
     cluster.create_topic(TOPIC, PARTITIONS, 3, &[]).await;
     cluster.until_in_sync(TOPIC).await;
     let history = History::new();
-    let directory = Directory::new(&cluster.bootstraps(), TOPIC, ANSWER, &history);
-    directory.refresh(Duration::ZERO).await;
-    let sending = Sending {
+    let leaders = Leaders::new(&cluster.bootstraps(), TOPIC, REQUEST_TIMEOUT, &history);
+    leaders.refresh(Duration::ZERO).await;
+    let sending = ProducerOptions {
         records: 1,
         pause: Duration::from_millis(2),
-        patience: ANSWER,
+        patience: REQUEST_TIMEOUT,
         backoff: Duration::from_millis(5),
-        ..Sending::default()
+        ..ProducerOptions::default()
     };
     let stop = Arc::new(AtomicBool::new(false));
     let mut producers = Vec::new();
     for partition in 0..PARTITIONS {
-        let producer = Producer::new(i64::from(partition), partition, sending, &directory, &history);
+        let producer = Producer::new(i64::from(partition), partition, sending, &leaders, &history);
         producers.push(tokio::spawn(producer.run(Arc::clone(&stop))));
     }
-    tokio::time::sleep(QUIET).await;
+    tokio::time::sleep(RECORDED_AROUND_FAULT).await;
     let view = cluster.view(TOPIC).await;
     let leader = view.partitions[&0].leader;
     match fault {
@@ -96,7 +96,7 @@ pub async fn longest(fault: Fault) -> f64 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
-    tokio::time::sleep(QUIET).await;
+    tokio::time::sleep(RECORDED_AROUND_FAULT).await;
     stop.store(true, Ordering::Relaxed);
     for producer in producers {
         producer.await.expect("a producer");

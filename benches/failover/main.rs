@@ -20,7 +20,7 @@ mod gaps;
 mod many;
 
 use harness::cluster::{Options, REPLICA_LAG};
-use harness::measure::Mark;
+use harness::measure::Measurement;
 
 const RUNS: usize = 5;
 
@@ -42,12 +42,12 @@ fn main() {
                 for _ in 0..RUNS {
                     runs.push(gaps::longest(fault).await);
                 }
-                Mark { name: fault.name(), unit: "ms", runs }.print();
+                Measurement { name: fault.name(), unit: "ms", runs }.print();
             }
         }
         for client in clients::Client::ALL {
             if wanted(client.mark()) {
-                Mark { name: client.name(), unit: "ms", runs: clients::longest(client).await }.print();
+                Measurement { name: client.name(), unit: "ms", runs: clients::longest(client).await }.print();
             }
         }
         for (name, partitions) in [
@@ -59,11 +59,11 @@ fn main() {
                 for _ in 0..RUNS.min(3) {
                     runs.push(many::created(partitions).await);
                 }
-                Mark { name, unit: "ms", runs }.print();
+                Measurement { name, unit: "ms", runs }.print();
             }
         }
         if wanted("idle") {
-            many::idle(10_000).await.into_iter().for_each(Mark::print);
+            many::idle(10_000).await.into_iter().for_each(Measurement::print);
         }
     });
 }

@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use harness::cluster::Options;
 use harness::load::history::History;
-use harness::load::leaders::Directory;
-use harness::load::producer::{Producer, Sending};
-use harness::measure::{Mark, ms};
+use harness::load::leaders::Leaders;
+use harness::load::producer::{Producer, ProducerOptions};
+use harness::measure::{Measurement, ms};
 use harness::{Cluster, TIMEOUT};
 
 const TOPIC: &str = "many";
 /// How long idle brokers are measured.
-const WATCHED: Duration = Duration::from_secs(20);
+const IDLE_PERIOD: Duration = Duration::from_secs(20);
 
 /// Time from the request that creates a topic to the acks=all acknowledgement of a record in its last partition, in ms.
 pub async fn created(partitions: i32) -> f64 {
@@ -26,16 +26,17 @@ async fn create(cluster: &Cluster, partitions: i32) -> f64 {
     let history = History::new();
     let begun = Instant::now();
     cluster.create_topic(TOPIC, partitions, 3, &[]).await;
-    let directory = Directory::new(&cluster.bootstraps(), TOPIC, TIMEOUT, &history);
-    directory.refresh(Duration::ZERO).await;
-    let sending = Sending { records: 1, backoff: Duration::from_millis(2), ..Sending::default() };
-    Producer::new(0, partitions - 1, sending, &directory, &history).send().await;
+    let leaders = Leaders::new(&cluster.bootstraps(), TOPIC, TIMEOUT, &history);
+    leaders.refresh(Duration::ZERO).await;
+    let sending =
+        ProducerOptions { records: 1, backoff: Duration::from_millis(2), ..ProducerOptions::default() };
+    Producer::new(0, partitions - 1, sending, &leaders, &history).send().await;
     assert!(history.errors().is_empty(), "{:?}", history.errors());
     ms(begun.elapsed())
 }
 
 /// CPU and memory of brokers with this many idle partitions, each with three replicas.
-pub async fn idle(partitions: i32) -> Vec<Mark> {
+pub async fn idle(partitions: i32) -> Vec<Measurement> {
     // The default value: it determines how often all partitions are checked.
     let settings = vec!["replica.lag.time.max.ms=30000".to_owned()];
     let cluster = Cluster::start(Options { settings, ..crate::options() }).await.expect("a cluster");
@@ -46,17 +47,17 @@ pub async fn idle(partitions: i32) -> Vec<Mark> {
     let pids: Vec<u32> = cluster.brokers.values().map(|node| node.pid()).collect();
     let before: Vec<f64> = pids.iter().map(|&pid| cpu_seconds(pid)).collect();
     let begun = Instant::now();
-    tokio::time::sleep(WATCHED).await;
+    tokio::time::sleep(IDLE_PERIOD).await;
     let watched = begun.elapsed().as_secs_f64();
     let cpu = pids.iter().zip(before).map(|(&pid, before)| (cpu_seconds(pid) - before) / watched * 100.0);
     let memory = pids.iter().map(|&pid| anonymous_mib(pid));
     vec![
-        Mark {
+        Measurement {
             name: "10,000 idle partitions (RF 3): CPU of each broker",
             unit: "% of a core",
             runs: cpu.collect(),
         },
-        Mark {
+        Measurement {
             name: "10,000 idle partitions (RF 3): memory of each broker",
             unit: "MiB",
             runs: memory.collect(),

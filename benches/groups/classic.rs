@@ -17,14 +17,14 @@ use ketcd::types::Clock;
 use tokio::sync::{Barrier, mpsc, watch};
 
 use crate::wire::{find_coordinator, group, passes, text};
-use crate::{MEMBERS, Settling};
+use crate::{MEMBERS, RebalanceTimes};
 
 const MEMBER_ID_REQUIRED: i16 = 79;
 const REBALANCE_IN_PROGRESS: i16 = 27;
 /// Clients use seconds. The short interval measures the broker instead of the wait of its clients.
-const HEARTBEAT_EVERY: Duration = Duration::from_millis(50);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 
-pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str) -> Settling {
+pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str) -> RebalanceTimes {
     let (synced, mut settled) = mpsc::channel(MEMBERS);
     let (leave, leave_requested) = watch::channel(false);
     let ready = Arc::new(Barrier::new(MEMBERS + 1));
@@ -46,7 +46,7 @@ pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str) -> Sett
     for member in members {
         member.abort();
     }
-    Settling { start_ms, leave_ms }
+    RebalanceTimes { start_ms, leave_ms }
 }
 
 /// Time from a consumer's first request to its assignment, on a new broker that still has to create `__consumer_offsets`.
@@ -99,7 +99,7 @@ impl Member {
             }
             synced.send(joined.generation_id).await.expect("the bench receives");
             while self.heartbeat(joined.generation_id).await {
-                tokio::time::sleep(HEARTBEAT_EVERY).await;
+                tokio::time::sleep(HEARTBEAT_INTERVAL).await;
                 if leaves.as_ref().is_some_and(|leave| *leave.borrow()) {
                     return self.leave().await;
                 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use harness::measure::{Mark, create, ms, start_broker};
+use harness::measure::{Measurement, create, ms, start_broker};
 use harness::{Broker, TIMEOUT};
 use ketcd::client::BrokerConn;
 use ketcd::client::messages::offset_commit_request::{
@@ -18,7 +18,7 @@ use crate::PARTITIONS;
 use crate::wire::{self, group, passes, text, topic};
 
 const CONNECTIONS: usize = 64;
-const MEASURED: Duration = Duration::from_secs(5);
+const RUN_TIME: Duration = Duration::from_secs(5);
 /// The number of commits per partition that are loaded.
 const ROUNDS: i64 = 1000;
 
@@ -50,7 +50,7 @@ pub async fn rate(broker: &Broker, clock: &Clock, runs: usize) -> Rates {
         }
         let (begun, cpu_before) = (clock.elapsed(), broker.cpu_time().as_secs_f64());
         let before = count.load(Ordering::Relaxed);
-        tokio::time::sleep(MEASURED).await;
+        tokio::time::sleep(RUN_TIME).await;
         let committed = (count.load(Ordering::Relaxed) - before) as f64;
         rates.per_second.push(committed / (clock.elapsed() - begun).as_secs_f64());
         rates.per_cpu_second.push(committed / (broker.cpu_time().as_secs_f64() - cpu_before));
@@ -63,7 +63,7 @@ pub async fn rate(broker: &Broker, clock: &Clock, runs: usize) -> Rates {
 }
 
 /// Commits a million offsets of one group and restarts the broker. Measures the time until it returns the offsets.
-pub async fn load(clock: &Clock) -> Mark {
+pub async fn load(clock: &Clock) -> Measurement {
     let data = tempfile::tempdir().unwrap();
     let mut broker = start_broker(data.path(), &[]);
     let mut peer = broker.peer().await;
@@ -84,7 +84,7 @@ pub async fn load(clock: &Clock) -> Mark {
         runs.push(ms(clock.elapsed() - begun));
         broker.stop();
     }
-    Mark { name: "1,000,000 commits loaded after a restart, first answer", unit: "ms", runs }
+    Measurement { name: "1,000,000 commits loaded after a restart, first answer", unit: "ms", runs }
 }
 
 async fn commit(peer: &mut BrokerConn, name: &str, partitions: std::ops::Range<i32>, offset: i64) {

@@ -15,11 +15,11 @@ use tokio::sync::{Barrier, mpsc, watch};
 use uuid::Uuid;
 
 use crate::wire::{group, passes, text, topic};
-use crate::{MEMBERS, PARTITIONS, Settling};
+use crate::{MEMBERS, PARTITIONS, RebalanceTimes};
 
 type Owned = BTreeSet<(Uuid, i32)>;
 
-pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str) -> Settling {
+pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str) -> RebalanceTimes {
     let (owned_sender, mut owned_counts) = mpsc::channel(MEMBERS);
     let (leave, leave_requested) = watch::channel(false);
     let ready = Arc::new(Barrier::new(MEMBERS + 1));
@@ -43,7 +43,7 @@ pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str) -> Sett
     for member in members {
         member.abort();
     }
-    Settling { start_ms, leave_ms }
+    RebalanceTimes { start_ms, leave_ms }
 }
 
 /// Waits until every partition has an owner and no member owns more than its share.

@@ -10,7 +10,7 @@ mod commits;
 mod consumer;
 mod wire;
 
-use harness::measure::{Mark, start_broker};
+use harness::measure::{Measurement, start_broker};
 use ketcd::types::Clock;
 
 /// Members per group.
@@ -27,7 +27,8 @@ fn main() {
         for _ in 0..RUNS {
             lone.push(classic::lone(&clock).await);
         }
-        Mark { name: "a lone consumer on a new broker: to its assignment", unit: "ms", runs: lone }.print();
+        Measurement { name: "a lone consumer on a new broker: to its assignment", unit: "ms", runs: lone }
+            .print();
         let data = tempfile::tempdir().unwrap();
         let mut broker = start_broker(data.path(), &[]);
         harness::measure::create(&mut broker.peer().await, wire::TOPIC, PARTITIONS).await;
@@ -38,30 +39,48 @@ fn main() {
             start.push(marks.start_ms);
             leave.push(marks.leave_ms);
         }
-        Mark { name: "classic, 100 members: first join to all synced", unit: "ms", runs: start }.print();
-        Mark { name: "classic, 100 members: one leaves, all synced again", unit: "ms", runs: leave }.print();
+        Measurement { name: "classic, 100 members: first join to all synced", unit: "ms", runs: start }
+            .print();
+        Measurement { name: "classic, 100 members: one leaves, all synced again", unit: "ms", runs: leave }
+            .print();
         let (mut start, mut leave) = (Vec::new(), Vec::new());
         for run in 0..RUNS {
             let marks = consumer::start_and_leave(&broker, &clock, &format!("consumer-{run}")).await;
             start.push(marks.start_ms);
             leave.push(marks.leave_ms);
         }
-        Mark { name: "KIP-848, 100 members, 1,000 partitions: start to settled", unit: "ms", runs: start }
-            .print();
-        Mark { name: "KIP-848, 100 members, 1,000 partitions: one leaves, settled", unit: "ms", runs: leave }
-            .print();
+        Measurement {
+            name: "KIP-848, 100 members, 1,000 partitions: start to settled",
+            unit: "ms",
+            runs: start,
+        }
+        .print();
+        Measurement {
+            name: "KIP-848, 100 members, 1,000 partitions: one leaves, settled",
+            unit: "ms",
+            runs: leave,
+        }
+        .print();
         let rates = commits::rate(&broker, &clock, RUNS).await;
-        Mark { name: "commits, one partition each, 64 connections", unit: "/s", runs: rates.per_second }
-            .print();
-        Mark { name: "commits for a second of the broker's CPU", unit: "", runs: rates.per_cpu_second }
-            .print();
+        Measurement {
+            name: "commits, one partition each, 64 connections",
+            unit: "/s",
+            runs: rates.per_second,
+        }
+        .print();
+        Measurement {
+            name: "commits for a second of the broker's CPU",
+            unit: "",
+            runs: rates.per_cpu_second,
+        }
+        .print();
         broker.stop();
         commits::load(&clock).await.print();
     });
 }
 
 /// How long a group took to settle.
-pub struct Settling {
+pub struct RebalanceTimes {
     pub start_ms: f64,
     pub leave_ms: f64,
 }

@@ -9,7 +9,7 @@ use ketcd::client::{BrokerConn, StrBytes};
 /// The topic that groups read.
 pub const TOPIC: &str = "bench-topic";
 /// Retriable coordinator errors: load in progress, not available, not coordinator.
-const PASSING: [i16; 3] = [14, 15, 16];
+const RETRIABLE_ERRORS: [i16; 3] = [14, 15, 16];
 
 pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
@@ -25,7 +25,7 @@ pub fn topic() -> TopicName {
 
 /// Whether an error is retriable.
 pub fn passes(error_code: i16) -> bool {
-    PASSING.contains(&error_code)
+    RETRIABLE_ERRORS.contains(&error_code)
 }
 
 /// Requests the coordinator until there is one: the first request creates its topic.

@@ -6,7 +6,7 @@ use harness::cluster::Options;
 use harness::{Cluster, measure};
 
 /// How long anything may take beside 100,000 topics.
-pub const PATIENCE: Duration = Duration::from_secs(600);
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Three brokers with the default settings, and an etcd that syncs.
 pub async fn start_ketcd() -> Cluster {

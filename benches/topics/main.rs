@@ -14,7 +14,7 @@ use ketcd::client::messages::metadata_response::MetadataResponseTopic;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use cluster::{PATIENCE, cpu, database_mb, memory_mb, start_ketcd};
+use cluster::{LONG_TIMEOUT, cpu, database_mb, memory_mb, start_ketcd};
 use requests::{all_topics, create, delete, name, produce, without_new_leader};
 
 /// Without arguments. Kafka needs an open file for each partition, which 100,000 topics exceed on most machines.
@@ -22,9 +22,9 @@ const COLUMNS: [&str; 5] = ["ketcd:1000", "ketcd:10000", "ketcd:100000", "kafka:
 /// Topics in one request.
 const BATCH: usize = 1_000;
 /// Topics that are created one by one.
-const SINGLE: u32 = 200;
+const SINGLE_CREATIONS: u32 = 200;
 /// How long brokers may finish their work before the next measurement, and how long idle brokers are measured.
-const REST: Duration = Duration::from_secs(20);
+const IDLE_PERIOD: Duration = Duration::from_secs(20);
 /// Topics whose leader is asked for during elections. Asking for all would take the processors from the elections.
 const SAMPLE: usize = 40;
 
@@ -59,7 +59,7 @@ async fn until_in_sync(cluster: &Cluster, replicas: usize) {
         topic.partitions.iter().all(|one| one.leader_id.0 > 0 && one.isr_nodes.len() == replicas)
     };
     while !all_topics(&mut peer).await.iter().all(is_done) {
-        assert!(begun.elapsed() < PATIENCE, "the ISRs do not get {replicas} replicas");
+        assert!(begun.elapsed() < LONG_TIMEOUT, "the ISRs do not get {replicas} replicas");
         sleep(Duration::from_secs(1)).await;
     }
 }
@@ -86,7 +86,7 @@ async fn create_one_by_one(cluster: &Cluster, column: &mut Column) {
         cluster.brokers[&3].peer().await,
     ];
     let mut times = Vec::new();
-    for number in 0..SINGLE {
+    for number in 0..SINGLE_CREATIONS {
         let (topic, begun) = (name(format!("tenant_used_{number}")), Instant::now());
         create(&mut peers[0], [topic.clone()]).await;
         produce(&mut peers, &topic).await;
@@ -97,18 +97,18 @@ async fn create_one_by_one(cluster: &Cluster, column: &mut Column) {
     column
         .add("create one, until acks=all: median, longest", format!("{}, {}", shown(median), shown(longest)));
     let before = cpu(cluster);
-    for number in 0..SINGLE {
+    for number in 0..SINGLE_CREATIONS {
         create(&mut peers[0], [name(format!("tenant_unused_{number}"))]).await;
     }
     // With the copy of the metadata, which follows within a second.
     sleep(Duration::from_secs(2)).await;
-    column.add("CPU of a broker for one creation", shown(cpu_since(cluster, &before) / SINGLE));
+    column.add("CPU of a broker for one creation", shown(cpu_since(cluster, &before) / SINGLE_CREATIONS));
 }
 
 async fn idle(cluster: &Cluster, column: &mut Column) {
     let before = cpu(cluster);
-    sleep(REST).await;
-    let share = cpu_since(cluster, &before).div_duration_f64(REST);
+    sleep(IDLE_PERIOD).await;
+    let share = cpu_since(cluster, &before).div_duration_f64(IDLE_PERIOD);
     column.add("CPU of an idle broker, of a core", format!("{:.1} %", share * 100.0));
     column.add("memory of a broker (RSS)", format!("{} MB", memory_mb(cluster)));
 }
@@ -161,7 +161,7 @@ async fn kill(cluster: &mut Cluster, column: &mut Column) {
     // The time until the process has ended is a part of the result.
     cluster.at(3).signal(Signal::KILL);
     let last = loop {
-        assert!(begun.elapsed() < PATIENCE, "no new leaders");
+        assert!(begun.elapsed() < LONG_TIMEOUT, "no new leaders");
         sleep(Duration::from_millis(if first.is_none() { 1 } else { 10 })).await;
         waiting = without_new_leader(&mut peer, &waiting, 3).await;
         let now = begun.elapsed();
@@ -201,9 +201,9 @@ async fn delete_some(cluster: &Cluster, column: &mut Column) {
 async fn measure(mut cluster: Cluster, topics: usize) -> Column {
     let mut column = Column::default();
     create_all(&cluster, topics, &mut column).await;
-    sleep(REST).await;
+    sleep(IDLE_PERIOD).await;
     create_one_by_one(&cluster, &mut column).await;
-    sleep(REST).await;
+    sleep(IDLE_PERIOD).await;
     idle(&cluster, &mut column).await;
     list(&cluster, &mut column);
     list_with_kafkas_tool(&cluster, &mut column);
@@ -215,9 +215,9 @@ async fn measure(mut cluster: Cluster, topics: usize) -> Column {
     cluster.kill(3);
     cluster.at(3).start();
     until_in_sync(&cluster, 3).await;
-    sleep(REST).await;
+    sleep(IDLE_PERIOD).await;
     restart(&mut cluster, &mut column).await;
-    sleep(REST).await;
+    sleep(IDLE_PERIOD).await;
     column.add("memory of a broker after all this", format!("{} MB", memory_mb(&cluster)));
     if let Some(size) = database_mb(&cluster).await {
         column.add("etcd's database after all this", format!("{size} MB"));

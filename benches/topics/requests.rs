@@ -14,7 +14,7 @@ use ketcd::client::messages::{
 };
 use ketcd::client::{BrokerConn, StrBytes};
 
-use crate::cluster::PATIENCE;
+use crate::cluster::LONG_TIMEOUT;
 
 pub fn name(text: String) -> TopicName {
     TopicName(StrBytes::from_string(text))
@@ -53,7 +53,7 @@ pub async fn produce(peers: &mut [BrokerConn], topic: &TopicName) {
                 return;
             }
         }
-        assert!(begun.elapsed() < PATIENCE, "no record is acknowledged");
+        assert!(begun.elapsed() < LONG_TIMEOUT, "no record is acknowledged");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }

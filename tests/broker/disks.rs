@@ -11,12 +11,12 @@ use ketcd::log::LogDirs;
 
 use crate::broker::fixture::{OwnBroker, is_served, topic};
 use crate::broker::problems;
-use crate::broker::replicas::{Trio, create, ids, in_sync, partition};
+use crate::broker::replicas::{ThreeBrokers, create, ids, in_sync, partition};
 
 const KAFKA_STORAGE_ERROR: i16 = 56;
 const SMALL_SEGMENTS: &str = "log.segment.bytes=1048576";
 
-fn log_dirs(trio: &Trio, id: usize) -> Arc<LogDirs> {
+fn log_dirs(trio: &ThreeBrokers, id: usize) -> Arc<LogDirs> {
     Arc::clone(trio.brokers[id].as_ref().unwrap().node().broker().log_dirs())
 }
 
@@ -32,7 +32,7 @@ async fn without_broker_1(peer: &mut BrokerConn, topic: &str) -> i32 {
 
 #[tokio::test]
 async fn broker_with_failed_disk_loses_leadership_and_leaves_isr() {
-    let trio = Trio::start().await;
+    let trio = ThreeBrokers::start().await;
     let mut peer = trio.peer(0).await;
     let (led, _) = create(&mut peer, &[&[1, 0, 2]]).await;
     let (followed, _) = create(&mut peer, &[&[0, 1]]).await;
@@ -58,7 +58,7 @@ async fn broker_with_failed_disk_loses_leadership_and_leaves_isr() {
 
 #[tokio::test]
 async fn broker_with_full_disk_gives_up_leaderships_until_space_is_free() {
-    let trio = Trio::start().await;
+    let trio = ThreeBrokers::start().await;
     let mut peer = trio.peer(0).await;
     let (name, _) = create(&mut peer, &[&[1, 0, 2]]).await;
     in_sync(&mut peer, &name, 3).await;
@@ -107,7 +107,7 @@ fn folder_of(broker: &OwnBroker, topic: &str) -> PathBuf {
 
 #[tokio::test]
 async fn leader_that_cannot_create_its_next_segment_hands_over_until_it_can() {
-    let trio = Trio::start_with(&[SMALL_SEGMENTS]).await;
+    let trio = ThreeBrokers::start_with(&[SMALL_SEGMENTS]).await;
     let (mut peer, mut failing) = (trio.peer(0).await, trio.peer(1).await);
     let (name, _) = create(&mut peer, &[&[1, 0, 2]]).await;
     let (other, _) = create(&mut peer, &[&[1, 0, 2]]).await;
@@ -132,7 +132,7 @@ async fn leader_that_cannot_create_its_next_segment_hands_over_until_it_can() {
 
 #[tokio::test]
 async fn leader_whose_folder_was_removed_hands_over_and_copies_its_log_again() {
-    let trio = Trio::start().await;
+    let trio = ThreeBrokers::start().await;
     let (mut peer, mut failing) = (trio.peer(0).await, trio.peer(1).await);
     let (name, _) = create(&mut peer, &[&[1, 0, 2]]).await;
     in_sync(&mut peer, &name, 3).await;

@@ -21,7 +21,7 @@ pub use crate::broker::shared::shared;
 pub const LONG_MS: i32 = 600_000;
 
 /// The keys of the times after which a broker gives up on a replica, a member or the lock of a record.
-const LONG_TIMES: [&str; 7] = [
+const TIMEOUT_KEYS: [&str; 7] = [
     "replica.lag.time.max.ms",
     "group.consumer.session.timeout.ms",
     "group.consumer.max.session.timeout.ms",
@@ -34,7 +34,7 @@ const LONG_TIMES: [&str; 7] = [
 /// Settings with which no session, lease, lock or wait for etcd ends during a test.
 pub fn long_times() -> impl Iterator<Item = String> {
     let etcd = ["etcd.session.ttl=300000", harness::Broker::LONG_ETCD_REQUESTS].map(str::to_owned);
-    LONG_TIMES.iter().map(|key| format!("{key}={LONG_MS}")).chain(etcd)
+    TIMEOUT_KEYS.iter().map(|key| format!("{key}={LONG_MS}")).chain(etcd)
 }
 
 /// The configuration of a test broker with the data directory `data`; `keys` are further `key=value` settings.

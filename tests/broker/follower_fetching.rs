@@ -6,7 +6,7 @@ use ketcd::client::BrokerConn;
 use ketcd::client::messages::fetch_response::PartitionData;
 
 use crate::broker::fixture::LONG_MS;
-use crate::broker::replicas::{Trio, create, partition};
+use crate::broker::replicas::{ThreeBrokers, create, partition};
 
 const NONE: i32 = -1;
 const OFFSET_OUT_OF_RANGE: i16 = 1;
@@ -43,7 +43,7 @@ async fn read(peer: &mut BrokerConn, topic: &str, rack: &str, offset: i64) -> Pa
 }
 
 /// A topic led by broker 0, with three records whose commit all followers have learnt.
-async fn replicated(trio: &Trio) -> String {
+async fn replicated(trio: &ThreeBrokers) -> String {
     let mut leader = trio.peer(0).await;
     let (topic, error) = create(&mut leader, &[&[0, 1, 2]]).await;
     assert_eq!(error, 0);
@@ -64,7 +64,7 @@ async fn replicated(trio: &Trio) -> String {
 
 #[tokio::test]
 async fn consumer_is_redirected_to_the_replica_in_its_rack() {
-    let trio = Trio::start_with(&ZONES).await;
+    let trio = ThreeBrokers::start_with(&ZONES).await;
     let topic = replicated(&trio).await;
     let (mut leader, mut follower) = (trio.peer(0).await, trio.peer(2).await);
     for version in WITH_RACKS {
@@ -92,7 +92,7 @@ async fn consumer_is_redirected_to_the_replica_in_its_rack() {
 
 #[tokio::test]
 async fn fetch_waiting_at_follower_returns_when_a_record_is_committed() {
-    let trio = Trio::start_with(&ZONES).await;
+    let trio = ThreeBrokers::start_with(&ZONES).await;
     let topic = replicated(&trio).await;
     let address = trio.brokers[1].as_ref().unwrap().address.clone();
     let request = fetch_request(&topic, vec![fetch_partition(0, 3)]).with_rack_id(text("zone-1"));
@@ -108,7 +108,7 @@ async fn fetch_waiting_at_follower_returns_when_a_record_is_committed() {
 
 #[tokio::test]
 async fn follower_returns_errors_for_offsets_and_epochs_it_does_not_have() {
-    let mut trio = Trio::start_with(&ZONES).await;
+    let mut trio = ThreeBrokers::start_with(&ZONES).await;
     let topic = replicated(&trio).await;
     let (mut leader, mut follower) = (trio.peer(0).await, trio.peer(1).await);
     let at_the_end = read(&mut follower, &topic, "zone-1", 3).await;

@@ -10,7 +10,7 @@ use ketcd::client::messages::{
 use ketcd::client::{BrokerConn, encode_frame};
 
 use crate::broker::fixture::{LONG_MS, OwnBroker, fresh_name, groups_are_served, shared, topic};
-use crate::broker::member::{Classic, UNKNOWN_MEMBER_ID, commit, committed};
+use crate::broker::member::{ClassicMember, UNKNOWN_MEMBER_ID, commit, committed};
 use crate::broker::{configs, wire};
 
 const ILLEGAL_GENERATION: i16 = 22;
@@ -38,7 +38,7 @@ async fn member_joins_syncs_heartbeats_commits_and_leaves_at_every_version() {
     let topic = topic(&mut peer, "whole-life").await.name;
     for version in 0..=9 {
         let group = fresh_name("whole-life");
-        let mut member = Classic::new(shared(), &group, version).await;
+        let mut member = ClassicMember::new(shared(), &group, version).await;
         let joined = member.join().await;
         assert_eq!((joined.error_code, joined.generation_id), (0, 1), "v{version}");
         assert!(joined.member_id.starts_with("tests-"), "{:?}", joined.member_id);
@@ -65,7 +65,7 @@ async fn member_joins_syncs_heartbeats_commits_and_leaves_at_every_version() {
 async fn first_member_on_dev_broker_has_no_initial_rebalance_delay() {
     let mut peer = ready().await;
     let group = fresh_name("quick");
-    let mut member = Classic::new(shared(), &group, 9).await;
+    let mut member = ClassicMember::new(shared(), &group, 9).await;
     let joins = tokio::spawn(async move { member.lead_alone("all").await });
     // During an initial delay, the group would prepare a rebalance.
     eventually("the group is stable", async || {
@@ -80,7 +80,7 @@ async fn first_member_on_dev_broker_has_no_initial_rebalance_delay() {
 }
 
 /// Waits until a heartbeat returns REBALANCE_IN_PROGRESS.
-async fn rebalance_started(member: &mut Classic) {
+async fn rebalance_started(member: &mut ClassicMember) {
     eventually("a heartbeat returns REBALANCE_IN_PROGRESS", async || {
         let error = member.heartbeat().await;
         assert!([0, REBALANCE_IN_PROGRESS].contains(&error), "{error}");
@@ -93,9 +93,9 @@ async fn rebalance_started(member: &mut Classic) {
 async fn second_member_starts_new_generation_with_assignments_for_both() {
     ready().await;
     let group = fresh_name("two");
-    let mut first = Classic::new(shared(), &group, 9).await;
+    let mut first = ClassicMember::new(shared(), &group, 9).await;
     first.lead_alone("everything").await;
-    let mut second = Classic::new(shared(), &group, 9).await;
+    let mut second = ClassicMember::new(shared(), &group, 9).await;
     let parked = tokio::spawn(async move {
         let joined = second.join().await;
         (second, joined)
@@ -129,9 +129,9 @@ async fn member_that_disconnects_during_join_is_removed_after_session_timeout() 
     let data = harness::directory();
     let broker = OwnBroker::start(data.path(), &["group.min.session.timeout.ms=500"]).await;
     groups_are_served(&broker.address).await;
-    let mut first = Classic::new(&broker.address, "parked", 3).await;
+    let mut first = ClassicMember::new(&broker.address, "parked", 3).await;
     first.lead_alone("all").await;
-    let mut gone = Classic::new(&broker.address, "parked", 3).await;
+    let mut gone = ClassicMember::new(&broker.address, "parked", 3).await;
     gone.session_timeout_ms = 500;
     let frame = encode_frame(&gone.join_request(), 3, 1, "gone").unwrap();
     let mut socket = wire::open(&broker.address).await;
@@ -163,9 +163,9 @@ async fn parked_join_ends_when_broker_stops() {
     let data = harness::directory();
     let broker = OwnBroker::start(data.path(), &[]).await;
     groups_are_served(&broker.address).await;
-    let mut first = Classic::new(&broker.address, "stopping", 3).await;
+    let mut first = ClassicMember::new(&broker.address, "stopping", 3).await;
     first.lead_alone("all").await;
-    let mut second = Classic::new(&broker.address, "stopping", 3).await;
+    let mut second = ClassicMember::new(&broker.address, "stopping", 3).await;
     let parked = tokio::spawn(async move { second.peer.call_at(&second.join_request(), 3).await });
     rebalance_started(&mut first).await;
     broker.stop().await;
@@ -179,11 +179,11 @@ async fn parked_join_ends_when_broker_stops() {
 async fn restarted_static_member_keeps_assignment_and_fences_old_member_id() {
     ready().await;
     let group = fresh_name("static");
-    let mut before = Classic::new(shared(), &group, 9).await;
+    let mut before = ClassicMember::new(shared(), &group, 9).await;
     before.instance = Some(text("instance-1"));
     before.lead_alone("mine").await;
     assert!(before.member.starts_with("instance-1-"), "{:?}", before.member);
-    let mut after = Classic::new(shared(), &group, 9).await;
+    let mut after = ClassicMember::new(shared(), &group, 9).await;
     after.instance = Some(text("instance-1"));
     let joined = after.join().await;
     assert_eq!((joined.error_code, joined.generation_id), (0, 1), "no rebalance: {joined:?}");
@@ -208,7 +208,7 @@ async fn restarted_static_member_keeps_assignment_and_fences_old_member_id() {
 #[tokio::test]
 async fn invalid_group_requests_are_refused() {
     let mut peer = ready().await;
-    let mut member = Classic::new(shared(), "", 9).await;
+    let mut member = ClassicMember::new(shared(), "", 9).await;
     assert_eq!(member.join().await.error_code, INVALID_GROUP_ID);
     assert_eq!(member.sync(&[]).await.error_code, INVALID_GROUP_ID);
     assert_eq!(member.heartbeat().await, INVALID_GROUP_ID);
@@ -216,12 +216,12 @@ async fn invalid_group_requests_are_refused() {
     assert_eq!(peer.call_at(&leave, 5).await.unwrap().error_code, INVALID_GROUP_ID);
     assert_eq!(peer.call_at(&leave, 2).await.unwrap().error_code, INVALID_GROUP_ID);
 
-    let mut member = Classic::new(shared(), &fresh_name("refused"), 9).await;
+    let mut member = ClassicMember::new(shared(), &fresh_name("refused"), 9).await;
     for timeout in [0, 5_999, 1_800_001, i32::MAX, -1] {
         member.session_timeout_ms = timeout;
         assert_eq!(member.join().await.error_code, INVALID_SESSION_TIMEOUT, "{timeout} ms");
     }
-    let mut shortest = Classic::new(shared(), &fresh_name("shortest"), 3).await;
+    let mut shortest = ClassicMember::new(shared(), &fresh_name("shortest"), 3).await;
     shortest.session_timeout_ms = 6_000;
     assert_eq!(shortest.join().await.error_code, 0);
     member.session_timeout_ms = LONG_MS;
@@ -229,7 +229,7 @@ async fn invalid_group_requests_are_refused() {
     let answer = peer.call_at(&no_protocols, 9).await.unwrap();
     assert_eq!(answer.error_code, INCONSISTENT_GROUP_PROTOCOL);
     member.lead_alone("all").await;
-    let mut other = Classic::new(shared(), &member.group, 9).await;
+    let mut other = ClassicMember::new(shared(), &member.group, 9).await;
     let request = other.join_request().with_protocol_type(text("connect"));
     assert_eq!(other.peer.call_at(&request, 9).await.unwrap().error_code, INCONSISTENT_GROUP_PROTOCOL);
     // From v5 on SyncGroup must contain protocol type and name.
@@ -246,7 +246,7 @@ async fn groups_are_filtered_by_state_and_type_case_insensitively() {
     let mut peer = ready().await;
     let topic = topic(&mut peer, "listed").await.name;
     let (stable, empty) = (fresh_name("listed-stable"), fresh_name("listed-empty"));
-    let mut member = Classic::new(shared(), &stable, 9).await;
+    let mut member = ClassicMember::new(shared(), &stable, 9).await;
     member.lead_alone("all").await;
     assert_eq!(commit(&mut peer, &empty, &topic, 0, 1).await, 0);
     for (states, types, expected) in [
@@ -276,7 +276,7 @@ async fn groups_are_filtered_by_state_and_type_case_insensitively() {
 async fn group_is_described_with_members() {
     let mut peer = ready().await;
     let group = fresh_name("described");
-    let mut member = Classic::new(shared(), &group, 9).await;
+    let mut member = ClassicMember::new(shared(), &group, 9).await;
     member.instance = Some(text("instance"));
     member.lead_alone("all").await;
     for version in 0..=6 {
@@ -314,7 +314,7 @@ async fn only_empty_groups_are_deleted_together_with_their_offsets() {
     let mut peer = ready().await;
     let topic = topic(&mut peer, "deleted-group").await.name;
     let group = fresh_name("deleted");
-    let mut member = Classic::new(shared(), &group, 9).await;
+    let mut member = ClassicMember::new(shared(), &group, 9).await;
     member.lead_alone("all").await;
     assert_eq!(member.commit(&topic, 0, 5).await, 0);
     let name = GroupId(text(&group));
@@ -341,7 +341,7 @@ async fn group_and_offsets_survive_broker_restart() {
     groups_are_served(&broker.address).await;
     let mut peer = connect(&broker.address).await;
     let topic = topic(&mut peer, "kept").await.name;
-    let mut member = Classic::new(&broker.address, "kept", 9).await;
+    let mut member = ClassicMember::new(&broker.address, "kept", 9).await;
     member.lead_alone("my share").await;
     for offset in 1..=100 {
         assert_eq!(member.commit(&topic, 0, offset).await, 0);
@@ -354,7 +354,7 @@ async fn group_and_offsets_survive_broker_restart() {
     let mut peer = connect(&broker.address).await;
     assert_eq!(committed(&mut peer, "kept", &topic, 0).await, 100);
     assert_eq!(state_of(&mut peer, "kept").await, "Stable");
-    let mut member = Classic::new(&broker.address, "kept", 9).await;
+    let mut member = ClassicMember::new(&broker.address, "kept", 9).await;
     (member.member, member.generation) = (id, generation);
     assert_eq!(member.heartbeat().await, 0, "the member continues");
     let synced = member.sync(&[]).await;

@@ -14,7 +14,7 @@ use ketcd::client::messages::{
 };
 
 use crate::broker::fixture::{OwnBroker, fresh_name, groups_are_served, options, shared, topic_with};
-use crate::broker::member::{Modern, UNKNOWN_MEMBER_ID, commit, commit_request, committed};
+use crate::broker::member::{ConsumerMember, UNKNOWN_MEMBER_ID, commit, commit_request, committed};
 
 const INVALID_GROUP_ID: i16 = 24;
 const INVALID_CONFIG: i16 = 40;
@@ -37,7 +37,7 @@ async fn describe(peer: &mut BrokerConn, version: i16, group: &str) -> ConsumerG
 }
 
 /// Sends heartbeats until the group is stable and each of `count` partitions has exactly one owner.
-async fn settle(peer: &mut BrokerConn, members: &mut [&mut Modern], count: i32) {
+async fn settle(peer: &mut BrokerConn, members: &mut [&mut ConsumerMember], count: i32) {
     let group = members[0].group.to_string();
     eventually("the group settles", async || {
         for member in members.iter_mut() {
@@ -59,9 +59,9 @@ async fn members_share_partitions_and_last_member_gets_all_after_the_other_leave
     let mut peer = ready().await;
     let topic = topic_with(&mut peer, "shared-out", 6, &[]).await;
     let group = fresh_name("modern");
-    let mut first = Modern::new(shared(), &group, &[&topic.name]).await;
+    let mut first = ConsumerMember::new(shared(), &group, &[&topic.name]).await;
     settle(&mut peer, &mut [&mut first], 6).await;
-    let mut second = Modern::new(shared(), &group, &[&topic.name]).await;
+    let mut second = ConsumerMember::new(shared(), &group, &[&topic.name]).await;
     settle(&mut peer, &mut [&mut first, &mut second], 6).await;
     assert_eq!((first.partitions().len(), second.partitions().len()), (3, 3));
 
@@ -121,8 +121,8 @@ async fn broker_restart_keeps_members_and_their_partitions() {
     groups_are_served(&broker.address).await;
     let mut peer = connect(&broker.address).await;
     let topic = topic_with(&mut peer, "kept-modern", 4, &[]).await;
-    let mut first = Modern::new(&broker.address, "kept", &[&topic.name]).await;
-    let mut second = Modern::new(&broker.address, "kept", &[&topic.name]).await;
+    let mut first = ConsumerMember::new(&broker.address, "kept", &[&topic.name]).await;
+    let mut second = ConsumerMember::new(&broker.address, "kept", &[&topic.name]).await;
     settle(&mut peer, &mut [&mut first, &mut second], 4).await;
     let before = (first.epoch, first.partitions(), second.partitions());
     broker.stop().await;
@@ -141,7 +141,7 @@ async fn broker_restart_keeps_members_and_their_partitions() {
 #[tokio::test]
 async fn invalid_heartbeat_fails_with_error_message() {
     ready().await;
-    let mut member = Modern::new(shared(), &fresh_name("malformed"), &["some-topic"]).await;
+    let mut member = ConsumerMember::new(shared(), &fresh_name("malformed"), &["some-topic"]).await;
     let good = member.request();
     let mut wrong = vec![
         good.clone().with_member_id(text("")),
@@ -268,7 +268,7 @@ async fn group_configuration_overrides_broker_defaults_within_broker_limits() {
     assert_eq!(set(&mut peer, "", &[("consumer.session.timeout.ms", Some("50000"))]).await, INVALID_REQUEST);
 
     // The change takes effect at once.
-    let mut member = Modern::new(&broker.address, &group, &["some-topic"]).await;
+    let mut member = ConsumerMember::new(&broker.address, &group, &["some-topic"]).await;
     eventually("the member gets the group's heartbeat interval", async || {
         assert_eq!(member.heartbeat().await.error_code, 0);
         member.interval_ms == 7000

@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 
 use crate::broker::fixture::{OwnBroker, fresh_name, groups_are_served, shared, topic};
-use crate::broker::member::{Classic, MEMBER_ID_REQUIRED, commit, commit_request, committed};
+use crate::broker::member::{ClassicMember, MEMBER_ID_REQUIRED, commit, commit_request, committed};
 use crate::broker::wire::{self, Outcome};
 
 const INVALID_COMMIT_OFFSET_SIZE: i16 = 28;
@@ -17,7 +17,7 @@ const GROUP_MAX_SIZE_REACHED: i16 = 81;
 
 /// A member of another group joins, commits and leaves.
 async fn others_are_served(topic: &str) {
-    let mut member = Classic::new(shared(), &fresh_name("other"), 9).await;
+    let mut member = ClassicMember::new(shared(), &fresh_name("other"), 9).await;
     member.lead_alone("all").await;
     assert_eq!(member.commit(topic, 0, 1).await, 0);
     assert_eq!(member.leave().await, 0);
@@ -59,7 +59,7 @@ async fn join_flood_in_one_group_does_not_block_other_groups() {
     groups_are_served(shared()).await;
     let mut peer = connect(shared()).await;
     let topic = topic(&mut peer, "flood").await.name;
-    let mut first = Classic::new(shared(), &fresh_name("flood"), 3).await;
+    let mut first = ClassicMember::new(shared(), &fresh_name("flood"), 3).await;
     first.lead_alone("all").await;
     // Before the version that requires a member id, each join without an id adds a member, and all wait for the first member.
     let mut sockets = Vec::new();
@@ -88,11 +88,11 @@ async fn members_with_huge_metadata_fill_only_their_group() {
     groups_are_served(&broker.address).await;
     let mut peer = connect(&broker.address).await;
     let topic = topic(&mut peer, "huge-members").await.name;
-    let mut other = Classic::new(&broker.address, "other", 9).await;
+    let mut other = ClassicMember::new(&broker.address, "other", 9).await;
     other.lead_alone("all").await;
     let mut joins = JoinSet::new();
     for _ in 0..MEMBERS {
-        let mut member = Classic::new(&broker.address, "huge", 3).await;
+        let mut member = ClassicMember::new(&broker.address, "huge", 3).await;
         member.metadata = vec![0; 100_000].into();
         joins.spawn(async move { member.join().await.error_code });
     }
@@ -129,11 +129,11 @@ async fn crowd_asks_for_member_ids(requests: usize) {
     groups_are_served(&broker.address).await;
     let mut peer = connect(&broker.address).await;
     let topic = topic(&mut peer, "crowd").await.name;
-    let mut other = Classic::new(&broker.address, "other", 9).await;
+    let mut other = ClassicMember::new(&broker.address, "other", 9).await;
     other.lead_alone("all").await;
     let mut crowd = JoinSet::new();
     for _ in 0..CONNECTIONS {
-        let mut member = Classic::new(&broker.address, "crowd", 9).await;
+        let mut member = ClassicMember::new(&broker.address, "crowd", 9).await;
         crowd.spawn(async move {
             let mut given = 0;
             for _ in 0..requests / CONNECTIONS {

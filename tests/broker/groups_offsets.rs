@@ -19,7 +19,7 @@ use ketcd::protocol::messages::offsets::{
 use ketcd::types::TopicId;
 
 use crate::broker::fixture::{LONG_MS, fresh_name, groups_are_served, shared, topic, topic_with};
-use crate::broker::member::{Classic, commit, commit_request, committed, subscription};
+use crate::broker::member::{ClassicMember, commit, commit_request, committed, subscription};
 use crate::broker::wire;
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -277,7 +277,7 @@ async fn offsets_of_subscribed_topics_are_not_deleted() {
     let read = topic_with(&mut peer, "read", 2, &[]).await.name;
     let unread = topic_with(&mut peer, "unread", 2, &[]).await.name;
     let group = fresh_name("offset-delete");
-    let mut member = Classic::new(shared(), &group, 9).await;
+    let mut member = ClassicMember::new(shared(), &group, 9).await;
     member.metadata = subscription(&read);
     member.lead_alone("all").await;
     for topic in [&read, &unread] {

@@ -34,7 +34,7 @@ pub fn subscription(topic: &str) -> Bytes {
 }
 
 /// A member of a classic group.
-pub struct Classic {
+pub struct ClassicMember {
     pub peer: BrokerConn,
     /// Version of JoinGroup; the other APIs use the version released with it.
     pub version: i16,
@@ -46,7 +46,7 @@ pub struct Classic {
     pub session_timeout_ms: i32,
 }
 
-impl Classic {
+impl ClassicMember {
     pub async fn new(address: &str, group: &str, version: i16) -> Self {
         Self {
             peer: connect(address).await,
@@ -194,7 +194,7 @@ pub async fn committed(peer: &mut BrokerConn, group: &str, topic: &str, partitio
 }
 
 /// A member of a group with the consumer protocol (KIP-848).
-pub struct Modern {
+pub struct ConsumerMember {
     pub peer: BrokerConn,
     pub group: GroupId,
     pub member: StrBytes,
@@ -206,7 +206,7 @@ pub struct Modern {
     pub interval_ms: i32,
 }
 
-impl Modern {
+impl ConsumerMember {
     pub async fn new(address: &str, group: &str, topics: &[&str]) -> Self {
         Self {
             peer: connect(address).await,

@@ -14,7 +14,7 @@ const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const INVALID_TOPIC_EXCEPTION: i16 = 17;
 const INVALID_REQUEST: i16 = 42;
 const UNKNOWN_TOPIC_ID: i16 = 100;
-const NOT_ASKED: i32 = i32::MIN;
+const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 fn by_name(names: &[&str]) -> MetadataRequest {
     let topics = names.iter().map(|name| MetadataRequestTopic::default().with_name(Some(named(name))));
@@ -107,7 +107,7 @@ async fn authorized_operations_are_returned_on_request() {
     for version in 8..=13 {
         let request = by_name(&[&topic.name]);
         let answer = peer.call_at(&request, version).await.unwrap();
-        assert_eq!(answer.topics[0].topic_authorized_operations, NOT_ASKED, "v{version}");
+        assert_eq!(answer.topics[0].topic_authorized_operations, OPERATIONS_OMITTED, "v{version}");
         let request = request.with_include_topic_authorized_operations(true);
         let request = request.with_include_cluster_authorized_operations(version <= 10);
         let answer = peer.call_at(&request, version).await.unwrap();

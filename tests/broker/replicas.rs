@@ -46,14 +46,14 @@ const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
 const BROKER_ID_NOT_REGISTERED: i16 = 102;
 
 /// Brokers 0, 1 and 2; broker 0 runs the embedded store.
-pub struct Trio {
+pub struct ThreeBrokers {
     pub brokers: Vec<Option<OwnBroker>>,
     data: Vec<TempDir>,
     etcd: String,
     keys: Vec<String>,
 }
 
-impl Trio {
+impl ThreeBrokers {
     pub async fn start() -> Self {
         Self::start_with(&[]).await
     }
@@ -126,7 +126,7 @@ async fn answers(peer: &mut BrokerConn, topic: &str, index: i32) -> ([i16; 3], O
 
 #[tokio::test]
 async fn clients_are_referred_to_the_leader_by_brokers_without_a_replica() {
-    let trio = Trio::start().await;
+    let trio = ThreeBrokers::start().await;
     let (topic, code) = create(&mut trio.peer(0).await, &[&[0, 1]]).await;
     assert_eq!(code, 0);
     let (no, unknown) = (NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION);
@@ -230,7 +230,7 @@ async fn has_log(peer: &mut BrokerConn, topic: &str) -> bool {
 
 #[tokio::test]
 async fn replicas_are_spread_over_brokers_and_invalid_placements_are_refused() {
-    let trio = Trio::start().await;
+    let trio = ThreeBrokers::start().await;
     let mut peer = trio.peer(1).await;
     let spread = fresh_name("spread");
     let topic =
@@ -255,7 +255,7 @@ async fn replicas_are_spread_over_brokers_and_invalid_placements_are_refused() {
 
 #[tokio::test]
 async fn reassignment_moves_records_leadership_and_log() {
-    let trio = Trio::start().await;
+    let trio = ThreeBrokers::start().await;
     let (mut first, mut second, mut third) = (trio.peer(0).await, trio.peer(1).await, trio.peer(2).await);
     let (name, code) = create(&mut first, &[&[0]]).await;
     assert_eq!(code, 0);
@@ -282,7 +282,7 @@ async fn reassignment_moves_records_leadership_and_log() {
 
 #[tokio::test]
 async fn reassignment_to_a_stopped_broker_waits_and_can_be_cancelled() {
-    let mut trio = Trio::start().await;
+    let mut trio = ThreeBrokers::start().await;
     let mut peer = trio.peer(0).await;
     let (name, code) = create(&mut peer, &[&[0, 1]]).await;
     assert_eq!(code, 0);
@@ -309,7 +309,7 @@ async fn reassignment_to_a_stopped_broker_waits_and_can_be_cancelled() {
 
 #[tokio::test]
 async fn replication_factor_changes_only_if_the_request_allows_it() {
-    let trio = Trio::start().await;
+    let trio = ThreeBrokers::start().await;
     let mut peer = trio.peer(0).await;
     let (name, _) = create(&mut peer, &[&[0, 1]]).await;
     let partition =
@@ -326,7 +326,7 @@ async fn replication_factor_changes_only_if_the_request_allows_it() {
 
 #[tokio::test]
 async fn preferred_replica_is_elected_on_request_if_in_sync() {
-    let mut trio = Trio::start_with(&["auto.leader.rebalance.enable=false"]).await;
+    let mut trio = ThreeBrokers::start_with(&["auto.leader.rebalance.enable=false"]).await;
     let mut peer = trio.peer(0).await;
     let (name, code) = create(&mut peer, &[&[0, 1, 2]]).await;
     assert_eq!(code, 0);
@@ -361,7 +361,7 @@ async fn preferred_replica_is_elected_on_request_if_in_sync() {
 
 #[tokio::test]
 async fn controller_moves_leadership_back_to_the_preferred_replica() {
-    let trio = Trio::start_with(&["leader.imbalance.check.interval.seconds=1"]).await;
+    let trio = ThreeBrokers::start_with(&["leader.imbalance.check.interval.seconds=1"]).await;
     let mut peer = trio.peer(0).await;
     let (name, _) = create(&mut peer, &[&[0, 1, 2]]).await;
     in_sync(&mut peer, &name, 3).await;
@@ -373,7 +373,7 @@ async fn controller_moves_leadership_back_to_the_preferred_replica() {
 
 #[tokio::test]
 async fn stopped_broker_is_listed_as_fenced_until_unregistered() {
-    let mut trio = Trio::start().await;
+    let mut trio = ThreeBrokers::start().await;
     let mut peer = trio.peer(0).await;
     let (name, _) = create(&mut peer, &[&[2]]).await;
     let unregister = UnregisterBrokerRequest::default().with_broker_id(2.into());
@@ -406,7 +406,7 @@ async fn stopped_broker_is_listed_as_fenced_until_unregistered() {
 
 #[tokio::test]
 async fn deleted_topic_is_removed_from_all_brokers_including_a_stopped_one() {
-    let mut trio = Trio::start().await;
+    let mut trio = ThreeBrokers::start().await;
     let mut peer = trio.peer(0).await;
     let (name, code) = create(&mut peer, &[&[0, 1, 2]]).await;
     assert_eq!(code, 0);
@@ -437,7 +437,7 @@ async fn deleted_topic_is_removed_from_all_brokers_including_a_stopped_one() {
 
 #[tokio::test]
 async fn leadership_moves_while_deletion_of_many_partitions_is_blocked() {
-    let mut trio = Trio::start().await;
+    let mut trio = ThreeBrokers::start().await;
     let mut peer = trio.peer(0).await;
     let (moving, code) = create(&mut peer, &[&[1, 0]]).await;
     assert_eq!(code, 0);
@@ -480,7 +480,7 @@ async fn leadership_moves_while_deletion_of_many_partitions_is_blocked() {
 async fn damaged_records_that_were_found_are_not_served_and_are_restored_from_another_replica() {
     let keys =
         ["log.segment.bytes=1048576", "auto.leader.rebalance.enable=false", "log.scrub.interval.ms=100"];
-    let trio = Trio::start_with(&keys).await;
+    let trio = ThreeBrokers::start_with(&keys).await;
     let mut peer = trio.peer(0).await;
     let (name, code) = create(&mut peer, &[&[0, 1, 2]]).await;
     assert_eq!(code, 0);

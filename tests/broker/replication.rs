@@ -18,13 +18,13 @@ use tempfile::TempDir;
 
 use crate::broker::fixture::{LONG_MS, OwnBroker, fresh_name};
 
-struct Two {
+struct TwoBrokers {
     data: [TempDir; 2],
     first: OwnBroker,
     second: Option<OwnBroker>,
 }
 
-impl Two {
+impl TwoBrokers {
     async fn start() -> Self {
         let data = [harness::directory(), harness::directory()];
         let first = OwnBroker::start(data[0].path(), &["node.id=0"]).await;
@@ -136,7 +136,7 @@ fn log_bytes(data: &Path, topic: &str, partition: i32) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_records_are_identical_on_both_replicas() {
-    let two = Two::start().await;
+    let two = TwoBrokers::start().await;
     let topic = two.topic(4, &[("min.insync.replicas", "2")]).await;
     two.all_in_sync(&topic, 4).await;
     let mut peers = BTreeMap::new();
@@ -154,7 +154,7 @@ async fn acknowledged_records_are_identical_on_both_replicas() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_survive_leader_changes() {
-    let mut two = Two::start().await;
+    let mut two = TwoBrokers::start().await;
     let topic = two.topic(2, &[("min.insync.replicas", "1")]).await;
     two.all_in_sync(&topic, 2).await;
     let mut peers = BTreeMap::new();
@@ -193,7 +193,7 @@ async fn records_survive_leader_changes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_records_are_also_deleted_on_the_follower() {
-    let two = Two::start().await;
+    let two = TwoBrokers::start().await;
     let topic = two.topic(1, &[]).await;
     two.all_in_sync(&topic, 1).await;
     let (leader, address, _) = two.leaders(&topic).await[&0].clone();
@@ -229,7 +229,7 @@ fn fetched(answer: &FetchResponse) -> Vec<(i32, i64, Vec<String>)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_session_repeats_new_records_until_the_follower_confirms_them() {
-    let mut two = Two::start().await;
+    let mut two = TwoBrokers::start().await;
     let topic = two.topic(3, &[("min.insync.replicas", "1")]).await;
     two.all_in_sync(&topic, 3).await;
     two.stop_second().await;
@@ -281,7 +281,7 @@ async fn follower_session_repeats_new_records_until_the_follower_confirms_them()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn withdrawn_replica_gives_up_leadership_and_rejoins_after_repair() {
-    let two = Two::start().await;
+    let two = TwoBrokers::start().await;
     let topic = two.topic(1, &[("min.insync.replicas", "1")]).await;
     two.all_in_sync(&topic, 1).await;
     let mut peers = BTreeMap::new();
@@ -307,7 +307,7 @@ async fn withdrawn_replica_gives_up_leadership_and_rejoins_after_repair() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn withdrawn_last_copy_stays_leader_and_serves_again_after_repair() {
-    let two = Two::start().await;
+    let two = TwoBrokers::start().await;
     let topic = two.topic(1, &[("min.insync.replicas", "1")]).await;
     two.all_in_sync(&topic, 1).await;
     let mut two = two;

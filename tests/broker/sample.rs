@@ -69,7 +69,7 @@ pub struct Subject {
 
 /// The complete frame of a valid request.
 pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> Bytes {
-    let maker = Maker { version, correlation_id, subject };
+    let maker = RequestBuilder { version, correlation_id, subject };
     match key {
         0 => maker.frame(&maker.produce()),
         1 => maker.frame(&maker.fetch()),
@@ -119,13 +119,13 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
     }
 }
 
-struct Maker<'a> {
+struct RequestBuilder<'a> {
     version: i16,
     correlation_id: i32,
     subject: &'a Subject,
 }
 
-impl Maker<'_> {
+impl RequestBuilder<'_> {
     fn frame<R: Request>(&self, request: &R) -> Bytes {
         encode_frame(request, self.version, self.correlation_id, "sample").unwrap()
     }

@@ -53,13 +53,13 @@ const REFUSED: [i16; 4] = [
 ];
 
 /// A broker with the listeners PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL, where only `admin` has rights.
-struct Secured {
+struct SecureBroker {
     broker: OwnBroker,
     folder: tempfile::TempDir,
     authority: Authority,
 }
 
-impl Secured {
+impl SecureBroker {
     async fn start(more: &[&str]) -> Self {
         let folder = harness::directory();
         let authority = Authority::new(folder.path(), "ca");
@@ -139,7 +139,7 @@ impl Secured {
 
 #[tokio::test]
 async fn users_log_in_with_every_mechanism() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let (sha256, sha512) = (Mechanism::Scram(Hash::Sha256), Mechanism::Scram(Hash::Sha512));
     for listener in ["SASL_PLAINTEXT", "SASL_SSL"] {
         for user in [
@@ -170,7 +170,7 @@ async fn users_log_in_with_every_mechanism() {
 #[tokio::test]
 async fn connection_is_served_after_its_session_only_if_client_logs_in_again() {
     const SESSION: Duration = Duration::from_millis(400);
-    let secured = Secured::start(&[&format!("connections.max.reauth.ms={}", SESSION.as_millis())]).await;
+    let secured = SecureBroker::start(&[&format!("connections.max.reauth.ms={}", SESSION.as_millis())]).await;
     let credentials =
         Credentials { mechanism: Mechanism::Plain, user: "ann".to_owned(), password: "pass".into() };
     let security =
@@ -205,7 +205,7 @@ async fn connection_is_served_after_its_session_only_if_client_logs_in_again() {
 
 #[tokio::test]
 async fn tokens_have_no_header_after_handshake_v0() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
     for (token, is_right) in [("\0ann\0pass", true), ("\0ann\0wrong", false)] {
         let mut socket = wire::open(&secured.address("SASL_PLAINTEXT")).await;
@@ -227,7 +227,7 @@ async fn tokens_have_no_header_after_handshake_v0() {
 
 #[tokio::test]
 async fn requests_before_login_close_the_connection() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let mut peer = secured.connect("SASL_PLAINTEXT", None).await.unwrap();
     let error = peer.call(&MetadataRequest::default()).await.unwrap_err();
     assert!(matches!(error, ClientError::Closed { .. }), "{error}");
@@ -241,7 +241,7 @@ async fn requests_before_login_close_the_connection() {
 /// `kafka-configs` can set the credentials of one mechanism only.
 #[tokio::test]
 async fn old_password_is_invalid_for_plain_after_a_change_of_one_credential() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let mut admin = secured.admin().await;
     let change = async |admin: &mut BrokerConn, mechanism: i8, hash: Hash, password: &str| {
         let credential = ScramCredentialUpsertion::default()
@@ -265,7 +265,7 @@ async fn old_password_is_invalid_for_plain_after_a_change_of_one_credential() {
 /// Logs without a topic in etcd can hold records that a client has no right to read.
 #[tokio::test]
 async fn only_administrators_delete_or_adopt_logs_without_topic() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     secured.allow("bob", 5, 2, "mine").await;
     let bob = Some((Mechanism::Plain, "bob", "builder"));
     let mut bob = secured.connect("SASL_PLAINTEXT", bob).await.unwrap();
@@ -284,7 +284,7 @@ async fn only_administrators_delete_or_adopt_logs_without_topic() {
 
 #[tokio::test]
 async fn client_gets_its_part_of_a_request_and_an_error_for_the_others() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let mut admin = secured.admin().await;
     groups_are_served_to(&mut admin).await;
     let (own, other) = (topic(&mut admin, "own").await.name, topic(&mut admin, "other").await.name);
@@ -330,7 +330,7 @@ async fn client_gets_its_part_of_a_request_and_an_error_for_the_others() {
 #[tokio::test]
 async fn renewed_token_is_valid_for_the_configured_period_at_most() {
     const DAY_MS: i64 = 86_400_000;
-    let secured = Secured::start(&["delegation.token.secret.key=key"]).await;
+    let secured = SecureBroker::start(&["delegation.token.secret.key=key"]).await;
     let mut admin = secured.admin().await;
     let token = admin.call(&CreateDelegationTokenRequest::default().with_max_lifetime_ms(-1)).await.unwrap();
     assert_eq!(token.error_code, 0);
@@ -348,7 +348,7 @@ async fn renewed_token_is_valid_for_the_configured_period_at_most() {
 /// As Kafka, so that a client cannot ask again on the same connection.
 #[tokio::test]
 async fn mechanism_that_is_not_enabled_closes_the_connection_after_the_response() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let mut socket = wire::open(&secured.address("SASL_PLAINTEXT")).await;
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("GSSAPI"));
     let frame = encode_frame(&handshake, 1, 1, "tests").unwrap();
@@ -360,7 +360,7 @@ async fn mechanism_that_is_not_enabled_closes_the_connection_after_the_response(
 
 #[tokio::test]
 async fn silent_client_is_disconnected_before_its_login() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let outcome = async |listener| wire::receive(&mut wire::open(&secured.address(listener)).await).await;
     let outcomes = tokio::join!(outcome("SSL"), outcome("SASL_PLAINTEXT"));
     assert_eq!(outcomes, (wire::Outcome::Closed, wire::Outcome::Closed));
@@ -369,7 +369,7 @@ async fn silent_client_is_disconnected_before_its_login() {
 
 #[tokio::test]
 async fn login_without_a_mechanism_closes_the_connection() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let mut peer = secured.connect("SASL_PLAINTEXT", None).await.unwrap();
     let answer = peer.call(&SaslAuthenticateRequest::default()).await.unwrap();
     assert_eq!(answer.error_code, ILLEGAL_SASL_STATE);
@@ -379,7 +379,7 @@ async fn login_without_a_mechanism_closes_the_connection() {
 
 #[tokio::test]
 async fn certificate_names_the_client() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let topic = topic(&mut secured.admin().await, "certificates").await.name;
     secured.allow("carl", 4, 2, &topic).await;
     for (name, code) in [("carl", 0), ("dora", TOPIC_AUTHORIZATION_FAILED)] {
@@ -400,7 +400,7 @@ async fn certificate_names_the_client() {
 
 #[tokio::test]
 async fn client_that_poses_as_follower_gets_no_records_and_moves_nothing() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let mut admin = secured.admin().await;
     let topic = topic(&mut admin, "follower").await.name;
     assert_eq!(produce(&mut admin, &topic, 0, batch(&["a"])).await.error_code, 0);
@@ -418,7 +418,7 @@ async fn client_that_poses_as_follower_gets_no_records_and_moves_nothing() {
 
 #[tokio::test]
 async fn subscribed_pattern_matches_only_topics_that_the_member_may_describe() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let mut admin = secured.admin().await;
     groups_are_served_to(&mut admin).await;
     let visible = topic(&mut admin, "pattern").await;
@@ -445,7 +445,7 @@ async fn subscribed_pattern_matches_only_topics_that_the_member_may_describe() {
 /// Rule X9.
 #[tokio::test]
 async fn share_member_needs_the_right_to_read_each_topic() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let topic =
         TopicId::new(crate::broker::fixture::topic(&mut secured.admin().await, "hidden").await.id).unwrap();
     // READ on the group.
@@ -466,7 +466,7 @@ async fn share_member_needs_the_right_to_read_each_topic() {
 
 #[tokio::test]
 async fn every_api_refuses_client_without_rights_at_every_version() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let mut admin = secured.admin().await;
     crate::broker::transactions::are_served(&mut admin).await;
     let subject = Subject {
@@ -522,7 +522,7 @@ fn refusal(key: i16, v: i16, answer: Bytes) -> Option<i16> {
 
 #[tokio::test]
 async fn new_certificates_are_used_without_closing_connections() {
-    let secured = Secured::start(&[]).await;
+    let secured = SecureBroker::start(&[]).await;
     let mut before = secured.admin().await;
     let other = Authority::new(secured.folder.path(), "next");
     let path = secured.folder.path().join("broker.pem");

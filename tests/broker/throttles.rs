@@ -3,13 +3,13 @@
 use harness::client::produce_values;
 
 use crate::broker::configs::{BROKER, DELETE, SET, TOPIC, alter};
-use crate::broker::replicas::{Trio, create, in_sync, partition, reassign};
+use crate::broker::replicas::{ThreeBrokers, create, in_sync, partition, reassign};
 
 const RATE: &str = "leader.replication.throttled.rate";
 
 #[tokio::test]
 async fn throttled_leader_sends_records_only_to_followers_in_sync() {
-    let trio = Trio::start().await;
+    let trio = ThreeBrokers::start().await;
     let mut peer = trio.peer(0).await;
     let mut topics = Vec::new();
     for _ in 0..2 {

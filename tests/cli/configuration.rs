@@ -7,12 +7,13 @@ use std::os::unix::ffi::OsStrExt as _;
 use harness::program::{command, run};
 use tempfile::TempDir;
 
-const BAD: &str = "node.id=x\nadvertised.listeners=PLAINTEXT://0.0.0.0:9092\nlog.retention.mss=1\n";
+const INVALID_CONFIG: &str =
+    "node.id=x\nadvertised.listeners=PLAINTEXT://0.0.0.0:9092\nlog.retention.mss=1\n";
 
 fn bad_file() -> (TempDir, String) {
     let directory = harness::directory();
     let path = directory.path().join("server.properties");
-    std::fs::write(&path, BAD).unwrap();
+    std::fs::write(&path, INVALID_CONFIG).unwrap();
     let text = path.to_str().unwrap().to_owned();
     (directory, text)
 }

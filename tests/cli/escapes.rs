@@ -8,7 +8,7 @@ use ketcd::client::messages::{GroupId, JoinGroupRequest};
 
 use crate::broker::fixture::{LONG_MS, groups_are_served};
 
-const ODD: &str = "x\u{1b}[31m\u{9b}\u{202e}\nFORGED";
+const CONTROL_CHARACTERS: &str = "x\u{1b}[31m\u{9b}\u{202e}\nFORGED";
 
 #[track_caller]
 fn assert_escaped(printed: &str) {
@@ -25,19 +25,22 @@ fn names_that_a_client_chose_are_escaped_in_text_errors_and_json() {
     block_on(async {
         groups_are_served(&broker.bootstrap()).await;
         let request = JoinGroupRequest::default()
-            .with_group_id(GroupId(text(ODD)))
+            .with_group_id(GroupId(text(CONTROL_CHARACTERS)))
             .with_session_timeout_ms(LONG_MS)
             .with_rebalance_timeout_ms(LONG_MS)
-            .with_protocol_type(text(ODD))
-            .with_protocols(vec![JoinGroupRequestProtocol::default().with_name(text(ODD))]);
+            .with_protocol_type(text(CONTROL_CHARACTERS))
+            .with_protocols(vec![JoinGroupRequestProtocol::default().with_name(text(CONTROL_CHARACTERS))]);
         assert_eq!(connect(&broker.bootstrap()).await.call_at(&request, 3).await.unwrap().error_code, 0);
     });
     assert_escaped(&broker.run(&["group", "list"]).ok());
-    assert_escaped(&broker.run(&["group", "describe", ODD]).ok());
-    assert_escaped(&broker.run(&["group", "delete", ODD, "--yes"]).stderr);
-    let json = broker.run(&["group", "describe", ODD, "-o", "json"]).ok();
+    assert_escaped(&broker.run(&["group", "describe", CONTROL_CHARACTERS]).ok());
+    assert_escaped(&broker.run(&["group", "delete", CONTROL_CHARACTERS, "--yes"]).stderr);
+    let json = broker.run(&["group", "describe", CONTROL_CHARACTERS, "-o", "json"]).ok();
     assert_escaped(&json);
-    assert_eq!(serde_json::from_str::<serde_json::Value>(&json).unwrap()[0]["protocol_type"], ODD);
+    assert_eq!(
+        serde_json::from_str::<serde_json::Value>(&json).unwrap()[0]["protocol_type"],
+        CONTROL_CHARACTERS
+    );
 }
 
 #[test]
@@ -45,19 +48,19 @@ fn text_of_files_is_escaped_in_errors_and_health() {
     let folder = harness::directory();
     let resources = folder.path().join("resources");
     std::fs::create_dir(&resources).unwrap();
-    std::fs::write(resources.join(format!("{ODD}.yaml")), "kind: [").unwrap();
+    std::fs::write(resources.join(format!("{CONTROL_CHARACTERS}.yaml")), "kind: [").unwrap();
     let broker = Broker::start_ephemeral(&["--set", &format!("resources.path={}", resources.display())]);
     assert_escaped(&eventually_blocking("health names the file", || {
         let printed = broker.run(&["cluster", "health"]).stdout;
         if printed.contains("FORGED") { Ok(printed) } else { Err(printed) }
     }));
-    let properties = folder.path().join(format!("{ODD}.properties"));
+    let properties = folder.path().join(format!("{CONTROL_CHARACTERS}.properties"));
     std::fs::write(&properties, "num.partitions=x\\u001b\\nFORGED\n").unwrap();
     assert_escaped(&run(&["config", "check", properties.to_str().unwrap()]).stderr);
 }
 
 #[test]
 fn arguments_are_escaped_in_usage_errors() {
-    assert_escaped(&run(&["topic", ODD]).stderr);
-    assert_escaped(&run(&["topic", "list", &format!("--output={ODD}")]).stderr);
+    assert_escaped(&run(&["topic", CONTROL_CHARACTERS]).stderr);
+    assert_escaped(&run(&["topic", "list", &format!("--output={CONTROL_CHARACTERS}")]).stderr);
 }

@@ -7,7 +7,7 @@ use harness::{Broker, block_on, eventually};
 use serde_json::json;
 
 use crate::broker::fixture::{groups_are_served, long_times};
-use crate::broker::member::{Classic, Modern, subscription};
+use crate::broker::member::{ClassicMember, ConsumerMember, subscription};
 use crate::cli::snapshot::assert_snapshot;
 
 /// A broker on which no session or lock ends during the test.
@@ -114,7 +114,7 @@ fn active_classic_group_is_described_and_not_changed() {
     let (group, topic) = ("readers", topic_of_ten(&broker, "classic"));
     block_on(async {
         groups_are_served(&broker.bootstrap()).await;
-        let mut classic = Classic::new(&broker.bootstrap(), group, 5).await;
+        let mut classic = ClassicMember::new(&broker.bootstrap(), group, 5).await;
         classic.metadata = subscription(topic);
         classic.lead_alone(second_partition(topic)).await;
         let member = classic.member.to_string();
@@ -149,7 +149,7 @@ fn consumer_group_shows_epochs() {
     let (group, topic) = ("readers", topic_of_ten(&broker, "consumer"));
     block_on(async {
         groups_are_served(&broker.bootstrap()).await;
-        let mut member = Modern::new(&broker.bootstrap(), group, &[topic]).await;
+        let mut member = ConsumerMember::new(&broker.bootstrap(), group, &[topic]).await;
         eventually("the member has its partitions", async || {
             assert_eq!(member.heartbeat().await.error_code, 0);
             !member.owned.is_empty()

@@ -90,14 +90,14 @@ impl Worker {
 }
 
 /// The files and the topic of one test.
-struct Copying {
+struct FileCopy {
     directory: TempDir,
     clients: Clients,
     topic: String,
     lines: Vec<String>,
 }
 
-impl Copying {
+impl FileCopy {
     fn here(name: &str) -> Option<Self> {
         if let Some(why) = Java::Kafka.missing() {
             skip(&why);
@@ -157,7 +157,7 @@ impl Copying {
 #[test]
 fn standalone_worker_copies_file_through_topic() {
     let _permit = Weight::Heavy.take();
-    let Some(mut copying) = Copying::here("standalone") else { return };
+    let Some(mut copying) = FileCopy::here("standalone") else { return };
     copying.more(500);
     let offsets = copying.file("offsets");
     let worker = copying.worker_file(&format!("offset.storage.file.filename={}\n", offsets.display()));
@@ -182,7 +182,7 @@ fn standalone_worker_copies_file_through_topic() {
 #[test]
 fn distributed_worker_continues_where_another_stopped() {
     let _permit = Weight::Heavy.take();
-    let Some(mut copying) = Copying::here("distributed") else { return };
+    let Some(mut copying) = FileCopy::here("distributed") else { return };
     copying.more(500);
     let group = format!("{}-workers", copying.topic);
     let internal = ["config", "offset", "status"]

@@ -19,7 +19,7 @@ const SETTINGS: [&str; 8] = [
 ];
 
 /// What the test adds: each cluster has one broker, and changes are copied sooner.
-const MORE: &str = "
+const EXTRA_SETTINGS: &str = "
 heartbeats.topic.replication.factor = 1
 checkpoints.topic.replication.factor = 1
 offset-syncs.topic.replication.factor = 1
@@ -49,7 +49,7 @@ fn properties(from: &Broker, to: &Broker) -> String {
         assert!(text.contains(documented), "the document has {documented:?}");
         text = text.replace(documented, &here);
     }
-    text + MORE
+    text + EXTRA_SETTINGS
 }
 
 /// Runs a task of `mirroring.py`. `protocol` is the group protocol of its second group.

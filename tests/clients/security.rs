@@ -18,13 +18,13 @@ use crate::clients::scenarios::writes_and_reads;
 const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
 /// A broker with one listener, and the certificates of both sides.
-struct Secured {
+struct SecureBroker {
     broker: Broker,
     folder: TempDir,
     ports: Ports,
 }
 
-impl Secured {
+impl SecureBroker {
     fn start(protocol: &str, more: &[&str]) -> Self {
         let folder = harness::directory();
         let authority = Authority::new(folder.path(), "ca");
@@ -86,7 +86,7 @@ fn logs_in_with_every_mechanism(family: Family) {
     if !is_here(family) {
         return;
     }
-    let secured = Secured::with_passwords();
+    let secured = SecureBroker::with_passwords();
     for mechanism in MECHANISMS {
         let login =
             [("CLIENT_MECHANISM", mechanism), ("CLIENT_USER", "alice"), ("CLIENT_PASSWORD", "wonder-land")];
@@ -102,7 +102,7 @@ fn logs_in_with_a_token(family: Family) {
     let (signer, folder) = (Signer::generate(), harness::directory());
     let keys = folder.path().join("keys.json");
     std::fs::write(&keys, json!({"keys": [signer.key("1")]}).to_string()).unwrap();
-    let secured = Secured::start(
+    let secured = SecureBroker::start(
         "SASL_SSL",
         &[
             "sasl.enabled.mechanisms=OAUTHBEARER,SCRAM-SHA-512",
@@ -128,7 +128,7 @@ fn shows_its_certificate(family: Family) {
     if !is_here(family) {
         return;
     }
-    let secured = Secured::start("SSL", &["ssl.client.auth=required"]);
+    let secured = SecureBroker::start("SSL", &["ssl.client.auth=required"]);
     let [key, certificate, identity] =
         ["client.key", "client.crt", "client.pem"].map(|name| secured.file(name));
     let own = [("CLIENT_KEY", &*key), ("CLIENT_CERTIFICATE", &*certificate), ("CLIENT_IDENTITY", &*identity)];
@@ -173,7 +173,7 @@ fn both_sides_name_the_reason_of_a_failed_login() {
     if !is_here(Java) {
         return;
     }
-    let secured = Secured::with_passwords();
+    let secured = SecureBroker::with_passwords();
     let login = |password| {
         [("CLIENT_MECHANISM", "SCRAM-SHA-256"), ("CLIENT_USER", "alice"), ("CLIENT_PASSWORD", password)]
     };
@@ -204,7 +204,7 @@ fn both_sides_name_a_mechanism_that_is_not_enabled() {
     let enabled = "sasl.enabled.mechanisms=SCRAM-SHA-512";
     let between_brokers = "sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512";
     let login = "sasl.jaas.config=ScramLoginModule required username=\"a\" password=\"b\";";
-    let secured = Secured::start("SASL_SSL", &[enabled, between_brokers, login]);
+    let secured = SecureBroker::start("SASL_SSL", &[enabled, between_brokers, login]);
     let plain = [("CLIENT_MECHANISM", "PLAIN"), ("CLIENT_USER", "a"), ("CLIENT_PASSWORD", "b")];
     let clients = secured.clients(secured.variables("SASL_SSL", "ca.pem", &plain));
     let answer = clients.try_ask(Java, &json!({"do": "list_topics"})).to_string();
@@ -265,7 +265,7 @@ fn kafkas_tools_manage_users_and_access_rules() {
 
 #[test]
 fn ketcds_commands_log_in_with_the_settings_of_other_clients() {
-    let secured = Secured::with_passwords();
+    let secured = SecureBroker::with_passwords();
     let file = secured.folder.path().join("client.properties");
     let settings = format!(
         "security.protocol=SASL_SSL\nssl.truststore.location={}\nsasl.mechanism=SCRAM-SHA-512\nsasl.username=alice\nsasl.password=wonder-land\n",

@@ -8,7 +8,7 @@ use crate::clients::kafka_tools::{Tools, assert_contains};
 pub const SHARE_GROUPS: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
 
 /// What `ShareAnswers.java` prints with Apache Kafka. `KETCD_TEST_BROKER=tests/setup/kafka-node.sh KETCD_BLESS=1` writes it.
-const KAFKAS_ANSWERS: &str = "tests/fixtures/golden/kafka-4.3.1/share_answers.txt";
+const KAFKA_RESPONSES: &str = "tests/fixtures/golden/kafka-4.3.1/share_answers.txt";
 
 /// The deliberate differences: a part of Kafka's answers, and what ketcd has in its place.
 const DIFFERENCES: [(&str, &str); 3] = [
@@ -51,9 +51,9 @@ fn answers_are_those_of_kafka() {
     assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
     let answers: Vec<&str> = printed.lines().filter_map(|line| line.split(" # ").next()).collect();
     if std::env::var_os("KETCD_BLESS").is_some() && std::env::var_os("KETCD_TEST_BROKER").is_some() {
-        std::fs::write(KAFKAS_ANSWERS, answers.join("\n") + "\n").unwrap();
+        std::fs::write(KAFKA_RESPONSES, answers.join("\n") + "\n").unwrap();
     }
-    let mut kafkas = std::fs::read_to_string(KAFKAS_ANSWERS).unwrap();
+    let mut kafkas = std::fs::read_to_string(KAFKA_RESPONSES).unwrap();
     if std::env::var_os("KETCD_TEST_BROKER").is_none() {
         kafkas = DIFFERENCES.iter().fold(kafkas, |all, (kafkas, ours)| all.replace(kafkas, ours));
     }

@@ -89,7 +89,7 @@ class Load {
         boolean sending = true;
         while (true) {
             if (sending) {
-                sender.turn();
+                sender.step();
             }
             String command = commands.poll(10, TimeUnit.MILLISECONDS);
             if (command == null) {
@@ -177,7 +177,7 @@ class Load {
         }
 
         /** Sends what is due and notes what was acknowledged. */
-        void turn() {
+        void step() {
             long due = (long) ((System.nanoTime() - begun) / 1e9 * perSecond) - sent;
             if (due > 0 && underWay.get() < UNDER_WAY_MAX) {
                 long share = (Math.min(due, 200) + partitions - 1) / partitions;

@@ -1,6 +1,6 @@
 //! Tests the checker with handwritten histories: a valid one passes, and each kind of violation is reported as its class.
 
-use harness::load::checker::{Class, FINAL, check};
+use harness::load::checker::{FINAL, Violation, check};
 use harness::load::history::{Entry, Op, Run, State, runs};
 
 /// Two batches of one producer, acknowledged; a reader and the final read see both.
@@ -37,7 +37,7 @@ fn poll(client: &str, runs: &[(i64, i64, i64, i64)]) -> Entry {
 
 /// Asserts that `entries` has violations of this class only.
 #[track_caller]
-fn only(entries: &[Entry], class: Class) {
+fn only(entries: &[Entry], class: Violation) {
     let report = check(entries);
     assert_eq!(report.violations.keys().copied().collect::<Vec<_>>(), [class], "{report}");
 }
@@ -54,7 +54,7 @@ fn valid_history_has_no_violations() {
 fn acked_record_missing_from_final_read_is_lost_write() {
     let mut entries = good();
     entries.pop();
-    only(&entries, Class::LostWrite);
+    only(&entries, Violation::LostWrite);
     assert_eq!(check(&entries).lost(), 5);
 }
 
@@ -64,7 +64,7 @@ fn record_acked_without_offset_must_exist() {
     entries[4] = send(State::Ok, 10, 5, None);
     assert!(check(&entries).violations.is_empty());
     entries.pop();
-    only(&entries, Class::LostWrite);
+    only(&entries, Violation::LostWrite);
     assert_eq!(check(&entries).lost(), 5);
 }
 
@@ -77,7 +77,7 @@ fn record_of_failed_send_is_g1a() {
         poll("reader", &[(15, 1, 15, 1)]),
         poll(FINAL, &[(15, 1, 15, 1)]),
     ]);
-    only(&entries, Class::G1a);
+    only(&entries, Violation::G1a);
     // The result of the send is unknown, so the record may be read.
     entries[12] = send(State::Unknown, 15, 1, None);
     assert!(check(&entries).violations.is_empty());
@@ -87,7 +87,7 @@ fn record_of_failed_send_is_g1a() {
 fn record_that_was_never_sent_is_g1a() {
     let mut entries = good();
     entries.extend([poll("reader", &[(15, 7, 0, 1)]), poll(FINAL, &[(15, 7, 0, 1)])]);
-    only(&entries, Class::G1a);
+    only(&entries, Violation::G1a);
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn two_values_at_one_offset_are_inconsistent() {
         poll("reader", &[(15, 1, 15, 1)]),
         poll(FINAL, &[(15, 1, 16, 1)]),
     ]);
-    only(&entries, Class::InconsistentOffsets);
+    only(&entries, Violation::InconsistentOffsets);
 }
 
 #[test]
@@ -107,14 +107,14 @@ fn ack_with_wrong_offset_is_inconsistent() {
     let mut entries = good();
     entries[4] = send(State::Ok, 10, 5, Some(11));
     let report = check(&entries);
-    assert_eq!(report.count(Class::InconsistentOffsets), 5, "{report}");
+    assert_eq!(report.count(Violation::InconsistentOffsets), 5, "{report}");
 }
 
 #[test]
 fn value_at_two_offsets_is_duplicate() {
     let mut entries = good();
     entries.extend([poll("reader", &[(15, 1, 14, 1)]), poll(FINAL, &[(15, 1, 14, 1)])]);
-    only(&entries, Class::Duplicate);
+    only(&entries, Violation::Duplicate);
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn records_out_of_send_order_are_reordered() {
         poll("reader", &[(15, 1, 16, 1), (16, 1, 15, 1)]),
         poll(FINAL, &[(15, 1, 16, 1), (16, 1, 15, 1)]),
     ]);
-    only(&entries, Class::Reordered);
+    only(&entries, Violation::Reordered);
     // Without idempotence, a producer does not guarantee the order.
     entries[0] = line("a", Op::Producer { producer: 1, idempotent: false });
     assert!(check(&entries).violations.is_empty());
@@ -136,7 +136,7 @@ fn records_out_of_send_order_are_reordered() {
 fn decreasing_poll_offsets_are_nonmonotonic() {
     let mut entries = good();
     entries.push(poll("reader", &[(3, 1, 3, 12)]));
-    only(&entries, Class::NonmonotonicPoll);
+    only(&entries, Violation::NonmonotonicPoll);
     // A new assignment may start anywhere.
     entries.insert(entries.len() - 1, line("reader", Op::Assign { partition: 0, offset: Some(3) }));
     assert!(check(&entries).violations.is_empty());
@@ -148,14 +148,14 @@ fn skipped_record_is_poll_skip_and_unseen() {
     entries[6] = poll("reader", &[(0, 1, 0, 9)]);
     let report = check(&entries);
     let classes: Vec<_> = report.violations.keys().copied().collect();
-    assert_eq!(classes, [Class::PollSkip, Class::Unseen], "{report}");
+    assert_eq!(classes, [Violation::PollSkip, Violation::Unseen], "{report}");
 }
 
 #[test]
 fn record_that_reader_never_reached_is_unseen() {
     let mut entries = good();
     entries.remove(7);
-    only(&entries, Class::Unseen);
+    only(&entries, Violation::Unseen);
 }
 
 #[test]
@@ -169,14 +169,14 @@ fn group_members_together_see_all_records() {
     ]);
     assert!(check(&entries).violations.is_empty());
     entries.pop();
-    only(&entries, Class::Unseen);
+    only(&entries, Violation::Unseen);
 }
 
 #[test]
 fn decreasing_latest_offset_is_reported() {
     let mut entries = good();
     entries.extend([15, 14].map(|offset| line("reader", Op::Latest { partition: 0, offset })));
-    only(&entries, Class::LatestWentBack);
+    only(&entries, Violation::LatestWentBack);
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn two_leaders_of_one_epoch_are_reported() {
     entries.extend([led(1, 4), led(2, 5), led(-1, 6), led(2, 6), led(1, 4)]);
     assert!(check(&entries).violations.is_empty());
     entries.push(led(1, 5));
-    only(&entries, Class::TwoLeaders);
+    only(&entries, Violation::TwoLeaders);
 }
 
 #[test]
@@ -194,17 +194,17 @@ fn decreasing_committed_offset_is_reported() {
     let commit = |client, offset| line(client, Op::Commit { state: State::Ok, partition: 0, offset });
     let mut entries = good();
     entries.extend([commit("g/1", 5), commit("g/2", 4)]);
-    only(&entries, Class::CommitWentBack);
+    only(&entries, Violation::CommitWentBack);
     let mut entries = good();
     entries.extend([commit("g/1", 5), line("g/admin", Op::Committed { partition: 0, offset: 4 })]);
-    only(&entries, Class::CommitWentBack);
+    only(&entries, Violation::CommitWentBack);
 }
 
 #[test]
 fn client_error_is_a_violation() {
     let mut entries = good();
     entries.push(line("a", Op::Error { why: "OUT_OF_ORDER_SEQUENCE_NUMBER".to_owned() }));
-    only(&entries, Class::ClientError);
+    only(&entries, Violation::ClientError);
 }
 
 #[test]

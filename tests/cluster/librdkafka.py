@@ -139,7 +139,7 @@ class Sender:
             count=count, **more
         )
 
-    def turn(self):
+    def step(self):
         """Sends what is due and notes what was acknowledged."""
         due = int((time.monotonic() - self.begun) * self.pace) - self.sent
         due = min(due, 200)
@@ -195,7 +195,7 @@ def everything(bootstrap, topic, partitions, first, per_second, rack):
     sending, targets = True, None
     while True:
         if sending:
-            sender.turn()
+            sender.step()
         for partition, end in polled(reader, consumer.consume(1000, 0.02)).items():
             position[partition] = end
         sys.stdout.flush()

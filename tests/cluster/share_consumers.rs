@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use harness::client::share_member::{configure, from_earliest};
 use harness::load::{Load, TOPIC};
 use harness::program::{ketcd, run};
-use harness::share_workers::{Place, Worker};
+use harness::share_workers::{PartitionOffset, Worker};
 use harness::{Cluster, eventually, skip};
 
 /// A setting for the brokers.
@@ -14,9 +14,9 @@ pub const SETTING: &str = "share.coordinator.state.topic.num.partitions=5";
 const GROUPS: [&str; 2] = ["java", "librdkafka"];
 const DEAD_LETTERS: &str = "dlq.load";
 
-pub struct Queues([Worker; 2]);
+pub struct ShareConsumers([Worker; 2]);
 
-impl Queues {
+impl ShareConsumers {
     /// `None` if the clients are not installed.
     pub async fn start(cluster: &Cluster) -> Option<Self> {
         let configs = [("errors.deadletterqueue.group.enable", "true"), ("min.insync.replicas", "2")];
@@ -67,7 +67,7 @@ impl Queues {
                 .await;
             }
         }
-        let ends = load.directory.ends().await;
+        let ends = load.leaders.ends().await;
         for (group, seen) in GROUPS.iter().zip(self.0.map(Worker::stop)) {
             assert_eq!(seen.again, [], "{group} got records after their acknowledgement");
             let all = ends.iter().flat_map(|(index, end)| (0..*end).map(|offset| (*index, offset)));
@@ -96,7 +96,7 @@ fn has_no_lag(cluster: &Cluster, group: &str) -> bool {
 }
 
 /// The records of which a group has dead letters.
-fn dead_letters(cluster: &Cluster, group: &str) -> BTreeSet<Place> {
+fn dead_letters(cluster: &Cluster, group: &str) -> BTreeSet<PartitionOffset> {
     let brokers = cluster.bootstraps().join(",");
     let printed =
         run(&["topic", "consume", DEAD_LETTERS, "--from", "start", "-e", "-o", "json", "-b", &brokers]).ok();

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use harness::etcd::Release;
 use harness::{TIMEOUT, Weight, namespaces, peers, program, repository, skip};
 
-use crate::docs::page::{Block, Page, Use, pages};
+use crate::docs::page::{Block, BlockAction, Page, pages};
 
 /// What the shell knows before the first command. Each job has its own process group, so that a stop reaches it as Ctrl-C does.
 const BEGIN: &str = r#"
@@ -96,10 +96,10 @@ fn run(page: &Page, programs: &[PathBuf]) {
 fn commands(page: &str, block: &Block) -> String {
     let Block { line, purpose, text } = block;
     let (stopped, server) = match purpose {
-        Use::Run { stopped, server } => (stopped, server),
-        Use::Python => return format!("python - <<'END OF FILE'\n{text}END OF FILE\n"),
-        Use::File(name) => return format!("cat >{name} <<'END OF FILE'\n{text}END OF FILE\n"),
-        Use::Skip(_) | Use::Show => return String::new(),
+        BlockAction::Run { stopped, server } => (stopped, server),
+        BlockAction::Python => return format!("python - <<'END OF FILE'\n{text}END OF FILE\n"),
+        BlockAction::File(name) => return format!("cat >{name} <<'END OF FILE'\n{text}END OF FILE\n"),
+        BlockAction::Skip(_) | BlockAction::Show => return String::new(),
     };
     let stop = if *stopped { "stop_brokers\n" } else { "" };
     let title = format!("echo; echo '=== {page}:{line}'\n");

@@ -18,7 +18,7 @@ mod page;
 use std::path::Path;
 
 use harness::program;
-use page::{Page, Use, pages};
+use page::{BlockAction, Page, pages};
 
 #[test]
 fn most_commands_run() {
@@ -27,12 +27,12 @@ fn most_commands_run() {
         for block in &page.blocks {
             let lines = block.text.lines().count();
             match &block.purpose {
-                Use::Skip(need) => {
+                BlockAction::Skip(need) => {
                     println!("{}:{}: {lines} lines need {need}", page.path, block.line);
                     skipped += lines;
                 }
-                Use::Run { .. } => run += lines,
-                Use::Python | Use::File(_) | Use::Show => {}
+                BlockAction::Run { .. } => run += lines,
+                BlockAction::Python | BlockAction::File(_) | BlockAction::Show => {}
             }
         }
     }

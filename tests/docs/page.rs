@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 /// What the test does with a code block.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Use {
+pub enum BlockAction {
     /// Runs its commands, after a stop of all brokers if `stopped`. A `server` runs on.
     Run { stopped: bool, server: bool },
     /// Its commands need something that is not on every machine.
@@ -20,7 +20,7 @@ pub enum Use {
 pub struct Block {
     /// The line of the page where it begins.
     pub line: usize,
-    pub purpose: Use,
+    pub purpose: BlockAction,
     pub text: String,
 }
 
@@ -74,17 +74,19 @@ impl Page {
 }
 
 /// The language of a code block, and what the test must know.
-fn purpose(info: &str) -> Option<Use> {
+fn purpose(info: &str) -> Option<BlockAction> {
     let (language, marks) = info.split_once(' ').unwrap_or((info, ""));
     let marks: Vec<&str> = marks.split_whitespace().collect();
     match (language, marks.as_slice()) {
-        ("sh", [need @ ("kubernetes" | "container" | "registry")]) => Some(Use::Skip((*need).to_owned())),
-        ("sh", marks) if marks.iter().all(|mark| ["stopped", "server"].contains(mark)) => {
-            Some(Use::Run { stopped: marks.contains(&"stopped"), server: marks.contains(&"server") })
+        ("sh", [need @ ("kubernetes" | "container" | "registry")]) => {
+            Some(BlockAction::Skip((*need).to_owned()))
         }
-        ("properties" | "yaml", [file]) => Some(Use::File((*file).to_owned())),
-        ("python", []) => Some(Use::Python),
-        ("yaml" | "java" | "text", []) => Some(Use::Show),
+        ("sh", marks) if marks.iter().all(|mark| ["stopped", "server"].contains(mark)) => {
+            Some(BlockAction::Run { stopped: marks.contains(&"stopped"), server: marks.contains(&"server") })
+        }
+        ("properties" | "yaml", [file]) => Some(BlockAction::File((*file).to_owned())),
+        ("python", []) => Some(BlockAction::Python),
+        ("yaml" | "java" | "text", []) => Some(BlockAction::Show),
         _ => None,
     }
 }

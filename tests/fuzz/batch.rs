@@ -17,13 +17,13 @@ const LOG_BYTES_MAX: u64 = 32 << 20;
 /// More than the log may accept in one batch.
 const PLAIN_BYTES_MAX: usize = 1 << 30;
 
-struct Opened {
+struct OpenLog {
     log: Arc<Log>,
     _dirs: LogDirs,
     fixture: LogFixture,
 }
 
-impl Opened {
+impl OpenLog {
     fn new() -> Self {
         let fixture = LogFixture::new();
         let (dirs, log) = fixture.open();
@@ -32,7 +32,7 @@ impl Opened {
 }
 
 thread_local! {
-    static OPENED: RefCell<Opened> = RefCell::new(Opened::new());
+    static OPENED: RefCell<OpenLog> = RefCell::new(OpenLog::new());
 }
 
 /// The first byte selects the topic configuration, and whether length and checksum are corrected: mutations alone never get those right.
@@ -46,13 +46,13 @@ pub fn run(data: &[u8]) {
     }
     OPENED.with_borrow_mut(|opened| {
         if opened.log.size_bytes() > LOG_BYTES_MAX {
-            *opened = Opened::new();
+            *opened = OpenLog::new();
         }
         append(opened, *mode, batch.into());
     });
 }
 
-fn append(opened: &Opened, mode: u8, batch: Bytes) {
+fn append(opened: &OpenLog, mode: u8, batch: Bytes) {
     let codecs = [
         CompressionType::Producer,
         CompressionType::Uncompressed,

@@ -16,7 +16,7 @@ const SESSIONS_MAX: usize = 3;
 const BYTES_MAX: usize = 64 << 20;
 
 /// The model of a session.
-struct Known {
+struct SessionModel {
     id: i32,
     epoch: i32,
     uses_ids: bool,
@@ -26,7 +26,7 @@ struct Known {
 /// Six bytes are one request: session, epoch, seconds since the last request, partitions to add and to remove, flags.
 pub fn run(data: &[u8]) {
     let sessions = FetchSessions::new(SESSIONS_MAX, BYTES_MAX);
-    let mut known: Vec<Known> = Vec::new();
+    let mut known: Vec<SessionModel> = Vec::new();
     let mut now = Duration::ZERO;
     for request in data.chunks_exact(6) {
         let &[who, epoch, seconds, named, forgotten, flags] = request else { return };
@@ -53,7 +53,7 @@ pub fn run(data: &[u8]) {
         match begun {
             Ok(SessionContext::Sessionless(..)) => assert!(epoch <= 0),
             Ok(context @ SessionContext::Full(_)) => {
-                known.push(Known { id: context.id(), epoch: 1, uses_ids, partitions: named });
+                known.push(SessionModel { id: context.id(), epoch: 1, uses_ids, partitions: named });
             }
             Ok(SessionContext::Incremental(turn)) => {
                 let session =

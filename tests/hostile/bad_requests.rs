@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 use crate::broker::fixture::topic;
 use crate::broker::sample::{self, Subject};
 use crate::broker::wire::{self, Outcome};
-use crate::hostile::shared::{Limited, others_are_served, peer, shared};
+use crate::hostile::shared::{LimitedBroker, others_are_served, peer, shared};
 
 /// Number of concurrent connections.
-const AT_ONCE: usize = 8;
+const CONCURRENT_CONNECTIONS: usize = 8;
 
 async fn subject() -> Subject {
     let mut peer = peer().await;
@@ -59,7 +59,7 @@ async fn for_each_api(
         for version in versions(endpoint.min, endpoint.max) {
             let frames = make(&sample::frame(endpoint.key, version, 1, &subject)[4..]);
             sent += frames.len();
-            if tasks.len() >= AT_ONCE {
+            if tasks.len() >= CONCURRENT_CONNECTIONS {
                 tasks.join_next().await.unwrap().unwrap();
             }
             tasks.spawn(async move {
@@ -157,7 +157,7 @@ async fn request_with_too_many_elements_closes_the_connection() {
 #[tokio::test]
 async fn request_with_very_many_names_gets_response_in_time() {
     // The processor time of a broker without other clients does not depend on the load of the machine.
-    let broker = Limited::start();
+    let broker = LimitedBroker::start();
     let mut socket = wire::open(&broker.node.bootstrap()).await;
     let count = 100_000;
     let mut body = BytesMut::new();

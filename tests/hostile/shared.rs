@@ -23,19 +23,19 @@ const MEMORY_BYTES: usize = 512 * MIB;
 const KEPT_BYTES: usize = 96 * MIB;
 
 /// A broker process in its own control group.
-pub struct Limited {
+pub struct LimitedBroker {
     pub node: Broker,
-    group: Option<Group>,
+    group: Option<ControlGroup>,
 }
 
 /// A control group for memory.
-struct Group {
+struct ControlGroup {
     path: PathBuf,
     /// Removes the group at the end of its input, which also comes if this value is never dropped.
     _remover: Child,
 }
 
-impl Group {
+impl ControlGroup {
     /// `None` if this process may not create control groups.
     fn new() -> Option<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
@@ -61,7 +61,7 @@ impl Group {
     }
 }
 
-impl Limited {
+impl LimitedBroker {
     pub fn start() -> Self {
         Self::start_with(&[])
     }
@@ -70,9 +70,9 @@ impl Limited {
     pub fn start_with(arguments: &[&str]) -> Self {
         let data = harness::directory();
         let node = Broker::dev(data.path(), arguments).owning(data);
-        let group = Group::new();
+        let group = ControlGroup::new();
         let node = match &group {
-            Some(Group { path, .. }) => {
+            Some(ControlGroup { path, .. }) => {
                 let join = r#"echo $$ > "$0/cgroup.procs" && exec "$@""#;
                 node.under(&["sh", "-c", join, path.to_str().unwrap()])
             }
@@ -122,8 +122,8 @@ pub async fn peer() -> BrokerConn {
 
 /// The address of the broker that the tests share which need no broker of their own.
 pub fn shared() -> &'static str {
-    static SHARED: LazyLock<(String, Limited)> = LazyLock::new(|| {
-        let broker = Limited::start();
+    static SHARED: LazyLock<(String, LimitedBroker)> = LazyLock::new(|| {
+        let broker = LimitedBroker::start();
         (broker.node.bootstrap(), broker)
     });
     &SHARED.0

@@ -11,7 +11,7 @@ use ketcd::protocol::error::ErrorCode;
 /// Creations that are counted. The median is taken: periodic work falls into some of them, and a count may end before its work does.
 const COUNTED: usize = 15;
 /// So few creations end well within the time for which a broker waits for its store.
-const TOPICS_A_REQUEST: usize = 50;
+const TOPICS_PER_REQUEST: usize = 50;
 
 fn tenants(numbers: Range<usize>) -> Vec<String> {
     numbers.map(|number| format!("tenant_{number}")).collect()
@@ -42,7 +42,7 @@ async fn instructions_of_a_creation(beside_topics: usize) -> u64 {
     let folder = directory();
     let (data, profile) = (folder.path().join("data"), folder.path().join("profile").display().to_string());
     let mut node = Broker::dev(&data, &[]).started();
-    for names in tenants(0..beside_topics).chunks(TOPICS_A_REQUEST) {
+    for names in tenants(0..beside_topics).chunks(TOPICS_PER_REQUEST) {
         create_patiently(&node, names).await;
     }
     assert!(node.stop().success(), "{}", node.output());

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use harness::load::{Load, Work};
+use harness::load::{Load, Workload};
 
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::commands::{LIMIT, print_time, until_says};
@@ -15,7 +15,7 @@ fn run_job(cluster: &Cluster, name: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_joins_again_and_a_backup_replaces_a_lost_etcd() {
     let mut cluster = Cluster::apply("backup", "members", 3);
-    let load = Load::start(&cluster, Work::at_full_pace()).await;
+    let load = Load::start(&cluster, Workload::at_full_pace()).await;
     let status = cluster.attempt("exec ketcd-etcd-0 -- etcdctl auth status").unwrap();
     assert!(status.contains("Authentication Status: true"), "{status}");
 

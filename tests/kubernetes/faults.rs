@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use harness::eventually_blocking;
 use harness::load::history::{Op, State, now_ms};
-use harness::load::{Load, TOPIC, Work};
+use harness::load::{Load, TOPIC, Workload};
 
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::commands::{LIMIT, attempt, kubectl, print_time, run, script};
@@ -50,7 +50,7 @@ pub fn longest_pause(load: &Load, since_ms: u64) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn faults_of_pods_and_nodes_lose_no_acknowledged_record() {
     let mut cluster = Cluster::apply("cluster", NAMESPACE, 3);
-    let load = Load::start(&cluster, Work::at_full_pace()).await;
+    let load = Load::start(&cluster, Workload::at_full_pace()).await;
     let at = |arguments: &[&str]| {
         let arguments: Vec<String> = arguments.iter().map(ToString::to_string).collect();
         move || drop(kubectl(NAMESPACE, &arguments.iter().map(String::as_str).collect::<Vec<_>>()))

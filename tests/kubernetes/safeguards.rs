@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use harness::client;
 use harness::load::history::now_ms;
-use harness::load::{Load, TOPIC, Target as _, Work};
+use harness::load::{Load, TOPIC, Target as _, Workload};
 
 use crate::kubernetes::cluster::{Cluster, create_login};
 use crate::kubernetes::commands::{print_time, script, until_says};
@@ -13,7 +13,7 @@ use crate::kubernetes::faults::longest_pause;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_update_waits_while_a_node_is_dead() {
     let mut cluster = Cluster::apply("cluster", "update", 3);
-    let load = Load::start(&cluster, Work::at_full_pace()).await;
+    let load = Load::start(&cluster, Workload::at_full_pace()).await;
     let node = cluster.node_of("ketcd-0");
     script("node.sh", &["kill", &node]);
     load.progress(&load.window("two of three nodes")).await;
@@ -45,7 +45,7 @@ async fn replicas_are_replaced_after_a_scale_down_without_a_drain() {
     cluster.kubectl("scale statefulset/ketcd --replicas=5");
     cluster.brokers = 5;
     cluster.until_health("ketcd-0", "healthy  5 brokers");
-    let load = Load::start(&cluster, Work { partitions: 10, ..Work::at_full_pace() }).await;
+    let load = Load::start(&cluster, Workload { partitions: 10, ..Workload::at_full_pace() }).await;
 
     // An old manifest. The second broker that it removes waits in vain.
     cluster.kubectl("apply -k deploy/kubernetes/overlays/cluster");
@@ -69,7 +69,7 @@ async fn replicas_are_replaced_after_a_scale_down_without_a_drain() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_of_a_node_that_is_gone_begin_empty_elsewhere() {
     let mut cluster = Cluster::apply("cluster", "gone", 3);
-    let load = Load::start(&cluster, Work::at_full_pace()).await;
+    let load = Load::start(&cluster, Workload::at_full_pace()).await;
     let node = cluster.node_of("ketcd-1");
     let pods = cluster.kubectl(&format!(
         "get pods --field-selector=spec.nodeName=node-{node} -o jsonpath={{.items[*].metadata.name}}"
@@ -92,7 +92,7 @@ async fn pods_of_a_node_that_is_gone_begin_empty_elsewhere() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn running_cluster_gets_a_login_and_a_larger_claim_template() {
     let mut cluster = Cluster::apply_without_login("cluster", "open", 3);
-    let load = Load::start(&cluster, Work::at_full_pace()).await;
+    let load = Load::start(&cluster, Workload::at_full_pace()).await;
     create_login("open");
     cluster.kubectl("rollout restart statefulset/ketcd");
     cluster.until_rolled_out();

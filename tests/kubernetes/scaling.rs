@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use harness::client;
-use harness::load::{Load, TOPIC, Target as _, Work};
+use harness::load::{Load, TOPIC, Target as _, Workload};
 
 use crate::kubernetes::cluster::Cluster;
 use crate::kubernetes::commands::{LIMIT, kubectl, print_time};
@@ -33,10 +33,10 @@ async fn scale(cluster: &mut Cluster, load: &Load, brokers: i32) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn growing_and_shrinking_a_cluster_loses_no_record() {
     let mut cluster = Cluster::apply("dev", NAMESPACE, 1);
-    let work = Work {
+    let work = Workload {
         replicas: 1,
         configs: vec![("segment.bytes", "1048576"), ("retention.ms", "-1"), ("min.insync.replicas", "1")],
-        ..Work::at_full_pace()
+        ..Workload::at_full_pace()
     };
     let load = Load::start(&cluster, work).await;
     let begun = Instant::now();

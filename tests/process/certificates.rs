@@ -6,7 +6,7 @@ use std::time::Duration;
 use harness::certificates::Authority;
 use harness::client::now_ms;
 use harness::etcd::Release;
-use harness::program::{Ended, run};
+use harness::program::{CommandOutput, run};
 use harness::{Broker, Etcd, Ports, directory, eventually_blocking};
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
 use serde_json::Value;
@@ -48,7 +48,7 @@ fn reported(broker: &Broker, list: &str, kind: &str) -> (Value, String) {
     })
 }
 
-fn list_topics(ssl: &Ports, settings: &[String]) -> Ended {
+fn list_topics(ssl: &Ports, settings: &[String]) -> CommandOutput {
     let address = format!("localhost:{}", ssl.first());
     let mut arguments = vec!["topic", "list", "-b", &address, "-X", "security.protocol=SSL"];
     arguments.extend(settings.iter().flat_map(|setting| ["-X", setting]));

@@ -7,7 +7,7 @@ use harness::program::ketcd;
 use harness::{Broker, client, directory, eventually_blocking, program};
 use rustix::process::{Pid, Signal, kill_process};
 
-const THREE: &[&str] = &["--nodes", "3"];
+const THREE_NODES: &[&str] = &["--nodes", "3"];
 
 struct Cluster {
     parent: Broker,
@@ -16,7 +16,7 @@ struct Cluster {
 impl Cluster {
     fn start(data: &Path) -> Self {
         // A node whose disk was replaced waits for the end of its old lease.
-        Self { parent: Broker::dev_with_defaults(data, THREE).started() }
+        Self { parent: Broker::dev_with_defaults(data, THREE_NODES).started() }
     }
 
     /// The address of node `id`.
@@ -56,7 +56,7 @@ impl Cluster {
 async fn every_node_serves_and_shows_the_others_when_the_start_screen_appears() {
     // Which node listens last is a matter of chance.
     for _ in 0..5 {
-        let cluster = Cluster { parent: Broker::start_ephemeral(THREE) };
+        let cluster = Cluster { parent: Broker::start_ephemeral(THREE_NODES) };
         for id in 1..=3 {
             assert_eq!(client::ask(&cluster.node(id), "none").await.unwrap().brokers.len(), 3, "node {id}");
         }
@@ -119,7 +119,7 @@ fn nodes_end_when_parent_is_killed() {
 
 #[test]
 fn ephemeral_cluster_deletes_its_data() {
-    let mut node = Broker::start_ephemeral(THREE);
+    let mut node = Broker::start_ephemeral(THREE_NODES);
     let output = node.wait_for_line(0, "(removed at the end)");
     let place =
         output.split("data   ").nth(1).unwrap().split(" (removed at the end)").next().unwrap().to_owned();
@@ -134,7 +134,7 @@ fn directories_of_single_node_and_cluster_are_not_interchangeable() {
     let data = directory();
     let mut single = Broker::dev(data.path(), &[]).started();
     single.stop();
-    let text = Broker::dev(data.path(), THREE).fails_to_start(78);
+    let text = Broker::dev(data.path(), THREE_NODES).fails_to_start(78);
     assert!(text.contains("single node") && text.contains("--data"), "{text}");
 
     let other = directory();
@@ -146,7 +146,7 @@ fn directories_of_single_node_and_cluster_are_not_interchangeable() {
 #[test]
 fn node_that_fails_to_start_stops_the_others_and_prints_the_reason() {
     let data = directory();
-    let mut node = Broker::dev(data.path(), THREE);
+    let mut node = Broker::dev(data.path(), THREE_NODES);
     let _taken = std::net::TcpListener::bind(("127.0.0.1", node.port() + 1)).unwrap();
     node.fails_to_start(78);
     assert!(node.output().contains("node 2 ended with exit code 78"), "{}", node.output());

@@ -74,7 +74,7 @@ struct Traffic {
     produced: Arc<AtomicU64>,
     consumed: Arc<AtomicU64>,
     producer: tokio::task::JoinHandle<Producer>,
-    consumer: tokio::task::JoinHandle<Vec<client::Numbered>>,
+    consumer: tokio::task::JoinHandle<Vec<client::NumberedRecord>>,
 }
 
 impl Traffic {
@@ -94,7 +94,7 @@ impl Traffic {
         let (stopped, count, sent) = (Arc::clone(&stop), Arc::clone(&consumed), Arc::clone(&produced));
         let mut peer = client::connect(bootstrap).await;
         let consumer = tokio::spawn(async move {
-            let mut all: Vec<client::Numbered> = Vec::new();
+            let mut all: Vec<client::NumberedRecord> = Vec::new();
             // One connection from start to end: an etcd outage must not close it.
             while !stopped.load(Ordering::Relaxed) || (all.len() as u64) < sent.load(Ordering::Relaxed) {
                 let next = all.last().map_or(0, |last| last.offset + 1);

@@ -1,6 +1,6 @@
 //! Power failures: data that had not reached the disk is lost. The disk is a separate file system that the test shuts down.
 
-use harness::client::{self, Numbered, Producer};
+use harness::client::{self, NumberedRecord, Producer};
 use harness::disk::Disk;
 use harness::{Broker, directory};
 
@@ -11,7 +11,7 @@ const RECORDS: i32 = 5;
 
 /// Writes to a topic with `configs`, cuts the power, and starts the broker again. Returns the remaining records, and those after more
 /// writes and a second power failure. `None` if this machine cannot mount file systems.
-async fn after_power_failures(configs: &[(&str, &str)]) -> Option<[Vec<Numbered>; 2]> {
+async fn after_power_failures(configs: &[(&str, &str)]) -> Option<[Vec<NumberedRecord>; 2]> {
     let folder = directory();
     let disk = or_skip(Disk::mount(&folder.path().join("disk"), "256M"))?;
     let mut node = Broker::dev_with_defaults(&folder.path().join("disk/data"), &[]).started();
@@ -39,7 +39,7 @@ async fn after_power_failures(configs: &[(&str, &str)]) -> Option<[Vec<Numbered>
     Some(left)
 }
 
-fn numbers(found: &[Numbered]) -> Vec<i32> {
+fn numbers(found: &[NumberedRecord]) -> Vec<i32> {
     found.iter().map(|record| record.number).collect()
 }
 

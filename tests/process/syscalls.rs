@@ -10,7 +10,7 @@ use harness::{Broker, directory, skip};
 
 /// System calls that may wait for a disk. Appends (`pwritev`) are not included: they write to memory.
 /// There are no reads, because sent data is memory-mapped.
-const MAY_WAIT: &str = "open,openat,openat2,creat,fallocate,fsync,fdatasync,msync,sync_file_range,syncfs,ftruncate,truncate,rename,\
+const BLOCKING_CALLS: &str = "open,openat,openat2,creat,fallocate,fsync,fdatasync,msync,sync_file_range,syncfs,ftruncate,truncate,rename,\
 renameat,renameat2,unlink,unlinkat,mkdir,mkdirat,rmdir,pread64,preadv,preadv2,getdents64,statfs,fstatfs,\
 flock,copy_file_range,sendfile,stat,newfstatat,statx";
 /// Names of the data threads (`server/runtimes.rs`).
@@ -25,7 +25,7 @@ async fn data_threads_make_no_blocking_disk_calls() {
     }
     let folder = directory();
     let trace = folder.path().join("trace");
-    let trace_calls = format!("trace={MAY_WAIT}");
+    let trace_calls = format!("trace={BLOCKING_CALLS}");
     let mut node =
         Broker::dev(&folder.path().join("data"), &["--set", "log.retention.check.interval.ms=200"])
             .under(&[

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use harness::program::Ended;
+use harness::program::CommandOutput;
 use harness::{Broker, TIMEOUT};
 use tempfile::TempDir;
 
@@ -129,12 +129,12 @@ impl Release {
 }
 
 /// Runs a command of the current program, whose arguments have no blanks, against a broker.
-pub fn run(broker: &Broker, command: &str) -> Ended {
+pub fn run(broker: &Broker, command: &str) -> CommandOutput {
     run_with(broker, command, "")
 }
 
 /// [`run`] with `input` on stdin.
-pub fn run_with(broker: &Broker, command: &str, input: &str) -> Ended {
+pub fn run_with(broker: &Broker, command: &str, input: &str) -> CommandOutput {
     let timeout = format!("--timeout={}s", TIMEOUT.as_secs());
     broker.run_with(&command.split(' ').chain([timeout.as_str()]).collect::<Vec<_>>(), input)
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use harness::{TIMEOUT, eventually_blocking, pause_blocking};
 use ketcd::server::ServerOptions;
 
-use crate::server::service::{BIG_ANSWER, Client, ECHO, GATED, options, request, start, stays};
+use crate::server::service::{Client, ECHO, GATED, LARGE_RESPONSE, options, request, start, stays};
 
 #[test]
 fn requests_in_flight_are_limited_per_connection() {
@@ -175,7 +175,7 @@ fn responses_for_a_client_that_does_not_read_are_limited() {
     let mut client = running.connect();
     // 2,000 responses of 256 KiB are 500 MiB, which the server must not buffer.
     for n in 0..2_000 {
-        client.send(&request(n, BIG_ANSWER, 256, 0));
+        client.send(&request(n, LARGE_RESPONSE, 256, 0));
     }
     eventually_blocking("some were started", || running.service.calls() >= 4);
     // Wait until no further call starts: 200 would hold 50 MiB. The kernel's socket buffers take some megabytes first.
@@ -201,7 +201,7 @@ fn client_that_reads_nothing_is_closed_after_timeout() {
     for options in [soon, short_of_memory] {
         let running = start(options);
         let mut client = running.connect();
-        client.send(&(0..100).flat_map(|n| request(n, BIG_ANSWER, 256, 0)).collect::<Vec<_>>());
+        client.send(&(0..100).flat_map(|n| request(n, LARGE_RESPONSE, 256, 0)).collect::<Vec<_>>());
         eventually_blocking("it is closed", || {
             running.service.calls() > 0 && running.server.connections() == 0
         });

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use harness::{Random, TIMEOUT, eventually_blocking};
 
 use crate::server::service::{
-    ECHO, ECHO_ALL, GATED, GATED_ALONE, LATER, SILENT, options, request, start, stays,
+    ECHO, ECHO_ALL, GATED, GATED_EXCLUSIVE, LATER, NO_RESPONSE, options, request, start, stays,
 };
 
 #[test]
@@ -49,7 +49,7 @@ fn exclusive_request_runs_alone_on_its_connection() {
     let (mut client, mut other) = (running.connect(), running.connect());
     let requests = [
         request(0, GATED, 0, 0),
-        request(1, GATED_ALONE, 0, 0),
+        request(1, GATED_EXCLUSIVE, 0, 0),
         request(2, ECHO, 0, 0),
         request(3, ECHO, 0, 0),
     ];
@@ -71,7 +71,9 @@ fn exclusive_request_runs_alone_on_its_connection() {
 fn request_without_response_does_not_block_later_responses() {
     let running = start(options());
     let mut client = running.connect();
-    client.send(&[request(0, SILENT, 0, 0), request(1, ECHO, 0, 0), request(2, SILENT, 0, 0)].concat());
+    client.send(
+        &[request(0, NO_RESPONSE, 0, 0), request(1, ECHO, 0, 0), request(2, NO_RESPONSE, 0, 0)].concat(),
+    );
     client.send(&request(3, ECHO, 0, 0));
     assert_eq!([client.reply().0, client.reply().0], [1, 3]);
     assert_eq!(running.service.calls(), 4);

@@ -19,13 +19,13 @@ pub const ECHO: u8 = b'e';
 pub const ECHO_ALL: u8 = b'a';
 pub const LATER: u8 = b'l';
 pub const GATED: u8 = b'g';
-pub const SILENT: u8 = b's';
+pub const NO_RESPONSE: u8 = b's';
 pub const CLOSE: u8 = b'c';
 pub const PANIC: u8 = b'p';
 pub const PANIC_LATER: u8 = b'q';
-pub const BIG_ANSWER: u8 = b'b';
+pub const LARGE_RESPONSE: u8 = b'b';
 /// Same as [`GATED`], but no other request of the connection runs at the same time.
-pub const GATED_ALONE: u8 = b'x';
+pub const GATED_EXCLUSIVE: u8 = b'x';
 
 pub struct TestService {
     pub calls: AtomicUsize,
@@ -50,7 +50,7 @@ impl TestService {
 
 impl Service for TestService {
     fn concurrency(&self, frame: &[u8]) -> Concurrency {
-        if frame.get(8) == Some(&GATED_ALONE) { Concurrency::Exclusive } else { Concurrency::Append }
+        if frame.get(8) == Some(&GATED_EXCLUSIVE) { Concurrency::Exclusive } else { Concurrency::Append }
     }
 
     fn call(&self, _connection: &Arc<Connection>, frame: Bytes) -> Reply {
@@ -68,7 +68,7 @@ impl Service for TestService {
                     Ok(answer(correlation, Bytes::new()))
                 }))
             }
-            GATED | GATED_ALONE => {
+            GATED | GATED_EXCLUSIVE => {
                 // The frame is kept until the response is ready.
                 let gate = self.gate.clone();
                 Reply::Pending(Box::pin(async move {
@@ -77,11 +77,11 @@ impl Service for TestService {
                     Ok(answer(correlation, Bytes::new()))
                 }))
             }
-            SILENT => Reply::Ready(Ok(Response::default())),
+            NO_RESPONSE => Reply::Ready(Ok(Response::default())),
             CLOSE => Reply::Ready(Err(CloseReason::Malformed("requested close".into()))),
             PANIC => panic!("requested panic"),
             PANIC_LATER => Reply::Pending(Box::pin(async { panic!("requested later panic") })),
-            BIG_ANSWER => {
+            LARGE_RESPONSE => {
                 Reply::Ready(Ok(answer(correlation, Bytes::from(vec![7; usize::from(argument) << 10]))))
             }
             _ => Reply::Ready(Ok(answer(correlation, Bytes::new()))),

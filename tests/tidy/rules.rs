@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::source::Source;
 
 const RULES: &str = "src/types/rules.rs";
-const BUGS: &str = "src/types/mutation.rs";
+const MUTATIONS: &str = "src/types/mutation.rs";
 const SCENARIOS: &str = "src/tests/sim/scenarios/mod.rs";
 
 /// A test for each rule that neither a mutation nor a comment in a test cites.
@@ -45,7 +45,7 @@ const TESTS: &[(&str, &str)] = &[
 /// The errors in the rules and their citations.
 pub fn broken(sources: &[Source]) -> Vec<String> {
     let rules = listed_rules(sources);
-    let bugs: BTreeSet<String> = variants(sources, BUGS).iter().map(|bug| rule_at_start(bug)).collect();
+    let bugs: BTreeSet<String> = variants(sources, MUTATIONS).iter().map(|bug| rule_at_start(bug)).collect();
     let (mut cited, mut cited_by_tests) = (BTreeSet::new(), BTreeSet::new());
     let mut broken = Vec::new();
     for source in
@@ -61,7 +61,7 @@ pub fn broken(sources: &[Source]) -> Vec<String> {
             cited.insert(rule);
         }
     }
-    broken.extend(bugs.difference(&rules).map(|rule| format!("{BUGS}: rule {rule} is not in {RULES}")));
+    broken.extend(bugs.difference(&rules).map(|rule| format!("{MUTATIONS}: rule {rule} is not in {RULES}")));
     for rule in rules {
         let test = TESTS.iter().find(|(tested, _)| *tested == rule).map(|(_, test)| format!("fn {test}("));
         let exists = |test: String| sources.iter().any(|source| source.text().contains(&test));
@@ -89,13 +89,13 @@ fn bugs_not_tested(sources: &[Source]) -> Vec<String> {
     let is_product = |source: &&Source| !source.is_test_file && !source.path.contains("/tests/");
     let guarded: BTreeSet<&str> = under("src/").flat_map(guarded_bugs).collect();
     let mut broken = Vec::new();
-    for bug in variants(sources, BUGS) {
+    for bug in variants(sources, MUTATIONS) {
         let switch = format!("mutated(Mutation::{bug})");
         let has_switch = |source: &Source| {
             source.text().contains(&switch) && !source.code_lines_with(&format!("Mutation::{bug}")).is_empty()
         };
         if !under("src/").filter(is_product).any(has_switch) {
-            broken.push(format!("{BUGS}: the broker's code has no `{switch}`"));
+            broken.push(format!("{MUTATIONS}: the broker's code has no `{switch}`"));
         } else if let Some(model) = under("src/tests/").find(|source| has_switch(source))
             && !guarded.contains(bug.as_str())
         {
@@ -196,7 +196,7 @@ fn seeded_bug_needs_a_switch_in_the_product_and_a_unit_test_if_a_model_has_one_t
     let test =
         ("src/log/tests/guards.rs", "fn t() { guarded(&[Mutation::L2Late, Mutation::L1Early], || {}); }");
     let is_accepted = |files: &[(&str, &str)]| {
-        let files = files.iter().chain(&[(BUGS, "    L1Early,")]);
+        let files = files.iter().chain(&[(MUTATIONS, "    L1Early,")]);
         let sources: Vec<_> = files.map(|(path, text)| Source::new((*path).into(), (*text).into())).collect();
         bugs_not_tested(&sources).is_empty()
     };

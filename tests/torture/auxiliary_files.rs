@@ -8,7 +8,7 @@ use crate::torture::image::{END, Image, STOPS, Stop};
 
 type Damage = (&'static str, fn(&Path));
 
-const WAYS: [Damage; 4] = [
+const DAMAGE_KINDS: [Damage; 4] = [
     ("deleted", |path| fs::remove_file(path).unwrap()),
     ("zeroed", |path| change(path, |bytes| bytes.fill(0))),
     ("cut", |path| change(path, |bytes| bytes.truncate(bytes.len() / 2))),
@@ -55,7 +55,7 @@ fn try_out(stop: Stop, damages: &[(&str, Damage)]) {
 fn loss_or_damage_of_any_file_beside_segments_causes_no_silent_gap() {
     for stop in STOPS {
         for kind in kinds(stop) {
-            WAYS.iter().for_each(|way| try_out(stop, &[(&kind, *way)]));
+            DAMAGE_KINDS.iter().for_each(|way| try_out(stop, &[(&kind, *way)]));
         }
     }
 }
@@ -63,7 +63,7 @@ fn loss_or_damage_of_any_file_beside_segments_causes_no_silent_gap() {
 mod long {
     use harness::Weight;
 
-    use super::{STOPS, WAYS, kinds, try_out};
+    use super::{DAMAGE_KINDS, STOPS, kinds, try_out};
     use crate::torture::times;
 
     #[test]
@@ -74,7 +74,8 @@ mod long {
             let kinds = kinds(stop);
             for (at, first) in kinds.iter().enumerate() {
                 for second in kinds.iter().skip(at + 1) {
-                    for (one, other) in WAYS.iter().flat_map(|one| WAYS.iter().map(move |other| (one, other)))
+                    for (one, other) in
+                        DAMAGE_KINDS.iter().flat_map(|one| DAMAGE_KINDS.iter().map(move |other| (one, other)))
                     {
                         number += 1;
                         // Only `make torture` tests more than a seventh of the pairs.

@@ -23,16 +23,16 @@ const UNSYNCED: i64 = END - 3;
 /// How the broker that wrote the directory ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
-    InOrder,
+    Clean,
     Killed,
 }
 
-pub const STOPS: [Stop; 2] = [Stop::InOrder, Stop::Killed];
+pub const STOPS: [Stop; 2] = [Stop::Clean, Stop::Killed];
 
 /// Paths and contents.
 type Files = Vec<(String, Vec<u8>)>;
 
-static IN_ORDER: LazyLock<Files> = LazyLock::new(|| write(Stop::InOrder));
+static CLEAN: LazyLock<Files> = LazyLock::new(|| write(Stop::Clean));
 static KILLED: LazyLock<Files> = LazyLock::new(|| write(Stop::Killed));
 static STORAGE: LazyLock<Storage> = LazyLock::new(|| Storage::start(4));
 
@@ -107,7 +107,7 @@ fn write(stop: Stop) -> Files {
         }
         assert_eq!(append(&log, offset, i32::from(offset >= END / 2)).unwrap(), offset);
     }
-    if stop == Stop::InOrder {
+    if stop == Stop::Clean {
         drop(log);
         block_on(dirs.close(None));
     }
@@ -141,7 +141,7 @@ pub struct Image {
 
 impl Image {
     pub fn new(stop: Stop) -> Self {
-        let files = if stop == Stop::InOrder { &IN_ORDER } else { &KILLED };
+        let files = if stop == Stop::Clean { &CLEAN } else { &KILLED };
         let root = harness::directory_in_memory();
         let path = root.path().join("data");
         fs::create_dir_all(path.join("t-0")).unwrap();

@@ -2,16 +2,16 @@
 //! finalized: the earlier version cannot start until the level is lowered.
 
 use harness::cluster::Options;
-use harness::load::faults::{self, Count};
+use harness::load::faults::{self, InjectedFaults};
 use harness::load::group::{self, PARTITIONS, caught_up, commits_go_on};
-use harness::load::{Load, TOPIC, Work};
+use harness::load::{Load, TOPIC, Workload};
 use harness::program::ketcd;
 use harness::{Cluster, TIMEOUT, scenario};
 
 use super::{CURRENT, earlier};
 
 /// Restarts the brokers one after the other with `program`.
-async fn roll(cluster: &mut Cluster, load: &Load, program: &str, count: &mut Count) {
+async fn roll(cluster: &mut Cluster, load: &Load, program: &str, count: &mut InjectedFaults) {
     eprintln!("to {program}");
     for id in cluster.ids() {
         cluster.at(id).set_program(program);
@@ -32,7 +32,12 @@ fn features(cluster: &Cluster, level: Option<i32>) -> (i32, String) {
 }
 
 /// Finalizes the level that the earlier version does not support, and lowers it again.
-async fn level_rises_and_falls(cluster: &mut Cluster, load: &Load, earlier: &str, count: &mut Count) {
+async fn level_rises_and_falls(
+    cluster: &mut Cluster,
+    load: &Load,
+    earlier: &str,
+    count: &mut InjectedFaults,
+) {
     let half = cluster.ids()[0];
     cluster.at(half).set_program(CURRENT);
     faults::stop(cluster, load, half, count).await;
@@ -64,11 +69,11 @@ fn cluster_is_upgraded_and_downgraded_under_load() {
         // Brokers only stop cleanly here, so no session has to expire.
         let options = Options { program: Some(earlier.clone()), session_ttl: TIMEOUT, ..Options::default() };
         let mut cluster = Cluster::start(options).await.expect("a cluster of the earlier version");
-        let work = Work { partitions: PARTITIONS, ..Work::default() };
+        let work = Workload { partitions: PARTITIONS, ..Workload::default() };
         let mut load = Load::start(&cluster, work).await;
         let mut members = group::members(&cluster, &load.history).expect("a consumer group");
         commits_go_on(&load.history).await;
-        let mut count = Count::default();
+        let mut count = InjectedFaults::default();
 
         roll(&mut cluster, &load, CURRENT, &mut count).await;
         roll(&mut cluster, &load, &earlier, &mut count).await;
@@ -79,8 +84,7 @@ fn cluster_is_upgraded_and_downgraded_under_load() {
         }
         roll(&mut cluster, &load, CURRENT, &mut count).await;
 
-        let group =
-            tokio::spawn(caught_up(cluster.bootstraps(), load.history.clone(), load.directory.clone()));
+        let group = tokio::spawn(caught_up(cluster.bootstraps(), load.history.clone(), load.leaders.clone()));
         load.senders_stop().await;
         load.clients_stop().await;
         group.await.expect("the group catches up");

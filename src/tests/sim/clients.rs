@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::message::{ClientAnswer, ClientKind};
+use super::message::{ClientKind, ClientResponse};
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
     Waiting,
-    Done(ClientAnswer),
+    Done(ClientResponse),
 }
 
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ pub struct Op {
 
 /// What a client knows about a partition.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Known {
+pub struct PartitionView {
     pub leader: Option<BrokerId>,
     pub epoch: LeaderEpoch,
     pub position: Offset,
@@ -38,7 +38,7 @@ pub struct Known {
 #[derive(Debug, Default)]
 pub struct Clients {
     pub ops: BTreeMap<u64, Op>,
-    pub known: BTreeMap<(usize, i32), Known>,
+    pub known: BTreeMap<(usize, i32), PartitionView>,
 }
 
 impl Clients {
@@ -49,7 +49,7 @@ impl Clients {
         partition: i32,
         leader: Option<BrokerId>,
         epoch: LeaderEpoch,
-    ) -> Known {
+    ) -> PartitionView {
         let known = self.known.entry((client, partition)).or_default();
         if epoch >= known.epoch {
             known.leader = leader;
@@ -61,14 +61,15 @@ impl Clients {
     pub fn begin(&mut self, op: u64, client: usize, partition: i32, kind: ClientKind, cuts: u64) {
         let known = self.known.entry((client, partition)).or_default();
         if known.cuts != cuts {
-            *known = Known { cuts, leader: known.leader, epoch: known.epoch, ..Known::default() };
+            *known =
+                PartitionView { cuts, leader: known.leader, epoch: known.epoch, ..PartitionView::default() };
         }
         let floor = known.latest;
         self.ops.insert(op, Op { client, partition, kind, state: State::Waiting, floor, cuts });
     }
 
     /// Takes an answer; returns what is wrong with it.
-    pub fn end(&mut self, op: u64, answer: ClientAnswer, cuts: u64) -> Option<String> {
+    pub fn end(&mut self, op: u64, answer: ClientResponse, cuts: u64) -> Option<String> {
         let done = self.ops.get_mut(&op)?;
         if done.state != State::Waiting {
             return None;
@@ -79,14 +80,14 @@ impl Clients {
             return None;
         }
         match answer {
-            ClientAnswer::Latest { offset, epoch } => {
+            ClientResponse::Latest { offset, epoch } => {
                 let floor = done.floor;
                 known.latest = known.latest.max(offset);
                 known.epoch = known.epoch.max(epoch);
                 (offset < floor)
                     .then(|| format!("the latest offset decreased from {floor} to {offset} (rule C2)"))
             }
-            ClientAnswer::Read { from, values } => {
+            ClientResponse::Read { from, values } => {
                 let to = from.advance(u32::try_from(values.len()).unwrap());
                 known.position = known.position.max(to);
                 None

@@ -11,7 +11,7 @@ use crate::types::BrokerId;
 
 /// A request of an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wish {
+pub enum AdminRequest {
     /// Elects the preferred leaders.
     Balance,
     /// Moves a partition to exactly these replicas.
@@ -32,14 +32,14 @@ pub fn decide(
     let mut balance = false;
     for wish in std::mem::take(&mut process.wishes) {
         let change = match wish {
-            Wish::Balance => {
+            AdminRequest::Balance => {
                 balance = true;
                 continue;
             }
-            Wish::Reassign(partition, target) => {
+            AdminRequest::Reassign(partition, target) => {
                 reassignment::begin(image.at(topic_id(), partition), &target, min)
             }
-            Wish::Cancel(partition) => reassignment::cancel(image.at(topic_id(), partition), min),
+            AdminRequest::Cancel(partition) => reassignment::cancel(image.at(topic_id(), partition), min),
         };
         changes.extend(change.ok().flatten().map(|change| (change, Purpose::Asked)));
     }

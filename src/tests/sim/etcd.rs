@@ -32,7 +32,7 @@ pub enum Request {
 
 /// The answer to a [`Request`].
 #[derive(Debug, Clone)]
-pub enum Answer {
+pub enum EtcdResponse {
     /// Result of a transaction.
     Outcome(Outcome),
     /// The server refused it: nothing was changed.
@@ -85,9 +85,9 @@ pub struct Etcd {
 
 impl Etcd {
     /// Carries out a request.
-    pub fn handle(&mut self, request: Request, now: u64) -> Answer {
+    pub fn handle(&mut self, request: Request, now: u64) -> EtcdResponse {
         match request {
-            Request::Register { seen, .. } if self.state.revision < seen => Answer::Behind,
+            Request::Register { seen, .. } if self.state.revision < seen => EtcdResponse::Behind,
             Request::Register { lease, txn, .. } => {
                 // A repeated request does not grant an ended lease again: in etcd the server chooses the id.
                 if !self.dead.contains(&lease) {
@@ -99,28 +99,28 @@ impl Etcd {
             Request::KeepAlive { lease } => match self.state.leases.get_mut(&lease) {
                 Some(end) => {
                     *end = now + TTL;
-                    Answer::Alive(true)
+                    EtcdResponse::Alive(true)
                 }
-                None => Answer::Alive(false),
+                None => EtcdResponse::Alive(false),
             },
             Request::Revoke { lease } => {
                 self.end_lease(lease);
-                Answer::Revoked
+                EtcdResponse::Revoked
             }
             Request::ReadAll => read_all(&self.state, self.generation),
         }
     }
 
-    fn txn(&mut self, txn: &GuardedTxn) -> Answer {
+    fn txn(&mut self, txn: &GuardedTxn) -> EtcdResponse {
         let dead_lease = txn.operations.iter().any(|operation| {
             matches!(operation, Operation::Put { lease, .. } if *lease != 0 && !self.state.leases.contains_key(lease))
         });
         if !txn.guards.iter().all(|guard| self.holds(guard)) {
             let found = txn.reads.iter().filter_map(|key| self.state.keys.get(key).cloned()).collect();
-            return Answer::Outcome(Outcome::Rejected { revision: self.state.revision, found });
+            return EtcdResponse::Outcome(Outcome::Rejected { revision: self.state.revision, found });
         }
         if dead_lease {
-            return Answer::Refused;
+            return EtcdResponse::Refused;
         }
         let mut puts = BTreeSet::new();
         let twice = txn
@@ -146,7 +146,7 @@ impl Etcd {
         if self.history.len() > before {
             self.state.revision = revision;
         }
-        Answer::Outcome(Outcome::Applied { revision: self.state.revision })
+        EtcdResponse::Outcome(Outcome::Applied { revision: self.state.revision })
     }
 
     fn holds(&self, guard: &Guard) -> bool {
@@ -273,7 +273,7 @@ impl Etcd {
 }
 
 /// All keys of a state.
-pub fn read_all(state: &State, generation: u64) -> Answer {
+pub fn read_all(state: &State, generation: u64) -> EtcdResponse {
     let entries = state
         .keys
         .values()
@@ -283,5 +283,5 @@ pub fn read_all(state: &State, generation: u64) -> Answer {
             change: Change::Put { value: stored.value.clone(), create_revision: stored.create_revision },
         })
         .collect();
-    Answer::All { entries, revision: state.revision, generation }
+    EtcdResponse::All { entries, revision: state.revision, generation }
 }

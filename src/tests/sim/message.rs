@@ -8,7 +8,7 @@ use crate::types::{BrokerId, LeaderEpoch, Offset};
 #[derive(Debug, Clone)]
 pub enum Message {
     Fetch(Fetch),
-    Fetched(Fetched),
+    FetchResponse(FetchResponse),
     Client(ClientRequest),
     /// The port of the broker refuses connections and the old connection was reset: its process is dead.
     Refused {
@@ -31,7 +31,7 @@ pub struct Fetch {
 
 /// The answer to a [`Fetch`].
 #[derive(Debug, Clone)]
-pub struct Fetched {
+pub struct FetchResponse {
     pub id: u64,
     pub partition: i32,
     /// The leader epoch of the request.
@@ -49,7 +49,7 @@ pub enum Body {
 
 /// The Kafka errors that this model needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub enum ApiError {
     NotLeader,
     FencedLeaderEpoch,
     UnknownLeaderEpoch,
@@ -85,9 +85,9 @@ pub enum ClientKind {
 
 /// The answer to a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClientAnswer {
+pub enum ClientResponse {
     Acked { offset: Offset },
     Read { from: Offset, values: Vec<u64> },
     Latest { offset: Offset, epoch: LeaderEpoch },
-    Failed(Refusal),
+    Failed(ApiError),
 }

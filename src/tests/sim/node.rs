@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::log::Log;
-use super::process::{Begin, Process};
+use super::process::{Process, StartState};
 use crate::types::BrokerId;
 use crate::types::mutation::{Mutation, mutated};
 
@@ -102,7 +102,8 @@ impl Node {
         let data_may_be_lost = !intact && (disk.proof.is_none() || !mutated(Mutation::B2Ignored));
         let logs = std::mem::take(&mut disk.logs);
         let (id, host, boot) = (self.id, self.host, self.boot);
-        let begin = Begin { id, host, life, boot, data_may_be_lost, clean, old_lease, accepts, seen, now };
+        let begin =
+            StartState { id, host, life, boot, data_may_be_lost, clean, old_lease, accepts, seen, now };
         self.process = Some(Process::new(begin, logs));
         self.last_life = life;
         self.paused = false;

@@ -32,7 +32,7 @@ pub fn is_unclean(etcd: &Etcd, old: &PartitionImage, new: &PartitionImage) -> bo
 
 /// The smallest and the largest `min.insync.replicas` of the run so far.
 #[derive(Debug, Clone, Copy)]
-pub struct Mins {
+pub struct MinIsrRange {
     pub least: usize,
     pub most: usize,
 }
@@ -42,7 +42,7 @@ pub fn breach(
     etcd: &Etcd,
     old: &PartitionImage,
     new: &PartitionImage,
-    mins: Mins,
+    mins: MinIsrRange,
     unclean: bool,
     losses: bool,
 ) -> Option<String> {

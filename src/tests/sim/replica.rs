@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::log::Log;
-use super::message::{Body, ClientAnswer, ClientKind, ClientRequest, Fetch, Fetched, Refusal};
-use super::process::{Context, Fact};
+use super::message::{ApiError, Body, ClientKind, ClientRequest, ClientResponse, Fetch, FetchResponse};
+use super::process::{Context, Observation};
 use super::storage::{Batch, Write};
 use super::{at, duration, topic_id};
 use crate::log::Extent;
@@ -54,7 +54,7 @@ pub struct Replica {
     /// Writes that were passed to storage threads, of this role and earlier ones, in order.
     writes: VecDeque<Write>,
     /// Produces of an earlier epoch, which the fault [`Mutation::L11LateAck`] still answers.
-    late: Vec<Parked>,
+    late: Vec<DelayedProduce>,
 }
 
 #[derive(Debug, Default)]
@@ -74,7 +74,7 @@ pub enum Role {
 #[derive(Debug)]
 pub struct Leading {
     pub core: Leader,
-    pub produces: Vec<Parked>,
+    pub produces: Vec<DelayedProduce>,
     pub fetches: BTreeMap<BrokerId, (Fetch, u64)>,
     /// No ISR change is proposed before this time.
     pub not_before: u64,
@@ -83,7 +83,7 @@ pub struct Leading {
 
 /// A produce that waits for the high watermark.
 #[derive(Debug, Clone)]
-pub struct Parked {
+pub struct DelayedProduce {
     pub request: ClientRequest,
     pub offset: Offset,
 }
@@ -245,7 +245,7 @@ impl Replica {
         self.step_down(context);
         for write in self.writes.drain(..) {
             if let Write::Lead { request, .. } = write {
-                context.reply(request, ClientAnswer::Failed(Refusal::NotLeader));
+                context.reply(request, ClientResponse::Failed(ApiError::NotLeader));
             }
         }
     }
@@ -317,7 +317,7 @@ impl Replica {
             self.late.extend(leading.produces);
         } else {
             for parked in leading.produces {
-                context.reply(parked.request, ClientAnswer::Failed(Refusal::NotLeader));
+                context.reply(parked.request, ClientResponse::Failed(ApiError::NotLeader));
             }
         }
     }
@@ -329,7 +329,7 @@ impl Replica {
         if self.high_watermark > before {
             let from = usize::try_from(before.get()).unwrap();
             let to = usize::try_from(self.high_watermark.get()).unwrap();
-            context.facts.push(Fact::Advanced {
+            context.facts.push(Observation::Advanced {
                 partition: self.partition,
                 epoch: leading.core.epoch,
                 from,
@@ -349,9 +349,9 @@ impl Replica {
             for parked in leading.produces.drain(..ready) {
                 // rule L7
                 let outcome = if enough {
-                    ClientAnswer::Acked { offset: parked.offset }
+                    ClientResponse::Acked { offset: parked.offset }
                 } else {
-                    ClientAnswer::Failed(Refusal::NotEnoughReplicasAfterAppend)
+                    ClientResponse::Failed(ApiError::NotEnoughReplicasAfterAppend)
                 };
                 context.reply_of(&leading.core, parked.request, outcome);
             }
@@ -377,20 +377,20 @@ impl Replica {
             let (acked, still) =
                 std::mem::take(&mut self.late).into_iter().partition(|parked| parked.offset < high_watermark);
             self.late = still;
-            let acked: Vec<Parked> = acked;
+            let acked: Vec<DelayedProduce> = acked;
             for parked in acked {
-                context.reply(parked.request, ClientAnswer::Acked { offset: parked.offset });
+                context.reply(parked.request, ClientResponse::Acked { offset: parked.offset });
             }
         }
     }
 
     /// Rule L8: compares the epoch of a request with this replica's.
-    fn check_epoch(&self, got: Option<LeaderEpoch>) -> Result<(), Refusal> {
+    fn check_epoch(&self, got: Option<LeaderEpoch>) -> Result<(), ApiError> {
         let mine = self.seen.0;
         match got {
             _ if mutated(Mutation::L8NoEpochCheck) => Ok(()),
-            Some(got) if got < mine => Err(Refusal::FencedLeaderEpoch),
-            Some(got) if got > mine => Err(Refusal::UnknownLeaderEpoch),
+            Some(got) if got < mine => Err(ApiError::FencedLeaderEpoch),
+            Some(got) if got > mine => Err(ApiError::UnknownLeaderEpoch),
             _ => Ok(()),
         }
     }
@@ -448,7 +448,7 @@ impl Replica {
     }
 
     /// Handles the leader's answer to a fetch.
-    pub fn on_fetched(&mut self, fetched: Fetched, context: &mut Context<'_>) {
+    pub fn on_fetched(&mut self, fetched: FetchResponse, context: &mut Context<'_>) {
         let now = context.now;
         let Role::Follower(following) = &mut self.role else { return };
         // rule F1: only answers of the current leader epoch count.
@@ -567,14 +567,14 @@ impl Replica {
             Role::Leader(leading) if leading.core.epoch == epoch => {
                 leading.core.appended(self.log.end());
                 if acks_all {
-                    leading.produces.push(Parked { request, offset });
+                    leading.produces.push(DelayedProduce { request, offset });
                 } else {
-                    context.reply_of(&leading.core, request, ClientAnswer::Acked { offset });
+                    context.reply_of(&leading.core, request, ClientResponse::Acked { offset });
                 }
                 self.advance(context);
             }
-            _ if acks_all => context.reply(request, ClientAnswer::Failed(Refusal::NotLeader)), // rule L11
-            _ => context.reply(request, ClientAnswer::Acked { offset }),
+            _ if acks_all => context.reply(request, ClientResponse::Failed(ApiError::NotLeader)), // rule L11
+            _ => context.reply(request, ClientResponse::Acked { offset }),
         }
     }
 
@@ -587,7 +587,7 @@ impl Replica {
         context: &mut Context<'_>,
     ) {
         let refuse = |context: &mut Context<'_>, request, why| {
-            context.reply(request, ClientAnswer::Failed(why));
+            context.reply(request, ClientResponse::Failed(why));
         };
         let produces = matches!(request.kind, ClientKind::Produce { .. });
         let checked = if produces { Ok(()) } else { self.check_epoch(request.epoch) };
@@ -602,7 +602,7 @@ impl Replica {
             };
         }
         let Role::Leader(leading) = &mut self.role else {
-            return refuse(context, request, Refusal::NotLeader);
+            return refuse(context, request, ApiError::NotLeader);
         };
         if let Err(refusal) = checked {
             return refuse(context, request, refusal);
@@ -613,17 +613,17 @@ impl Replica {
             ClientKind::Produce { acks_all } => {
                 let replicated = core.committed.replicas.len() > 1;
                 if fenced && replicated && (!acks_all || alone_at_risk) && !mutated(Mutation::E6NoDeadline) {
-                    return refuse(context, request, Refusal::NotLeader); // rule L12
+                    return refuse(context, request, ApiError::NotLeader); // rule L12
                 }
                 if acks_all && !core.has_min_isr() {
-                    return refuse(context, request, Refusal::NotEnoughReplicas); // rule L7
+                    return refuse(context, request, ApiError::NotEnoughReplicas); // rule L7
                 }
                 if acks_all {
                     let isr = (core.isr_size(), core.min_isr());
-                    context.facts.push(Fact::Taken { partition: self.partition, isr });
+                    context.facts.push(Observation::Taken { partition: self.partition, isr });
                 }
                 if fenced && replicated && !acks_all {
-                    context.facts.push(Fact::TakenLate { partition: self.partition });
+                    context.facts.push(Observation::TakenLate { partition: self.partition });
                 }
                 let epoch = core.epoch;
                 self.write(Write::Lead { epoch, request, acks_all }, context);
@@ -631,27 +631,27 @@ impl Replica {
             ClientKind::Read { from } => {
                 let beyond = from > self.high_watermark && mutated(Mutation::C3OutOfRange);
                 if from > end || beyond {
-                    let answer = ClientAnswer::Failed(Refusal::OffsetOutOfRange);
+                    let answer = ClientResponse::Failed(ApiError::OffsetOutOfRange);
                     return context.reply_of(core, request, answer); // rule C3
                 }
                 // rule C1
                 let records = self.log.read(from, self.high_watermark, FETCH_MAX);
                 let values = records.into_iter().map(|(_, value)| value).collect();
-                context.reply_of(core, request, ClientAnswer::Read { from, values });
+                context.reply_of(core, request, ClientResponse::Read { from, values });
             }
             ClientKind::Latest => {
                 if self.high_watermark < core.epoch_start && !mutated(Mutation::C2Early) {
-                    return refuse(context, request, Refusal::OffsetNotAvailable); // rule C2
+                    return refuse(context, request, ApiError::OffsetNotAvailable); // rule C2
                 }
                 let epoch = core.epoch;
-                let answer = ClientAnswer::Latest { offset: self.high_watermark, epoch };
+                let answer = ClientResponse::Latest { offset: self.high_watermark, epoch };
                 context.reply_of(core, request, answer);
             }
         }
     }
 
     /// The answer to a consumer that reads from this follower (KIP-392).
-    fn read_as_follower(&self, from: Offset, agrees: bool) -> ClientAnswer {
+    fn read_as_follower(&self, from: Offset, agrees: bool) -> ClientResponse {
         let held = ReplicaOffsets {
             start: Offset::ZERO,
             high_watermark: self.high_watermark,
@@ -662,10 +662,10 @@ impl Replica {
         match replica_selector::as_follower(held, from) {
             FollowerResponse::Records => {
                 let records = self.log.read(from, self.high_watermark, FETCH_MAX);
-                ClientAnswer::Read { from, values: records.into_iter().map(|(_, value)| value).collect() }
+                ClientResponse::Read { from, values: records.into_iter().map(|(_, value)| value).collect() }
             }
-            FollowerResponse::NotAvailable => ClientAnswer::Failed(Refusal::OffsetNotAvailable),
-            FollowerResponse::OutOfRange => ClientAnswer::Failed(Refusal::OffsetOutOfRange),
+            FollowerResponse::NotAvailable => ClientResponse::Failed(ApiError::OffsetNotAvailable),
+            FollowerResponse::OutOfRange => ClientResponse::Failed(ApiError::OffsetOutOfRange),
         }
     }
 
@@ -686,6 +686,6 @@ impl Replica {
 }
 
 fn answer(context: &mut Context<'_>, fetch: &Fetch, body: Body) {
-    let fetched = Fetched { id: fetch.id, partition: fetch.partition, epoch: fetch.epoch, body };
-    context.send(fetch.from.id, super::message::Message::Fetched(fetched));
+    let fetched = FetchResponse { id: fetch.id, partition: fetch.partition, epoch: fetch.epoch, body };
+    context.send(fetch.from.id, super::message::Message::FetchResponse(fetched));
 }

@@ -3,14 +3,14 @@
 use harness::Random;
 
 use super::clients::State;
-use super::controller::Wish;
+use super::controller::AdminRequest;
 use super::etcd::Request;
 use super::keys;
 use super::message::{ClientKind, ClientRequest};
 use super::node::Loss;
 use super::process::{Topic, election_of};
 use super::stopping::Stop;
-use super::world::{Deed, Event, Net, Rates, World};
+use super::world::{CutConnections, Event, ExternalEvent, Rates, World};
 use crate::metadata::keys::Key;
 use crate::metadata::txn::Operation;
 use crate::types::{BrokerId, LeaderEpoch};
@@ -166,27 +166,27 @@ pub fn world_of(seed: u64) -> World {
         for _ in 0..disks.between(1, 3) {
             let id = disks.pick(&world.brokers());
             let at = world.now + disks.between(50, length);
-            world.at(at, Event::Deed(Deed::DirectoryFails(id)));
+            world.at(at, Event::External(ExternalEvent::DirectoryFails(id)));
         }
     }
     if disks.chance(12) {
         for _ in 0..disks.between(1, 4) {
             let id = disks.pick(&world.brokers());
             let at = world.now + disks.between(200, length);
-            world.at(at, Event::Deed(Deed::Scrub(id)));
+            world.at(at, Event::External(ExternalEvent::Scrub(id)));
         }
     }
     if apart.chance(8) {
         for _ in 0..apart.between(2, 6) {
             let min = usize::try_from(apart.between(1, 3)).unwrap();
             let at = world.now + apart.between(50, length);
-            world.at(at, Event::Deed(Deed::MinIsr(min)));
+            world.at(at, Event::External(ExternalEvent::MinIsr(min)));
         }
     }
     if apart.chance(5) {
         let id = apart.pick(&world.brokers());
         let at = world.now + apart.between(50, length);
-        world.at(at, Event::Deed(Deed::Copy(id)));
+        world.at(at, Event::External(ExternalEvent::Copy(id)));
     }
     if apart.chance(16) {
         let from = world.now + apart.between(50, 700);
@@ -196,7 +196,7 @@ pub fn world_of(seed: u64) -> World {
         for _ in 0..apart.between(1, 4) {
             let id = apart.pick(&world.brokers());
             let at = world.now + apart.between(200, length);
-            world.at(at, Event::Deed(Deed::Damage(id)));
+            world.at(at, Event::External(ExternalEvent::Damage(id)));
         }
     }
     world.at(world.now, Event::Chaos);
@@ -400,7 +400,7 @@ impl World {
                 self.net.no_answers.insert(target);
             }
             Fault::Heal => {
-                self.net = Net::default();
+                self.net = CutConnections::default();
                 let now = self.now;
                 if self.etcd.down {
                     self.etcd.up(now);
@@ -411,7 +411,7 @@ impl World {
                 // Often the controller's session: it learns of that late and may still be writing (rule E2).
                 let controller = if self.random.chance(40) { self.controller() } else { None };
                 if self.random.chance(50) {
-                    self.wish(&Wish::Balance, None);
+                    self.wish(&AdminRequest::Balance, None);
                 }
                 self.end_session(controller.unwrap_or(target).get());
             }
@@ -430,7 +430,7 @@ impl World {
                     process.draining = !process.draining;
                 }
             }
-            Fault::Preferred => self.wish(&Wish::Balance, None),
+            Fault::Preferred => self.wish(&AdminRequest::Balance, None),
             Fault::Reassign => {
                 let wish = self.some_move(partition);
                 self.wish(&wish, Some(target));
@@ -440,7 +440,7 @@ impl World {
     }
 
     /// A random reassignment of a partition.
-    fn some_move(&mut self, partition: i32) -> Wish {
+    fn some_move(&mut self, partition: i32) -> AdminRequest {
         let mut shuffled: Vec<BrokerId> = self.brokers();
         let rf = self.checker.truths.get(&partition).map_or(1, |truth| truth.record.replicas.len());
         let count = if self.random.chance(30) { 2 } else { rf.min(shuffled.len()) };
@@ -449,7 +449,11 @@ impl World {
             shuffled.swap(at, with);
         }
         shuffled.truncate(count);
-        if self.random.chance(15) { Wish::Cancel(partition) } else { Wish::Reassign(partition, shuffled) }
+        if self.random.chance(15) {
+            AdminRequest::Cancel(partition)
+        } else {
+            AdminRequest::Reassign(partition, shuffled)
+        }
     }
 
     /// The extra delay of a request that changes a partition's record, and the partition if another broker should change it first (N15).

@@ -12,12 +12,12 @@
 
 use super::checker::Checker;
 use super::clients::State;
-use super::message::{ClientAnswer, ClientKind, ClientRequest, Refusal};
+use super::message::{ApiError, ClientKind, ClientRequest, ClientResponse};
 use super::node::{Loss, Node};
 use super::process::{Process, Topic};
 use super::replica::Replica;
 use super::stopping::Stop;
-use super::world::{Event, Net, Rates, World};
+use super::world::{CutConnections, Event, Rates, World};
 use super::{cluster_value, controller, keys, topic_id, topic_name};
 use crate::metadata::image::ReplicaEntry;
 use crate::metadata::keys::{CandidateValue, EpochsFrom, Key, PartitionImage, Record, TopicValue};
@@ -96,7 +96,7 @@ impl World {
         self.now = self.now.max(until);
     }
 
-    /// Ends every fault and waits until all partitions have a leader, full ISRs and equal replicas (I9). Returns the breach, if any.
+    /// Ends every fault and waits until all partitions have a leader, full ISRs and equal replicas. Returns the breach, if any.
     pub fn settle(&mut self) -> Result<(), String> {
         self.heal();
         let until = self.now + SETTLE_MAX;
@@ -128,7 +128,7 @@ impl World {
 
     /// As [`World::heal`], but failed log directories stay failed.
     pub fn heal_all_but_disks(&mut self) {
-        self.net = Net::default();
+        self.net = CutConnections::default();
         self.rates = Rates { jitter: self.rates.jitter, ..Rates::default() };
         self.disks.slow = 0;
         self.holds.clear();
@@ -304,7 +304,7 @@ impl World {
     }
 
     /// The answer to an operation, if it has arrived.
-    pub fn answer(&self, op: u64) -> Option<&ClientAnswer> {
+    pub fn answer(&self, op: u64) -> Option<&ClientResponse> {
         match &self.clients.ops[&op].state {
             State::Waiting => None,
             State::Done(answer) => Some(answer),
@@ -312,12 +312,12 @@ impl World {
     }
 
     pub fn is_acked(&self, op: u64) -> bool {
-        matches!(self.answer(op), Some(ClientAnswer::Acked { .. }))
+        matches!(self.answer(op), Some(ClientResponse::Acked { .. }))
     }
 
-    pub fn refusal(&self, op: u64) -> Option<Refusal> {
+    pub fn refusal(&self, op: u64) -> Option<ApiError> {
         match self.answer(op) {
-            Some(ClientAnswer::Failed(why)) => Some(*why),
+            Some(ClientResponse::Failed(why)) => Some(*why),
             _ => None,
         }
     }
@@ -369,7 +369,7 @@ impl World {
     }
 
     /// Sends an operator's request to one process or to all.
-    pub fn wish(&mut self, wish: &controller::Wish, to: Option<BrokerId>) {
+    pub fn wish(&mut self, wish: &controller::AdminRequest, to: Option<BrokerId>) {
         for node in self.nodes.values_mut().filter(|node| to.is_none_or(|to| to == node.id)) {
             if let Some(process) = &mut node.process {
                 process.wishes.push(wish.clone());

@@ -1,6 +1,6 @@
 //! Tests of the harness: scripted behaviour of a healthy cluster.
 
-use super::message::ClientAnswer;
+use super::message::ClientResponse;
 use super::node::Loss;
 use super::world::World;
 use crate::types::Offset;
@@ -75,5 +75,5 @@ fn synced_records_survive_power_failure_of_all_brokers() {
     let read = world.read(leader, 0, None);
     world.run(50);
     let first = Offset::ZERO;
-    assert_eq!(world.answer(read), Some(&ClientAnswer::Read { from: first, values: vec![op] }));
+    assert_eq!(world.answer(read), Some(&ClientResponse::Read { from: first, values: vec![op] }));
 }

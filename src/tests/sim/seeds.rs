@@ -24,14 +24,14 @@ const FIRST_SEEDS: Range<u64> = 0..100;
 /// The seeds that `make test-all` adds.
 const LATER_SEEDS: Range<u64> = FIRST_SEEDS.end..2_000;
 /// Each seeded bug must be found within this many seeds.
-const RECALL: u64 = 2_000;
+const DETECTION_SEEDS_MAX: u64 = 2_000;
 
 /// The simulation has neither settings nor stray logs. `make seeded` finds these in `cluster/operators`.
 const FOUND_BY_OPERATORS: [Mutation; 4] =
     [Mutation::E15OnlyEpochs, Mutation::E16NotHeld, Mutation::E17OnlyAssigned, Mutation::E18Deletes];
 
 /// The seeded bugs that the simulation must find, each with a seed that is known to find it.
-pub const BUGS: &[(Mutation, u64)] = &[
+pub const MUTATIONS: &[(Mutation, u64)] = &[
     (Mutation::E1NoCompare, 1),
     (Mutation::E2NoFence, 41),
     (Mutation::E3Aba, 195),
@@ -103,7 +103,7 @@ pub fn seeded_bug() -> Option<Mutation> {
 
 /// The bugs of both simulations.
 fn all_bugs() -> impl Iterator<Item = Mutation> {
-    BUGS.iter().chain(super::transactions::seeds::BUGS).map(|(bug, _)| *bug)
+    MUTATIONS.iter().chain(super::transactions::seeds::MUTATIONS).map(|(bug, _)| *bug)
 }
 
 /// The seeds that the variables select, or else `default`.
@@ -249,7 +249,7 @@ pub fn assert_found(
     let mut missed = Vec::new();
     for (bug, known) in bugs.iter().copied().filter(|(bug, _)| wanted.is_none_or(|wanted| wanted == *bug)) {
         // A bug that needs several faults at once may be rarer than that.
-        let count = RECALL.max(known + 1);
+        let count = DETECTION_SEEDS_MAX.max(known + 1);
         let found = match from {
             Some(from) => search(from..from + count, bug),
             None => search(known..known + 1, bug).or_else(|| search(0..count, bug)),
@@ -301,6 +301,6 @@ mod long {
 
     #[test]
     fn every_seeded_bug_is_found() {
-        assert_found(BUGS, |seeds, bug| search_cluster(seeds, Some(bug)).0);
+        assert_found(MUTATIONS, |seeds, bug| search_cluster(seeds, Some(bug)).0);
     }
 }

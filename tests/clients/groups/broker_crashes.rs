@@ -7,17 +7,17 @@ use harness::{Wait, Weight, pause_blocking, skip};
 use serde_json::{Value, json};
 
 use super::member::{Member, Partition, all_consumed, all_of, settled};
-use super::variant::{Flavour, long};
+use super::variant::{Variant, long};
 use crate::clients::family::Family::{self, ConfluentKafka, FranzGo, Java};
 use crate::clients::fixture::{Clients, SHORT_SESSION_MS, broker_with_sessions};
 
 const PARTITIONS: u64 = 4;
 const TOPIC: &str = "killed";
 
-/// One group of one flavour: two permanent members, and one that joins and leaves.
+/// One group of one variant: two permanent members, and one that joins and leaves.
 struct Group<'a> {
     clients: &'a Clients,
-    flavour: Flavour,
+    variant: Variant,
     name: String,
     members: Vec<Member<'a>>,
     gone: Vec<(Partition, u64)>,
@@ -27,10 +27,10 @@ struct Group<'a> {
 
 impl<'a> Group<'a> {
     fn join(&mut self) {
-        let mut joining = self.flavour.joining(&self.name, TOPIC);
+        let mut joining = self.variant.joining(&self.name, TOPIC);
         joining["session_ms"] = json!(SHORT_SESSION_MS);
         joining["commit"] = json!("batch");
-        self.members.push(Member::join(self.clients, self.flavour, &joining));
+        self.members.push(Member::join(self.clients, self.variant, &joining));
     }
 
     fn look(&mut self) -> u64 {
@@ -81,17 +81,17 @@ impl<'a> Group<'a> {
 
 #[test]
 fn groups_keep_commits_and_continue_after_broker_is_killed() {
-    let flavours = [
-        Flavour { family: ConfluentKafka, modern: false, strategy: Some("range") },
-        Flavour { family: ConfluentKafka, modern: true, strategy: None },
-        Flavour { family: Java, modern: false, strategy: Some("cooperative-sticky") },
-        Flavour { family: Java, modern: true, strategy: None },
+    let variants = [
+        Variant { family: ConfluentKafka, modern: false, strategy: Some("range") },
+        Variant { family: ConfluentKafka, modern: true, strategy: None },
+        Variant { family: Java, modern: false, strategy: Some("cooperative-sticky") },
+        Variant { family: Java, modern: true, strategy: None },
     ];
-    let there: Vec<Flavour> = flavours
+    let there: Vec<Variant> = variants
         .into_iter()
-        .filter(|flavour| flavour.family.missing().inspect(|why| skip(why)).is_none())
+        .filter(|variant| variant.family.missing().inspect(|why| skip(why)).is_none())
         .collect();
-    let Some(writer) = there.first().map(|flavour| flavour.family) else { return };
+    let Some(writer) = there.first().map(|variant| variant.family) else { return };
     let readers = [FranzGo, Java, ConfluentKafka];
     let reader = readers.into_iter().find(|family| family.missing().is_none()).expect("at least the writer");
     let _permit = Weight::Heavy.take();
@@ -104,10 +104,10 @@ fn groups_keep_commits_and_continue_after_broker_is_killed() {
     );
     let mut groups: Vec<Group<'_>> = there
         .into_iter()
-        .map(|flavour| Group {
+        .map(|variant| Group {
             clients: &clients,
-            flavour,
-            name: flavour.own("killed"),
+            variant,
+            name: variant.own("killed"),
             members: Vec::new(),
             gone: Vec::new(),
             acknowledged: BTreeMap::new(),

@@ -6,19 +6,19 @@ use harness::Weight;
 use serde_json::{Value, json};
 
 use super::member::{Member, Partition, all_consumed, all_of, committed, produce, settled};
-use super::variant::{Flavour, long, together};
+use super::variant::{Variant, long, together};
 use crate::clients::family::Family;
 use crate::clients::fixture::{Clients, SHORT_SESSION_MS, broker_with_sessions};
 
 const PARTITIONS: u64 = 60;
-const MOST: usize = 50;
+const MEMBERS_MAX: usize = 50;
 /// Number of static members; they are the first ones.
 const STATIC: usize = 10;
 
 /// A group under load, and the invariants that it must keep.
-struct Crowd<'a> {
+struct LargeGroup<'a> {
     clients: &'a Clients,
-    flavour: Flavour,
+    variant: Variant,
     topic: String,
     members: Vec<Member<'a>>,
     joined: usize,
@@ -27,9 +27,9 @@ struct Crowd<'a> {
     committed: BTreeMap<u64, u64>,
 }
 
-impl<'a> Crowd<'a> {
+impl<'a> LargeGroup<'a> {
     fn joining(&self, number: usize) -> Value {
-        let mut joining = self.flavour.joining(&self.topic, &self.topic);
+        let mut joining = self.variant.joining(&self.topic, &self.topic);
         joining["session_ms"] = json!(SHORT_SESSION_MS);
         joining["commit"] = json!("batch");
         if number < STATIC {
@@ -41,7 +41,7 @@ impl<'a> Crowd<'a> {
     fn join(&mut self, count: usize) {
         for _ in 0..count {
             let joining = self.joining(self.joined);
-            self.members.push(Member::join(self.clients, self.flavour, &joining));
+            self.members.push(Member::join(self.clients, self.variant, &joining));
             self.joined += 1;
         }
         self.more();
@@ -49,9 +49,9 @@ impl<'a> Crowd<'a> {
 
     /// Produces some records to every partition, and checks that no committed offset went backwards.
     fn more(&mut self) {
-        produce(self.clients, self.flavour, &self.topic, PARTITIONS, 5);
+        produce(self.clients, self.variant, &self.topic, PARTITIONS, 5);
         self.end += 5;
-        let now = committed(self.clients, self.flavour, &self.topic, &self.topic);
+        let now = committed(self.clients, self.variant, &self.topic, &self.topic);
         for (partition, before) in &self.committed {
             let now = now.get(partition).copied().unwrap_or_default();
             assert!(now >= *before, "the commit of {partition} went back from {before} to {now}");
@@ -66,7 +66,7 @@ impl<'a> Crowd<'a> {
         settled(&mut members, &all);
         all_consumed(&mut members, &self.consumed, &all, self.end);
         let watched = self.clients.ask(Family::FranzGo, &json!({"do": "watched", "group": self.topic}));
-        assert_eq!(watched["broken"], json!([]), "{}", self.flavour.name());
+        assert_eq!(watched["broken"], json!([]), "{}", self.variant.name());
     }
 
     fn end(&mut self, number: usize, how: &str) {
@@ -78,18 +78,18 @@ impl<'a> Crowd<'a> {
 
 #[test]
 fn group_of_fifty_survives_joins_leaves_deaths_and_restarts_under_load() {
-    let flavours = [(false, None), (false, Some("range")), (true, None)];
-    let flavours = flavours.map(|(modern, strategy)| Flavour { family: Family::FranzGo, modern, strategy });
+    let variants = [(false, None), (false, Some("range")), (true, None)];
+    let variants = variants.map(|(modern, strategy)| Variant { family: Family::FranzGo, modern, strategy });
     let _permit = Weight::Medium.take();
     let broker = broker_with_sessions(SHORT_SESSION_MS);
-    together(&flavours, |flavour| {
-        // Each flavour has its own program, so that its commands do not wait for those of another.
+    together(&variants, |variant| {
+        // Each variant has its own program, so that its commands do not wait for those of another.
         let clients = &Clients::of(&broker);
-        let topic = flavour.own("many");
+        let topic = variant.own("many");
         clients.create_topic(clients.creator(), &topic, u32::try_from(PARTITIONS).expect("few"), &json!({}));
-        let mut crowd = Crowd {
+        let mut crowd = LargeGroup {
             clients,
-            flavour,
+            variant,
             topic,
             members: Vec::new(),
             joined: 0,
@@ -100,8 +100,8 @@ fn group_of_fifty_survives_joins_leaves_deaths_and_restarts_under_load() {
         crowd.join(1);
         crowd.settle();
         for _ in 0..long(1) {
-            while crowd.members.len() < MOST {
-                crowd.join(7.min(MOST - crowd.members.len()));
+            while crowd.members.len() < MEMBERS_MAX {
+                crowd.join(7.min(MEMBERS_MAX - crowd.members.len()));
             }
             crowd.settle();
 
@@ -114,12 +114,12 @@ fn group_of_fifty_survives_joins_leaves_deaths_and_restarts_under_load() {
             for number in 0..STATIC {
                 crowd.end(number, "leave");
                 let joining = crowd.joining(number);
-                crowd.members.insert(number, Member::join(clients, flavour, &joining));
+                crowd.members.insert(number, Member::join(clients, variant, &joining));
             }
             crowd.more();
             crowd.settle();
             // Dead members may be static; they are not restarted.
-            if crowd.joined < 2 * MOST {
+            if crowd.joined < 2 * MEMBERS_MAX {
                 (0..3).for_each(|_| crowd.end(STATIC - 3, "die"));
             }
             crowd.join(10);

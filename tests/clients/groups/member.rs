@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use harness::Wait;
 use serde_json::{Value, json};
 
-use super::variant::Flavour;
+use super::variant::Variant;
 use crate::clients::agent::Agent;
 use crate::clients::fixture::Clients;
 
@@ -16,7 +16,7 @@ pub type Partition = (String, u64);
 /// A member that consumes in the background.
 pub struct Member<'a> {
     clients: &'a Clients,
-    pub flavour: Flavour,
+    pub variant: Variant,
     pub name: String,
     /// A separate program, so that it can be killed.
     own: Option<Agent>,
@@ -26,7 +26,7 @@ pub struct Member<'a> {
 
 /// The state that a member reports.
 #[derive(Debug)]
-pub struct Seen {
+pub struct MemberState {
     pub assigned: BTreeSet<Partition>,
     /// `["assigned" | "revoked" | "lost", [[topic, partition], ...]]`, and other events.
     pub events: Vec<Value>,
@@ -38,21 +38,21 @@ pub struct Seen {
 }
 
 impl<'a> Member<'a> {
-    /// Joins with the configuration `settings`, see [`Flavour::joining`], in the program that all tests of the client share.
-    pub fn join(clients: &'a Clients, flavour: Flavour, settings: &Value) -> Self {
-        Self::start(clients, flavour, settings, None)
+    /// Joins with the configuration `settings`, see [`Variant::joining`], in the program that all tests of the client share.
+    pub fn join(clients: &'a Clients, variant: Variant, settings: &Value) -> Self {
+        Self::start(clients, variant, settings, None)
     }
 
     /// Joins in a separate process.
-    pub fn join_alone(clients: &'a Clients, flavour: Flavour, settings: &Value) -> Self {
-        let agent = Agent::start(flavour.family.name(), &mut flavour.family.command(clients.bootstrap()));
-        Self::start(clients, flavour, settings, Some(agent))
+    pub fn join_alone(clients: &'a Clients, variant: Variant, settings: &Value) -> Self {
+        let agent = Agent::start(variant.family.name(), &mut variant.family.command(clients.bootstrap()));
+        Self::start(clients, variant, settings, Some(agent))
     }
 
-    fn start(clients: &'a Clients, flavour: Flavour, settings: &Value, own: Option<Agent>) -> Self {
+    fn start(clients: &'a Clients, variant: Variant, settings: &Value, own: Option<Agent>) -> Self {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("m{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        let mut member = Self { clients, flavour, name, own, records: Vec::new() };
+        let mut member = Self { clients, variant, name, own, records: Vec::new() };
         member.ask(settings);
         member
     }
@@ -61,33 +61,33 @@ impl<'a> Member<'a> {
     pub fn ask(&mut self, command: &Value) -> Value {
         let mut command = command.clone();
         command["member"] = json!(self.name);
-        let Some(agent) = self.own.as_mut() else { return self.clients.ask(self.flavour.family, &command) };
+        let Some(agent) = self.own.as_mut() else { return self.clients.ask(self.variant.family, &command) };
         let answer = agent.ask(&command);
         let answer = answer.unwrap_or_else(|| panic!("no answer to {command}\n{}", agent.errors()));
-        assert!(answer.get("error").is_none(), "{}: {command}\nanswered {answer}", self.flavour.name());
+        assert!(answer.get("error").is_none(), "{}: {command}\nanswered {answer}", self.variant.name());
         answer
     }
 
     /// The current state; new records are appended to `records`. Panics if the consumer ended with an error.
-    pub fn look(&mut self) -> Seen {
+    pub fn look(&mut self) -> MemberState {
         let answer = self.ask(&json!({"do": "member", "first": self.records.len()}));
         let seen = self.seen(&answer);
         assert!(
             seen.alive && seen.failed.is_empty(),
             "{}: {:?}, after {:?}",
-            self.flavour.name(),
+            self.variant.name(),
             seen.failed,
             seen.events
         );
         seen
     }
 
-    fn seen(&mut self, answer: &Value) -> Seen {
+    fn seen(&mut self, answer: &Value) -> MemberState {
         for record in answer["records"].as_array().expect("records") {
             self.records.push((partition(record), record[2].as_u64().expect("an offset")));
         }
         let commits = answer["commits"].as_object().expect("commits");
-        Seen {
+        MemberState {
             assigned: partitions(&answer["assigned"]),
             events: answer["events"].as_array().expect("events").clone(),
             commits: commits
@@ -101,8 +101,8 @@ impl<'a> Member<'a> {
     }
 
     /// Polls the state until `done` returns true.
-    pub fn until(&mut self, what: &str, mut done: impl FnMut(&Self, &Seen) -> bool) -> Seen {
-        let wait = Wait::until(&format!("{}: {what}", self.flavour.name()));
+    pub fn until(&mut self, what: &str, mut done: impl FnMut(&Self, &MemberState) -> bool) -> MemberState {
+        let wait = Wait::until(&format!("{}: {what}", self.variant.name()));
         loop {
             let seen = self.look();
             if done(self, &seen) {
@@ -118,12 +118,12 @@ impl<'a> Member<'a> {
     }
 
     /// Closes the consumer, as applications do.
-    pub fn leave(&mut self) -> Seen {
+    pub fn leave(&mut self) -> MemberState {
         self.end("leave")
     }
 
     /// Ends the member with the command `how`.
-    pub fn end(&mut self, how: &str) -> Seen {
+    pub fn end(&mut self, how: &str) -> MemberState {
         let answer = self.ask(&json!({"do": how, "first": self.records.len()}));
         self.seen(&answer)
     }
@@ -151,7 +151,7 @@ pub fn partitions(list: &Value) -> BTreeSet<Partition> {
 }
 
 /// All partitions in events of this kind.
-pub fn in_events(seen: &Seen, kind: &str) -> BTreeSet<Partition> {
+pub fn in_events(seen: &MemberState, kind: &str) -> BTreeSet<Partition> {
     let of_kind = seen.events.iter().filter(|event| event[0] == kind);
     of_kind.flat_map(|event| partitions(&event[1])).collect()
 }
@@ -162,10 +162,10 @@ pub fn all_of(topic: &str, count: u64) -> BTreeSet<Partition> {
 }
 
 /// Waits until the members own `all`: each partition has one owner, and each member has a partition.
-pub fn settled(members: &mut [&mut Member<'_>], all: &BTreeSet<Partition>) -> Vec<Seen> {
-    let wait = Wait::until(&format!("{}: the group settles", members[0].flavour.name()));
+pub fn settled(members: &mut [&mut Member<'_>], all: &BTreeSet<Partition>) -> Vec<MemberState> {
+    let wait = Wait::until(&format!("{}: the group settles", members[0].variant.name()));
     loop {
-        let seen: Vec<Seen> = members.iter_mut().map(|member| member.look()).collect();
+        let seen: Vec<MemberState> = members.iter_mut().map(|member| member.look()).collect();
         let owned: usize = seen.iter().map(|one| one.assigned.len()).sum();
         let union: BTreeSet<Partition> = seen.iter().flat_map(|one| one.assigned.clone()).collect();
         let busy = seen.iter().all(|one| !one.assigned.is_empty());
@@ -177,9 +177,9 @@ pub fn settled(members: &mut [&mut Member<'_>], all: &BTreeSet<Partition>) -> Ve
 }
 
 /// Writes numbers to `partitions` partitions in turn, `count` to each.
-pub fn produce(clients: &Clients, flavour: Flavour, topic: &str, partitions: u64, count: u64) {
+pub fn produce(clients: &Clients, variant: Variant, topic: &str, partitions: u64, count: u64) {
     let command = json!({"do": "produce_numbers", "topic": topic, "partitions": partitions, "count": count * partitions});
-    clients.ask(flavour.family, &command);
+    clients.ask(variant.family, &command);
 }
 
 /// How often each offset below `end` of each partition was consumed, over all of `consumed`.
@@ -204,9 +204,9 @@ pub fn all_consumed(
     all: &BTreeSet<Partition>,
     end: u64,
 ) {
-    let wait = Wait::until(&format!("{}: all records come", members[0].flavour.name()));
+    let wait = Wait::until(&format!("{}: all records come", members[0].variant.name()));
     loop {
-        let seen: Vec<Seen> = members.iter_mut().map(|member| member.look()).collect();
+        let seen: Vec<MemberState> = members.iter_mut().map(|member| member.look()).collect();
         let lists = members.iter().map(|member| member.records.as_slice()).chain([before]);
         let missing: Vec<_> =
             times_consumed(lists, all, end).into_iter().filter(|(_, times)| *times == 0).collect();
@@ -219,9 +219,9 @@ pub fn all_consumed(
 }
 
 /// The committed offsets of `group` in `topic`, by partition, as `family` reads them.
-pub fn committed(clients: &Clients, flavour: Flavour, group: &str, topic: &str) -> BTreeMap<u64, u64> {
+pub fn committed(clients: &Clients, variant: Variant, group: &str, topic: &str) -> BTreeMap<u64, u64> {
     let command = json!({"do": "committed", "group": group, "topic": topic});
-    let answer = clients.ask(flavour.family, &command);
+    let answer = clients.ask(variant.family, &command);
     let offsets = answer["offsets"].as_object().expect("offsets");
     offsets
         .iter()

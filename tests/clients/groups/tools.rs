@@ -7,23 +7,23 @@ use harness::{Broker, skip};
 use serde_json::json;
 
 use super::member::{Member, all_consumed, all_of, committed, produce, settled};
-use super::variant::Flavour;
+use super::variant::Variant;
 use crate::clients::family::Family;
 use crate::clients::fixture::{Clients, shared};
 use crate::clients::kafka_tools::{Tools, assert_contains};
 
 const GROUPS: &str = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand";
 const CONSOLE: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
-const CLASSIC: Flavour = Flavour { family: Family::Java, modern: false, strategy: Some("range") };
-const MODERN: Flavour = Flavour { family: Family::Java, modern: true, strategy: None };
+const CLASSIC: Variant = Variant { family: Family::Java, modern: false, strategy: Some("range") };
+const CONSUMER_PROTOCOL: Variant = Variant { family: Family::Java, modern: true, strategy: None };
 
 /// A member of a new group, which has committed ten records of each of two partitions.
-fn group_of<'a>(clients: &'a Clients, flavour: Flavour, topic: &str) -> Member<'a> {
-    let mut joining = flavour.joining(topic, topic);
+fn group_of<'a>(clients: &'a Clients, variant: Variant, topic: &str) -> Member<'a> {
+    let mut joining = variant.joining(topic, topic);
     joining["commit"] = json!("none");
     clients.create_topic(clients.creator(), topic, 2, &json!({}));
-    produce(clients, flavour, topic, 2, 10);
-    let mut member = Member::join(clients, flavour, &joining);
+    produce(clients, variant, topic, 2, 10);
+    let mut member = Member::join(clients, variant, &joining);
     settled(&mut [&mut member], &all_of(topic, 2));
     all_consumed(&mut [&mut member], &[], &all_of(topic, 2), 10);
     member.commit();
@@ -36,11 +36,11 @@ fn kafka_consumer_groups_describes_resets_and_deletes() {
         return skip(&why);
     }
     let clients = &shared();
-    for flavour in [CLASSIC, MODERN] {
+    for variant in [CLASSIC, CONSUMER_PROTOCOL] {
         let Some(tools) = Tools::here() else { return };
-        let topic = flavour.own("tool");
-        let mut member = group_of(clients, flavour, &topic);
-        produce(clients, flavour, &topic, 2, 5);
+        let topic = variant.own("tool");
+        let mut member = group_of(clients, variant, &topic);
+        produce(clients, variant, &topic, 2, 5);
         let run = |more: &[&str]| tools.run(GROUPS, &[&["--bootstrap-server", "@"], more].concat());
         let group = ["--group", &topic];
         let about = |more: &[&str]| run(&[&group, more].concat());
@@ -55,7 +55,7 @@ fn kafka_consumer_groups_describes_resets_and_deletes() {
         }
         assert_contains(&about(&["--describe", "--state"]), &["Stable", &topic]);
         assert_contains(&about(&["--describe", "--members", "--verbose"]), &[&format!("{topic}:0,1")]);
-        let kind = if flavour.modern { "Consumer" } else { "Classic" };
+        let kind = if variant.modern { "Consumer" } else { "Classic" };
         let listed = tools.run(GROUPS, &["--bootstrap-server", "@", "--list", "--state", "Stable"]);
         assert!(listed.lines().any(|line| line.starts_with(&topic) && line.contains("Stable")), "{listed}");
         let listed = tools.run(GROUPS, &["--bootstrap-server", "@", "--list", "--type", kind]);
@@ -69,14 +69,14 @@ fn kafka_consumer_groups_describes_resets_and_deletes() {
         let reset = ["--reset-offsets", "--topic", &topic, "--to-offset", "3"];
         // The tool refuses to reset offsets of an active group: it prints a message, changes nothing and exits with 0.
         assert_contains(&about(&[&reset[..], &["--execute"]].concat()), &["inactive"]);
-        assert!(committed(clients, flavour, &topic, &topic).into_values().eq([10; 2]));
+        assert!(committed(clients, variant, &topic, &topic).into_values().eq([10; 2]));
         member.leave();
         about(&[&reset[..], &["--dry-run"]].concat());
-        assert!(committed(clients, flavour, &topic, &topic).into_values().eq([10; 2]), "a dry run");
+        assert!(committed(clients, variant, &topic, &topic).into_values().eq([10; 2]), "a dry run");
         about(&[&reset[..], &["--execute"]].concat());
-        assert!(committed(clients, flavour, &topic, &topic).into_values().eq([3; 2]));
+        assert!(committed(clients, variant, &topic, &topic).into_values().eq([3; 2]));
         about(&["--delete-offsets", "--topic", &format!("{topic}:1")]);
-        assert_eq!(committed(clients, flavour, &topic, &topic), [(0, 3)].into());
+        assert_eq!(committed(clients, variant, &topic, &topic), [(0, 3)].into());
         assert_contains(&about(&["--delete"]), &["successful"]);
         let listed = tools.run(GROUPS, &["--bootstrap-server", "@", "--list"]);
         assert!(!listed.contains(&topic), "{listed}");
@@ -91,9 +91,9 @@ fn kafkas_tools_read_the_offsets_topic() {
     // With one partition and no other groups, the end offset says how many records there are to read.
     let broker = Broker::start_dev(&["--set", "offsets.topic.num.partitions=1"]);
     let clients = &Clients::of(&broker);
-    let topics = [CLASSIC, MODERN].map(|flavour| {
-        let topic = flavour.own("decoded");
-        group_of(clients, flavour, &topic).leave();
+    let topics = [CLASSIC, CONSUMER_PROTOCOL].map(|variant| {
+        let topic = variant.own("decoded");
+        group_of(clients, variant, &topic).leave();
         topic
     });
     let Some(tools) = Tools::on(broker.bootstrap()) else { return };

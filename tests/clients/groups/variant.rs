@@ -10,7 +10,7 @@ use crate::clients::fixture::LONG_SESSION_MS;
 
 /// A client with one of its protocols and assignors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Flavour {
+pub struct Variant {
     pub family: Family,
     /// The consumer protocol (KIP-848) instead of the classic one.
     pub modern: bool,
@@ -18,16 +18,16 @@ pub struct Flavour {
     pub strategy: Option<&'static str>,
 }
 
-const fn classic(family: Family, strategy: Option<&'static str>) -> Flavour {
-    Flavour { family, modern: false, strategy }
+const fn classic(family: Family, strategy: Option<&'static str>) -> Variant {
+    Variant { family, modern: false, strategy }
 }
 
-const fn modern(family: Family, strategy: Option<&'static str>) -> Flavour {
-    Flavour { family, modern: true, strategy }
+const fn modern(family: Family, strategy: Option<&'static str>) -> Variant {
+    Variant { family, modern: true, strategy }
 }
 
-/// All tested flavours.
-pub const ALL: [Flavour; 13] = [
+/// All tested variants.
+pub const ALL: [Variant; 13] = [
     classic(ConfluentKafka, None),
     classic(ConfluentKafka, Some("cooperative-sticky")),
     modern(ConfluentKafka, None),
@@ -43,7 +43,7 @@ pub const ALL: [Flavour; 13] = [
     modern(FranzGo, None),
 ];
 
-impl Flavour {
+impl Variant {
     /// A unique name, for messages and for names of topics and groups.
     pub fn name(self) -> String {
         let protocol = if self.modern { "consumer" } else { "classic" };
@@ -51,7 +51,7 @@ impl Flavour {
         format!("{}-{protocol}{strategy}", self.family.name())
     }
 
-    /// A name for a topic or group of this flavour's test, also unique on a broker that an earlier test run used.
+    /// A name for a topic or group of this variant's test, also unique on a broker that an earlier test run used.
     pub fn own(self, what: &str) -> String {
         format!("{what}-{}-{}", self.name(), std::process::id())
     }
@@ -91,34 +91,34 @@ impl Flavour {
     }
 }
 
-/// Runs `case` concurrently for each flavour that `applies` accepts; panics with the names of those that failed.
-pub fn everywhere(applies: impl Fn(Flavour) -> bool, case: impl Fn(Flavour) + Sync) {
+/// Runs `case` concurrently for each variant that `applies` accepts; panics with the names of those that failed.
+pub fn for_each_variant(applies: impl Fn(Variant) -> bool, case: impl Fn(Variant) + Sync) {
     let only = std::env::var("KETCD_TEST_FLAVOUR").unwrap_or_default();
-    let mut flavours = Vec::new();
-    for flavour in ALL.into_iter().filter(|flavour| applies(*flavour) && flavour.name().contains(&only)) {
-        match flavour.family.missing() {
-            Some(why) => skip(&format!("{}: {why}", flavour.name())),
-            None => flavours.push(flavour),
+    let mut variants = Vec::new();
+    for variant in ALL.into_iter().filter(|variant| applies(*variant) && variant.name().contains(&only)) {
+        match variant.family.missing() {
+            Some(why) => skip(&format!("{}: {why}", variant.name())),
+            None => variants.push(variant),
         }
     }
-    together(&flavours, case);
+    together(&variants, case);
 }
 
-/// Runs `case` concurrently for all `flavours`; panics with the names of those that failed.
-pub fn together(flavours: &[Flavour], case: impl Fn(Flavour) + Sync) {
+/// Runs `case` concurrently for all `variants`; panics with the names of those that failed.
+pub fn together(variants: &[Variant], case: impl Fn(Variant) + Sync) {
     let failed: Vec<String> = std::thread::scope(|scope| {
         let case = &case;
-        let running: Vec<_> = flavours
+        let running: Vec<_> = variants
             .iter()
             .copied()
-            .map(|flavour| (flavour, scope.spawn(move || catch_unwind(AssertUnwindSafe(|| case(flavour))))))
+            .map(|variant| (variant, scope.spawn(move || catch_unwind(AssertUnwindSafe(|| case(variant))))))
             .collect();
         let failed =
-            |(flavour, thread): (Flavour, std::thread::ScopedJoinHandle<'_, std::thread::Result<()>>)| {
+            |(variant, thread): (Variant, std::thread::ScopedJoinHandle<'_, std::thread::Result<()>>)| {
                 let error = thread.join().expect("panics are caught").err()?;
                 let text = error.downcast_ref::<String>().cloned();
                 let text = text.or_else(|| error.downcast_ref::<&str>().map(ToString::to_string));
-                Some(format!("--- {}: {}", flavour.name(), text.unwrap_or_default()))
+                Some(format!("--- {}: {}", variant.name(), text.unwrap_or_default()))
             };
         running.into_iter().filter_map(failed).collect()
     });

@@ -10,7 +10,7 @@ const PRINTED_MAX: usize = 20;
 
 /// A rule that a history broke.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Class {
+pub enum Violation {
     /// A record of a transaction was read that was aborted or that no producer wrote.
     Aborted,
     /// A reader read a part of a transaction only.
@@ -42,13 +42,13 @@ pub struct Report {
     /// How often a reader computed the sum of all balances.
     pub totals: u64,
     pub receipts: u64,
-    pub violations: BTreeMap<Class, Vec<String>>,
+    pub violations: BTreeMap<Violation, Vec<String>>,
     /// How often transactions ended with an error, by error.
     errors: BTreeMap<String, u64>,
 }
 
 impl Report {
-    fn add(&mut self, class: Class, what: String) {
+    fn add(&mut self, class: Violation, what: String) {
         self.violations.entry(class).or_default().push(what);
     }
 }
@@ -64,7 +64,7 @@ impl fmt::Display for Report {
         writeln!(
             f,
             "the total was 0 at {} of {} times; {} receipts",
-            self.totals - self.count(Class::Total),
+            self.totals - self.count(Violation::Total),
             self.totals,
             self.receipts
         )?;
@@ -82,7 +82,7 @@ impl fmt::Display for Report {
 }
 
 impl Report {
-    fn count(&self, class: Class) -> u64 {
+    fn count(&self, class: Violation) -> u64 {
         self.violations.get(&class).map_or(0, |all| all.len() as u64)
     }
 }
@@ -127,7 +127,7 @@ pub fn check(entries: &[Entry]) -> Report {
                 }
                 report.totals += 1;
                 if reader.total != 0 {
-                    report.add(Class::Total, format!("{client}: {} after {entry:?}", reader.total));
+                    report.add(Violation::Total, format!("{client}: {} after {entry:?}", reader.total));
                 }
             }
             Op::Receipts { partition, receipts } => {
@@ -136,7 +136,7 @@ pub fn check(entries: &[Entry]) -> Report {
                     reader.receipt(client, *partition, receipt, &mut report);
                 }
             }
-            Op::Error { why } => report.add(Class::ClientError, format!("{client}: {why}")),
+            Op::Error { why } => report.add(Violation::ClientError, format!("{client}: {why}")),
             _ => {}
         }
     }
@@ -184,21 +184,21 @@ impl Reader {
         let what = || format!("{client}, partition {partition}: {run:?}");
         let next = self.next.entry(partition).or_default();
         if run.offset < *next {
-            report.add(Class::Reordered, format!("{}: offset {next} was next", what()));
+            report.add(Violation::Reordered, format!("{}: offset {next} was next", what()));
         }
         *next = run.offset + run.count;
         *self.records.entry(partition).or_default() += run.count;
         let last = self.last.entry((partition, run.producer)).or_insert(run.number);
         if run.number < *last {
-            report.add(Class::Reordered, format!("{} after transaction {last}", what()));
+            report.add(Violation::Reordered, format!("{} after transaction {last}", what()));
         }
         *last = run.number;
         let read = self.read.entry(id).or_default();
         let part = read.entry(partition).or_insert(Part { partition, count: 0, sum: 0 });
         if run.first < part.count {
-            report.add(Class::Duplicate, format!("{}: already read: {part:?}", what()));
+            report.add(Violation::Duplicate, format!("{}: already read: {part:?}", what()));
         } else if run.first > part.count {
-            report.add(Class::Partial, format!("{}: only read before: {part:?}", what()));
+            report.add(Violation::Partial, format!("{}: only read before: {part:?}", what()));
         }
         part.count += run.count;
         part.sum += run.sum;
@@ -208,7 +208,7 @@ impl Reader {
                     self.total += read.values().map(|part| part.sum).sum::<i64>();
                 }
             }
-            _ => report.add(Class::Aborted, what()),
+            _ => report.add(Violation::Aborted, what()),
         }
     }
 
@@ -218,7 +218,7 @@ impl Reader {
         if receipt.from != *end {
             let why =
                 format!("{client}, partition {partition}: {receipt:?} after a receipt that ends at {end}");
-            report.add(Class::Receipts, why);
+            report.add(Violation::Receipts, why);
         }
         *end = receipt.to;
         *count += receipt.count;
@@ -228,10 +228,12 @@ impl Reader {
     fn finish(&self, client: &str, written: &HashMap<Id, Written>, report: &mut Report) {
         for (id, written) in written {
             match self.read.get(id) {
-                None if written.state == State::Ok => report.add(Class::Lost, format!("{client}: {id:?}")),
+                None if written.state == State::Ok => {
+                    report.add(Violation::Lost, format!("{client}: {id:?}"))
+                }
                 Some(read) if written.state != State::Fail && *read != written.parts => {
                     let why = format!("{client}: {id:?} wrote {:?}, read was {read:?}", written.parts);
-                    report.add(Class::Partial, why);
+                    report.add(Violation::Partial, why);
                 }
                 _ => {}
             }
@@ -242,7 +244,7 @@ impl Reader {
                 let why = format!(
                     "{client}: receipts in {partition} for {count} records of {of}, which has {read}"
                 );
-                report.add(Class::Receipts, why);
+                report.add(Violation::Receipts, why);
             }
         }
     }
@@ -258,7 +260,7 @@ fn agree(written: &HashMap<Id, Written>, readers: &BTreeMap<&str, Reader>, repor
             .collect();
         report.unknown.0 += u64::from(!read.is_empty());
         if !read.is_empty() && read.len() != readers.len() {
-            report.add(Class::Disagreement, format!("{id:?} was read by {read:?} only"));
+            report.add(Violation::Disagreement, format!("{id:?} was read by {read:?} only"));
         }
     }
 }

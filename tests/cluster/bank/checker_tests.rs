@@ -2,7 +2,7 @@
 
 use harness::load::history::{Entry, Op, Part, Receipt, State, Transfers};
 
-use super::checker::{Class, check};
+use super::checker::{Violation, check};
 
 const READER: &str = "reader";
 
@@ -48,7 +48,7 @@ fn good() -> Vec<Entry> {
 
 /// Asserts that `entries` has violations of these classes only.
 #[track_caller]
-fn only(entries: &[Entry], classes: &[Class]) {
+fn only(entries: &[Entry], classes: &[Violation]) {
     let report = check(entries);
     assert_eq!(report.violations.keys().copied().collect::<Vec<_>>(), classes, "{report}");
 }
@@ -65,9 +65,9 @@ fn valid_transactions_have_no_violations() {
 fn record_of_aborted_transaction_is_reported() {
     let mut entries = good();
     entries[1] = transaction(1, State::Fail);
-    only(&entries, &[Class::Aborted]);
+    only(&entries, &[Violation::Aborted]);
     entries.remove(1);
-    only(&entries, &[Class::Aborted]);
+    only(&entries, &[Violation::Aborted]);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn missing_half_of_a_transaction_is_reported() {
     for half in [8, 9] {
         let mut entries = good();
         entries.remove(half);
-        only(&entries, &[Class::Partial]);
+        only(&entries, &[Violation::Partial]);
     }
 }
 
@@ -83,14 +83,14 @@ fn missing_half_of_a_transaction_is_reported() {
 fn missing_committed_transaction_is_reported() {
     let mut entries = good();
     entries.push(transaction(4, State::Ok));
-    only(&entries, &[Class::Lost]);
+    only(&entries, &[Violation::Lost]);
 }
 
 #[test]
 fn transaction_read_twice_is_reported() {
     let mut entries = good();
     entries.extend([read(READER, 1, 12, 3)]);
-    only(&entries, &[Class::Partial, Class::Duplicate]);
+    only(&entries, &[Violation::Partial, Violation::Duplicate]);
 }
 
 #[test]
@@ -98,10 +98,10 @@ fn transactions_in_another_order_are_reported() {
     let mut entries = good();
     entries[5] = read(READER, 1, 0, 1);
     entries[8] = read(READER, 1, 3, 0);
-    only(&entries, &[Class::Reordered]);
+    only(&entries, &[Violation::Reordered]);
     let mut entries = good();
     entries[8] = read(READER, 1, 1, 1);
-    only(&entries, &[Class::Reordered]);
+    only(&entries, &[Violation::Reordered]);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn changed_amount_is_reported() {
     parts[0].sum = -4;
     let Op::Transfers { runs, .. } = &mut entries[4].op else { unreachable!() };
     runs[0].sum = -4;
-    only(&entries, &[Class::Total]);
+    only(&entries, &[Violation::Total]);
 }
 
 #[test]
@@ -124,17 +124,17 @@ fn readers_that_disagree_are_reported() {
             .into_iter()
             .filter(|entry| !matches!(&entry.op, Op::Transfers { runs, .. } if runs[0].number == 3)),
     );
-    only(&entries, &[Class::Disagreement]);
+    only(&entries, &[Violation::Disagreement]);
 }
 
 #[test]
 fn gaps_and_overlaps_of_receipts_are_reported() {
     let mut entries = good();
     entries.pop();
-    only(&entries, &[Class::Receipts]);
+    only(&entries, &[Violation::Receipts]);
     for from in [4, 6] {
         entries.push(receipt(from, 11, 2));
-        only(&entries, &[Class::Receipts]);
+        only(&entries, &[Violation::Receipts]);
         entries.pop();
     }
 }
@@ -143,5 +143,5 @@ fn gaps_and_overlaps_of_receipts_are_reported() {
 fn errors_of_clients_are_reported() {
     let mut entries = good();
     entries.push(line("a", Op::Error { why: "stopped".to_owned() }));
-    only(&entries, &[Class::ClientError]);
+    only(&entries, &[Violation::ClientError]);
 }

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use harness::load::agent::{Agent, Family};
 use harness::load::history::History;
-use harness::load::leaders::Directory;
+use harness::load::leaders::Leaders;
 use harness::{Cluster, TIMEOUT, Wait, skip};
 
 pub use checker::Report;
@@ -39,11 +39,11 @@ const FAMILIES: [Family; 2] = [Family::Java, Family::Librdkafka];
 /// `transaction.timeout.ms` of all producers.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a broker may take to answer before the next one is asked.
-const ANSWER: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The amount of work of each program.
 #[derive(Debug, Clone, Copy)]
-pub struct Work {
+pub struct Workload {
     pub producers: i64,
     /// Records per second of each producer.
     pub per_second: u32,
@@ -52,20 +52,20 @@ pub struct Work {
 /// The running programs.
 pub struct Bank {
     history: Arc<History>,
-    directory: Arc<Directory>,
+    leaders: Arc<Leaders>,
     agents: Vec<Agent>,
     bootstraps: Vec<String>,
-    work: Work,
+    work: Workload,
 }
 
 impl Bank {
     /// Creates the topic, starts the programs and waits until every producer has committed. `None` if a program is missing.
-    pub async fn start(cluster: &Cluster, work: Work) -> Option<Self> {
+    pub async fn start(cluster: &Cluster, work: Workload) -> Option<Self> {
         let partitions = PARTITIONS + FAMILIES.len() as i32;
         cluster.create_topic(TOPIC, partitions, 3, &[("retention.ms", "-1")]).await;
         cluster.until_in_sync(TOPIC).await;
         let history = History::new();
-        let directory = Directory::new(&cluster.bootstraps(), TOPIC, ANSWER, &history);
+        let leaders = Leaders::new(&cluster.bootstraps(), TOPIC, REQUEST_TIMEOUT, &history);
         let mut agents = Vec::new();
         for (receipts, family) in (PARTITIONS..).zip(FAMILIES) {
             let arguments = [
@@ -87,7 +87,7 @@ impl Bank {
                 }
             }
         }
-        let bank = Self { history, directory, agents, bootstraps: cluster.bootstraps(), work };
+        let bank = Self { history, leaders, agents, bootstraps: cluster.bootstraps(), work };
         bank.progress("start of the transactions").await;
         Some(bank)
     }
@@ -144,13 +144,13 @@ impl Bank {
         cluster.heal();
         self.progress("after the last fault").await;
         self.all_do("stop").await;
-        let open = open::until_none(cluster, &self.directory).await;
+        let open = open::until_none(cluster, &self.leaders).await;
         let open =
             open.unwrap_or_else(|open| panic!("open after the timeout: {open}{}", self.history.keep()));
-        let mut ends = self.directory.ends().await;
+        let mut ends = self.leaders.ends().await;
         ends.retain(|&partition, _| partition < PARTITIONS);
         self.all_do(&format!("settle {}", serde_json::to_string(&ends).unwrap())).await;
-        let ends = self.directory.ends().await;
+        let ends = self.leaders.ends().await;
         self.all_do(&format!("drain {}", serde_json::to_string(&ends).unwrap())).await;
         let entries = self.history.entries();
         let report =

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use harness::client::text;
 use harness::load::history::History;
-use harness::load::leaders::Directory;
+use harness::load::leaders::Leaders;
 use harness::{Cluster, TIMEOUT, Wait};
 use ketcd::client::messages::ListTransactionsRequest;
 use ketcd::client::{BrokerConn, ClientError};
@@ -14,9 +14,9 @@ const OPEN_STATES: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
 
 /// Waits until no coordinator has an open transaction, and the last stable offset of every partition is its high watermark. Returns how
 /// long that took, or what is still open after [`TIMEOUT`].
-pub async fn until_none(cluster: &Cluster, topic: &Directory) -> Result<Duration, String> {
+pub async fn until_none(cluster: &Cluster, topic: &Leaders) -> Result<Duration, String> {
     let wait = Wait::until("no transaction is open").times(2);
-    let offsets = Directory::new(&cluster.bootstraps(), OFFSETS_TOPIC, super::ANSWER, &History::new());
+    let offsets = Leaders::new(&cluster.bootstraps(), OFFSETS_TOPIC, super::REQUEST_TIMEOUT, &History::new());
     loop {
         let mut open = Vec::new();
         for bootstrap in cluster.bootstraps() {
@@ -24,8 +24,8 @@ pub async fn until_none(cluster: &Cluster, topic: &Directory) -> Result<Duration
         }
         // The partitions take many requests, so they are asked last.
         if open.is_empty() {
-            for directory in [topic, &*offsets] {
-                open.extend(in_partitions(directory).await);
+            for leaders in [topic, &*offsets] {
+                open.extend(in_partitions(leaders).await);
             }
         }
         if open.is_empty() {
@@ -47,7 +47,7 @@ pub async fn at_coordinator(bootstrap: &str, states: &[&str]) -> Vec<String> {
 }
 
 async fn list(bootstrap: &str, states: &[&str]) -> Result<Vec<String>, ClientError> {
-    let mut peer = BrokerConn::connect(bootstrap, "bank", super::ANSWER).await?;
+    let mut peer = BrokerConn::connect(bootstrap, "bank", super::REQUEST_TIMEOUT).await?;
     let states = states.iter().map(|state| text(state)).collect();
     let request = ListTransactionsRequest::default().with_state_filters(states).with_duration_filter(-1);
     let answer = peer.call(&request).await?;
@@ -59,13 +59,13 @@ async fn list(bootstrap: &str, states: &[&str]) -> Result<Vec<String>, ClientErr
     Ok(open.chain(loading).collect())
 }
 
-async fn in_partitions(directory: &Directory) -> Vec<String> {
-    directory.refresh(Duration::from_millis(50)).await;
+async fn in_partitions(leaders: &Leaders) -> Vec<String> {
+    leaders.refresh(Duration::from_millis(50)).await;
     let mut open = Vec::new();
-    for &partition in directory.view().partitions.keys() {
-        let (stable, latest) = (directory.stable(partition).await, directory.latest(partition).await);
+    for &partition in leaders.view().partitions.keys() {
+        let (stable, latest) = (leaders.stable(partition).await, leaders.latest(partition).await);
         if stable.is_none() || stable != latest {
-            open.push(format!("{} {partition}: stable to {stable:?} of {latest:?}", directory.topic));
+            open.push(format!("{} {partition}: stable to {stable:?} of {latest:?}", leaders.topic));
         }
     }
     open

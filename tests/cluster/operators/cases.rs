@@ -4,9 +4,9 @@ use harness::{client, eventually_blocking, scenario};
 
 use super::Operator;
 use super::records::BROKEN;
-use super::restores::{Restore, Way};
+use super::restores::{Restore, RestoreMethod};
 
-const fn under_running_brokers(way: Way) -> Restore {
+const fn under_running_brokers(way: RestoreMethod) -> Restore {
     Restore { way, stopped: Vec::new(), new_disk: None }
 }
 
@@ -16,7 +16,7 @@ async fn replace_after_a_move(bug: Option<&'static str>) {
     let topic = operator.create_topic(1, 2, false).await;
     let backup = operator.backup();
     operator.reassign(&topic).await;
-    operator.restore(under_running_brokers(Way::Replace(backup))).await;
+    operator.restore(under_running_brokers(RestoreMethod::Replace(backup))).await;
     operator.repair().await;
     operator.check().await;
 }
@@ -41,7 +41,9 @@ async fn snapshots_that_lack_one_change(bug: Option<&'static str>) {
             "a longer retention" => operator.set_retention(&topic, "-1").await,
             _ => operator.undelete(topic.clone()).await,
         }
-        operator.restore(under_running_brokers(Way::Snapshot { path, raises_revision: true })).await;
+        operator
+            .restore(under_running_brokers(RestoreMethod::Snapshot { path, raises_revision: true }))
+            .await;
         assert!(operator.refusals() > refusals, "{BROKEN} no broker misses {lost}");
         operator.repair().await;
         operator.check().await;
@@ -60,7 +62,9 @@ fn snapshot_that_lacks_nothing_raises_no_alarm_at_a_later_start() {
         let scratch = operator.create_topic(1, 1, false).await;
         operator.create_topic(1, 3, false).await;
         let path = operator.snapshot();
-        operator.restore(under_running_brokers(Way::Snapshot { path, raises_revision: true })).await;
+        operator
+            .restore(under_running_brokers(RestoreMethod::Snapshot { path, raises_revision: true }))
+            .await;
         operator.repair().await;
         let other = operator.cluster.view(&scratch).await.partitions[&0].leader % 4 + 1;
         operator.cluster.stop(other);
@@ -82,7 +86,9 @@ fn older_snapshot_is_noticed_after_an_earlier_restore() {
         operator.create_topic(1, 2, false).await;
         (0..10).for_each(|_| operator.allow());
         let newer = operator.snapshot();
-        operator.restore(under_running_brokers(Way::Snapshot { path: newer, raises_revision: false })).await;
+        operator
+            .restore(under_running_brokers(RestoreMethod::Snapshot { path: newer, raises_revision: false }))
+            .await;
         operator.repair().await;
         let (running, refusals) = (operator.cluster.running(), operator.refusals());
         running.iter().for_each(|id| operator.cluster.freeze(*id));
@@ -107,7 +113,9 @@ async fn older_backup_after_the_loss_of_etcd(bug: Option<&'static str>) {
     let mut stopped = operator.cluster.ids();
     let leader = operator.cluster.view(&topic).await.partitions[&0].leader;
     stopped.sort_by_key(|id| *id == leader);
-    operator.restore(Restore { way: Way::Lost(Some(backup)), new_disk: Some(stopped[0]), stopped }).await;
+    operator
+        .restore(Restore { way: RestoreMethod::Lost(Some(backup)), new_disk: Some(stopped[0]), stopped })
+        .await;
     operator.cluster.until(&topic, "the added partition is back", |view| view.partitions.len() == 2).await;
     operator.check().await;
     eventually_blocking("health names what is held", || {
@@ -140,7 +148,7 @@ fn topic_that_gets_its_old_name_back_is_served_with_its_later_retention() {
         });
         operator.cluster.until_in_sync("other").await;
         operator.records.topics().get_mut(&topic).unwrap().is_deleted = false;
-        operator.restore(under_running_brokers(Way::Lost(Some(backup)))).await;
+        operator.restore(under_running_brokers(RestoreMethod::Lost(Some(backup)))).await;
         operator.cluster.until(&topic, "it has its old name", |view| view.is_led()).await;
         operator.check().await;
     });

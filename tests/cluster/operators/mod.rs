@@ -12,24 +12,24 @@ mod restores;
 use std::collections::BTreeSet;
 
 use harness::cluster::Options;
-use harness::program::{self, Ended};
+use harness::program::{self, CommandOutput};
 use harness::{Cluster, Random, Weight, block_on, directory, seed, skip};
 use tempfile::TempDir;
 
 use records::Records;
-use restores::Saved;
+use restores::SavedMetadata;
 
 /// Histories in `make test-all`. `KETCD_HISTORIES` sets another number.
 const HISTORIES: u64 = 3;
 /// Histories that run side by side: they mostly wait.
-const AT_ONCE: u64 = 3;
+const CONCURRENT_HISTORIES: u64 = 3;
 
 struct Operator {
     cluster: Cluster,
     random: Random,
     records: Records,
     /// Backups and snapshots.
-    saved: Vec<Saved>,
+    saved: Vec<SavedMetadata>,
     files: TempDir,
     /// The users whose ACL is there, and those whose ACL was removed and must stay so.
     allowed: BTreeSet<String>,
@@ -89,7 +89,7 @@ impl Operator {
     }
 
     /// Runs a command line against the running brokers, or against etcd.
-    fn attempt(&self, line: &str) -> Ended {
+    fn attempt(&self, line: &str) -> CommandOutput {
         let (etcd, brokers) = (self.cluster.etcd.endpoint(), self.cluster.answering().join(","));
         let target = if line.starts_with("meta") {
             vec!["--etcd", &etcd, "--cluster", "ketcd"]
@@ -101,7 +101,7 @@ impl Operator {
 
     /// Runs a command that must succeed, and returns all that it has printed.
     fn run(&self, line: &str) -> String {
-        let Ended { code, stdout, stderr } = self.attempt(line);
+        let CommandOutput { code, stdout, stderr } = self.attempt(line);
         println!("$ ketcd {line}\n{stdout}{stderr}");
         assert_eq!(code, 0, "{line}: {stdout}{stderr}");
         stdout + &stderr
@@ -129,10 +129,10 @@ fn random_operator_loses_only_what_it_has_given_up() {
     let failures: Vec<String> = std::thread::scope(|scope| {
         let lane = |lane: u64| {
             scope.spawn(move || {
-                (lane..count).step_by(AT_ONCE as usize).find_map(|number| failed(first + number))
+                (lane..count).step_by(CONCURRENT_HISTORIES as usize).find_map(|number| failed(first + number))
             })
         };
-        let lanes: Vec<_> = (0..AT_ONCE).map(lane).collect();
+        let lanes: Vec<_> = (0..CONCURRENT_HISTORIES).map(lane).collect();
         lanes.into_iter().filter_map(|lane| lane.join().unwrap()).collect()
     });
     assert!(failures.is_empty(), "{}", failures.join("\n"));

@@ -9,14 +9,14 @@ use super::Operator;
 use super::records::SHORT_MS;
 
 /// How long a broker starts after another: long enough for an election that does not wait for it.
-const LATE: Duration = Duration::from_millis(700);
+const START_DELAY: Duration = Duration::from_millis(700);
 /// Other clients of etcd may take its revision beyond the one that brokers have seen.
 const OTHER_WRITES: u32 = 400;
 /// What a broker logs if it does not follow etcd, at its start or later.
 const REFUSALS: [&str; 2] = ["the start waits for an operator", "refused the state of etcd"];
 
 #[derive(Debug, Clone)]
-pub enum Saved {
+pub enum SavedMetadata {
     /// Of `ketcd meta backup`.
     Backup(PathBuf),
     /// Of `etcdctl snapshot save`.
@@ -25,7 +25,7 @@ pub enum Saved {
 
 /// How the metadata goes back.
 #[derive(Debug, Clone)]
-pub enum Way {
+pub enum RestoreMethod {
     /// `ketcd meta restore --replace` undoes a mistake.
     Replace(PathBuf),
     /// etcd is lost, and gets this backup, or else the copies of the brokers.
@@ -36,7 +36,7 @@ pub enum Way {
 
 #[derive(Debug, Clone)]
 pub struct Restore {
-    pub way: Way,
+    pub way: RestoreMethod,
     /// The brokers that do not run meanwhile, in the order of their starts.
     pub stopped: Vec<i32>,
     pub new_disk: Option<i32>,
@@ -45,9 +45,9 @@ pub struct Restore {
 impl Operator {
     pub(super) fn save(&mut self) {
         let saved = if self.random.chance(60) {
-            Saved::Backup(self.backup())
+            SavedMetadata::Backup(self.backup())
         } else {
-            Saved::Snapshot(self.snapshot())
+            SavedMetadata::Snapshot(self.snapshot())
         };
         self.saved.push(saved);
     }
@@ -77,9 +77,11 @@ impl Operator {
             .await
             .filter(|id| stopped.contains(id) && self.random.chance(40));
         let way = match self.random.pick(&self.saved) {
-            Saved::Snapshot(path) => Way::Snapshot { path, raises_revision: self.random.chance(60) },
-            Saved::Backup(path) if self.random.chance(50) => Way::Replace(path),
-            Saved::Backup(path) => Way::Lost(Some(path).filter(|_| self.random.chance(70))),
+            SavedMetadata::Snapshot(path) => {
+                RestoreMethod::Snapshot { path, raises_revision: self.random.chance(60) }
+            }
+            SavedMetadata::Backup(path) if self.random.chance(50) => RestoreMethod::Replace(path),
+            SavedMetadata::Backup(path) => RestoreMethod::Lost(Some(path).filter(|_| self.random.chance(70))),
         };
         Restore { way, stopped, new_disk }
     }
@@ -101,15 +103,19 @@ impl Operator {
         // The operator has given these up. One that comes back may have any setting of its past.
         self.records.topics().retain(|_, topic| !topic.is_deleted);
         let mut refusals = self.refusals();
-        let is_snapshot = matches!(way, Way::Snapshot { .. });
+        let is_snapshot = matches!(way, RestoreMethod::Snapshot { .. });
         match way {
-            Way::Replace(path) => self.confirm(&format!("meta restore {} --replace", path.display())),
-            Way::Lost(path) => {
+            RestoreMethod::Replace(path) => {
+                self.confirm(&format!("meta restore {} --replace", path.display()))
+            }
+            RestoreMethod::Lost(path) => {
                 self.cluster.etcd.restart_empty().await;
                 let from = path.map(|path| path.display().to_string()).or_else(|| self.copies());
                 self.confirm(&format!("meta restore {}", from.expect("a broker has a copy")));
             }
-            Way::Snapshot { path, raises_revision } => self.restore_snapshot(&path, raises_revision).await,
+            RestoreMethod::Snapshot { path, raises_revision } => {
+                self.restore_snapshot(&path, raises_revision).await
+            }
         }
         for id in stopped {
             let from = self.cluster.at(id).line_count();
@@ -118,7 +124,7 @@ impl Operator {
             eventually_blocking("the broker serves or waits", || {
                 broker.lines_with(from, "broker serves") + broker.lines_with(from, REFUSALS[0]) > 0
             });
-            pause(LATE).await;
+            pause(START_DELAY).await;
             if is_snapshot && self.random.chance(30) {
                 self.decide_if_refused(&mut refusals);
             }

@@ -6,16 +6,16 @@ use harness::load::group::{Kind, coordinator_of};
 use harness::{Cluster, client, scenario};
 
 use super::cluster;
-use crate::cluster::bank::{Bank, TOPIC, Work};
+use crate::cluster::bank::{Bank, TOPIC, Workload};
 
-const WORK: Work = Work { producers: 2, per_second: 400 };
+const WORKLOAD: Workload = Workload { producers: 2, per_second: 400 };
 
 #[test]
 fn transactions_stay_whole_while_brokers_and_etcd_fail() {
     scenario::run(async {
         let options = Options { session_ttl: SESSION_TTL, ..Options::default() };
         let Some(mut cluster) = cluster(options).await else { return };
-        let Some(bank) = Bank::start(&cluster, WORK).await else { return };
+        let Some(bank) = Bank::start(&cluster, WORKLOAD).await else { return };
         let leader = a_leader(&cluster).await;
         cluster.kill(leader);
         bank.progress("a leader is killed").await;
@@ -50,7 +50,7 @@ fn transactions_stay_whole_while_a_broker_is_disconnected() {
         let Some(mut cluster) = cluster(options).await else {
             return;
         };
-        let Some(bank) = Bank::start(&cluster, WORK).await else { return };
+        let Some(bank) = Bank::start(&cluster, WORKLOAD).await else { return };
         for cut in [Cut::FromAll, Cut::FromEtcd] {
             let victim = a_leader(&cluster).await;
             cut.make(&mut cluster, victim);

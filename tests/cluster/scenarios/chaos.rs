@@ -8,29 +8,29 @@
 use std::time::{Duration, Instant};
 
 use harness::cluster::{Options, REPLICA_LAG, SESSION_TTL};
-use harness::load::faults::{self, Count, Cut, Loss};
+use harness::load::faults::{self, Cut, InjectedFaults, Loss};
 use harness::load::health::HealthCheck;
-use harness::load::producer::Sending;
-use harness::load::{Load, TOPIC, Work, disk_faults};
+use harness::load::producer::ProducerOptions;
+use harness::load::{Load, TOPIC, Workload, disk_faults};
 use harness::{Cluster, Random, disk, scenario};
 
 use super::{cluster, name_servers};
 use crate::cluster::bank::{self, Bank};
-use crate::cluster::share_consumers::{self, Queues};
+use crate::cluster::share_consumers::{self, ShareConsumers};
 
 /// Small segments, so that they are sealed soon, and a frequent scrub that finds damage in segments that clients no longer read.
 const SETTINGS: [&str; 3] =
     ["log.segment.bytes=1048576", "log.scrub.interval.ms=1000", share_consumers::SETTING];
 
 /// 1,000,000 records in a few minutes, without faults.
-const TRANSACTIONS: bank::Work = bank::Work { producers: 6, per_second: 1000 };
+const TRANSACTIONS: bank::Workload = bank::Workload { producers: 6, per_second: 1000 };
 
 /// The records of the short run. A run with more is at full pace all the time, and has share groups.
 const FEW_RECORDS: u64 = 5_000;
 
 /// The amounts of a run.
 #[derive(Debug, Clone, Copy)]
-struct Dose {
+struct FaultCounts {
     kills: u32,
     pauses: u32,
     partitions: u32,
@@ -44,7 +44,7 @@ struct Dose {
     seed: u64,
 }
 
-impl Dose {
+impl FaultCounts {
     /// The amounts from the environment, with small defaults.
     fn from_environment() -> Self {
         let asked = |name: &str, usual: u64| {
@@ -68,12 +68,23 @@ impl Dose {
 }
 
 /// Prints the command that repeats a run, if that fails.
-struct Repeat(Dose);
+struct RepeatHint(FaultCounts);
 
-impl Drop for Repeat {
+impl Drop for RepeatHint {
     fn drop(&mut self) {
-        let Dose { kills, pauses, partitions, outages, flips, disks, names, records, bank, minutes, seed } =
-            self.0;
+        let FaultCounts {
+            kills,
+            pauses,
+            partitions,
+            outages,
+            flips,
+            disks,
+            names,
+            records,
+            bank,
+            minutes,
+            seed,
+        } = self.0;
         let release = if cfg!(debug_assertions) { "" } else { " --release" };
         if std::thread::panicking() {
             eprintln!(
@@ -103,43 +114,44 @@ enum Fault {
 
 #[test]
 fn random_faults_lose_no_acknowledged_record() {
-    let dose = Dose::from_environment();
-    eprintln!("{dose:?}");
-    let _repeat = Repeat(dose);
-    let dose = Dose { disks: if disk::are_possible() { dose.disks } else { 0 }, ..dose };
+    let counts = FaultCounts::from_environment();
+    eprintln!("{counts:?}");
+    let _repeat = RepeatHint(counts);
+    let counts = FaultCounts { disks: if disk::are_possible() { counts.disks } else { 0 }, ..counts };
     let settings = SETTINGS.map(str::to_owned).to_vec();
     let options = Options {
         etcds: 3,
-        disks: dose.disks > 0,
+        disks: counts.disks > 0,
         session_ttl: SESSION_TTL,
         replica_lag: REPLICA_LAG,
         settings,
         ..Options::default()
     };
-    if dose.partitions + dose.names > 0 && scenario::has_networks() {
+    if counts.partitions + counts.names > 0 && scenario::has_networks() {
         scenario::run_in_network(move |network| {
-            let network = if dose.names > 0 { network.with_names() } else { network };
-            run(Options { network: Some(network), ..options }, dose)
+            let network = if counts.names > 0 { network.with_names() } else { network };
+            run(Options { network: Some(network), ..options }, counts)
         });
     } else {
-        scenario::run(run(options, Dose { partitions: 0, names: 0, ..dose }));
+        scenario::run(run(options, FaultCounts { partitions: 0, names: 0, ..counts }));
     }
 }
 
-async fn run(options: Options, dose: Dose) {
+async fn run(options: Options, counts: FaultCounts) {
     let Some(mut cluster) = cluster(options).await else { return };
-    let sending = Sending { records: 20, pause: Duration::from_millis(20), ..Sending::default() };
-    let work = if dose.records > FEW_RECORDS { Work::at_full_pace() } else { Work::default() };
-    let mut load = Load::start(&cluster, Work { sending, ..work }).await;
-    let bank = if dose.bank > 0 { Bank::start(&cluster, TRANSACTIONS).await } else { None };
-    let queues = if dose.records > FEW_RECORDS { Queues::start(&cluster).await } else { None };
+    let sending =
+        ProducerOptions { records: 20, pause: Duration::from_millis(20), ..ProducerOptions::default() };
+    let work = if counts.records > FEW_RECORDS { Workload::at_full_pace() } else { Workload::default() };
+    let mut load = Load::start(&cluster, Workload { sending, ..work }).await;
+    let bank = if counts.bank > 0 { Bank::start(&cluster, TRANSACTIONS).await } else { None };
+    let queues = if counts.records > FEW_RECORDS { ShareConsumers::start(&cluster).await } else { None };
     let health = HealthCheck::start(&load, &cluster.bootstraps());
     let begun = Instant::now();
-    let mut random = Random::new(dose.seed);
-    let mut count = Count::default();
-    while begun.elapsed() < Duration::from_secs(dose.minutes * 60) {
-        let Some(fault) = next(&mut random, dose, count) else { break };
-        happens(fault, &mut cluster, &load, &mut random, dose, &mut count).await;
+    let mut random = Random::new(counts.seed);
+    let mut count = InjectedFaults::default();
+    while begun.elapsed() < Duration::from_secs(counts.minutes * 60) {
+        let Some(fault) = next(&mut random, counts, count) else { break };
+        happens(fault, &mut cluster, &load, &mut random, counts, &mut count).await;
         assert!(load.history.errors().is_empty(), "{:?}", load.history.errors());
         // Every third fault happens before the cluster has recovered from the last one, except after damage to a disk.
         if random.below(3) > 0 {
@@ -156,10 +168,10 @@ async fn run(options: Options, dose: Dose) {
         faults::kill(&mut cluster, &load, leader, &mut count).await;
     }
     let missing = || {
-        load.history.acked().1 < dose.records
-            || bank.as_ref().is_some_and(|bank| bank.committed_records() < dose.bank)
+        load.history.acked().1 < counts.records
+            || bank.as_ref().is_some_and(|bank| bank.committed_records() < counts.bank)
     };
-    while missing() && begun.elapsed() < Duration::from_secs(dose.minutes * 60) {
+    while missing() && begun.elapsed() < Duration::from_secs(counts.minutes * 60) {
         load.progress(&load.window("until the records are there")).await;
     }
     drop(health);
@@ -189,18 +201,18 @@ async fn run(options: Options, dose: Dose) {
 }
 
 /// A random fault of those that are still due; `None` if none is.
-fn next(random: &mut Random, dose: Dose, done: Count) -> Option<Fault> {
+fn next(random: &mut Random, counts: FaultCounts, done: InjectedFaults) -> Option<Fault> {
     let kill = if random.below(10) == 0 { Fault::KillAll } else { Fault::Kill };
     let due = [
-        (kill, dose.kills.saturating_sub(done.kills)),
-        (Fault::Pause, dose.pauses.saturating_sub(done.pauses)),
-        (Fault::Partition, dose.partitions.saturating_sub(done.partitions)),
-        (Fault::SlowNameServer, dose.names.saturating_sub(done.slow_name_servers)),
-        (Fault::Outage, dose.outages.saturating_sub(done.etcd_outages)),
-        (Fault::FlippedBit, dose.flips.saturating_sub(done.flipped_bits)),
-        (Fault::FailedDisk, dose.disks.saturating_sub(done.failed_disks)),
-        (Fault::FrozenDisk, dose.disks.saturating_sub(done.frozen_disks)),
-        (Fault::FailedFolder, dose.disks.saturating_sub(done.failed_folders)),
+        (kill, counts.kills.saturating_sub(done.kills)),
+        (Fault::Pause, counts.pauses.saturating_sub(done.pauses)),
+        (Fault::Partition, counts.partitions.saturating_sub(done.partitions)),
+        (Fault::SlowNameServer, counts.names.saturating_sub(done.slow_name_servers)),
+        (Fault::Outage, counts.outages.saturating_sub(done.etcd_outages)),
+        (Fault::FlippedBit, counts.flips.saturating_sub(done.flipped_bits)),
+        (Fault::FailedDisk, counts.disks.saturating_sub(done.failed_disks)),
+        (Fault::FrozenDisk, counts.disks.saturating_sub(done.frozen_disks)),
+        (Fault::FailedFolder, counts.disks.saturating_sub(done.failed_folders)),
     ];
     let all: u32 = due.iter().map(|(_, left)| left).sum();
     let mut at = random.below(u64::from(all.max(1))) as u32;
@@ -218,8 +230,8 @@ async fn happens(
     cluster: &mut Cluster,
     load: &Load,
     random: &mut Random,
-    dose: Dose,
-    count: &mut Count,
+    counts: FaultCounts,
+    count: &mut InjectedFaults,
 ) {
     let ids = cluster.ids();
     let victim = match random.below(3) {
@@ -256,7 +268,7 @@ async fn happens(
         Fault::FailedDisk => faults::fail_disk(cluster, load, victim, count).await,
         Fault::FrozenDisk => disk_faults::freeze_disk(cluster, load, victim, count).await,
         Fault::FailedFolder => disk_faults::fail_folder(cluster, load, victim, count).await,
-        Fault::Outage if dose.outages > 1 && random.below(4) == 0 => {
+        Fault::Outage if counts.outages > 1 && random.below(4) == 0 => {
             let loss = random.pick(&[Loss::Killed, Loss::Frozen]);
             faults::etcd_leader_lost(cluster, load, loss).await;
             count.etcd_outages += 1;
@@ -264,7 +276,7 @@ async fn happens(
         Fault::Outage => {
             let loss = random.pick(&[Loss::Killed, Loss::Frozen]);
             // In a long run, one outage lasts two minutes.
-            let long = dose.outages > 1 && count.etcd_outages == 0;
+            let long = counts.outages > 1 && count.etcd_outages == 0;
             let seconds = if long { 120 } else { 6 + random.below(10) };
             faults::etcd_outage(cluster, load, loss, Duration::from_secs(seconds), count).await;
         }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use harness::cluster::{Options, SESSION_TTL};
-use harness::load::faults::{self, Count, Loss};
-use harness::load::{Load, TOPIC, Work};
+use harness::load::faults::{self, InjectedFaults, Loss};
+use harness::load::{Load, TOPIC, Workload};
 use harness::scenario;
 
 use super::cluster;
@@ -19,7 +19,7 @@ fn etcd_leader_change_moves_no_partition_leader() {
     scenario::run(async {
         let options = Options { etcds: 3, session_ttl: RENEWED_SESSION_TTL, ..Options::default() };
         let Some(mut cluster) = cluster(options).await else { return };
-        let load = Load::start(&cluster, Work::default()).await;
+        let load = Load::start(&cluster, Workload::default()).await;
         let before = cluster.view(TOPIC).await;
         for loss in [Loss::Killed, Loss::Frozen] {
             faults::etcd_leader_lost(&mut cluster, &load, loss).await;
@@ -37,8 +37,8 @@ fn acks_continue_while_etcd_is_away() {
     scenario::run(async {
         let options = Options { session_ttl: SESSION_TTL, ..Options::default() };
         let Some(mut cluster) = cluster(options).await else { return };
-        let load = Load::start(&cluster, Work::default()).await;
-        let mut count = Count::default();
+        let load = Load::start(&cluster, Workload::default()).await;
+        let mut count = InjectedFaults::default();
         faults::etcd_outage(&mut cluster, &load, Loss::Killed, OUTAGE, &mut count).await;
         faults::etcd_outage(&mut cluster, &load, Loss::Frozen, OUTAGE, &mut count).await;
         load.finish(&mut cluster).await;

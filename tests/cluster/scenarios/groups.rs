@@ -1,9 +1,9 @@
 //! A consumer group continues when its coordinator is killed, paused or stopped.
 
 use harness::cluster::Options;
-use harness::load::faults::{self, Count};
+use harness::load::faults::{self, InjectedFaults};
 use harness::load::group::{self, PARTITIONS, caught_up, commits_go_on, coordinator};
-use harness::load::{Load, Work};
+use harness::load::{Load, Workload};
 use harness::{TIMEOUT, scenario, skip};
 
 use super::cluster;
@@ -13,14 +13,14 @@ fn group_continues_after_its_coordinator_fails() {
     scenario::run(async {
         let settings = vec!["group.initial.rebalance.delay.ms=0".to_owned()];
         let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };
-        let work = Work { partitions: PARTITIONS, clients: 0, ..Work::default() };
+        let work = Workload { partitions: PARTITIONS, clients: 0, ..Workload::default() };
         let mut load = Load::start(&cluster, work).await;
         let mut members = match group::members(&cluster, &load.history) {
             Ok(members) => members,
             Err(why) => return skip(&why),
         };
         commits_go_on(&load.history).await;
-        let mut count = Count::default();
+        let mut count = InjectedFaults::default();
         let first = coordinator(&cluster).await;
         faults::kill(&mut cluster, &load, first, &mut count).await;
         commits_go_on(&load.history).await;
@@ -33,7 +33,7 @@ fn group_continues_after_its_coordinator_fails() {
         faults::stop(&mut cluster, &load, third, &mut count).await;
         commits_go_on(&load.history).await;
         load.senders_stop().await;
-        caught_up(cluster.bootstraps(), load.history.clone(), load.directory.clone()).await;
+        caught_up(cluster.bootstraps(), load.history.clone(), load.leaders.clone()).await;
         for member in &mut members {
             member.tell("stop");
             assert!(member.done("stop", TIMEOUT).await, "a member does not leave");

@@ -1,8 +1,8 @@
 //! kill -9 of a leader, a follower, the controller, and all brokers at once.
 
 use harness::cluster::Options;
-use harness::load::faults::{self, Count};
-use harness::load::{Load, TOPIC, Work};
+use harness::load::faults::{self, InjectedFaults};
+use harness::load::{Load, TOPIC, Workload};
 use harness::{client, scenario};
 
 use super::cluster;
@@ -11,8 +11,8 @@ use super::cluster;
 fn killing_leader_follower_and_controller_loses_no_record() {
     scenario::run(async {
         let Some(mut cluster) = cluster(Options::default()).await else { return };
-        let load = Load::start(&cluster, Work::default()).await;
-        let mut count = Count::default();
+        let load = Load::start(&cluster, Workload::default()).await;
+        let mut count = InjectedFaults::default();
         let (leader, _) = faults::a_leader(&cluster).await;
         faults::kill(&mut cluster, &load, leader, &mut count).await;
         cluster.until_in_sync(TOPIC).await;
@@ -30,7 +30,7 @@ fn killing_leader_follower_and_controller_loses_no_record() {
 fn killing_all_brokers_at_once_loses_no_record() {
     scenario::run(async {
         let Some(mut cluster) = cluster(Options::default()).await else { return };
-        let load = Load::start(&cluster, Work::default()).await;
+        let load = Load::start(&cluster, Workload::default()).await;
         for _ in 0..3 {
             let before = cluster.view(TOPIC).await;
             load.at_full_pace(|| cluster.brokers.values_mut().for_each(|broker| broker.kill())).await;
@@ -54,10 +54,10 @@ fn killing_all_brokers_at_once_loses_no_record() {
 fn killing_two_of_three_brokers_stops_acks_and_loses_no_record() {
     scenario::run(async {
         let Some(mut cluster) = cluster(Options::default()).await else { return };
-        let load = Load::start(&cluster, Work { once: 6, ..Work::default() }).await;
+        let load = Load::start(&cluster, Workload { once: 6, ..Workload::default() }).await;
         let (first, led) = faults::a_leader(&cluster).await;
         faults::kill_only(&mut cluster, &load, first).await;
-        faults::until_others_lead(&cluster, first, &led, &mut Count::default()).await;
+        faults::until_others_lead(&cluster, first, &led, &mut InjectedFaults::default()).await;
         load.progress(&load.window("with two of three")).await;
         let (second, _) = faults::a_leader(&cluster).await;
         faults::kill_only(&mut cluster, &load, second).await;

@@ -1,8 +1,8 @@
 //! The first of two name servers is dead, so each look-up takes longer than the time limits of connections.
 
 use harness::cluster::Options;
-use harness::load::faults::{self, Count};
-use harness::load::{Load, TOPIC, Work};
+use harness::load::faults::{self, InjectedFaults};
+use harness::load::{Load, TOPIC, Workload};
 use harness::name_servers::{NameServers, with_names};
 use harness::process::command;
 use harness::{Cluster, eventually, program, scenario};
@@ -15,7 +15,7 @@ fn name_servers(cluster: &Cluster) -> &NameServers {
 }
 
 /// Kills and restarts a broker while look-ups are slow. The others remember addresses; the restarted one has to wait for them.
-pub async fn kill_while_slow(cluster: &mut Cluster, load: &Load, id: i32, count: &mut Count) {
+pub async fn kill_while_slow(cluster: &mut Cluster, load: &Load, id: i32, count: &mut InjectedFaults) {
     let unanswered = name_servers(cluster).unanswered();
     name_servers(cluster).set_first_dead(true);
     faults::kill(cluster, load, id, count).await;
@@ -32,9 +32,9 @@ fn killed_leader_is_replaced_and_comes_back_in_sync() {
     scenario::run_in_network(|network| async {
         let options = Options { network: Some(network.with_names()), ..Options::default() };
         let Some(mut cluster) = cluster(options).await else { return };
-        let load = Load::start(&cluster, Work::default()).await;
+        let load = Load::start(&cluster, Workload::default()).await;
         let (leader, _) = faults::a_leader(&cluster).await;
-        kill_while_slow(&mut cluster, &load, leader, &mut Count::default()).await;
+        kill_while_slow(&mut cluster, &load, leader, &mut InjectedFaults::default()).await;
         load.finish(&mut cluster).await;
     });
 }

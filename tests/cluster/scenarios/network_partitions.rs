@@ -3,8 +3,8 @@
 use std::net::UdpSocket;
 
 use harness::cluster::{Options, REPLICA_LAG, SESSION_TTL};
-use harness::load::faults::{self, Count, Cut};
-use harness::load::{Load, TOPIC, Work};
+use harness::load::faults::{self, Cut, InjectedFaults};
+use harness::load::{Load, TOPIC, Workload};
 use harness::{TIMEOUT, client, scenario};
 
 use super::cluster;
@@ -31,9 +31,9 @@ fn leader_without_followers_acknowledges_nothing() {
     scenario::run_in_network(|network| async {
         let options = Options { network: Some(network), replica_lag: REPLICA_LAG, ..Options::default() };
         let Some(mut cluster) = cluster(options).await else { return };
-        let load = Load::start(&cluster, Work { once: 6, ..Work::default() }).await;
+        let load = Load::start(&cluster, Workload { once: 6, ..Workload::default() }).await;
         for id in [2, 3] {
-            faults::stop(&mut cluster, &load, id, &mut Count::default()).await;
+            faults::stop(&mut cluster, &load, id, &mut InjectedFaults::default()).await;
             cluster.until_in_sync(TOPIC).await;
         }
         let (leader, led) = faults::a_leader(&cluster).await;
@@ -48,8 +48,8 @@ fn leader_without_followers_acknowledges_nothing() {
 
 async fn cuts(options: Options, cuts: &[Cut]) {
     let Some(mut cluster) = cluster(options).await else { return };
-    let load = Load::start(&cluster, Work::default()).await;
-    let mut count = Count::default();
+    let load = Load::start(&cluster, Workload::default()).await;
+    let mut count = InjectedFaults::default();
     for &cut in cuts {
         let (leader, _) = faults::a_leader(&cluster).await;
         faults::cut_off(&mut cluster, &load, leader, cut, &mut count).await;

@@ -2,8 +2,8 @@
 
 use harness::client::{self, code, named};
 use harness::cluster::Options;
-use harness::load::faults::{self, Count};
-use harness::load::{Load, TOPIC, Work};
+use harness::load::faults::{self, InjectedFaults};
+use harness::load::{Load, TOPIC, Workload};
 use harness::{Cluster, TIMEOUT, eventually, scenario};
 use ketcd::client::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -17,7 +17,7 @@ use super::cluster;
 fn reassignment_under_load_completes_despite_a_killed_broker() {
     scenario::run(async {
         let Some(mut cluster) = cluster(Options { brokers: 4, ..Options::default() }).await else { return };
-        let load = Load::start(&cluster, Work { partitions: 4, ..Work::default() }).await;
+        let load = Load::start(&cluster, Workload { partitions: 4, ..Workload::default() }).await;
         let before = cluster.view(TOPIC).await;
         // Each partition moves from its leader to the broker without a replica of it.
         let targets: Vec<(i32, Vec<i32>)> = before
@@ -55,7 +55,7 @@ fn reassignment_under_load_completes_despite_a_killed_broker() {
                 eventually(&format!("{} is deleted", log.display()), async || !log.exists()).await;
             }
         }
-        faults::kill(&mut cluster, &load, victim, &mut Count::default()).await;
+        faults::kill(&mut cluster, &load, victim, &mut InjectedFaults::default()).await;
         load.finish(&mut cluster).await;
     });
 }

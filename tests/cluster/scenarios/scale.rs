@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use harness::client::{self, View, text};
 use harness::cluster::Options;
-use harness::load::faults::{self, Count};
-use harness::load::{Load, TOPIC, Work};
+use harness::load::faults::{self, InjectedFaults};
+use harness::load::{Load, TOPIC, Workload};
 use harness::{Cluster, eventually, scenario};
 use ketcd::client::messages::FindCoordinatorRequest;
 use ketcd::protocol::error::ErrorCode;
@@ -26,8 +26,8 @@ fn adding_and_removing_brokers_loses_no_record() {
         };
         // The load is slow, because the test waits twice: new brokers get replicas, and internal topics get more of them, once no
         // broker joined or left for 30 s.
-        let slow = Work { rest: Duration::from_secs(1), clients: 1, ..Work::default() };
-        let load = Load::start(&cluster, Work { replicas: 1, partitions: PARTITIONS, ..slow }).await;
+        let slow = Workload { rest: Duration::from_secs(1), clients: 1, ..Workload::default() };
+        let load = Load::start(&cluster, Workload { replicas: 1, partitions: PARTITIONS, ..slow }).await;
         make_offsets_topic(&cluster).await;
 
         for id in [2, 3] {
@@ -83,7 +83,7 @@ fn adding_and_removing_brokers_loses_no_record() {
 fn rebalance_respects_throttle_and_continues_after_controller_change() {
     scenario::run(async {
         let Some(mut cluster) = cluster(Options::default()).await else { return };
-        let load = Load::start(&cluster, Work { partitions: PARTITIONS, ..Work::default() }).await;
+        let load = Load::start(&cluster, Workload { partitions: PARTITIONS, ..Workload::default() }).await;
         load.progress(&load.window("records in every partition")).await;
         cluster.add(4).await;
         // The first fetch answer uses up the throttled rate for hours, so no new replica gets in sync.
@@ -92,7 +92,7 @@ fn rebalance_respects_throttle_and_continues_after_controller_change() {
         let moves = |view: &View| view.partitions.values().any(|partition| partition.replicas.len() == 4);
         cluster.until(TOPIC, "replicas move", moves).await;
         let controller = cluster.controller().await;
-        faults::kill(&mut cluster, &load, controller, &mut Count::default()).await;
+        faults::kill(&mut cluster, &load, controller, &mut InjectedFaults::default()).await;
         let view = cluster.view(TOPIC).await;
         assert!(view.partitions.values().all(|partition| !partition.isr.contains(&4)), "{view:#?}");
         set(&cluster, THROTTLE, &i64::MAX.to_string()).await;

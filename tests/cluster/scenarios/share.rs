@@ -3,8 +3,8 @@
 use harness::client::share_member::{ACCEPT, ShareMember, acquired, from_earliest, lags};
 use harness::client::{self, connect, produce_values};
 use harness::cluster::Options;
-use harness::load::faults::{self, Count};
-use harness::load::{Load, Work};
+use harness::load::faults::{self, InjectedFaults};
+use harness::load::{Load, Workload};
 use harness::program::run;
 use harness::{Broker, Cluster, eventually, scenario};
 use ketcd::client::messages::create_topics_request::CreatableReplicaAssignment;
@@ -13,7 +13,7 @@ use ketcd::protocol::error::ErrorCode;
 use ketcd::types::ids::encode_uuid;
 
 use super::cluster;
-use crate::cluster::share_consumers::{self, Queues};
+use crate::cluster::share_consumers::{self, ShareConsumers};
 
 /// Creates the topic `jobs` with the same replicas for each partition, and lets the group `workers` begin with its oldest records.
 async fn create_jobs(cluster: &Cluster, partitions: i32, replicas: &[i32]) {
@@ -42,12 +42,12 @@ fn share_groups_get_every_record_and_no_acknowledged_one_again() {
     scenario::run(async {
         let settings = vec![share_consumers::SETTING.to_owned()];
         let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };
-        let work = Work { partitions: 3, clients: 0, ..Work::default() };
+        let work = Workload { partitions: 3, clients: 0, ..Workload::default() };
         let mut load = Load::start(&cluster, work).await;
-        let Some(queues) = Queues::start(&cluster).await else { return };
+        let Some(queues) = ShareConsumers::start(&cluster).await else { return };
         queues.go_on(3).await;
         for id in cluster.ids() {
-            faults::kill(&mut cluster, &load, id, &mut Count::default()).await;
+            faults::kill(&mut cluster, &load, id, &mut InjectedFaults::default()).await;
             queues.until_in_sync(&cluster).await;
             queues.go_on(3).await;
         }

@@ -1,7 +1,7 @@
 //! One broker; tests mainly the clients and the checker.
 
 use harness::cluster::Options;
-use harness::load::{Load, Work, faults};
+use harness::load::{Load, Workload, faults};
 use harness::scenario;
 
 use super::cluster;
@@ -13,7 +13,8 @@ fn clients_see_no_errors_when_their_only_broker_is_killed_and_restarted() {
         let Some(mut cluster) = cluster(Options { brokers: 1, settings, ..Options::default() }).await else {
             return;
         };
-        let load = Load::start(&cluster, Work { replicas: 1, partitions: 3, ..Work::default() }).await;
+        let load =
+            Load::start(&cluster, Workload { replicas: 1, partitions: 3, ..Workload::default() }).await;
         for kill in 0..2 {
             faults::kill_only(&mut cluster, &load, 1).await;
             cluster.restart(1).await;

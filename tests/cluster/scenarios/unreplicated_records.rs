@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use harness::client::View;
 use harness::cluster::Options;
-use harness::load::faults::{self, Count};
-use harness::load::{Load, TOPIC, Work, replicas};
+use harness::load::faults::{self, InjectedFaults};
+use harness::load::{Load, TOPIC, Workload, replicas};
 use harness::{Cluster, eventually, pause, scenario};
 
 use super::cluster;
 
 /// How long a broker that must not lead has the opportunity to do so.
-const TEMPTATION: Duration = Duration::from_secs(4);
+const UNCLEAN_ELECTION_WINDOW: Duration = Duration::from_secs(4);
 /// Longer than a follower's fetch waits at the leader.
-const FETCHES_END: Duration = Duration::from_secs(1);
+const FETCH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[test]
 fn broker_that_lost_records_does_not_lead_before_the_others_are_back() {
@@ -47,7 +47,7 @@ pub async fn power_failure_of_a_leader(bug: Option<&'static str>) {
     }
     cluster.restart(victim).await;
     // The length of the fault.
-    pause(TEMPTATION).await;
+    pause(UNCLEAN_ELECTION_WINDOW).await;
     for id in others {
         cluster.at(id).spawn();
     }
@@ -91,7 +91,7 @@ pub async fn divergence(bug: Option<&'static str>) {
     let others: Vec<i32> = cluster.ids().into_iter().filter(|&id| id != leader).collect();
     load.at_full_pace(|| others.iter().for_each(|&id| cluster.freeze(id))).await;
     // The length of the fault: pending fetches end, and later records stay on the leader.
-    pause(FETCHES_END).await;
+    pause(FETCH_WAIT_MAX).await;
     let log = cluster.data_of(leader).join(format!("{TOPIC}-{}", led[0]));
     let fetched = replicas::batches(&log).len();
     eventually("the leader appends another batch", async || replicas::batches(&log).len() > fetched).await;
@@ -99,7 +99,7 @@ pub async fn divergence(bug: Option<&'static str>) {
     for &id in &others {
         cluster.thaw(id);
     }
-    faults::until_others_lead(&cluster, leader, &led, &mut Count::default()).await;
+    faults::until_others_lead(&cluster, leader, &led, &mut InjectedFaults::default()).await;
     load.progress(&load.window("without the leader that died")).await;
     let lines = cluster.brokers[&leader].line_count();
     cluster.restart(leader).await;
@@ -110,11 +110,11 @@ pub async fn divergence(bug: Option<&'static str>) {
     load.finish(&mut cluster).await;
 }
 
-/// Three brokers, with raw clients that have got a hundred batches acknowledged. `once` is that of [`Work`].
+/// Three brokers, with raw clients that have got a hundred batches acknowledged. `once` is that of [`Workload`].
 async fn quiet(bug: Option<&'static str>, once: i32) -> Option<(Cluster, Load)> {
     let options = Options { bug, ..Options::default() };
     let cluster = cluster(options).await?;
-    let load = Load::start(&cluster, Work { once, clients: 0, ..Work::default() }).await;
+    let load = Load::start(&cluster, Workload { once, clients: 0, ..Workload::default() }).await;
     Some((cluster, load))
 }
 
@@ -139,11 +139,11 @@ fn lose_page_cache(cluster: &Cluster, id: i32) {
         }
     }
     assert!(cut > 10_000, "INVALID: only {cut} bytes were there to be lost");
-    let proof = data.join(PROOF);
+    let proof = data.join(RUN_MARKER);
     let mut run: serde_json::Value = serde_json::from_slice(&std::fs::read(&proof).unwrap()).unwrap();
     run["boot_id"] = "00000000-0000-0000-0000-000000000000".into();
     std::fs::write(proof, run.to_string()).unwrap();
 }
 
 /// The file that proves that the last run lost no data.
-const PROOF: &str = "ketcd-run";
+const RUN_MARKER: &str = "ketcd-run";

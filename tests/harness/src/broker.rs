@@ -11,7 +11,7 @@ use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::process::{Process, children};
-use crate::program::{self, Ended};
+use crate::program::{self, CommandOutput};
 use crate::wait::{TIMEOUT, Wait};
 use crate::{Ports, client, directory};
 
@@ -245,12 +245,12 @@ impl Broker {
     }
 
     /// Runs a command of `ketcd` against this broker.
-    pub fn run(&self, arguments: &[&str]) -> Ended {
+    pub fn run(&self, arguments: &[&str]) -> CommandOutput {
         self.run_with(arguments, "")
     }
 
     /// [`Broker::run`] with `input` on stdin.
-    pub fn run_with(&self, arguments: &[&str], input: &str) -> Ended {
+    pub fn run_with(&self, arguments: &[&str], input: &str) -> CommandOutput {
         program::run_with(&[arguments, &["-b", &self.bootstrap()]].concat(), input)
     }
 

@@ -318,7 +318,7 @@ impl Cluster {
         self.until("none", "a controller", |view| running.contains(&view.controller)).await.controller
     }
 
-    /// Asserts that no broker exited by itself, panicked or found a broken invariant (invariant I14).
+    /// Asserts that no broker exited by itself, panicked or found a broken invariant.
     pub fn assert_all_well(&mut self) {
         for (id, broker) in &mut self.brokers {
             assert!(broker.is_running(), "broker {id} is not running");
@@ -328,7 +328,7 @@ impl Cluster {
         }
     }
 
-    /// Asserts that etcd contains no leftover keys (invariant I12): one registration and one candidate for each broker, each with a lease,
+    /// Asserts that etcd contains no leftover keys: one registration and one candidate for each broker, each with a lease,
     /// and no other key with a lease.
     pub async fn assert_etcd_is_tidy(&self) {
         eventually("etcd has no leftover keys", async || {

@@ -10,7 +10,7 @@ use crate::process::{Process, command};
 use crate::{Ports, Wait, directory, peers};
 
 /// How long a member may take to answer before the next one is asked.
-const ANSWER: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The version of etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -240,7 +240,7 @@ impl Etcd {
         if let Some(address) = self.members[number].client.strip_prefix("https://") {
             return std::net::TcpStream::connect(address).map(drop).map_err(|error| error.to_string());
         }
-        match tokio::time::timeout(ANSWER, self.client_of(number).await.get("health", None)).await {
+        match tokio::time::timeout(REQUEST_TIMEOUT, self.client_of(number).await.get("health", None)).await {
             Ok(Err(error)) if !error.to_string().contains("not supported for learner") => {
                 Err(error.to_string())
             }
@@ -285,7 +285,7 @@ impl Etcd {
         let wait = Wait::until(what);
         loop {
             for number in 0..self.members() {
-                if let Ok(Some(answer)) = tokio::time::timeout(ANSWER, ask(number)).await {
+                if let Ok(Some(answer)) = tokio::time::timeout(REQUEST_TIMEOUT, ask(number)).await {
                     return answer;
                 }
             }

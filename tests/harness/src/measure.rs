@@ -31,13 +31,13 @@ pub async fn create(peer: &mut BrokerConn, topic: &str, partitions: i32) {
 }
 
 /// A measurement: its name and the value of each run.
-pub struct Mark {
+pub struct Measurement {
     pub name: &'static str,
     pub unit: &'static str,
     pub runs: Vec<f64>,
 }
 
-impl Mark {
+impl Measurement {
     /// Prints one line with the median, the minimum and the maximum.
     pub fn print(mut self) {
         self.runs.sort_by(f64::total_cmp);

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// Below the ports that Linux gives to connections, so that no client takes the port of a stopped server.
 const RANGE: Range<u32> = 11_000..32_600;
 /// `ketcd dev --nodes 3` uses three ports in a row.
-const IN_A_ROW: u32 = 4;
+const PORTS_PER_ROW: u32 = 4;
 /// A broker's admin port is 100 above its port for clients, and the port of its embedded store 200.
-const ABOVE: [u32; 3] = [0, 100, 200];
+const PORT_OFFSETS: [u32; 3] = [0, 100, 200];
 /// The rows that fit below the first admin port.
-const ROWS_IN_A_BAND: u32 = 100 / IN_A_ROW;
+const ROWS_PER_BAND: u32 = 100 / PORTS_PER_ROW;
 const BAND: u32 = 300;
 
 /// Four TCP ports in a row, and those 100 and 200 above them. They are reserved until the last clone is dropped.
@@ -27,17 +27,18 @@ impl Ports {
     pub fn reserve() -> Self {
         // Each process starts elsewhere and goes on from there, so that the clients of a finished test find no new server.
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let rows = (RANGE.end - RANGE.start) / BAND * ROWS_IN_A_BAND;
+        let rows = (RANGE.end - RANGE.start) / BAND * ROWS_PER_BAND;
         let start = std::process::id().wrapping_mul(619) % rows;
         let mut candidates = (0..rows).map(|_| (start + NEXT.fetch_add(1, Ordering::Relaxed)) % rows);
         candidates.find_map(Self::try_row).expect("free ports")
     }
 
     fn try_row(row: u32) -> Option<Self> {
-        let first = RANGE.start + row / ROWS_IN_A_BAND * BAND + row % ROWS_IN_A_BAND * IN_A_ROW;
+        let first = RANGE.start + row / ROWS_PER_BAND * BAND + row % ROWS_PER_BAND * PORTS_PER_ROW;
         let lock = UdpSocket::bind((Ipv4Addr::LOCALHOST, first as u16)).ok()?;
-        let mut all =
-            ABOVE.iter().flat_map(|above| (0..IN_A_ROW).map(move |next| (first + above + next) as u16));
+        let mut all = PORT_OFFSETS
+            .iter()
+            .flat_map(|above| (0..PORTS_PER_ROW).map(move |next| (first + above + next) as u16));
         let is_taken = all.any(has_listener);
         (!is_taken).then(|| Self { first: first as u16, _lock: Arc::new(lock) })
     }

@@ -23,13 +23,13 @@ pub fn command() -> Command {
 
 /// The result of a command.
 #[derive(Debug)]
-pub struct Ended {
+pub struct CommandOutput {
     pub code: i32,
     pub stdout: String,
     pub stderr: String,
 }
 
-impl Ended {
+impl CommandOutput {
     /// stdout of a command that must succeed.
     #[track_caller]
     pub fn ok(self) -> String {
@@ -45,12 +45,12 @@ impl Ended {
 }
 
 /// Runs `ketcd` with empty stdin.
-pub fn run(arguments: &[&str]) -> Ended {
+pub fn run(arguments: &[&str]) -> CommandOutput {
     run_with(arguments, "")
 }
 
 /// Runs `ketcd` with `input` on stdin.
-pub fn run_with(arguments: &[&str], input: &str) -> Ended {
+pub fn run_with(arguments: &[&str], input: &str) -> CommandOutput {
     let mut command = command();
     // Help shows the values of variables.
     if arguments.iter().any(|argument| ["help", "--help", "-h"].contains(argument)) {
@@ -63,11 +63,11 @@ pub fn run_with(arguments: &[&str], input: &str) -> Ended {
     let output = child.wait_with_output().expect("a child can be waited for");
     let [stdout, stderr] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).expect("UTF-8"));
     let code = output.status.code().unwrap_or_else(|| panic!("{arguments:?}: {}\n{stderr}", output.status));
-    Ended { code, stdout, stderr }
+    CommandOutput { code, stdout, stderr }
 }
 
 /// [`run`] for tests to which the stream does not matter: the exit code, and stdout followed by stderr.
 pub fn ketcd(arguments: &[&str]) -> (i32, String) {
-    let Ended { code, stdout, stderr } = run(arguments);
+    let CommandOutput { code, stdout, stderr } = run(arguments);
     (code, stdout + &stderr)
 }

@@ -16,23 +16,23 @@ use crate::Java;
 use crate::process::command;
 
 /// A partition and an offset.
-pub type Place = (i32, i64);
+pub type PartitionOffset = (i32, i64);
 
 /// What a worker has printed.
 #[derive(Debug, Default, Clone)]
-pub struct Seen {
+pub struct WorkerOutput {
     /// The counts of its deliveries.
-    pub got: BTreeMap<Place, Vec<i16>>,
-    pub done: BTreeSet<Place>,
+    pub got: BTreeMap<PartitionOffset, Vec<i16>>,
+    pub done: BTreeSet<PartitionOffset>,
     /// Records that it got after they were done.
-    pub again: Vec<Place>,
+    pub again: Vec<PartitionOffset>,
 }
 
 pub struct Worker {
     pub name: &'static str,
     child: Child,
     reader: Option<JoinHandle<()>>,
-    pub seen: Arc<Mutex<Seen>>,
+    pub seen: Arc<Mutex<WorkerOutput>>,
 }
 
 impl Worker {
@@ -54,7 +54,7 @@ impl Worker {
     fn start(name: &'static str, command: &mut Command) -> Self {
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the worker starts");
-        let (output, seen) = (child.stdout.take().expect("piped"), Arc::<Mutex<Seen>>::default());
+        let (output, seen) = (child.stdout.take().expect("piped"), Arc::<Mutex<WorkerOutput>>::default());
         let noted = Arc::clone(&seen);
         let reader = std::thread::spawn(move || {
             BufReader::new(output).lines().map_while(Result::ok).for_each(|line| noted.lock().note(&line))
@@ -63,7 +63,7 @@ impl Worker {
     }
 
     /// Lets it leave its group, and returns all that it has printed.
-    pub fn stop(mut self) -> Seen {
+    pub fn stop(mut self) -> WorkerOutput {
         assert!(self.child.wait().expect("it ends").success(), "{} has failed", self.name);
         self.reader.take().expect("stopped once").join().expect("its lines can be read");
         self.seen.lock().clone()
@@ -77,7 +77,7 @@ impl Drop for Worker {
     }
 }
 
-impl Seen {
+impl WorkerOutput {
     fn note(&mut self, line: &str) {
         let [what, partition, offset, count] = line.split(' ').collect::<Vec<_>>()[..] else {
             panic!("a worker printed {line:?}")

@@ -27,8 +27,8 @@ impl Weight {
         let begun = Instant::now();
         // Only the first in the queue collects units, so that light tests do not starve a heavy one. Of each process, the test that came
         // first competes for that place.
-        static OF_THIS_PROCESS: FairMutex<()> = FairMutex::new(());
-        let _first = OF_THIS_PROCESS.lock();
+        static PROCESS_QUEUE: FairMutex<()> = FairMutex::new(());
+        let _first = PROCESS_QUEUE.lock();
         let _queue = lock_any(&["queue".to_owned()]);
         // Few tests use their weight all the time, so there are more units than half cores.
         let cores = std::thread::available_parallelism().map_or(1, usize::from);

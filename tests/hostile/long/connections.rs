@@ -10,7 +10,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use crate::broker::wire;
 use crate::hostile::MIB;
-use crate::hostile::shared::Limited;
+use crate::hostile::shared::LimitedBroker;
 
 /// This number of connections may use [`MEMORY_BYTES`].
 const CONNECTIONS: usize = 15_000;
@@ -18,7 +18,7 @@ const MEMORY_BYTES: usize = 256 * MIB;
 /// One address may not have all connections.
 const ADDRESSES: usize = 4;
 /// These connections fit into the broker's backlog. With more, the kernel drops some and the client repeats them after a second.
-const AT_ONCE: usize = 500;
+const CONCURRENT_CONNECTIONS: usize = 500;
 /// After this time the broker closes a connection that has not logged in.
 const LOGIN_TIME: Duration = Duration::from_secs(10);
 
@@ -32,12 +32,12 @@ async fn connections_before_login_use_little_memory() {
     let client_hello = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
     let api_versions = wire::request(18, 0, 1, &[]);
     for (security, sent) in [(&["--sasl"][..], &api_versions[..]), (&["--tls", "--sasl"], &client_hello)] {
-        let mut broker = Limited::start_with(security);
+        let mut broker = LimitedBroker::start_with(security);
         let metric = |name: &str| broker.node.metric(&format!("ketcd_server_connections_{name}")) as usize;
         let (before, accepted, begun) = (broker.memory_bytes(), metric("accepted_total"), Instant::now());
         let (mut clients, mut open, mut used) = (Vec::new(), 0, 0);
         while clients.len() < count {
-            for number in clients.len()..count.min(clients.len() + AT_ONCE) {
+            for number in clients.len()..count.min(clients.len() + CONCURRENT_CONNECTIONS) {
                 clients.push(connect(&broker.node.bootstrap(), number, sent).await);
             }
             let what = "all connections are open, but for those whose time for a login has ended";

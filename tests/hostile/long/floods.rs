@@ -11,8 +11,8 @@ use ketcd::protocol::records::compression::Codec;
 
 use crate::broker::fixture::{self, Topic};
 use crate::broker::wire;
-use crate::hostile::long::normal_client::Polite;
-use crate::hostile::shared::Limited;
+use crate::hostile::long::normal_client::NormalClient;
+use crate::hostile::shared::LimitedBroker;
 use crate::hostile::{MIB, is_long};
 
 /// The largest frame, with default settings.
@@ -20,19 +20,19 @@ const FRAME_BYTES_MAX: usize = 100 * MIB;
 
 /// The parameters of an attack.
 struct Attack<'a> {
-    broker: &'a Limited,
+    broker: &'a LimitedBroker,
     address: &'a str,
     topic: &'a Topic,
-    polite: &'a Polite,
+    normal_client: &'a NormalClient,
 }
 
 /// Returns when all clients of the attack have finished.
 type Run = fn(&Attack<'_>);
 
 #[test]
-fn hostile_clients_neither_stop_a_small_broker_nor_its_polite_clients() {
+fn hostile_clients_neither_stop_a_small_broker_nor_its_normal_clients() {
     let _permit = Weight::Heavy.take();
-    let mut broker = Limited::start();
+    let mut broker = LimitedBroker::start();
     if !broker.is_limited() {
         return skip("no control group can be made");
     }
@@ -41,7 +41,7 @@ fn hostile_clients_neither_stop_a_small_broker_nor_its_polite_clients() {
     let request = produce_frame(&topic.name, &batch(&["a polite record"]));
     let before = broker.memory_bytes();
     let attacks: [(&str, Run); 7] = [
-        ("no attack", |attack| attack.polite.wait_for_answers(200)),
+        ("no attack", |attack| attack.normal_client.wait_for_answers(200)),
         ("half-sent frames", half_sent_frames),
         ("the largest frames", largest_frames),
         ("bombs", bombs),
@@ -50,17 +50,17 @@ fn hostile_clients_neither_stop_a_small_broker_nor_its_polite_clients() {
         ("clients that do not read", clients_that_do_not_read),
     ];
     for (name, attack) in attacks {
-        let polite = Polite::start(&address, request.clone());
-        let machine = Polite::of_the_machine(request.clone());
-        attack(&Attack { broker: &broker, address: &address, topic: &topic, polite: &polite });
-        polite.wait_for_answers(20);
-        let (polite, machine) = (polite.stop(), machine.stop());
+        let normal_client = NormalClient::start(&address, request.clone());
+        let machine = NormalClient::of_the_machine(request.clone());
+        attack(&Attack { broker: &broker, address: &address, topic: &topic, normal_client: &normal_client });
+        normal_client.wait_for_answers(20);
+        let (normal_client, machine) = (normal_client.stop(), machine.stop());
         broker.is_well_after(name, before);
         println!(
-            "{name:26} polite client: median {:>8.2?}, p99 {:>8.2?}, longest {:>8.2?}; loopback: p99 {:>8.2?}; then {} MiB",
-            polite.median,
-            polite.p99,
-            polite.longest,
+            "{name:26} normal client: median {:>8.2?}, p99 {:>8.2?}, longest {:>8.2?}; loopback: p99 {:>8.2?}; then {} MiB",
+            normal_client.median,
+            normal_client.p99,
+            normal_client.longest,
             machine.p99,
             broker.memory_bytes() / MIB,
         );
@@ -123,7 +123,7 @@ fn half_sent_frames(attack: &Attack<'_>) {
     eventually_blocking("readiness shows that the memory for requests is used up", || {
         attack.broker.node.admin("/readyz?verbose").1.contains("request memory")
     });
-    attack.polite.wait_for_answers(200);
+    attack.normal_client.wait_for_answers(200);
     drop(sockets);
 }
 
@@ -231,6 +231,6 @@ fn clients_that_do_not_read(attack: &Attack<'_>) {
             socket
         })
         .collect();
-    attack.polite.wait_for_answers(200);
+    attack.normal_client.wait_for_answers(200);
     drop(sockets);
 }

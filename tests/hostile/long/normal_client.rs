@@ -14,7 +14,7 @@ use harness::{TIMEOUT, Wait, pause_blocking};
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Sends requests until it is stopped.
-pub struct Polite {
+pub struct NormalClient {
     stop: Arc<AtomicBool>,
     answers: Arc<AtomicUsize>,
     thread: JoinHandle<Vec<Duration>>,
@@ -28,7 +28,7 @@ pub struct Latency {
     pub longest: Duration,
 }
 
-impl Polite {
+impl NormalClient {
     /// Sends `request`, a frame with its length, to `address`. Every answer must be a frame.
     pub fn start(address: &str, request: Bytes) -> Self {
         let (stop, answers) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
@@ -40,11 +40,11 @@ impl Polite {
             let mut took = Vec::new();
             while !stopped.load(Ordering::Relaxed) {
                 let begun = Instant::now();
-                socket.write_all(&request).expect("the polite client is served");
+                socket.write_all(&request).expect("the normal client is served");
                 let mut length = [0; 4];
-                socket.read_exact(&mut length).expect("the polite client is answered");
+                socket.read_exact(&mut length).expect("the normal client is answered");
                 let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-                socket.read_exact(&mut answer).expect("the polite client is answered");
+                socket.read_exact(&mut answer).expect("the normal client is answered");
                 took.push(begun.elapsed());
                 counted.fetch_add(1, Ordering::Relaxed);
                 // The pace of the client.
@@ -75,16 +75,16 @@ impl Polite {
     /// Waits for `count` more answers.
     pub fn wait_for_answers(&self, count: usize) {
         let goal = self.answers.load(Ordering::Relaxed) + count;
-        let wait = Wait::until("the polite client gets its answers");
+        let wait = Wait::until("the normal client gets its answers");
         while self.answers.load(Ordering::Relaxed) < goal {
-            assert!(!self.thread.is_finished(), "the polite client gave up");
+            assert!(!self.thread.is_finished(), "the normal client gave up");
             wait.again_blocking("");
         }
     }
 
     pub fn stop(self) -> Latency {
         self.stop.store(true, Ordering::Relaxed);
-        let mut took = self.thread.join().expect("every request of the polite client is answered");
+        let mut took = self.thread.join().expect("every request of the normal client is answered");
         took.sort();
         let at = |part: usize| took[(took.len() * part / 100).min(took.len() - 1)];
         Latency { median: at(50), p99: at(99), longest: took[took.len() - 1] }

@@ -7,10 +7,10 @@ use harness::etcd::Release;
 use harness::{Etcd, block_on, skip};
 
 /// How long a server must stay silent.
-const ANSWER: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn answers(client: &mut Client) -> bool {
-    matches!(tokio::time::timeout(ANSWER, client.get("k", None)).await, Ok(Ok(_)))
+    matches!(tokio::time::timeout(REQUEST_TIMEOUT, client.get("k", None)).await, Ok(Ok(_)))
 }
 
 #[test]

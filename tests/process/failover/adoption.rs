@@ -70,7 +70,7 @@ async fn until_strays(brokers: &Brokers, count: usize) -> Value {
 }
 
 /// Broker 3 leads "t" and dies with an incomplete copy. Returns the address of the new leader, and all acknowledged records.
-async fn write_on_without_broker_3(brokers: &mut Brokers) -> (String, Vec<client::Numbered>) {
+async fn write_on_without_broker_3(brokers: &mut Brokers) -> (String, Vec<client::NumberedRecord>) {
     Producer::new(&brokers.bootstrap(3), "t", 0, 100).await.send(30).await;
     brokers.kill(3);
     let records = brokers.records_until("another broker leads", all_led_without(3)).await;

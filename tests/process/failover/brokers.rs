@@ -169,7 +169,7 @@ impl Brokers {
     }
 
     /// Checks that no unexpected error occurred.
-    pub fn assert_calm(&self) {
+    pub fn assert_no_errors_logged(&self) {
         for (id, node) in &self.brokers {
             let output = node.output();
             for bad in ["panicked", "ERROR", "breach"] {

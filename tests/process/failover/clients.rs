@@ -21,11 +21,11 @@ const BACK_OFF: Duration = Duration::from_millis(100);
 /// The pause of a producer between two records.
 const PACE: Duration = Duration::from_millis(10);
 /// Minimum number of records that each producer sends after the fault.
-const AFTERWARDS: usize = 50;
+const RECORDS_AFTER_FAULT: usize = 50;
 
 /// What one producer observed since its first acknowledged record.
 #[derive(Debug, Default)]
-struct Met {
+struct ClientStats {
     errors: BTreeMap<String, u32>,
     longest_gap: Duration,
     acked: Vec<(i64, i32, i32)>,
@@ -35,7 +35,7 @@ struct Met {
 /// One producer for each partition, until they are stopped.
 struct Load {
     stop: Arc<AtomicBool>,
-    producers: Vec<JoinHandle<Met>>,
+    producers: Vec<JoinHandle<ClientStats>>,
     /// The number of acknowledged records of each producer.
     acked: Vec<watch::Receiver<usize>>,
 }
@@ -66,8 +66,8 @@ impl Load {
         }
     }
 
-    async fn end(self) -> Vec<Met> {
-        self.goes_on(AFTERWARDS).await;
+    async fn end(self) -> Vec<ClientStats> {
+        self.goes_on(RECORDS_AFTER_FAULT).await;
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Vec::new();
         for producer in self.producers {
@@ -97,8 +97,8 @@ async fn produce(
     all: Vec<String>,
     stop: Arc<AtomicBool>,
     acked: watch::Sender<usize>,
-) -> Met {
-    let mut met = Met { producer: producer.id, ..Met::default() };
+) -> ClientStats {
+    let mut stats = ClientStats { producer: producer.id, ..ClientStats::default() };
     let mut last_ack = Instant::now();
     let mut lost = true;
     while !stop.load(Ordering::Relaxed) {
@@ -109,9 +109,9 @@ async fn produce(
             Ok(ErrorCode::None) => {
                 if *acked.borrow() == 0 {
                     // The topic is new, and a broker may not have it in its metadata yet. Such errors are not part of this test.
-                    met.errors.clear();
+                    stats.errors.clear();
                 } else {
-                    met.longest_gap = met.longest_gap.max(last_ack.elapsed());
+                    stats.longest_gap = stats.longest_gap.max(last_ack.elapsed());
                 }
                 acked.send_modify(|acked| *acked += 1);
                 last_ack = Instant::now();
@@ -127,27 +127,27 @@ async fn produce(
             Err(ClientError::Closed { .. }) => "closed".to_owned(),
             Err(error) => panic!("{error}"),
         };
-        *met.errors.entry(error).or_default() += 1;
+        *stats.errors.entry(error).or_default() += 1;
         lost = true;
         pause(BACK_OFF).await;
     }
-    met.acked = producer.acked;
-    met
+    stats.acked = producer.acked;
+    stats
 }
 
 /// Every acknowledged record is at its offset, once and in order.
-async fn check(brokers: &Brokers, met: &[Met]) {
+async fn check(brokers: &Brokers, stats: &[ClientStats]) {
     let all: Vec<String> = (1..=3).map(|id| brokers.bootstrap(id)).collect();
-    for (partition, met) in (0..).zip(met) {
+    for (partition, stats) in (0..).zip(stats) {
         let leader = confirmed_leader(&all, partition).await;
         let found = client::read_all(&leader, "t", partition, 0).await;
         let found: BTreeMap<i64, i32> = found
             .iter()
-            .filter(|found| found.producer == met.producer)
+            .filter(|found| found.producer == stats.producer)
             .map(|f| (f.offset, f.number))
             .collect();
-        assert!(met.acked.len() > 5, "progress: {}", met.acked.len());
-        for (offset, number, _) in &met.acked {
+        assert!(stats.acked.len() > 5, "progress: {}", stats.acked.len());
+        for (offset, number, _) in &stats.acked {
             assert_eq!(found.get(offset), Some(number), "partition {partition}, offset {offset}");
         }
         let numbers: Vec<i32> = found.values().copied().collect();
@@ -161,16 +161,16 @@ async fn graceful_stop_redirects_clients_without_loss() {
     brokers.create_topic(2, "t", REPLICAS, &[("min.insync.replicas", "2")]).await;
     let load = Load::start(&brokers).await;
     assert!(brokers.at(1).stop().success());
-    let met = load.end().await;
-    let observed: Vec<_> = met.iter().map(|met| (&met.errors, met.longest_gap)).collect();
+    let stats = load.end().await;
+    let observed: Vec<_> = stats.iter().map(|stats| (&stats.errors, stats.longest_gap)).collect();
     eprintln!("a graceful stop: {observed:?}");
-    for met in &met {
+    for stats in &stats {
         // Each client gets one redirection, from the broker that stops. No connection is cut and no request repeated.
-        let redirected = met.errors.get("NotLeaderOrFollower").copied().unwrap_or_default();
-        assert!(redirected >= 1 && redirected == met.errors.values().sum::<u32>(), "{observed:?}");
+        let redirected = stats.errors.get("NotLeaderOrFollower").copied().unwrap_or_default();
+        assert!(redirected >= 1 && redirected == stats.errors.values().sum::<u32>(), "{observed:?}");
     }
-    check(&brokers, &met).await;
-    brokers.assert_calm();
+    check(&brokers, &stats).await;
+    brokers.assert_no_errors_logged();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -180,11 +180,11 @@ async fn killed_broker_delays_clients_briefly_without_loss() {
     let load = Load::start(&brokers).await;
     brokers.kill(1);
     brokers.records_until("others lead", |r| all_led_without(1)(r) && r.len() == REPLICAS.len()).await;
-    let met = load.end().await;
-    let observed: Vec<_> = met.iter().map(|met| (&met.errors, met.longest_gap)).collect();
+    let stats = load.end().await;
+    let observed: Vec<_> = stats.iter().map(|stats| (&stats.errors, stats.longest_gap)).collect();
     eprintln!("a kill: {observed:?}");
-    check(&brokers, &met).await;
-    brokers.assert_calm();
+    check(&brokers, &stats).await;
+    brokers.assert_no_errors_logged();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -207,10 +207,10 @@ async fn broker_wrongly_declared_dead_registers_again_and_continues() {
             })
             .await;
     }
-    let met = load.end().await;
-    let observed: Vec<_> = met.iter().map(|met| (&met.errors, met.longest_gap)).collect();
+    let stats = load.end().await;
+    let observed: Vec<_> = stats.iter().map(|stats| (&stats.errors, stats.longest_gap)).collect();
     eprintln!("declared dead three times: {observed:?}");
-    check(&brokers, &met).await;
+    check(&brokers, &stats).await;
     assert_eq!(brokers.at(1).pid(), pid, "the same process");
-    brokers.assert_calm();
+    brokers.assert_no_errors_logged();
 }

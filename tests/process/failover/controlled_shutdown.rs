@@ -43,7 +43,7 @@ async fn graceful_stop_hands_over_leaderships_and_leaves_all_isrs() {
     brokers
         .records_until("broker 1 is in sync again", |records| records.values().all(|r| r.isr.contains(&1)))
         .await;
-    brokers.assert_calm();
+    brokers.assert_no_errors_logged();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -65,7 +65,7 @@ async fn last_broker_stops_without_waiting_for_others() {
     brokers
         .records_until("it leads again", |now| now.iter().all(|(p, record)| is_elected_again(p, record)))
         .await;
-    brokers.assert_calm();
+    brokers.assert_no_errors_logged();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,7 +78,7 @@ async fn other_brokers_elect_leaders_after_stop_without_controlled_shutdown() {
     // The metric counts an election after etcd's response, which may come after the record is visible.
     let elections = || brokers.total(&[2, 3], "ketcd_replication_elections_total{won=\"in_sync\"}");
     eventually("the elections are counted", async || elections() > 3.9).await;
-    brokers.assert_calm();
+    brokers.assert_no_errors_logged();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,5 +113,5 @@ async fn drained_broker_leads_nothing_until_draining_ends() {
     brokers.kill(3);
     brokers.end_session(3).await;
     brokers.records_until("it leads again", |r| r.values().all(|record| record.leader == Some(1))).await;
-    brokers.assert_calm();
+    brokers.assert_no_errors_logged();
 }

@@ -48,7 +48,7 @@ async fn killed_leader_is_replaced_before_its_lease_expires() {
     brokers
         .records_until("broker 1 is in sync again", |records| records.values().all(|r| r.isr.contains(&1)))
         .await;
-    brokers.assert_calm();
+    brokers.assert_no_errors_logged();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -73,7 +73,7 @@ async fn frozen_leader_is_replaced_only_after_its_lease_expires() {
         .await;
     assert!(brokers.records().await.values().all(|record| record.leader != Some(1)), "it follows");
     assert_eq!(brokers.at(1).pid(), pid, "the same process");
-    brokers.assert_calm();
+    brokers.assert_no_errors_logged();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,7 +94,7 @@ async fn partitions_recover_after_all_three_brokers_die() {
     let records = brokers.records_until("all partitions have a leader and are in sync", led).await;
     // A partition with one replica needs no election, so it has no record.
     assert_eq!(records.keys().copied().collect::<Vec<_>>(), [0, 1, 2]);
-    brokers.assert_calm();
+    brokers.assert_no_errors_logged();
 }
 
 /// Rule U1 step by step: an in-sync replica is elected first, then an eligible one. No other replica is elected while those may come back.
@@ -131,7 +131,7 @@ async fn eligible_replica_is_elected_if_no_in_sync_replica_is_left() {
             records.get(&0).is_some_and(|record| record.isr.len() >= 2 && record.elr.is_empty())
         })
         .await;
-    brokers.assert_calm();
+    brokers.assert_no_errors_logged();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -144,7 +144,7 @@ async fn partition_with_one_replica_keeps_its_leader() {
     let mut producer = client::Producer::new(&brokers.bootstrap(1), "t", 0, 100).await;
     producer.send(3).await;
     assert_eq!(brokers.records().await.len(), 0, "no partition record was written");
-    brokers.assert_calm();
+    brokers.assert_no_errors_logged();
 }
 
 /// Simulates a power failure: at its next start the broker cannot prove that its data is intact (rule B2).

@@ -1,7 +1,7 @@
 //! What the controller does when a broker is away for longer than `replica.replacement.delay.ms`, and when it comes back.
 
 use harness::client::{self, Producer, View};
-use harness::program::Ended;
+use harness::program::CommandOutput;
 use harness::{Broker, eventually};
 use serde_json::json;
 
@@ -9,12 +9,12 @@ use super::brokers::Brokers;
 
 const REPLACE: &str = "config set replica.replacement.delay.ms=0 replica.replacement.disk.percent=100";
 
-fn run(brokers: &Brokers, id: i32, command: &str) -> Ended {
+fn run(brokers: &Brokers, id: i32, command: &str) -> CommandOutput {
     brokers.node(id).run(&command.split(' ').collect::<Vec<_>>())
 }
 
 /// Waits until the output of `cluster health` is as wanted, and returns the result of that command.
-async fn until_health(brokers: &Brokers, what: &str, wanted: impl Fn(&str) -> bool) -> Ended {
+async fn until_health(brokers: &Brokers, what: &str, wanted: impl Fn(&str) -> bool) -> CommandOutput {
     eventually(what, async || {
         let health = run(brokers, 1, "cluster health");
         if health.stdout.starts_with("cluster") && wanted(&health.stdout) {

@@ -79,5 +79,5 @@ async fn group_lag_is_complete_for_partitions_with_different_leaders() {
     assert!((total(&brokers, "ketcd_group_lag") - 321.0).abs() < 0.1, "each once");
     assert!((total(&brokers, "ketcd_group_end_offset") - 321.0).abs() < 0.1);
     assert!(total(&brokers, "ketcd_group_start_offset").abs() < 0.1);
-    brokers.assert_calm();
+    brokers.assert_no_errors_logged();
 }

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use super::brokers::Brokers;
 
 const LONG_WAIT: &str = "controlled.shutdown.wait.ms=10m";
-const WAITS: &str = "would have fewer than min.insync.replicas in sync without it";
+const SHUTDOWN_WAIT_MESSAGE: &str = "would have fewer than min.insync.replicas in sync without it";
 const TWO_IN_SYNC: &[(&str, &str)] = &[("min.insync.replicas", "2")];
 
 /// Runs a command against a broker, and returns its output.
@@ -43,8 +43,13 @@ async fn needed_broker_serves_after_sigterm_until_another_replica_is_in_sync() {
     brokers.signal(2, Signal::TERM);
     brokers.node(2).wait_for_line(0, "the first is t-0, which waits for broker 3");
     assert_eq!(Producer::new(&brokers.bootstrap(1), "t", 0, 100).await.send_once(1).await, ErrorCode::None);
-    until_it_shows(&brokers, 1, "cluster", &[WAITS, "draining", "ketcd cluster drain 3 --replicas --wait"])
-        .await;
+    until_it_shows(
+        &brokers,
+        1,
+        "cluster",
+        &[SHUTDOWN_WAIT_MESSAGE, "draining", "ketcd cluster drain 3 --replicas --wait"],
+    )
+    .await;
 
     brokers.at(3).start();
     assert!(brokers.at(2).wait().success());
@@ -57,7 +62,7 @@ async fn of_two_brokers_that_stop_together_one_waits_until_a_second_signal() {
     brokers.create_topic(1, "t", &[&[1, 2, 3]], TWO_IN_SYNC).await;
 
     [2, 3].into_iter().for_each(|id| brokers.signal(id, Signal::TERM));
-    let waiting = || [2, 3].into_iter().find(|id| brokers.node(*id).lines_with(0, WAITS) > 0);
+    let waiting = || [2, 3].into_iter().find(|id| brokers.node(*id).lines_with(0, SHUTDOWN_WAIT_MESSAGE) > 0);
     let waiting = eventually("one waits", async || waiting()).await;
     assert!(brokers.at(5 - waiting).wait().success());
     assert_eq!(brokers.records().await[&0].isr, [1, i64::from(waiting)]);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Checker, Truth};
+use super::{Checker, TrueState};
 use crate::metadata::image::{ReplicaData, ReplicaEntry};
 use crate::replication::leader::Leader;
 use crate::tests::sim::etcd::Etcd;
@@ -80,7 +80,7 @@ pub(super) fn not_refuted(node: &Node, partition: i32) -> Option<usize> {
 /// A leader that is not stale and has enough replicas in sync counts every electable broker (rule U3).
 pub(super) fn superset(
     partition: i32,
-    truth: &Truth,
+    truth: &TrueState,
     etcd: &Etcd,
     nodes: &BTreeMap<BrokerId, Node>,
     min_isr_changed: bool,

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use super::clients::Clients;
 use super::etcd::{Etcd, Write};
-use super::message::{ClientAnswer, ClientKind, Refusal};
+use super::message::{ApiError, ClientKind, ClientResponse};
 use super::node::Node;
-use super::process::{Fact, Reply, Topic};
-use super::records::{self, Mins, is_refuted};
+use super::process::{Observation, Reply, Topic};
+use super::records::{self, MinIsrRange, is_refuted};
 use super::{keys, topic_id};
 use crate::metadata::image::ReplicaEntry;
 use crate::metadata::keys::{BrokerImage, Key, PartitionImage, Record, TopicValue};
@@ -19,7 +19,7 @@ use crate::types::{BrokerId, LeaderEpoch, Offset};
 
 /// The true state of a partition, which the checker sees in full.
 #[derive(Debug)]
-pub struct Truth {
+pub struct TrueState {
     /// Everything that was ever below the high watermark of a leader.
     pub committed: Vec<u64>,
     /// The record in etcd.
@@ -56,7 +56,7 @@ pub struct Counters {
 
 #[derive(Debug, Default)]
 pub struct Checker {
-    pub truths: BTreeMap<i32, Truth>,
+    pub truths: BTreeMap<i32, TrueState>,
     /// The first breach of an invariant.
     pub breach: Option<String>,
     pub counters: Counters,
@@ -79,9 +79,9 @@ impl Checker {
     }
 
     /// The smallest and the largest `min.insync.replicas` so far.
-    fn mins(&self) -> Mins {
+    fn mins(&self) -> MinIsrRange {
         let least = self.mins.iter().copied().min().unwrap_or(1);
-        Mins { least, most: self.mins.iter().copied().max().unwrap_or(least) }
+        MinIsrRange { least, most: self.mins.iter().copied().max().unwrap_or(least) }
     }
 
     pub fn say(&mut self, what: String) {
@@ -105,7 +105,7 @@ impl Checker {
                     for (partition, replicas) in (0..).zip(&value.assignment) {
                         self.truths
                             .entry(partition)
-                            .or_insert_with(|| Truth::new(&value, partition, replicas));
+                            .or_insert_with(|| TrueState::new(&value, partition, replicas));
                     }
                 }
                 Ok(Key::BrokerLive(id)) => {
@@ -210,10 +210,10 @@ impl Checker {
     }
 
     /// Checks what a process did in this step.
-    pub fn acted(&mut self, node: &Node, facts: &[Fact]) {
+    pub fn acted(&mut self, node: &Node, facts: &[Observation]) {
         for fact in facts {
             match fact {
-                Fact::Stored { partition, index, value } => {
+                Observation::Stored { partition, index, value } => {
                     let Some(truth) = self.truths.get_mut(partition) else { continue };
                     let losses = self.losses.len();
                     let (holders, _) = truth.holders.entry((*index, *value)).or_insert((0, losses));
@@ -227,21 +227,21 @@ impl Checker {
                         ));
                     }
                 }
-                Fact::Taken { partition, isr } if isr.0 < isr.1 => {
+                Observation::Taken { partition, isr } if isr.0 < isr.1 => {
                     let id = node.id;
                     self.say(format!(
                         "partition {partition}: broker {id} accepts acks=all with {} in sync (rule L7)",
                         isr.0
                     ));
                 }
-                Fact::Taken { .. } => {}
-                Fact::TakenLate { partition } => {
+                Observation::Taken { .. } => {}
+                Observation::TakenLate { partition } => {
                     let id = node.id;
                     self.say(format!(
                         "partition {partition}: broker {id} accepts acks=1 after its session deadline (rule L12)"
                     ));
                 }
-                Fact::Advanced { partition, epoch, from, values } => {
+                Observation::Advanced { partition, epoch, from, values } => {
                     let Some(truth) = self.truths.get_mut(partition) else { continue };
                     if truth.cut_in.is_some_and(|cut| *epoch < cut) {
                         continue;
@@ -261,7 +261,7 @@ impl Checker {
                         ));
                     }
                 }
-                Fact::Cut { partition, to, below_high_watermark, from } => {
+                Observation::Cut { partition, to, below_high_watermark, from } => {
                     self.counters.truncations += u64::from(to < from);
                     let uncut = self.truths.get(partition).is_some_and(|truth| truth.cut_in.is_none());
                     if *below_high_watermark && uncut {
@@ -298,7 +298,7 @@ impl Checker {
                 .say(format!("partition {partition}: a leader of epoch {epoch} answers a request of epoch {known} (rule L8)"));
         }
         match (&reply.answer, request.kind) {
-            (ClientAnswer::Acked { offset }, ClientKind::Produce { acks_all: true }) => {
+            (ClientResponse::Acked { offset }, ClientKind::Produce { acks_all: true }) => {
                 let index = usize::try_from(offset.get()).unwrap();
                 self.counters.acked += 1;
                 let value = request.op;
@@ -335,14 +335,14 @@ impl Checker {
                 }
             }
             // A consumer reads on after a committed record, so the offset exists (rule C3).
-            (ClientAnswer::Failed(Refusal::OffsetOutOfRange), ClientKind::Read { from })
+            (ClientResponse::Failed(ApiError::OffsetOutOfRange), ClientKind::Read { from })
                 if !stale && usize::try_from(from.get()).unwrap() <= truth.committed.len() =>
             {
                 self.say(format!(
                     "partition {partition}: a consumer that reads on at {from} gets OFFSET_OUT_OF_RANGE (rule C3)"
                 ));
             }
-            (ClientAnswer::Read { from, values }, _) if !stale => {
+            (ClientResponse::Read { from, values }, _) if !stale => {
                 self.counters.reads += 1;
                 let from = usize::try_from(from.get()).unwrap();
                 let to = from + values.len();
@@ -362,7 +362,7 @@ impl Checker {
         let mins = self.mins();
         let changed = mins.least != mins.most;
         for (partition, truth) in &self.truths {
-            // I8, for every electable broker: an entry whose broker lost no data has all committed records.
+            // Every entry of the ISR or ELR whose broker lost no data has all committed records, because it can be elected.
             for entry in truth.record.isr.iter().chain(&truth.record.elr).filter(|_| !truth.from_backup) {
                 let node = &nodes[&entry.id];
                 let values = node.log(*partition).map_or(&[][..], |log| &log.values[..]);
@@ -446,7 +446,7 @@ impl Checker {
             let replica = process.and_then(|process| process.replicas.get(&partition));
             !is_refuted(etcd, *entry) && replica.is_some_and(|replica| !replica.is_offline)
         };
-        let stays = |(partition, truth): &(&i32, &Truth)| {
+        let stays = |(partition, truth): &(&i32, &TrueState)| {
             let record = &truth.record;
             let is_led = record.leader.is_some_and(|leader| works(**partition, &leader));
             !is_led && record.isr.iter().any(|entry| works(**partition, entry))
@@ -459,11 +459,11 @@ impl Checker {
     }
 
     /// Checks an answer when it arrives at its client.
-    pub fn arrived(&mut self, clients: &mut Clients, op: u64, answer: ClientAnswer) {
+    pub fn arrived(&mut self, clients: &mut Clients, op: u64, answer: ClientResponse) {
         let Some(partition) = clients.ops.get(&op).map(|op| op.partition) else { return };
         // An answer of a deposed leader about a partition that has lost records proves nothing.
         let cut_in = self.truths.get(&partition).and_then(|truth| truth.cut_in);
-        if let ClientAnswer::Latest { epoch, .. } = answer
+        if let ClientResponse::Latest { epoch, .. } = answer
             && cut_in.is_some_and(|cut| epoch < cut)
         {
             return;
@@ -474,7 +474,7 @@ impl Checker {
     }
 }
 
-impl Truth {
+impl TrueState {
     fn new(value: &TopicValue, partition: i32, replicas: &[BrokerId]) -> Self {
         let isr: Vec<ReplicaEntry> = replicas
             .iter()

@@ -3,7 +3,7 @@
 //! A restored etcd lacks later leader epochs, changes of the in-sync sets and reports of lost data. So the next leader of each partition is
 //! elected by the logs of its replicas. Still, no leader epoch is used twice, and no acknowledged record is lost.
 
-use super::{Checker, Truth};
+use super::{Checker, TrueState};
 use crate::metadata::keys::{Key, PartitionImage, Record, TopicValue};
 use crate::tests::sim::etcd::Etcd;
 use crate::tests::sim::{keys, topic_id};
@@ -17,7 +17,7 @@ impl Checker {
             let key = keys().bytes(&Key::Partition(topic_id(), *partition));
             let assigned = || {
                 let replicas = &topic.assignment[usize::try_from(*partition).unwrap()];
-                Truth::new(&topic, *partition, replicas).record
+                TrueState::new(&topic, *partition, replicas).record
             };
             let stored = etcd.state.keys.get(&key);
             truth.record = stored.map_or_else(assigned, |stored| {
@@ -29,7 +29,7 @@ impl Checker {
     }
 }
 
-impl Truth {
+impl TrueState {
     /// Whether `new` elects the replica with the most complete log.
     pub(super) fn elects_by_logs(&self, new: &PartitionImage) -> bool {
         self.from_backup && new.leader_epoch != self.record.leader_epoch && new.why.ends_with("most complete")

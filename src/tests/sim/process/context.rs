@@ -10,7 +10,7 @@ use crate::replication::leader::Leader;
 use crate::replication::restored::ComparedLogs;
 use crate::tests::sim::etcd::{Request, State};
 use crate::tests::sim::keys;
-use crate::tests::sim::message::{ClientAnswer, ClientRequest, Message};
+use crate::tests::sim::message::{ClientRequest, ClientResponse, Message};
 use crate::tests::sim::storage::Disks;
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
@@ -33,7 +33,7 @@ pub struct Context<'a> {
     pub writes: Vec<i32>,
     /// Partitions whose log files are now being deleted.
     pub deletions: Vec<i32>,
-    pub facts: Vec<Fact>,
+    pub facts: Vec<Observation>,
     pub exit: bool,
 }
 
@@ -41,7 +41,7 @@ pub struct Context<'a> {
 #[derive(Debug, Clone)]
 pub struct Reply {
     pub request: ClientRequest,
-    pub answer: ClientAnswer,
+    pub answer: ClientResponse,
     /// The leader epoch in which the sender leads or follows.
     pub in_epoch: Option<LeaderEpoch>,
     /// The size of the ISR, and the required size.
@@ -50,7 +50,7 @@ pub struct Reply {
 
 /// An event that the checker receives as it happens.
 #[derive(Debug, Clone)]
-pub enum Fact {
+pub enum Observation {
     /// A record was written to the log.
     Stored { partition: i32, index: usize, value: u64 },
     /// The high watermark of a leader advanced from `from` over these values.
@@ -78,18 +78,18 @@ impl Context<'_> {
         self.sends.push((to, message));
     }
 
-    pub fn reply(&mut self, request: ClientRequest, answer: ClientAnswer) {
+    pub fn reply(&mut self, request: ClientRequest, answer: ClientResponse) {
         self.replies.push(Reply { request, answer, in_epoch: None, isr: (0, 0) });
     }
 
     /// Sends the answer of a leader, with its epoch and ISR size.
-    pub fn reply_of(&mut self, core: &Leader, request: ClientRequest, answer: ClientAnswer) {
+    pub fn reply_of(&mut self, core: &Leader, request: ClientRequest, answer: ClientResponse) {
         let isr = (core.isr_size(), core.min_isr());
         self.replies.push(Reply { request, answer, in_epoch: Some(core.epoch), isr });
     }
 
     /// Sends the answer of a follower in `epoch` to a consumer.
-    pub fn reply_in(&mut self, epoch: LeaderEpoch, request: ClientRequest, answer: ClientAnswer) {
+    pub fn reply_in(&mut self, epoch: LeaderEpoch, request: ClientRequest, answer: ClientResponse) {
         self.replies.push(Reply { request, answer, in_epoch: Some(epoch), isr: (0, 0) });
     }
 
@@ -99,10 +99,10 @@ impl Context<'_> {
     }
 
     pub fn stored(&mut self, partition: i32, index: usize, value: u64) {
-        self.facts.push(Fact::Stored { partition, index, value });
+        self.facts.push(Observation::Stored { partition, index, value });
     }
 
     pub fn cut(&mut self, partition: i32, from: Offset, to: Offset, below_high_watermark: bool) {
-        self.facts.push(Fact::Cut { partition, from, to, below_high_watermark });
+        self.facts.push(Observation::Cut { partition, from, to, below_high_watermark });
     }
 }

@@ -8,7 +8,7 @@ impl Process {
     pub fn poll(&mut self, context: &mut Context<'_>) {
         let now = context.now;
         context.topic = context.topic.configured(&self.image);
-        if let Session::Held(held) = &mut self.session {
+        if let Session::Active(held) = &mut self.session {
             let me = ReplicaEntry { id: self.id, epoch: held.epoch };
             if self.image.is_registered(me) || mutated(Mutation::B3TooEarly) {
                 self.me = Some(me);
@@ -138,11 +138,11 @@ impl Process {
         &mut self,
         partition: i32,
         epoch: PartitionEpoch,
-        answer: &Answer,
+        answer: &EtcdResponse,
         context: &mut Context<'_>,
     ) {
         self.departing.remove(&partition);
-        let confirmed = matches!(answer, Answer::Outcome(Outcome::Applied { .. }));
+        let confirmed = matches!(answer, EtcdResponse::Outcome(Outcome::Applied { .. }));
         let state = self.image.partition(topic_id(), partition);
         if confirmed
             && state.is_some_and(|state| state.partition_epoch == epoch)
@@ -225,14 +225,14 @@ impl Process {
     pub(super) fn changed(
         &mut self,
         mut pack: Vec<(PartitionChange, Purpose)>,
-        answer: Answer,
+        answer: EtcdResponse,
         context: &mut Context<'_>,
     ) {
         let outcome = match answer {
-            Answer::Outcome(Outcome::Applied { revision }) => {
+            EtcdResponse::Outcome(Outcome::Applied { revision }) => {
                 PartitionOutcome::Written(PartitionEpoch(revision))
             }
-            Answer::Outcome(Outcome::Rejected { found, .. }) => {
+            EtcdResponse::Outcome(Outcome::Rejected { found, .. }) => {
                 let standing = pack
                     .extract_if(.., |(change, _)| !has_failed_guard(keys(), change, &found))
                     .collect::<Vec<_>>();

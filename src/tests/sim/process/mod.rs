@@ -10,12 +10,12 @@ mod session;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
-pub use context::{Context, Fact, Reply};
+pub use context::{Context, Observation, Reply};
 pub use decisions::election_of;
 
-use super::etcd::{Answer, Request, TTL};
+use super::etcd::{EtcdResponse, Request, TTL};
 use super::log::Log;
-use super::message::{ClientAnswer, Message, Refusal};
+use super::message::{ApiError, ClientResponse, Message};
 use super::replica::{Applied, Replica, Role};
 use super::stopping::Stop;
 use super::{controller, duration, keys, topic_id, topic_name};
@@ -42,7 +42,7 @@ pub const REQUEST_TIMEOUT: u64 = 250;
 /// `replica.lag.time.max.ms`
 pub const LAG_MAX: u64 = 400;
 /// Time between two writes of the highest revision seen (rule E13).
-const REMEMBER: u64 = 500;
+const REVISION_CHECKPOINT_INTERVAL: u64 = 500;
 /// `ready_at` of a replica while old files with the same name are still being deleted.
 const NAME_IS_TAKEN: u64 = u64::MAX;
 /// How long a candidate waits for each candidate with a better rank.
@@ -92,11 +92,11 @@ pub enum Session {
         lease: i64,
         next_at: u64,
     },
-    Held(Held),
+    Active(ActiveSession),
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Held {
+pub struct ActiveSession {
     pub epoch: BrokerEpoch,
     pub lease: i64,
     renewed_at: u64,
@@ -161,7 +161,7 @@ impl Purpose {
 
 /// What a process finds when it starts.
 #[derive(Debug, Clone, Copy)]
-pub struct Begin {
+pub struct StartState {
     pub id: BrokerId,
     /// The number of its host.
     pub host: i32,
@@ -220,14 +220,15 @@ pub struct Process {
     pub stop: Option<Stop>,
     flags_under_way: bool,
     /// Requests of operators to this process.
-    pub wishes: Vec<controller::Wish>,
+    pub wishes: Vec<controller::AdminRequest>,
     /// When the controller may change a partition again.
     pub errands: BTreeMap<i32, u64>,
 }
 
 impl Process {
-    pub fn new(begin: Begin, left: BTreeMap<i32, Log>) -> Self {
-        let Begin { id, host, life, boot, data_may_be_lost, clean, old_lease, accepts, seen, now } = begin;
+    pub fn new(begin: StartState, left: BTreeMap<i32, Log>) -> Self {
+        let StartState { id, host, life, boot, data_may_be_lost, clean, old_lease, accepts, seen, now } =
+            begin;
         let mut process = Self {
             id,
             host,
@@ -239,7 +240,7 @@ impl Process {
             generation: 0,
             suspicions: 0,
             refused: false,
-            next_remember: now + REMEMBER,
+            next_remember: now + REVISION_CHECKPOINT_INTERVAL,
             session: Session::Away { next_at: now },
             me: None,
             deadline: 0,
@@ -299,9 +300,9 @@ impl Process {
         sent.flatten().filter(mine).map(|(change, _)| change)
     }
 
-    pub fn held(&self) -> Option<&Held> {
+    pub fn held(&self) -> Option<&ActiveSession> {
         match &self.session {
-            Session::Held(held) => Some(held),
+            Session::Active(held) => Some(held),
             _ => None,
         }
     }
@@ -316,7 +317,7 @@ impl Process {
                 *next_at = now + REQUEST_TIMEOUT;
                 self.ask(Pending::EndDoubt { lease }, Request::Revoke { lease }, context);
             }
-            Session::Held(held) if !held.renewing && now >= held.renewed_at + TTL / 3 => {
+            Session::Active(held) if !held.renewing && now >= held.renewed_at + TTL / 3 => {
                 held.renewing = true;
                 let lease = held.lease;
                 self.ask(Pending::Renew { lease, sent: now }, Request::KeepAlive { lease }, context);
@@ -327,7 +328,7 @@ impl Process {
             self.read_all(context);
         }
         if now >= self.next_remember {
-            self.next_remember = now + REMEMBER;
+            self.next_remember = now + REVISION_CHECKPOINT_INTERVAL;
             disk.highest = disk.highest.max(self.image.revision);
         }
         // Syncs the logs and writes the high watermarks from time to time.
@@ -356,12 +357,12 @@ impl Process {
             Pending::Register { lease, .. } => self.session = Session::Doubt { lease, next_at: now },
             Pending::EndDoubt { .. } | Pending::Revoke => {}
             Pending::Candidacy => {
-                if let Session::Held(held) = &mut self.session {
+                if let Session::Active(held) = &mut self.session {
                     held.candidate = false;
                 }
             }
             Pending::Renew { lease, .. } => {
-                if let Session::Held(held) = &mut self.session
+                if let Session::Active(held) = &mut self.session
                     && held.lease == lease
                 {
                     held.renewing = false;
@@ -389,7 +390,7 @@ impl Process {
     pub fn answered(
         &mut self,
         request: u64,
-        answer: Answer,
+        answer: EtcdResponse,
         after: usize,
         disk: &mut super::node::Disk,
         context: &mut Context<'_>,
@@ -405,8 +406,8 @@ impl Process {
                     self.session = Session::Away { next_at: now };
                 }
             }
-            (Pending::Renew { lease, sent }, Answer::Alive(alive)) => {
-                if let Session::Held(held) = &mut self.session
+            (Pending::Renew { lease, sent }, EtcdResponse::Alive(alive)) => {
+                if let Session::Active(held) = &mut self.session
                     && held.lease == lease
                 {
                     if alive {
@@ -418,7 +419,7 @@ impl Process {
                     }
                 }
             }
-            (Pending::ReadAll, Answer::All { entries, revision, generation }) => {
+            (Pending::ReadAll, EtcdResponse::All { entries, revision, generation }) => {
                 self.reading = false;
                 self.next_resync = now + context.topic.resync;
                 let fresh = apply::from_snapshot(keys(), &entries, revision).image;
@@ -474,11 +475,11 @@ impl Process {
                 None => {
                     let body = super::message::Body::Error;
                     let (id, partition, epoch) = (fetch.id, fetch.partition, fetch.epoch);
-                    let fetched = super::message::Fetched { id, partition, epoch, body };
-                    context.send(fetch.from.id, Message::Fetched(fetched));
+                    let fetched = super::message::FetchResponse { id, partition, epoch, body };
+                    context.send(fetch.from.id, Message::FetchResponse(fetched));
                 }
             },
-            Message::Fetched(fetched) => {
+            Message::FetchResponse(fetched) => {
                 if let Some(replica) = self.serving(fetched.partition, now) {
                     replica.on_fetched(fetched, context);
                 }
@@ -488,7 +489,7 @@ impl Process {
                 let unclean = context.topic.unclean;
                 match self.serving(request.partition, now) {
                     Some(replica) => replica.on_client(request, fenced, unclean, context),
-                    None => context.reply(request, ClientAnswer::Failed(Refusal::NotLeader)),
+                    None => context.reply(request, ClientResponse::Failed(ApiError::NotLeader)),
                 }
             }
             Message::Refused { broker } => self.end_session_of(broker, context),

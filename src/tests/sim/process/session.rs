@@ -46,24 +46,29 @@ impl Process {
         &mut self,
         lease: i64,
         sent: u64,
-        answer: Answer,
+        answer: EtcdResponse,
         disk: &mut Disk,
         context: &mut Context<'_>,
     ) {
         let now = context.now;
         match answer {
-            Answer::Outcome(Outcome::Applied { revision }) => {
+            EtcdResponse::Outcome(Outcome::Applied { revision }) => {
                 let epoch = BrokerEpoch(revision);
                 self.deadline = sent + TTL - MARGIN;
                 self.suspicions = 0;
-                self.session =
-                    Session::Held(Held { epoch, lease, renewed_at: sent, renewing: false, candidate: false });
+                self.session = Session::Active(ActiveSession {
+                    epoch,
+                    lease,
+                    renewed_at: sent,
+                    renewing: false,
+                    candidate: false,
+                });
                 // ORDER: write the proof only after the registration (N45).
                 disk.proof = Some((self.boot, revision));
                 disk.error = false;
                 self.data_may_be_lost = false;
             }
-            Answer::Outcome(Outcome::Rejected { found, .. }) => {
+            EtcdResponse::Outcome(Outcome::Rejected { found, .. }) => {
                 self.session = Session::Away { next_at: now + TICK };
                 let live = keys().bytes(&Key::BrokerLive(self.id));
                 let Some(holder) = found.into_iter().find(|stored| stored.key == live) else { return };
@@ -75,7 +80,7 @@ impl Process {
                 }
             }
             other => {
-                if matches!(other, Answer::Behind) {
+                if matches!(other, EtcdResponse::Behind) {
                     self.suspect();
                 }
                 self.session = Session::Away { next_at: now + TICK };
@@ -85,7 +90,7 @@ impl Process {
 
     /// Ends the session if its registration key was deleted, even if the lease was renewed (rule E6).
     pub(super) fn look_for_myself(&mut self, now: u64) {
-        let Session::Held(held) = &self.session else { return };
+        let Session::Active(held) = &self.session else { return };
         let gone = self.image.brokers.get(&self.id).is_none_or(|live| live.epoch != held.epoch);
         if gone && self.image.revision >= held.epoch.get() {
             self.session = Session::Away { next_at: now };

@@ -6,8 +6,9 @@ use super::guarded;
 use crate::types::BrokerId;
 use crate::types::mutation::Mutation;
 
+/// Scenario N35.
 #[test]
-fn n35_leader_with_a_flipped_bit_in_its_log_is_replaced_after_restart() {
+fn leader_with_a_flipped_bit_in_its_log_is_replaced_after_restart() {
     guarded(&[Mutation::S9CutAndGoOn], || {
         for others_first in [false, true] {
             let mut world = World::new(3).topic(3, 2);

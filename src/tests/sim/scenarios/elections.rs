@@ -8,8 +8,9 @@ use crate::metadata::keys::Key;
 use crate::types::BrokerId;
 use crate::types::mutation::Mutation;
 
+/// Scenario N11 (KIP-966).
 #[test]
-fn n11_last_isr_member_is_not_elected_after_losing_records() {
+fn last_isr_member_is_not_elected_after_losing_records() {
     guarded(
         &[Mutation::U2NoElr, Mutation::B2Ignored, Mutation::L3NoMinIsr, Mutation::U1UnknownIgnored],
         || {
@@ -41,8 +42,9 @@ fn n11_last_isr_member_is_not_elected_after_losing_records() {
     );
 }
 
+/// Scenario N12 (KIP-966).
 #[test]
-fn n12_intact_elr_member_is_elected_after_all_isr_members_lost_records() {
+fn intact_elr_member_is_elected_after_all_isr_members_lost_records() {
     guarded(
         &[Mutation::U1UnknownIgnored, Mutation::U1LastKnownFirst, Mutation::U2NoElr, Mutation::B2Ignored],
         || {
@@ -82,8 +84,9 @@ fn n12_intact_elr_member_is_elected_after_all_isr_members_lost_records() {
     );
 }
 
+/// Scenario N19.
 #[test]
-fn n19_paused_leader_does_not_acknowledge_waiting_produces_after_it_resumes() {
+fn paused_leader_does_not_acknowledge_waiting_produces_after_it_resumes() {
     guarded(&[Mutation::L11LateAck, Mutation::E6NoDeadline], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
@@ -111,8 +114,9 @@ fn n19_paused_leader_does_not_acknowledge_waiting_produces_after_it_resumes() {
     });
 }
 
+/// Scenario N24 (etcd #15247).
 #[test]
-fn n24_simultaneous_end_of_all_leases_causes_no_unclean_election() {
+fn simultaneous_end_of_all_leases_causes_no_unclean_election() {
     guarded(&[Mutation::U2NoElr, Mutation::U1UnknownIgnored, Mutation::B2Ignored], || {
         let mut world = World::new(3).topic(3, 2);
         let acked = world.acked(1);
@@ -152,8 +156,9 @@ fn n24_simultaneous_end_of_all_leases_causes_no_unclean_election() {
     assert_eq!(world.values(3), [acked]);
 }
 
+/// Scenario N42.
 #[test]
-fn n42_absent_intact_follower_blocks_election_of_last_known_leader() {
+fn absent_intact_follower_blocks_election_of_last_known_leader() {
     guarded(&[Mutation::U1UnknownIgnored, Mutation::U2NoElr], || {
         let mut world = World::new(2).topic(2, 2);
         let acked = world.acked(1);
@@ -174,8 +179,9 @@ fn n42_absent_intact_follower_blocks_election_of_last_known_leader() {
     });
 }
 
+/// Scenario N44.
 #[test]
-fn n44_ballot_on_stale_image_keeps_no_broker_that_lost_data() {
+fn ballot_on_stale_image_keeps_no_broker_that_lost_data() {
     guarded(&[Mutation::E10NoIntact], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
@@ -196,8 +202,9 @@ fn n44_ballot_on_stale_image_keeps_no_broker_that_lost_data() {
     });
 }
 
+/// Scenario N46.
 #[test]
-fn n46_restarted_leader_does_not_continue_in_its_old_epoch() {
+fn restarted_leader_does_not_continue_in_its_old_epoch() {
     guarded(&[Mutation::E3LeadsOn], || {
         for loss in [Loss::Nothing, Loss::IoError] {
             let mut world = World::new(2).topic(2, 1);

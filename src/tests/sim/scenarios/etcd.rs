@@ -1,6 +1,6 @@
 //! Controllers that resume late, transactions that take effect late, and watches with wrong events.
 
-use super::super::controller::Wish;
+use super::super::controller::AdminRequest;
 use super::super::etcd::Request;
 use super::super::process::Topic;
 use super::super::world::{Event, World};
@@ -19,15 +19,16 @@ fn change_of_the_controller_is_held() -> World {
     world.hold(|event| {
         matches!(event, Event::Request { node: BrokerId(1), request: Request::AsController { .. }, .. })
     });
-    world.process_mut(1).wishes.push(Wish::Balance);
+    world.process_mut(1).wishes.push(AdminRequest::Balance);
     while world.held.is_empty() {
         world.run(10);
     }
     world
 }
 
+/// Scenario N20.
 #[test]
-fn n20_deposed_controller_writes_nothing() {
+fn deposed_controller_writes_nothing() {
     guarded(&[Mutation::E2NoFence], || {
         let mut world = change_of_the_controller_is_held();
         world.pause(BrokerId(1));
@@ -41,18 +42,19 @@ fn n20_deposed_controller_writes_nothing() {
     });
 }
 
+/// Scenario N21.
 #[test]
-fn n21_change_that_timed_out_has_no_effect_after_its_retry() {
+fn change_that_timed_out_has_no_effect_after_its_retry() {
     guarded(&[Mutation::E1NoCompare], || {
         let mut world = change_of_the_controller_is_held();
         // No answer: the controller decides again, and the second attempt succeeds.
         world.run(300);
         world.holds.clear();
-        world.process_mut(1).wishes.push(Wish::Balance);
+        world.process_mut(1).wishes.push(AdminRequest::Balance);
         world.run(500);
         assert_eq!(world.leader(), Some(2));
         // The record changes again; then the first attempt reaches etcd.
-        world.process_mut(3).wishes.push(Wish::Reassign(0, [2, 3, 4, 1].map(BrokerId).to_vec()));
+        world.process_mut(3).wishes.push(AdminRequest::Reassign(0, [2, 3, 4, 1].map(BrokerId).to_vec()));
         world.run(500);
         let record = world.record().clone();
         assert_eq!(record.replicas.len(), 4);
@@ -63,8 +65,9 @@ fn n21_change_that_timed_out_has_no_effect_after_its_retry() {
     });
 }
 
+/// Scenario N25.
 #[test]
-fn n25_gap_in_watch_causes_full_read() {
+fn gap_in_watch_causes_full_read() {
     guarded(&[Mutation::E7NoResync], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
@@ -82,8 +85,9 @@ fn n25_gap_in_watch_causes_full_read() {
     });
 }
 
+/// Scenario N25.
 #[test]
-fn n25_older_image_is_rejected() {
+fn older_image_is_rejected() {
     guarded(&[Mutation::F7OldEpoch], || {
         let topic = Topic { min_isr: 2, unclean: false, resync: 100 };
         let mut world = World::with(3, topic, 0).topic(3, 2);

@@ -1,14 +1,15 @@
 //! Diverging logs: fetches, divergence, truncation.
 
-use super::super::message::{Body, ClientAnswer, Refusal};
+use super::super::message::{ApiError, Body, ClientResponse};
 use super::super::node::Loss;
 use super::super::world::World;
 use super::{fetch_of, fetched_by, guarded, tells_high_watermark};
 use crate::types::mutation::Mutation;
 use crate::types::{LeaderEpoch, Offset};
 
+/// Scenario N2 (KIP-101).
 #[test]
-fn n2_follower_with_stale_high_watermark_keeps_its_records() {
+fn follower_with_stale_high_watermark_keeps_its_records() {
     guarded(&[Mutation::F2ToHighWatermark], || {
         let mut world = World::new(2).topic(2, 2);
         world.hold(|event| tells_high_watermark(event, 2, 1));
@@ -29,8 +30,9 @@ fn n2_follower_with_stale_high_watermark_keeps_its_records() {
     });
 }
 
+/// Scenario N3 (KIP-101).
 #[test]
-fn n3_replicas_with_different_records_at_one_offset_become_equal() {
+fn replicas_with_different_records_at_one_offset_become_equal() {
     guarded(&[Mutation::L10NoDivergence, Mutation::F2OneRound, Mutation::F2ToHighWatermark], || {
         let mut world = World::new(2).topic(2, 1).unclean();
         let both = world.acked(1);
@@ -56,8 +58,9 @@ fn n3_replicas_with_different_records_at_one_offset_become_equal() {
     });
 }
 
+/// Scenario N4 (KIP-279).
 #[test]
-fn n4_truncation_after_two_quick_failovers_takes_two_rounds() {
+fn truncation_after_two_quick_failovers_takes_two_rounds() {
     guarded(&[Mutation::F2OneRound, Mutation::L10NoDivergence], || {
         let mut world = World::new(2).topic(2, 1).unclean();
         let both = world.acked(1);
@@ -94,8 +97,9 @@ fn n4_truncation_after_two_quick_failovers_takes_two_rounds() {
     });
 }
 
+/// Scenario N5 (KIP-320).
 #[test]
-fn n5_answer_from_leader_of_another_epoch_truncates_nothing() {
+fn answer_from_leader_of_another_epoch_truncates_nothing() {
     guarded(&[Mutation::F1OtherEpoch], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
@@ -132,8 +136,9 @@ fn n5_answer_from_leader_of_another_epoch_truncates_nothing() {
     });
 }
 
+/// Scenario N6 (KIP-320).
 #[test]
-fn n6_fetch_with_older_leader_epoch_does_not_advance_high_watermark() {
+fn fetch_with_older_leader_epoch_does_not_advance_high_watermark() {
     guarded(&[Mutation::L8NoEpochCheck], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
@@ -160,8 +165,9 @@ fn n6_fetch_with_older_leader_epoch_does_not_advance_high_watermark() {
     });
 }
 
+/// Scenario N6 (KIP-320).
 #[test]
-fn n6_fetch_with_older_broker_epoch_does_not_advance_high_watermark() {
+fn fetch_with_older_broker_epoch_does_not_advance_high_watermark() {
     guarded(&[Mutation::L3NoReplicaEpoch], || {
         let mut world = World::new(3).topic(3, 2);
         world.hold(|event| fetch_of(event, 3).is_some_and(|fetch| fetch.position.offset.get() == 1));
@@ -181,8 +187,9 @@ fn n6_fetch_with_older_broker_epoch_does_not_advance_high_watermark() {
     });
 }
 
+/// Scenario N18 (KIP-392).
 #[test]
-fn n18_consumer_that_reads_on_after_failover_does_not_get_out_of_range() {
+fn consumer_that_reads_on_after_failover_does_not_get_out_of_range() {
     guarded(&[Mutation::C3OutOfRange], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
@@ -193,8 +200,8 @@ fn n18_consumer_that_reads_on_after_failover_does_not_get_out_of_range() {
         let (follower, leader) = (world.read(2, 1, None), world.read(1, 1, None));
         world.run(20);
         let first = Offset::new(1).unwrap();
-        assert_eq!(world.answer(follower), Some(&ClientAnswer::Read { from: first, values: vec![] }));
-        assert_eq!(world.answer(leader), Some(&ClientAnswer::Read { from: first, values: vec![last] }));
+        assert_eq!(world.answer(follower), Some(&ClientResponse::Read { from: first, values: vec![] }));
+        assert_eq!(world.answer(leader), Some(&ClientResponse::Read { from: first, values: vec![last] }));
         world.kill(1, Loss::Nothing);
         world.hold(|event| fetch_of(event, 3).is_some());
         world.run(200);
@@ -203,14 +210,15 @@ fn n18_consumer_that_reads_on_after_failover_does_not_get_out_of_range() {
         let on = world.read(2, 2, None);
         world.run(20);
         let next = Offset::new(2).unwrap();
-        assert_eq!(world.answer(on), Some(&ClientAnswer::Read { from: next, values: vec![] }));
+        assert_eq!(world.answer(on), Some(&ClientResponse::Read { from: next, values: vec![] }));
         assert_eq!(world.breach(), None);
         world.ends_well();
     });
 }
 
+/// Scenario N18 (KIP-392).
 #[test]
-fn n18_lagging_follower_sends_consumer_back_to_leader() {
+fn lagging_follower_sends_consumer_back_to_leader() {
     guarded(&[Mutation::C3OutOfRange], || {
         let mut world = World::new(3).topic(3, 2);
         let first = world.acked(1);
@@ -222,20 +230,21 @@ fn n18_lagging_follower_sends_consumer_back_to_leader() {
             (world.read(3, 3, None), world.read(3, 1, None), world.read(3, 0, None));
         let in_sync = world.read(2, 0, None);
         world.run(20);
-        assert_eq!(world.refusal(beyond), Some(Refusal::OffsetNotAvailable));
-        assert_eq!(world.refusal(at_the_end), Some(Refusal::OffsetNotAvailable));
-        let read = ClientAnswer::Read { from: Offset::ZERO, values: vec![first] };
+        assert_eq!(world.refusal(beyond), Some(ApiError::OffsetNotAvailable));
+        assert_eq!(world.refusal(at_the_end), Some(ApiError::OffsetNotAvailable));
+        let read = ClientResponse::Read { from: Offset::ZERO, values: vec![first] };
         assert_eq!(world.answer(below), Some(&read));
         assert!(
-            matches!(world.answer(in_sync), Some(ClientAnswer::Read { values, .. }) if values[0] == first)
+            matches!(world.answer(in_sync), Some(ClientResponse::Read { values, .. }) if values[0] == first)
         );
         assert_eq!(world.breach(), None);
         world.ends_well();
     });
 }
 
+/// Scenario N17 (KIP-207).
 #[test]
-fn n17_latest_offset_is_not_returned_before_it_is_known() {
+fn latest_offset_is_not_returned_before_it_is_known() {
     guarded(&[Mutation::C2Early], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
@@ -251,7 +260,7 @@ fn n17_latest_offset_is_not_returned_before_it_is_known() {
         assert_eq!((world.leader(), world.replica(2).high_watermark.get()), (Some(2), 1));
         let after = world.latest(2, None);
         world.run(20);
-        assert_eq!((world.refusal(after), world.breach()), (Some(Refusal::OffsetNotAvailable), None));
+        assert_eq!((world.refusal(after), world.breach()), (Some(ApiError::OffsetNotAvailable), None));
         world.ends_well();
     });
 }

@@ -9,8 +9,9 @@ use crate::metadata::keys::Key;
 use crate::types::BrokerId;
 use crate::types::mutation::Mutation;
 
+/// Scenario N9 (KIP-903).
 #[test]
-fn n9_registration_reports_data_that_may_be_lost() {
+fn registration_reports_data_that_may_be_lost() {
     guarded(&[Mutation::B2Ignored], || {
         let mut world = World::new(2).topic(2, 2);
         let acked = world.acked(1);
@@ -56,8 +57,9 @@ fn late_registration_does_not_report_data_loss_of_a_later_process() {
     assert_eq!(world.values(2), [acked]);
 }
 
+/// Scenario N13.
 #[test]
-fn n13_broker_that_restarts_within_its_lease_registers_again() {
+fn broker_that_restarts_within_its_lease_registers_again() {
     guarded(&[Mutation::E3Aba], || {
         let mut world = World::new(2).topic(2, 2);
         world.acked(1);
@@ -76,8 +78,9 @@ fn n13_broker_that_restarts_within_its_lease_registers_again() {
     });
 }
 
+/// Scenario N40.
 #[test]
-fn n40_copy_of_a_disk_neither_ends_nor_replaces_its_original() {
+fn copy_of_a_disk_neither_ends_nor_replaces_its_original() {
     guarded(&[Mutation::B7AnyLease, Mutation::B2Ignored], || {
         // The copy is on another host, or in another directory of a host that looks the same.
         for same_host in [false, true] {
@@ -115,8 +118,9 @@ fn n40_copy_of_a_disk_neither_ends_nor_replaces_its_original() {
     });
 }
 
+/// Scenario N45.
 #[test]
-fn n45_start_without_registration_does_not_prove_intact_data() {
+fn start_without_registration_does_not_prove_intact_data() {
     guarded(&[Mutation::B2ProofEarly], || {
         let mut world = World::new(2).topic(2, 2);
         let acked = world.acked(1);

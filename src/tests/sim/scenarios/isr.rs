@@ -1,7 +1,7 @@
 //! The in-sync set, and which replicas must have a record before it is committed.
 
-use super::super::controller::Wish;
-use super::super::message::Refusal;
+use super::super::controller::AdminRequest;
+use super::super::message::ApiError;
 use super::super::node::Loss;
 use super::super::world::{Event, World};
 use super::{changes_partition, fetched_by, guarded, tells_high_watermark};
@@ -20,8 +20,9 @@ fn stops_and_fetches_on(world: &mut World) {
     }
 }
 
+/// Scenario N1 (Jepsen on Kafka, 2013).
 #[test]
-fn n1_records_of_a_leader_without_followers_are_not_lost() {
+fn records_of_a_leader_without_followers_are_not_lost() {
     // min.insync.replicas = 1: records that it acknowledges alone are available again when it returns.
     guarded(&[Mutation::U1Unclean], || {
         let mut world = World::new(3).topic(3, 1);
@@ -45,13 +46,14 @@ fn n1_records_of_a_leader_without_followers_are_not_lost() {
         assert_eq!((world.isr(), world.elr().is_empty()), (vec![1], false));
         let alone = world.produce(1, true);
         world.run(100);
-        assert_eq!(world.refusal(alone), Some(Refusal::NotEnoughReplicas));
+        assert_eq!(world.refusal(alone), Some(ApiError::NotEnoughReplicas));
         world.ends_well();
     });
 }
 
+/// Scenario N7 (KIP-320).
 #[test]
-fn n7_follower_below_epoch_start_does_not_join_isr_on_stale_high_watermark() {
+fn follower_below_epoch_start_does_not_join_isr_on_stale_high_watermark() {
     guarded(&[Mutation::L5BelowEpochStart], || {
         let mut world = World::new(3).topic(3, 2);
         let first = world.acked(1);
@@ -73,8 +75,9 @@ fn n7_follower_below_epoch_start_does_not_join_isr_on_stale_high_watermark() {
     });
 }
 
+/// Scenario N8 (KIP-966).
 #[test]
-fn n8_follower_that_left_and_rejoined_isr_must_fetch_in_this_epoch() {
+fn follower_that_left_and_rejoined_isr_must_fetch_in_this_epoch() {
     guarded(&[Mutation::L5NotThisEpoch], || {
         let mut world = World::new(3).topic(3, 2);
         world.falls_behind(3, 1);
@@ -87,8 +90,9 @@ fn n8_follower_that_left_and_rejoined_isr_must_fetch_in_this_epoch() {
     });
 }
 
+/// Scenario N9 (KIP-903).
 #[test]
-fn n9_follower_that_lost_its_disk_is_not_added_to_isr() {
+fn follower_that_lost_its_disk_is_not_added_to_isr() {
     guarded(&[Mutation::E4NoEpoch], || {
         let mut world = World::new(2).topic(2, 1);
         world.falls_behind(2, 1);
@@ -110,8 +114,9 @@ fn n9_follower_that_lost_its_disk_is_not_added_to_isr() {
     });
 }
 
+/// Scenario N10 (KIP-841).
 #[test]
-fn n10_stopping_broker_is_not_added_back_to_isr() {
+fn stopping_broker_is_not_added_back_to_isr() {
     guarded(&[Mutation::U5TakenBack], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
@@ -122,8 +127,9 @@ fn n10_stopping_broker_is_not_added_back_to_isr() {
     });
 }
 
+/// Scenario N14 (KIP-497).
 #[test]
-fn n14_proposed_isr_shrink_does_not_advance_high_watermark() {
+fn proposed_isr_shrink_does_not_advance_high_watermark() {
     guarded(&[Mutation::L4ShrinkEarly], || {
         let mut world = World::new(3).topic(3, 2);
         world.hold(|event| changes_partition(event, 1));
@@ -139,8 +145,9 @@ fn n14_proposed_isr_shrink_does_not_advance_high_watermark() {
     });
 }
 
+/// Scenario N15 (KAFKA-12686).
 #[test]
-fn n15_answer_to_isr_change_may_arrive_after_newer_image() {
+fn answer_to_isr_change_may_arrive_after_newer_image() {
     guarded(&[Mutation::L4OtherOutcome], || {
         let mut world = World::new(4).topic(3, 2);
         world.falls_behind(3, 1);
@@ -152,7 +159,7 @@ fn n15_answer_to_isr_change_may_arrive_after_newer_image() {
         }
         world.cut_off(3);
         // Another broker changes the record in the same leader epoch. 1 sees that change before it gets its answer.
-        world.process_mut(2).wishes.push(Wish::Reassign(0, [1, 2, 3, 4].map(BrokerId).to_vec()));
+        world.process_mut(2).wishes.push(AdminRequest::Reassign(0, [1, 2, 3, 4].map(BrokerId).to_vec()));
         world.run(120);
         assert_eq!(world.record().adding, [BrokerId(4)]);
         world.holds.clear();
@@ -169,8 +176,9 @@ fn n15_answer_to_isr_change_may_arrive_after_newer_image() {
     });
 }
 
+/// Scenario N16 (KAFKA-15021).
 #[test]
-fn n16_follower_that_may_not_join_isr_does_not_hold_back_high_watermark() {
+fn follower_that_may_not_join_isr_does_not_hold_back_high_watermark() {
     guarded(&[Mutation::L3IneligibleHolds], || {
         let mut world = World::new(3).topic(3, 2);
         world.acked(1);
@@ -186,8 +194,9 @@ fn n16_follower_that_may_not_join_isr_does_not_hold_back_high_watermark() {
     });
 }
 
+/// Scenario N41.
 #[test]
-fn n41_isr_change_without_answer_may_take_effect_later() {
+fn isr_change_without_answer_may_take_effect_later() {
     guarded(&[Mutation::E9UnknownIsRejected], || {
         let mut world = World::new(2).topic(2, 1);
         world.falls_behind(2, 1);
@@ -241,8 +250,9 @@ fn lower_min_insync_replicas_takes_effect_once_elr_is_empty() {
     });
 }
 
+/// Scenario N43.
 #[test]
-fn n43_isr_entry_that_may_have_lost_data_does_not_count_for_min_insync_replicas() {
+fn isr_entry_that_may_have_lost_data_does_not_count_for_min_insync_replicas() {
     guarded(&[Mutation::U2RefutedCounts], || {
         let mut world = World::new(2).topic(2, 2);
         world.acked(1);

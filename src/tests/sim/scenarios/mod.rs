@@ -58,7 +58,7 @@ mod restore;
 
 use super::etcd::Request;
 use super::keys;
-use super::message::{Body, Fetch, Fetched, Message};
+use super::message::{Body, Fetch, FetchResponse, Message};
 use super::world::{Event, World};
 use crate::metadata::keys::Key;
 use crate::metadata::txn::Operation;
@@ -88,9 +88,11 @@ fn fetch_of(event: &Event, from: i32) -> Option<&Fetch> {
 }
 
 /// An answer to a fetch on its way to a broker.
-fn fetched_by(event: &Event, by: i32) -> Option<&Fetched> {
+fn fetched_by(event: &Event, by: i32) -> Option<&FetchResponse> {
     match event {
-        Event::Message { to, message: Message::Fetched(fetched), .. } if *to == BrokerId(by) => Some(fetched),
+        Event::Message { to, message: Message::FetchResponse(fetched), .. } if *to == BrokerId(by) => {
+            Some(fetched)
+        }
         _ => None,
     }
 }

@@ -1,13 +1,14 @@
 //! etcd is unreachable for one broker or for all.
 
-use super::super::message::Refusal;
+use super::super::message::ApiError;
 use super::super::node::Loss;
 use super::super::world::World;
 use super::guarded;
 use crate::types::mutation::Mutation;
 
+/// Scenario N22.
 #[test]
-fn n22_no_record_is_acknowledged_when_a_follower_dies_while_etcd_is_away() {
+fn no_record_is_acknowledged_when_a_follower_dies_while_etcd_is_away() {
     guarded(&[Mutation::L4ShrinkEarly, Mutation::E6NoDeadline], || {
         let mut world = World::new(3).topic(3, 2);
         world.etcd.down = true;
@@ -16,7 +17,7 @@ fn n22_no_record_is_acknowledged_when_a_follower_dies_while_etcd_is_away() {
         world.acked(1);
         let leader_only = world.produce(1, false);
         world.run(20);
-        assert_eq!(world.refusal(leader_only), Some(Refusal::NotLeader), "another broker may lead by now");
+        assert_eq!(world.refusal(leader_only), Some(ApiError::NotLeader), "another broker may lead by now");
         world.kill(3, Loss::Nothing);
         let op = world.produce(1, true);
         world.run(3_000);
@@ -30,8 +31,9 @@ fn n22_no_record_is_acknowledged_when_a_follower_dies_while_etcd_is_away() {
     });
 }
 
+/// Scenario N22.
 #[test]
-fn n22_leader_that_is_cut_off_from_etcd_is_replaced() {
+fn leader_that_is_cut_off_from_etcd_is_replaced() {
     guarded(&[Mutation::E6NoDeadline], || {
         let mut world = World::new(3).topic(3, 2);
         world.cut_etcd(1);

@@ -1,6 +1,6 @@
 //! etcd is restored from a backup (rule E13). For blocks of producer ids (rule T11) see [`super::super::transactions`].
 
-use super::super::message::Refusal;
+use super::super::message::ApiError;
 use super::super::node::Loss;
 use super::super::world::World;
 use super::guarded;
@@ -24,14 +24,15 @@ fn led_in_an_epoch_that_is_forgotten() -> (World, Vec<u64>) {
     (world, acked)
 }
 
+/// Scenario N23.
 #[test]
-fn n23_brokers_refuse_restored_etcd_until_operator_accepts_it() {
+fn brokers_refuse_restored_etcd_until_operator_accepts_it() {
     guarded(&[Mutation::E13Believes, Mutation::E13NotRaised], || {
         let (mut world, acked) = led_in_an_epoch_that_is_forgotten();
         world.run(2_000);
         let leader_only = world.produce(2, false);
         world.run(20);
-        assert_eq!(world.refusal(leader_only), Some(Refusal::NotLeader), "another broker may lead by now");
+        assert_eq!(world.refusal(leader_only), Some(ApiError::NotLeader), "another broker may lead by now");
         // After a restart they still refuse.
         for broker in 1..=3 {
             world.kill(broker, Loss::Nothing);
@@ -52,9 +53,9 @@ fn n23_brokers_refuse_restored_etcd_until_operator_accepts_it() {
     });
 }
 
-/// The disks do not record the revision, as if a snapshot was restored with a higher one.
+/// Scenario N23. The disks do not record the revision, as if a snapshot was restored with a higher one.
 #[test]
-fn n23_logs_elect_the_leader_if_no_broker_detects_the_restore() {
+fn logs_elect_the_leader_if_no_broker_detects_the_restore() {
     guarded(&[Mutation::E13OldIsr], || {
         let (mut world, acked) = led_in_an_epoch_that_is_forgotten();
         for broker in 1..=3 {
@@ -73,9 +74,9 @@ fn n23_logs_elect_the_leader_if_no_broker_detects_the_restore() {
     });
 }
 
-/// In the backup, the broker that starts first is in sync, but it lacks an acknowledged record.
+/// Scenario N23. In the backup, the broker that starts first is in sync, but it lacks an acknowledged record.
 #[test]
-fn n23_most_complete_log_leads_after_a_restore() {
+fn most_complete_log_leads_after_a_restore() {
     guarded(&[Mutation::E13NotRaised, Mutation::E13OldIsr], || {
         let mut world = World::new(2).topic(2, 1);
         let both = world.acked(1);

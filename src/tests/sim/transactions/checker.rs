@@ -9,7 +9,7 @@ use crate::types::{Producer, ProducerEpoch, ProducerId};
 
 /// What the producer knows of its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum TransactionOutcome {
     /// The producer never asked for a commit, or it was fenced before: nothing may be visible.
     Absent,
     /// A commit was requested and not answered: everything is visible, or nothing.
@@ -21,7 +21,7 @@ pub enum Fate {
 #[derive(Debug)]
 pub struct Expected {
     pub slot: usize,
-    pub fate: Fate,
+    pub fate: TransactionOutcome,
     /// Its records by partition, in order.
     pub records: BTreeMap<i32, Vec<u64>>,
     pub has_offsets: bool,
@@ -90,8 +90,8 @@ impl Checker {
         let Some(expected) = self.transactions.get_mut(&transaction) else { return };
         let is_fenced =
             self.newest.get(&expected.slot).is_some_and(|newest| *newest > (producer.id, producer.epoch));
-        if expected.fate == Fate::Absent && !is_fenced {
-            expected.fate = Fate::Unknown;
+        if expected.fate == TransactionOutcome::Absent && !is_fenced {
+            expected.fate = TransactionOutcome::Unknown;
         }
     }
 
@@ -101,8 +101,9 @@ impl Checker {
     /// A record whose transaction no client asked to commit.
     pub fn reads(&self, records: &[u64]) -> Result<(), String> {
         let transactions = records.iter().map(|record| Self::transaction_of(*record));
-        let is_absent =
-            |number: &u64| self.transactions.get(number).is_none_or(|one| one.fate == Fate::Absent);
+        let is_absent = |number: &u64| {
+            self.transactions.get(number).is_none_or(|one| one.fate == TransactionOutcome::Absent)
+        };
         match transactions.into_iter().find(is_absent) {
             Some(number) => Err(format!("a reader sees transaction {number} before its commit")),
             None => Ok(()),
@@ -115,10 +116,10 @@ impl Checker {
     /// The instance was fenced before it asked.
     pub fn committed(&mut self, transaction: u64) -> Result<(), String> {
         let Some(expected) = self.transactions.get_mut(&transaction) else { return Ok(()) };
-        if expected.fate == Fate::Absent {
+        if expected.fate == TransactionOutcome::Absent {
             return Err(format!("transaction {transaction} of a fenced producer was committed"));
         }
-        expected.fate = Fate::Committed;
+        expected.fate = TransactionOutcome::Committed;
         self.counters.committed += 1;
         Ok(())
     }
@@ -174,17 +175,17 @@ impl Checker {
             let is_absent = found.is_empty() && !has_offsets;
             let is_whole = found == expected.records && has_offsets == expected.has_offsets;
             let is_right = match expected.fate {
-                Fate::Absent => is_absent,
-                Fate::Unknown => is_absent || is_whole,
-                Fate::Committed => is_whole,
+                TransactionOutcome::Absent => is_absent,
+                TransactionOutcome::Unknown => is_absent || is_whole,
+                TransactionOutcome::Committed => is_whole,
             };
             if !is_right {
                 return Err(format!(
                     "transaction {number}, {expected:?}: readers see {found:?}, offsets: {has_offsets}"
                 ));
             }
-            self.counters.unknown += u64::from(expected.fate == Fate::Unknown);
-            self.counters.aborted += u64::from(expected.fate == Fate::Absent);
+            self.counters.unknown += u64::from(expected.fate == TransactionOutcome::Unknown);
+            self.counters.aborted += u64::from(expected.fate == TransactionOutcome::Absent);
         }
         Ok(())
     }

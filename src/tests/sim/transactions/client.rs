@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::network::{Offsets, Place, Produce, Request, Response};
+use super::network::{Offsets, PartitionId, Produce, Request, Response};
 use super::{GROUP, TOPIC, topic_id};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::group::command::{
@@ -19,7 +19,7 @@ const TRANSACTIONAL: i16 = 0x10;
 /// Refusals and time-outs after which a producer gives up.
 const REFUSALS_MAX: u32 = 60;
 const TIMEOUTS_MAX: u32 = 4;
-const TIMEOUTS_OF_END_MAX: u32 = 12;
+const END_TXN_TIMEOUTS_MAX: u32 = 12;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
@@ -40,7 +40,7 @@ pub enum Step {
 
 /// What a producer does after an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum After {
+pub enum NextAction {
     /// Go on with the next step.
     GoOn,
     /// Send the request again after a pause.
@@ -114,7 +114,7 @@ impl Client {
     }
 
     /// The request of the present step, and who gets it.
-    pub fn request(&self) -> Option<(Place, Request)> {
+    pub fn request(&self) -> Option<(PartitionId, Request)> {
         let id = transactional_id(self.slot);
         let add = |partitions, verify_only| AddToTransaction {
             id: id.clone(),
@@ -142,7 +142,10 @@ impl Client {
             Step::Produce { partition, number } => {
                 let header = self.header(partition);
                 let add = add(one(TOPIC, partition), !self.is_new);
-                return Some((Place::Data(partition), Request::Produce(Produce { header, number, add })));
+                return Some((
+                    PartitionId::Data(partition),
+                    Request::Produce(Produce { header, number, add }),
+                ));
             }
             Step::Offsets => {
                 let commit = TransactionOffsetCommit {
@@ -151,7 +154,7 @@ impl Client {
                     verification: None,
                 };
                 let add = add(one(OFFSETS_TOPIC, 0), !self.is_new);
-                return Some((Place::Groups, Request::Offsets(Offsets { commit, add })));
+                return Some((PartitionId::Groups, Request::Offsets(Offsets { commit, add })));
             }
             Step::End => Command::End(EndTxn {
                 id,
@@ -161,7 +164,7 @@ impl Client {
                 fresh: None,
             }),
         };
-        Some((Place::Transactions, Request::Transaction(command)))
+        Some((PartitionId::Transactions, Request::Transaction(command)))
     }
 
     fn header(&self, partition: i32) -> BatchHeader {
@@ -195,7 +198,7 @@ impl Client {
     }
 
     /// Handles the answer to the last attempt.
-    pub fn answered(&mut self, answer: &Response) -> After {
+    pub fn answered(&mut self, answer: &Response) -> NextAction {
         let code = match answer {
             Response::Continue(next) => {
                 if *next != self.producer {
@@ -212,33 +215,33 @@ impl Client {
                 *self.sequences.entry(partition).or_default() += 1;
             }
             (self.refusals, self.timeouts) = (0, 0);
-            return After::GoOn;
+            return NextAction::GoOn;
         }
         if is_retriable(code) {
             self.refusals += 1;
-            return if self.refusals < REFUSALS_MAX { After::Retry } else { self.gives_up() };
+            return if self.refusals < REFUSALS_MAX { NextAction::Retry } else { self.gives_up() };
         }
         self.gives_up()
     }
 
     /// The last attempt was not answered in time.
-    pub fn timed_out(&mut self) -> After {
+    pub fn timed_out(&mut self) -> NextAction {
         self.timeouts += 1;
         let most = match self.steps.front() {
-            Some(Step::End | Step::Init { .. }) => TIMEOUTS_OF_END_MAX,
+            Some(Step::End | Step::Init { .. }) => END_TXN_TIMEOUTS_MAX,
             _ => TIMEOUTS_MAX,
         };
-        if self.timeouts < most { After::Retry } else { self.gives_up() }
+        if self.timeouts < most { NextAction::Retry } else { self.gives_up() }
     }
 
     /// Aborts the transaction. If it does not end, the producer continues with another epoch, and only an instance that does not get one ends.
-    fn gives_up(&mut self) -> After {
+    fn gives_up(&mut self) -> NextAction {
         (self.refusals, self.timeouts) = (0, 0);
         let resume = Step::Init { resumes: true };
         self.steps = match self.steps.front() {
             Some(Step::Init { .. }) | None => {
                 self.is_dead = true;
-                return After::Dies;
+                return NextAction::Dies;
             }
             Some(Step::End) => VecDeque::from([resume]),
             Some(_) => {
@@ -247,7 +250,7 @@ impl Client {
                 std::iter::once(Step::End).chain((!self.is_new).then_some(resume)).collect()
             }
         };
-        After::GoOn
+        NextAction::GoOn
     }
 }
 

@@ -14,24 +14,24 @@ use crate::protocol::error::ErrorCode;
 use crate::types::LeaderEpoch;
 
 /// A shard with fixed settings.
-pub trait Simulated: Shard<Record: Clone> {
+pub trait SimulatedShard: Shard<Record: Clone> {
     fn settings() -> &'static Self::Settings;
 }
 
-impl Simulated for TransactionShard {
+impl SimulatedShard for TransactionShard {
     fn settings() -> &'static Self::Settings {
         &TRANSACTIONS
     }
 }
 
-impl Simulated for GroupShard {
+impl SimulatedShard for GroupShard {
     fn settings() -> &'static Self::Settings {
         &GROUPS
     }
 }
 
 /// The present leader of a partition, and the log that survives it.
-pub struct Led<S: Simulated> {
+pub struct CoordinatorPartition<S: SimulatedShard> {
     /// `None` between a crash and the end of the next leader's replay.
     pub leader: Option<Stepped<S>>,
     log: MemoryLog,
@@ -44,11 +44,11 @@ pub fn time(now: u64) -> Now {
     Now { wall_ms: 1_000_000 + now, elapsed_ms: now }
 }
 
-fn input<S: Simulated>(now: u64) -> Input<'static, S> {
+fn input<S: SimulatedShard>(now: u64) -> Input<'static, S> {
     Input { now: time(now), settings: S::settings(), image: &IMAGE }
 }
 
-impl<S: Simulated> Led<S> {
+impl<S: SimulatedShard> CoordinatorPartition<S> {
     /// A partition with these records.
     pub fn new(records: Vec<S::Record>) -> Self {
         let log = MemoryLog::new();

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::TOPIC;
-use super::network::Place;
+use super::network::PartitionId;
 use crate::broker::transactions::markers::ends_marker;
 use crate::coordinator::group::command::EndTransaction;
 use crate::coordinator::transaction::command::WriteMarkers;
@@ -18,9 +18,9 @@ const PAUSE_MAX_MS: u64 = 500;
 pub struct Sender {
     pub task: WriteMarkers,
     /// Partitions without a marker.
-    pub missing: BTreeSet<Place>,
+    pub missing: BTreeSet<PartitionId>,
     /// Partitions that have not answered in this round.
-    open: BTreeSet<Place>,
+    open: BTreeSet<PartitionId>,
     pub round: u64,
     /// When a replaced coordinator learns that it is one.
     pub ends_at: Option<u64>,
@@ -37,7 +37,11 @@ impl Senders {
         self.started += 1;
         let places = task.partitions.iter();
         let missing = places
-            .map(|(topic, index)| if &**topic == TOPIC { Place::Data(index) } else { Place::Groups })
+            .map(
+                |(topic, index)| {
+                    if &**topic == TOPIC { PartitionId::Data(index) } else { PartitionId::Groups }
+                },
+            )
             .collect();
         let sender = Sender { task, missing, open: BTreeSet::new(), round: 0, ends_at: None };
         self.all.insert(self.started, sender);
@@ -54,7 +58,7 @@ impl Senders {
 
 impl Sender {
     /// Begins the next round. Returns the marker and where it goes.
-    pub fn next_round(&mut self) -> (EndTransaction, Vec<Place>) {
+    pub fn next_round(&mut self) -> (EndTransaction, Vec<PartitionId>) {
         self.round += 1;
         self.open.clone_from(&self.missing);
         let marker =
@@ -65,7 +69,7 @@ impl Sender {
     }
 
     /// Handles an answer. Returns whether the round is over.
-    pub fn answered(&mut self, round: u64, place: Place, code: ErrorCode) -> bool {
+    pub fn answered(&mut self, round: u64, place: PartitionId, code: ErrorCode) -> bool {
         if round != self.round || !self.open.remove(&place) {
             return false;
         }

@@ -13,7 +13,7 @@ use crate::types::{Producer, ProducerId};
 
 /// The partitions of the simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum PartitionId {
     /// The partition of `__transaction_state`.
     Transactions,
     /// The partition of `__consumer_offsets`.
@@ -67,17 +67,17 @@ pub enum Caller {
     /// The group coordinator asked the transaction coordinator for that confirmation.
     OffsetsConfirm { offsets: Box<Offsets>, epoch: i32, client: Box<Caller>, call: u64 },
     /// The sender of markers.
-    Marker { task: u64, round: u64, place: Place },
+    Marker { task: u64, round: u64, place: PartitionId },
     /// The simulation itself reads the answer, so it is not sent.
     Simulation,
 }
 
 /// A connection whose messages keep their order.
-pub type Lane = (u64, Place);
+pub type ConnectionId = (u64, PartitionId);
 
 /// How bad the network is, in percent of messages.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Weather {
+pub struct FaultRates {
     pub late: u64,
     pub lost: u64,
     pub repeated: u64,
@@ -88,15 +88,15 @@ const LATE_MAX_MS: u64 = 6_000;
 
 #[derive(Debug, Default)]
 pub struct Network {
-    pub weather: Weather,
+    pub weather: FaultRates,
     /// When the last message of a connection arrives.
-    lanes: BTreeMap<Lane, u64>,
+    lanes: BTreeMap<ConnectionId, u64>,
 }
 
 impl Network {
     /// The times at which a message arrives: none if it is lost, two if it is repeated.
-    pub fn arrivals(&mut self, random: &mut Random, now: u64, lane: Option<Lane>) -> Vec<u64> {
-        let Weather { late, lost, repeated } = self.weather;
+    pub fn arrivals(&mut self, random: &mut Random, now: u64, lane: Option<ConnectionId>) -> Vec<u64> {
+        let FaultRates { late, lost, repeated } = self.weather;
         let mut arrivals = Vec::new();
         let count = if lane.is_none() && random.chance(repeated) { 2 } else { 1 };
         for copy in 0..count {

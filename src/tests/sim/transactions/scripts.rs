@@ -1,9 +1,9 @@
 //! Scenarios N26 to N33, written by hand. `src/tests/sim/scenarios/mod.rs` describes them.
 
-use super::checker::Fate;
+use super::checker::TransactionOutcome;
 use super::client::Client;
-use super::network::{Caller, Place, Request, Response};
-use super::world::{Catch, Catches, Event, World};
+use super::network::{Caller, PartitionId, Request, Response};
+use super::world::{Event, Interception, Interceptor, World};
 use crate::coordinator::transaction::command::Command;
 
 const SECOND: u64 = 1_000;
@@ -42,7 +42,7 @@ fn transaction(world: &mut World, partitions: &[i32], has_offsets: bool, commits
     number
 }
 
-fn fate(world: &World, transaction: u64) -> Fate {
+fn fate(world: &World, transaction: u64) -> TransactionOutcome {
     world.checker.transactions[&transaction].fate
 }
 
@@ -73,12 +73,12 @@ const fn is_produce(event: &Event) -> bool {
     matches!(event, Event::Request { request: Request::Produce(_), .. })
 }
 
-fn copies(is: impl Fn(&Event) -> bool + 'static) -> Option<Catches> {
-    Some(Box::new(move |event| if is(event) { Catch::Copy } else { Catch::Pass }))
+fn copies(is: impl Fn(&Event) -> bool + 'static) -> Option<Interceptor> {
+    Some(Box::new(move |event| if is(event) { Interception::Copy } else { Interception::Pass }))
 }
 
-fn holds(is: impl Fn(&Event) -> bool + 'static) -> Option<Catches> {
-    Some(Box::new(move |event| if is(event) { Catch::Hold } else { Catch::Pass }))
+fn holds(is: impl Fn(&Event) -> bool + 'static) -> Option<Interceptor> {
+    Some(Box::new(move |event| if is(event) { Interception::Hold } else { Interception::Pass }))
 }
 
 /// Scenario N26 (rule T1).
@@ -87,7 +87,7 @@ fn delayed_end_of_a_transaction_does_not_end_the_next_one() {
     let mut world = one_producer(true);
     world.catches = copies(is_end);
     let first = transaction(&mut world, &[0], true, true);
-    assert_eq!((fate(&world, first), world.caught.len()), (Fate::Committed, 1));
+    assert_eq!((fate(&world, first), world.caught.len()), (TransactionOutcome::Committed, 1));
     // The next transaction has written, and its end is delayed.
     world.catches = holds(is_end);
     let copy = world.caught.pop().unwrap();
@@ -120,13 +120,13 @@ fn marker_of_a_replaced_coordinator_does_not_end_the_next_transaction() {
     let mut world = one_producer(false);
     world.catches = holds(is_marker);
     let first = transaction(&mut world, &[0], true, true);
-    assert_eq!((fate(&world, first), world.caught.len()), (Fate::Committed, 2));
+    assert_eq!((fate(&world, first), world.caught.len()), (TransactionOutcome::Committed, 2));
     // The next coordinator writes the markers, and the leaders of the partitions change.
     world.catches = None;
-    world.crash(Place::Transactions);
+    world.crash(PartitionId::Transactions);
     passes(&mut world, 2 * SECOND);
-    world.crash(Place::Data(0));
-    world.crash(Place::Groups);
+    world.crash(PartitionId::Data(0));
+    world.crash(PartitionId::Groups);
     passes(&mut world, 2 * SECOND);
     let late = std::mem::take(&mut world.caught);
     world.catches = holds(is_end);
@@ -146,7 +146,8 @@ fn epochs_of_failed_writes_are_not_used_up() {
     world.caught.clear();
     let before = world.clients[0].producer.epoch.get();
     // No record of the coordinator is committed, and each new one begins without them.
-    world.catches = holds(|event| matches!(event, Event::Replicated { place: Place::Transactions, .. }));
+    world.catches =
+        holds(|event| matches!(event, Event::Replicated { place: PartitionId::Transactions, .. }));
     let next = starts(&mut world, true);
     for _ in 0..5 {
         world.transactions.crash(0);
@@ -173,13 +174,13 @@ fn markers_are_not_sent_any_more_after_a_success() {
     world.catches = Some(Box::new(move |event| match event {
         Event::Response { caller: Caller::Marker { .. }, .. } => {
             answers += 1;
-            if answers <= 2 { Catch::Hold } else { Catch::Pass }
+            if answers <= 2 { Interception::Hold } else { Interception::Pass }
         }
-        _ => Catch::Pass,
+        _ => Interception::Pass,
     }));
     let first = transaction(&mut world, &[0], true, true);
     passes(&mut world, 3 * SECOND);
-    assert_eq!((fate(&world, first), world.caught.len()), (Fate::Committed, 2));
+    assert_eq!((fate(&world, first), world.caught.len()), (TransactionOutcome::Committed, 2));
     world.caught.clear();
     world.catches = holds(is_marker);
     passes(&mut world, 5 * SECOND);
@@ -194,11 +195,11 @@ fn transaction_goes_on_after_a_failover_before_its_first_record() {
         let mut world = one_producer(is_new);
         world.catches = holds(is_produce);
         let first = transaction(&mut world, &[0, 1], true, true);
-        world.crash(Place::Transactions);
+        world.crash(PartitionId::Transactions);
         passes(&mut world, SECOND);
         releases(&mut world);
         passes(&mut world, 5 * SECOND);
-        assert_eq!(fate(&world, first), Fate::Committed);
+        assert_eq!(fate(&world, first), TransactionOutcome::Committed);
         ends_well(&mut world);
     }
 }
@@ -212,10 +213,10 @@ fn batch_repeated_after_a_failover_is_found_in_the_log() {
     });
     let first = transaction(&mut world, &[0], false, true);
     assert_eq!((world.data[0].log.batches.len(), world.caught.len()), (1, 1));
-    world.crash(Place::Data(0));
+    world.crash(PartitionId::Data(0));
     world.catches = None;
     passes(&mut world, 2 * SECOND);
-    assert_eq!(fate(&world, first), Fate::Committed);
+    assert_eq!(fate(&world, first), TransactionOutcome::Committed);
     assert_eq!(world.data[0].log.batches.len(), 2, "the record and the marker");
     ends_well(&mut world);
 }
@@ -229,11 +230,11 @@ fn coordinator_that_fails_between_any_two_markers_does_not_split_the_transaction
             let mut markers = 0;
             world.catches = Some(Box::new(move |event| {
                 markers += u32::from(is_marker(event));
-                if is_marker(event) && markers > written { Catch::Hold } else { Catch::Pass }
+                if is_marker(event) && markers > written { Interception::Hold } else { Interception::Pass }
             }));
             let first = transaction(&mut world, &[0, 1, 2], true, true);
-            assert_eq!(fate(&world, first), Fate::Committed);
-            world.crash(Place::Transactions);
+            assert_eq!(fate(&world, first), TransactionOutcome::Committed);
+            world.crash(PartitionId::Transactions);
             world.catches = None;
             ends_well(&mut world);
         }

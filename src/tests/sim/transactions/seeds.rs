@@ -6,8 +6,8 @@ use harness::Random;
 
 use super::super::seeds::{assert_found, reason, replay, search, seeded_bug, selected, variable};
 use super::checker::Counters;
-use super::network::{Place, Weather};
-use super::world::{CALM_MS, END_MS, Event, World};
+use super::network::{FaultRates, PartitionId};
+use super::world::{END_MS, Event, FAULTS_END_MS, World};
 use crate::types::Clock;
 use crate::types::mutation::{Mutation, set_mutation};
 
@@ -17,7 +17,7 @@ const FIRST_SEEDS: Range<u64> = 0..10;
 const LATER_SEEDS: Range<u64> = FIRST_SEEDS.end..150;
 
 /// The seeded bugs that this simulation must find, each with a seed that is known to find it.
-pub const BUGS: &[(Mutation, u64)] = &[
+pub const MUTATIONS: &[(Mutation, u64)] = &[
     (Mutation::T1SameEpoch, 0),
     (Mutation::T1NotRepeated, 0),
     (Mutation::T2Unverified, 17),
@@ -40,7 +40,7 @@ fn world_of(seed: u64) -> World {
     // Some producers use up their epochs.
     let epoch = random.chance(20).then_some(i16::MAX - 6);
     let mut world = World::new(seed, slots, epoch);
-    world.network.weather = Weather {
+    world.network.weather = FaultRates {
         late: random.pick(&[0, 2, 10]),
         lost: random.pick(&[0, 2, 5]),
         repeated: random.pick(&[0, 2, 10]),
@@ -50,18 +50,24 @@ fn world_of(seed: u64) -> World {
     for slot in 0..slots {
         world.at(random.below(100), Event::Starts { slot });
     }
-    world.at(CALM_MS, Event::Calm);
+    world.at(FAULTS_END_MS, Event::FaultsEnd);
     if random.chance(20) {
         // Markers of replaced coordinators arrive late, and the transactions of a producer share an epoch.
-        world.network.weather = Weather { late: 25, lost: 0, repeated: 0 };
+        world.network.weather = FaultRates { late: 25, lost: 0, repeated: 0 };
         (world.fragile, world.has_old_clients_only) = (25, true);
         return world;
     }
-    let places = [Place::Transactions, Place::Groups, Place::Data(0), Place::Data(1), Place::Data(2)];
+    let places = [
+        PartitionId::Transactions,
+        PartitionId::Groups,
+        PartitionId::Data(0),
+        PartitionId::Data(1),
+        PartitionId::Data(2),
+    ];
     for place in places {
-        let pause = random.pick(&[300, 2_000, 6_000, CALM_MS]);
+        let pause = random.pick(&[300, 2_000, 6_000, FAULTS_END_MS]);
         let mut at = random.below(pause);
-        while at < CALM_MS {
+        while at < FAULTS_END_MS {
             world.at(at, Event::Crash(place));
             at += random.between(pause / 10, pause * 2);
         }
@@ -69,8 +75,8 @@ fn world_of(seed: u64) -> World {
     // Without etcd there are no elections, and no producer ids. Most seeds have no outage, because it delays the other faults.
     let outages = if seed % 4 == 1 { random.between(1, 4) } else { 0 };
     for _ in 0..outages {
-        let from = random.below(CALM_MS);
-        let to = (from + random.between(200, 5_000)).min(CALM_MS);
+        let from = random.below(FAULTS_END_MS);
+        let to = (from + random.between(200, 5_000)).min(FAULTS_END_MS);
         world.outages.push(from..to);
         if random.chance(30) {
             world.at(to, Event::EtcdRestored);
@@ -79,7 +85,7 @@ fn world_of(seed: u64) -> World {
     // An instance starts although the one before it goes on.
     for _ in 0..random.below(4) {
         let slot = usize::try_from(random.below(slots as u64)).unwrap();
-        world.at(random.below(CALM_MS), Event::Starts { slot });
+        world.at(random.below(FAULTS_END_MS), Event::Starts { slot });
     }
     world
 }
@@ -138,6 +144,8 @@ mod long {
 
     #[test]
     fn every_seeded_bug_is_found() {
-        assert_found(BUGS, |seeds, bug| search(seeds, |seed| run(seed, Some(bug), false), Counters::add).0);
+        assert_found(MUTATIONS, |seeds, bug| {
+            search(seeds, |seed| run(seed, Some(bug), false), Counters::add).0
+        });
     }
 }

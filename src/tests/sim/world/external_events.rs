@@ -4,7 +4,7 @@ use super::{Event, World};
 use crate::metadata::image::ConfigEntity;
 use crate::metadata::keys::{ConfigValue, Key, Record};
 use crate::metadata::txn::GuardedTxn;
-use crate::tests::sim::controller::Wish;
+use crate::tests::sim::controller::AdminRequest;
 use crate::tests::sim::etcd::Request;
 use crate::tests::sim::node::Loss;
 use crate::tests::sim::process::MIN_ISR;
@@ -15,7 +15,7 @@ use crate::types::BrokerId;
 const COPY: BrokerId = BrokerId(9);
 
 #[derive(Debug, Clone, Copy)]
-pub enum Deed {
+pub enum ExternalEvent {
     /// Changes `min.insync.replicas` of the topic.
     MinIsr(usize),
     /// Copies the disk of a broker and starts a process on the copy.
@@ -38,31 +38,31 @@ impl World {
         self.nodes.iter().filter(|(id, node)| **id == node.id).map(|(id, _)| *id).collect()
     }
 
-    pub(super) fn do_deed(&mut self, deed: Deed) {
-        match deed {
+    pub(super) fn apply_external_event(&mut self, external: ExternalEvent) {
+        match external {
             _ if self.chaos.is_none() => {} // every fault has ended
-            Deed::MinIsr(min) => self.configure(min),
-            Deed::Copy(id) => {
+            ExternalEvent::MinIsr(min) => self.configure(min),
+            ExternalEvent::Copy(id) => {
                 self.copy_disk(id.get(), COPY.get());
                 self.start(COPY);
                 let at = self.now + 1_500;
-                self.at(at, Event::Deed(Deed::CopyEnds));
+                self.at(at, Event::External(ExternalEvent::CopyEnds));
             }
-            Deed::CopyEnds => self.remove_copy(),
-            Deed::MoveBack(id, partition) => {
+            ExternalEvent::CopyEnds => self.remove_copy(),
+            ExternalEvent::MoveBack(id, partition) => {
                 let mut replicas = self.checker.truths[&partition].record.replicas.clone();
                 if !replicas.contains(&id) {
                     replicas.push(id);
-                    self.wish(&Wish::Reassign(partition, replicas), Some(id));
+                    self.wish(&AdminRequest::Reassign(partition, replicas), Some(id));
                 }
             }
-            Deed::DirectoryFails(id) => self.fail_directory(id),
-            Deed::Damage(id) => {
+            ExternalEvent::DirectoryFails(id) => self.fail_directory(id),
+            ExternalEvent::Damage(id) => {
                 self.crash(id, Loss::Damage);
                 let at = self.now + self.random.between(5, 400);
                 self.at(at, Event::Start { node: id });
             }
-            Deed::Scrub(id) => self.scrub(id),
+            ExternalEvent::Scrub(id) => self.scrub(id),
         }
     }
 
@@ -136,7 +136,7 @@ fn concerns(event: &Event, id: BrokerId) -> bool {
     match event {
         Event::Tick { node, .. }
         | Event::Request { node, .. }
-        | Event::Answer { node, .. }
+        | Event::EtcdResponse { node, .. }
         | Event::Timeout { node, .. }
         | Event::Watch { node, .. }
         | Event::PowerAtClose { node }

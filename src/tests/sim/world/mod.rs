@@ -10,13 +10,13 @@ use harness::Random;
 
 use super::checker::Checker;
 use super::clients::Clients;
-use super::etcd::{Answer, Etcd, Request};
-use super::message::{ClientAnswer, Message};
+use super::etcd::{Etcd, EtcdResponse, Request};
+use super::message::{ClientResponse, Message};
 use super::node::Node;
 use super::process::{Context, Process, TICK, Topic};
 use super::schedule::Chaos;
 use super::storage::Disks;
-pub use external_events::Deed;
+pub use external_events::ExternalEvent;
 pub use restoring::Restoring;
 
 use crate::types::BrokerId;
@@ -42,11 +42,11 @@ pub enum Event {
         id: u64,
         request: Request,
     },
-    Answer {
+    EtcdResponse {
         node: BrokerId,
         life: u64,
         id: u64,
-        answer: Answer,
+        answer: EtcdResponse,
         after: usize,
     },
     Timeout {
@@ -83,19 +83,19 @@ pub enum Event {
     /// An answer to a client.
     Reply {
         op: u64,
-        answer: ClientAnswer,
+        answer: ClientResponse,
     },
     /// The next random fault.
     Chaos,
     Operate,
     /// A step of a restore of etcd from a backup.
     Restoring(restoring::Step),
-    Deed(Deed),
+    External(ExternalEvent),
 }
 
 /// The connections that are cut.
 #[derive(Debug, Default)]
-pub struct Net {
+pub struct CutConnections {
     /// Messages from the first broker do not reach the second.
     pub cut: BTreeSet<(BrokerId, BrokerId)>,
     /// Brokers whose requests do not reach etcd; and brokers that get no answers from etcd.
@@ -132,7 +132,7 @@ pub struct World {
     /// Events for paused processes.
     backlog: BTreeMap<BrokerId, Vec<Event>>,
     watching: BTreeSet<BrokerId>,
-    pub net: Net,
+    pub net: CutConnections,
     pub rates: Rates,
     pub disks: Disks,
     pub topic: Topic,
@@ -182,7 +182,7 @@ impl World {
             nodes: (1..=nodes).map(|id| (BrokerId(id), Node::new(BrokerId(id)))).collect(),
             backlog: BTreeMap::new(),
             watching: BTreeSet::new(),
-            net: Net::default(),
+            net: CutConnections::default(),
             rates: Rates::default(),
             disks: Disks::fast(!seed),
             topic,
@@ -262,7 +262,7 @@ impl World {
             Event::Tick { node, life } => self.tick(node, life),
             Event::Message { to, from, life, message } => self.message(to, from, life, message),
             Event::Request { node, life, id, request } => self.request(node, life, id, request),
-            Event::Answer { node, life, id, answer, after } => {
+            Event::EtcdResponse { node, life, id, answer, after } => {
                 self.act(node, Some(life), |process, disk, context| {
                     process.answered(id, answer, after, disk, context);
                 });
@@ -289,7 +289,7 @@ impl World {
             Event::Chaos => self.next_fault(),
             Event::Operate => self.next_operation(),
             Event::Restoring(step) => self.restoring_goes_on(step),
-            Event::Deed(deed) => self.do_deed(deed),
+            Event::External(external) => self.apply_external_event(external),
         }
         if !changes_no_broker || self.etcd.state.revision != revision {
             self.checker.between(&self.etcd, &self.nodes);
@@ -354,7 +354,7 @@ impl World {
             let at = self.now + self.disks.deletion_time();
             self.at(at, Event::Deleted { node: id, life, partition });
             if let Some(soon) = self.disks.returns_after() {
-                self.at(self.now + soon, Event::Deed(Deed::MoveBack(id, partition)));
+                self.at(self.now + soon, Event::External(ExternalEvent::MoveBack(id, partition)));
             }
         }
         if exit {
@@ -475,7 +475,7 @@ impl World {
 fn addressee(event: &Event) -> Option<BrokerId> {
     match event {
         Event::Tick { node, .. }
-        | Event::Answer { node, .. }
+        | Event::EtcdResponse { node, .. }
         | Event::Timeout { node, .. }
         | Event::Watch { node, .. }
         | Event::Written { node, .. }

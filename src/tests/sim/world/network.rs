@@ -3,9 +3,9 @@
 use super::{Event, World};
 use crate::metadata::keys::Key;
 use crate::metadata::txn::shapes;
-use crate::tests::sim::etcd::{self, Answer, Request};
+use crate::tests::sim::etcd::{self, EtcdResponse, Request};
 use crate::tests::sim::keys;
-use crate::tests::sim::message::{ClientAnswer, ClientRequest, Message, Refusal};
+use crate::tests::sim::message::{ApiError, ClientRequest, ClientResponse, Message};
 use crate::tests::sim::process::REQUEST_TIMEOUT;
 use crate::types::BrokerId;
 
@@ -61,7 +61,7 @@ impl World {
     pub fn client_sends(&mut self, to: BrokerId, request: ClientRequest) {
         let op = request.op;
         if self.nodes[&to].process.is_none() {
-            let answer = ClientAnswer::Failed(Refusal::Lost);
+            let answer = ClientResponse::Failed(ApiError::Lost);
             return self.at(self.now + 1, Event::Reply { op, answer });
         }
         self.send(None, to, Message::Client(request));
@@ -118,11 +118,11 @@ impl World {
             return;
         }
         let after = match &answer {
-            Answer::All { revision, .. } => self.etcd.after(*revision),
+            EtcdResponse::All { revision, .. } => self.etcd.after(*revision),
             _ => 0,
         };
         let at = self.now + self.latency(self.rates.etcd_slow);
-        self.at(at, Event::Answer { node, life, id, answer, after });
+        self.at(at, Event::EtcdResponse { node, life, id, answer, after });
     }
 
     /// Passes the new writes to the checker and to the watches.

@@ -26,7 +26,7 @@ pub enum Step {
 }
 
 /// A lead in revisions that etcd may make up before a broker has noticed the restore.
-const TOO_FEW: i64 = 12;
+const SMALL_REVISION_LEAD: i64 = 12;
 
 /// The progress of a restore.
 #[derive(Debug, Default)]
@@ -47,14 +47,14 @@ impl World {
         match step {
             _ if self.chaos.is_none() => {} // every fault has ended
             Step::Backup => self.backup(),
-            Step::Restore if self.forgets() < 2 * TOO_FEW => {
+            Step::Restore if self.forgets() < 2 * SMALL_REVISION_LEAD => {
                 let at = self.now + 150;
                 self.at(at, Event::Restoring(Step::Restore));
             }
             Step::Restore => {
                 self.restore();
                 let ids = self.brokers();
-                let noticed = self.etcd.state.revision + TOO_FEW;
+                let noticed = self.etcd.state.revision + SMALL_REVISION_LEAD;
                 for id in ids {
                     let running = self.nodes[&id].process.as_ref();
                     if running.is_some_and(|process| process.image.revision <= noticed) {
@@ -139,7 +139,7 @@ impl World {
         if self.etcd.generation == 0 || self.chaos.is_none() {
             return;
         }
-        let soon = self.etcd.state.revision + TOO_FEW;
+        let soon = self.etcd.state.revision + SMALL_REVISION_LEAD;
         for id in self.brokers() {
             let unsure =
                 self.nodes[&id].process.as_ref().filter(|process| !process.accepts && !process.refused);
@@ -162,7 +162,7 @@ impl World {
 
     /// Whether a process that starts now accepts the restored etcd.
     pub(super) fn begins_with_acceptance(&mut self, id: BrokerId) -> bool {
-        let notices = self.nodes[&id].disk.highest > self.etcd.state.revision + TOO_FEW;
+        let notices = self.nodes[&id].disk.highest > self.etcd.state.revision + SMALL_REVISION_LEAD;
         let accepts = self.etcd.generation > 0 && (self.restoring.accepting || !notices);
         self.restoring.accepting |= accepts;
         accepts

@@ -93,7 +93,7 @@ impl Sample {
         let seed = seed ^ ((api.key as u64) << 32) ^ ((version as u64) << 48);
         let flexible = version >= api.flexible_from;
         let mut maker =
-            Maker { version, flexible, tags, random: Random::new(seed), bytes: vec![], marks: vec![] };
+            BodyBuilder { version, flexible, tags, random: Random::new(seed), bytes: vec![], marks: vec![] };
         maker.fields(api.request, 0);
         Self { bytes: maker.bytes, marks: maker.marks }
     }
@@ -115,7 +115,7 @@ pub fn noise(seed: u64, bytes: usize) -> Vec<u8> {
     noise
 }
 
-struct Maker {
+struct BodyBuilder {
     version: i16,
     flexible: bool,
     tags: Tags,
@@ -124,7 +124,7 @@ struct Maker {
     marks: Vec<Mark>,
 }
 
-impl Maker {
+impl BodyBuilder {
     fn fields(&mut self, fields: &'static [Field], depth: u32) {
         let version = self.version;
         for field in fields.iter().filter(|it| it.versions.contain(version)) {

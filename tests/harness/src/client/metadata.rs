@@ -11,7 +11,7 @@ use super::{named, try_connect};
 use crate::Wait;
 
 /// How long a broker may take to answer before the next one is asked: it may be frozen or cut off.
-const ANSWER: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The last version that identifies topics by name.
 const METADATA_VERSION: i16 = 12;
 
@@ -95,7 +95,7 @@ pub async fn view(bootstraps: &[String], topic: &str) -> View {
     loop {
         for bootstrap in bootstraps {
             if let Ok(Ok(view)) =
-                tokio::time::timeout(ANSWER + wait.elapsed() / 4, ask(bootstrap, topic)).await
+                tokio::time::timeout(REQUEST_TIMEOUT + wait.elapsed() / 4, ask(bootstrap, topic)).await
             {
                 return view;
             }

@@ -15,9 +15,9 @@ use ketcd::types::Clock;
 pub use metadata::{
     PartitionView, View, ask, ask_on, elected, in_sync, leader_of, until, until_all, until_in_sync, view,
 };
-pub use producer::{Numbered, Producer, fetch_numbered, producer_id, read_all};
+pub use producer::{NumberedRecord, Producer, fetch_numbered, producer_id, read_all};
 pub use records::{
-    Seen, batch, batch_at, build, fetch, fetch_partition, fetch_request, list_offset, produce,
+    ConsumedRecord, batch, batch_at, build, fetch, fetch_partition, fetch_request, list_offset, produce,
     produce_request, produce_values, records_of, values_of,
 };
 pub use topics::{

@@ -161,7 +161,7 @@ impl Producer {
 
 /// A record of a [`Producer`] that was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Numbered {
+pub struct NumberedRecord {
     pub offset: i64,
     pub producer: i64,
     pub number: i32,
@@ -174,7 +174,7 @@ pub async fn fetch_numbered(
     partition: i32,
     offset: i64,
     wait: Duration,
-) -> Result<Result<(Vec<Numbered>, i64), ErrorCode>, ClientError> {
+) -> Result<Result<(Vec<NumberedRecord>, i64), ErrorCode>, ClientError> {
     let request = fetch_request(topic, vec![fetch_partition(partition, offset)])
         .with_max_wait_ms(wait.as_millis() as i32);
     let answer = peer.call_within(&request, FETCH_VERSION, wait + TIMEOUT).await?;
@@ -187,13 +187,13 @@ pub async fn fetch_numbered(
         let mut parts = record.value.split('/');
         let (producer, number) =
             (parts.next().unwrap().parse().unwrap(), parts.next().unwrap().parse().unwrap());
-        Numbered { offset: record.offset, producer, number }
+        NumberedRecord { offset: record.offset, producer, number }
     });
     Ok(Ok((found.collect(), partition.high_watermark)))
 }
 
 /// All records of a partition from `offset` to its high watermark.
-pub async fn read_all(bootstrap: &str, topic: &str, partition: i32, mut offset: i64) -> Vec<Numbered> {
+pub async fn read_all(bootstrap: &str, topic: &str, partition: i32, mut offset: i64) -> Vec<NumberedRecord> {
     let mut peer = connect(bootstrap).await;
     let mut all = Vec::new();
     let wait = Wait::until(&format!("{topic}-{partition} is read to its end"));

@@ -115,14 +115,14 @@ pub async fn list_offset(
 
 /// A record as a consumer sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct ConsumedRecord {
     pub offset: i64,
     pub timestamp: i64,
     pub value: String,
 }
 
 /// All records of fetched batches, whose checksums must be correct.
-pub fn records_of(fetched: Option<&Bytes>) -> Vec<Seen> {
+pub fn records_of(fetched: Option<&Bytes>) -> Vec<ConsumedRecord> {
     let mut seen = Vec::new();
     let Some(fetched) = fetched else { return seen };
     for one in batch::split(fetched) {
@@ -132,7 +132,7 @@ pub fn records_of(fetched: Option<&Bytes>) -> Vec<Seen> {
         let plain = compression::decompress(header.codec().unwrap(), body, 100 << 20).unwrap();
         for record in records::walk(&plain, header.record_count) {
             let record = record.unwrap();
-            seen.push(Seen {
+            seen.push(ConsumedRecord {
                 offset: header.base_offset + i64::from(record.offset_delta),
                 timestamp: if header.has_log_append_time() {
                     header.max_timestamp

@@ -16,7 +16,7 @@ const PRINTED_MAX: usize = 5;
 
 /// The classes of violations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Class {
+pub enum Violation {
     /// An acknowledged record is missing at the end.
     LostWrite,
     /// A record was read that was never sent, or whose send certainly failed.
@@ -55,19 +55,19 @@ pub struct Report {
     /// Records returned by polls, without the final reads.
     pub polled_records: u64,
     pub final_records: u64,
-    pub violations: BTreeMap<Class, Vec<String>>,
+    pub violations: BTreeMap<Violation, Vec<String>>,
 }
 
 impl Report {
     pub fn lost(&self) -> usize {
-        self.count(Class::LostWrite)
+        self.count(Violation::LostWrite)
     }
 
-    pub fn count(&self, class: Class) -> usize {
+    pub fn count(&self, class: Violation) -> usize {
         self.violations.get(&class).map_or(0, Vec::len)
     }
 
-    fn add(&mut self, class: Class, what: String) {
+    fn add(&mut self, class: Violation, what: String) {
         self.violations.entry(class).or_default().push(what);
     }
 }
@@ -213,11 +213,11 @@ fn polls(
                 for run in runs {
                     match reader.next {
                         Some(next) if run.offset < next => report.add(
-                            Class::NonmonotonicPoll,
+                            Violation::NonmonotonicPoll,
                             format!("{client} at {partition}: {} after {next} was due", run.offset),
                         ),
                         Some(next) if run.offset > next => report.add(
-                            Class::PollSkip,
+                            Violation::PollSkip,
                             format!("{client} at {partition}: {} where {next} was due", run.offset),
                         ),
                         _ => {}
@@ -261,7 +261,7 @@ fn add_value(
         && before != value
     {
         report.add(
-            Class::InconsistentOffsets,
+            Violation::InconsistentOffsets,
             format!("{partition} at {offset}: {before:?}, then {value:?} to {client}"),
         );
     }
@@ -278,14 +278,14 @@ fn metadata(entries: &[Entry], report: &mut Report) {
             Op::Latest { partition, offset } => {
                 let before = latest.insert((client, *partition), *offset);
                 if before.is_some_and(|before| before > *offset) {
-                    report.add(Class::LatestWentBack, format!("{partition}: {offset} after {before:?}"));
+                    report.add(Violation::LatestWentBack, format!("{partition}: {offset} after {before:?}"));
                 }
             }
             Op::Leader { partition, leader, epoch } if *leader >= 0 => {
                 let before = *leaders.entry((*partition, *epoch)).or_insert(*leader);
                 if before != *leader {
                     report.add(
-                        Class::TwoLeaders,
+                        Violation::TwoLeaders,
                         format!("{partition} in epoch {epoch}: {before} and {leader}"),
                     );
                 }
@@ -294,7 +294,7 @@ fn metadata(entries: &[Entry], report: &mut Report) {
                 let before = commits.insert((group(client), *partition), *offset);
                 if before.is_some_and(|before| before > *offset) {
                     report.add(
-                        Class::CommitWentBack,
+                        Violation::CommitWentBack,
                         format!("{client} at {partition}: committed {offset} after {before:?}"),
                     );
                 }
@@ -303,12 +303,12 @@ fn metadata(entries: &[Entry], report: &mut Report) {
                 let acked = commits.get(&(group(client), *partition)).copied().unwrap_or_default();
                 if *offset < acked {
                     report.add(
-                        Class::CommitWentBack,
+                        Violation::CommitWentBack,
                         format!("{client} at {partition}: {offset}, but {acked} was committed"),
                     );
                 }
             }
-            Op::Error { why } => report.add(Class::ClientError, format!("{client}: {why}")),
+            Op::Error { why } => report.add(Violation::ClientError, format!("{client}: {why}")),
             _ => {}
         }
     }
@@ -326,15 +326,15 @@ fn values(number: i32, partition: &Partition, producers: &HashMap<i64, Producer>
             known.partition == Some(number) && count < known.sent && !failed
         });
         if !sent {
-            report.add(Class::G1a, format!("{number} at {offset}: {value:?} was never sent, or failed"));
+            report.add(Violation::G1a, format!("{number} at {offset}: {value:?} was never sent, or failed"));
         }
         if let Some(before) = places.insert(value, offset) {
-            report.add(Class::Duplicate, format!("{number}: {value:?} at {before} and at {offset}"));
+            report.add(Violation::Duplicate, format!("{number}: {value:?} at {before} and at {offset}"));
         }
         let highest = highest.entry(producer).or_insert(-1);
         if sender.is_some_and(|known| known.idempotent) && count < *highest {
             report.add(
-                Class::Reordered,
+                Violation::Reordered,
                 format!("{number} at {offset}: {value:?} after number {highest} of its producer"),
             );
         }
@@ -352,7 +352,7 @@ fn find_places(number: i32, partition: &mut Partition, report: &mut Report) {
                 let (producer, first) = value;
                 partition.acked.push(Run { offset, producer, first, count: 1 });
             }
-            None => report.add(Class::LostWrite, format!("{number}: {value:?}, acknowledged somewhere")),
+            None => report.add(Violation::LostWrite, format!("{number}: {value:?}, acknowledged somewhere")),
         }
     }
 }
@@ -368,11 +368,11 @@ fn acks(number: i32, partition: &Partition, report: &mut Report) {
                 Some(found) if *found == value => continue,
                 found => match places.get(&value) {
                     None => report.add(
-                        Class::LostWrite,
+                        Violation::LostWrite,
                         format!("{number}: {value:?}, acknowledged at {offset}, which now has {found:?}"),
                     ),
                     Some(at) => report.add(
-                        Class::InconsistentOffsets,
+                        Violation::InconsistentOffsets,
                         format!("{number}: {value:?}, acknowledged at {offset}, is at {at}"),
                     ),
                 },
@@ -385,7 +385,7 @@ fn unseen(client: &str, number: i32, partition: &Partition, seen: &BTreeSet<i64>
     for run in &partition.acked {
         let missing = (run.offset..run.offset + run.count).filter(|offset| !seen.contains(offset)).count();
         if missing > 0 {
-            report.add(Class::Unseen, format!("{client} at {number}: {missing} records of {run:?}"));
+            report.add(Violation::Unseen, format!("{client} at {number}: {missing} records of {run:?}"));
         }
     }
 }

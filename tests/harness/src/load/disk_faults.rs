@@ -1,12 +1,12 @@
 //! Faults of a disk that end without a restart of its broker. They need [`Options::disks`](crate::cluster::Options::disks).
 
-use super::faults::{Count, led_by, until_others_lead};
+use super::faults::{InjectedFaults, led_by, until_others_lead};
 use super::{Load, TOPIC};
 use crate::Cluster;
 use crate::client::View;
 
 /// Freezes the file system of a broker until the others have taken over. Needs short sessions.
-pub async fn freeze_disk(cluster: &Cluster, load: &Load, id: i32, count: &mut Count) {
+pub async fn freeze_disk(cluster: &Cluster, load: &Load, id: i32, count: &mut InjectedFaults) {
     cluster.until_in_sync(TOPIC).await;
     let led = led_by(cluster, id).await;
     let frozen = load.at_full_pace(|| cluster.disks[&id].freeze()).await;
@@ -21,7 +21,7 @@ pub async fn freeze_disk(cluster: &Cluster, load: &Load, id: i32, count: &mut Co
 }
 
 /// Makes all writes in the folder of one partition fail, until its replica has left the in-sync replicas. It is one that `id` leads, if there is one.
-pub async fn fail_folder(cluster: &Cluster, load: &Load, id: i32, count: &mut Count) {
+pub async fn fail_folder(cluster: &Cluster, load: &Load, id: i32, count: &mut InjectedFaults) {
     cluster.until_in_sync(TOPIC).await;
     let partition = led_by(cluster, id).await.first().copied().unwrap_or_default();
     let folder = format!("{TOPIC}-{partition}");

@@ -1,4 +1,4 @@
-//! Faults. Each one is verified: the leader changed, and clients made progress meanwhile (invariant I15).
+//! Faults. Each one is verified: the leader changed, and clients made progress meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use crate::{Cluster, Wait, disk, eventually};
 
 /// The faults and leader changes so far.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Count {
+pub struct InjectedFaults {
     pub kills: u32,
     pub stops: u32,
     pub partitions: u32,
@@ -48,7 +48,12 @@ pub async fn led_by(cluster: &Cluster, id: i32) -> Vec<i32> {
 }
 
 /// Waits until other brokers lead what `id` led. Only the other brokers are asked: a broker that is cut off may have stale metadata.
-pub async fn until_others_lead(cluster: &Cluster, id: i32, led: &[i32], count: &mut Count) -> Duration {
+pub async fn until_others_lead(
+    cluster: &Cluster,
+    id: i32,
+    led: &[i32],
+    count: &mut InjectedFaults,
+) -> Duration {
     let wait = Wait::until(&format!("other brokers than {id} lead {led:?}"));
     let mut others = cluster.answering();
     others.retain(|address| *address != cluster.brokers[&id].bootstrap());
@@ -71,7 +76,7 @@ pub async fn kill_only(cluster: &mut Cluster, load: &Load, id: i32) {
 }
 
 /// Kills a broker, and restarts it after clients made progress without it.
-pub async fn kill(cluster: &mut Cluster, load: &Load, id: i32, count: &mut Count) {
+pub async fn kill(cluster: &mut Cluster, load: &Load, id: i32, count: &mut InjectedFaults) {
     let led = led_by(cluster, id).await;
     kill_only(cluster, load, id).await;
     let window = load.window(&format!("while {id} is killed"));
@@ -84,7 +89,7 @@ pub async fn kill(cluster: &mut Cluster, load: &Load, id: i32, count: &mut Count
 
 /// Stops a broker with SIGSTOP. If that lasts longer than the lease, others lead before it resumes. A long lease is
 /// revoked for that.
-pub async fn pause(cluster: &mut Cluster, load: &Load, id: i32, longer: bool, count: &mut Count) {
+pub async fn pause(cluster: &mut Cluster, load: &Load, id: i32, longer: bool, count: &mut InjectedFaults) {
     let led = led_by(cluster, id).await;
     load.at_full_pace(|| cluster.freeze(id)).await;
     if longer {
@@ -104,7 +109,7 @@ pub async fn pause(cluster: &mut Cluster, load: &Load, id: i32, longer: bool, co
 }
 
 /// Stops a broker with SIGTERM, which hands over its leaderships first, and restarts it.
-pub async fn stop(cluster: &mut Cluster, load: &Load, id: i32, count: &mut Count) {
+pub async fn stop(cluster: &mut Cluster, load: &Load, id: i32, count: &mut InjectedFaults) {
     let led = led_by(cluster, id).await;
     let (begun, status) = load.at_full_pace(|| (Instant::now(), cluster.stop(id))).await;
     let window = load.window(&format!("while {id} is stopped"));
@@ -125,7 +130,7 @@ pub async fn flip_a_bit(
     load: &Load,
     id: i32,
     mut below: impl FnMut(usize) -> usize,
-    count: &mut Count,
+    count: &mut InjectedFaults,
 ) {
     cluster.until_in_sync(TOPIC).await;
     let partitions = cluster.view(TOPIC).await.partitions.len();
@@ -148,7 +153,7 @@ pub async fn flip_a_bit(
 /// Makes the disk of a running broker fail, and replaces it while the broker is down.
 ///
 /// Returns when all replicas are in sync again, as [`flip_a_bit`].
-pub async fn fail_disk(cluster: &mut Cluster, load: &Load, id: i32, count: &mut Count) {
+pub async fn fail_disk(cluster: &mut Cluster, load: &Load, id: i32, count: &mut InjectedFaults) {
     cluster.until_in_sync(TOPIC).await;
     let led = led_by(cluster, id).await;
     load.at_full_pace(|| cluster.disks[&id].fail()).await;
@@ -216,7 +221,7 @@ impl Cut {
 /// its partitions wait for the end of the cut ("A follower lost: that partition waits"). The other partitions must make progress.
 ///
 /// A cut that ends the session needs short sessions, any other a short lag time.
-pub async fn cut_off(cluster: &mut Cluster, load: &Load, id: i32, cut: Cut, count: &mut Count) {
+pub async fn cut_off(cluster: &mut Cluster, load: &Load, id: i32, cut: Cut, count: &mut InjectedFaults) {
     let led = led_by(cluster, id).await;
     load.at_full_pace(|| cut.make(cluster, id)).await;
     let name = format!("{cut:?} of {id}");
@@ -304,7 +309,7 @@ pub async fn etcd_outage(
     load: &Load,
     loss: Loss,
     lasting: Duration,
-    count: &mut Count,
+    count: &mut InjectedFaults,
 ) {
     loss.of_all(cluster, TOPIC).await;
     let begun = Instant::now();

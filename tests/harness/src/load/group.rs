@@ -12,7 +12,7 @@ use ketcd::protocol::error::ErrorCode;
 use super::TOPIC;
 use super::agent::{Agent, Family};
 use super::history::{History, Op, State};
-use super::leaders::Directory;
+use super::leaders::Leaders;
 use crate::client::{code, named, text};
 use crate::{Cluster, Wait, eventually};
 
@@ -20,7 +20,7 @@ const GROUP: &str = "g";
 /// Partitions of the topic that the group reads.
 pub const PARTITIONS: i32 = 4;
 /// How long a broker may take to answer before the next one is asked.
-const ANSWER: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const FIND_COORDINATOR_VERSION: i16 = 4;
 /// The last version that identifies topics by name.
 const OFFSET_FETCH_VERSION: i16 = 9;
@@ -58,7 +58,7 @@ pub async fn coordinator_of(cluster: &Cluster, kind: Kind, name: &str) -> i32 {
 }
 
 async fn find(bootstrap: &str, kind: Kind, name: &str) -> Result<Option<(i32, String)>, ClientError> {
-    let mut peer = BrokerConn::connect(bootstrap, "groups", ANSWER).await?;
+    let mut peer = BrokerConn::connect(bootstrap, "groups", REQUEST_TIMEOUT).await?;
     let request =
         FindCoordinatorRequest::default().with_key_type(kind as i8).with_coordinator_keys(vec![text(name)]);
     let answer = peer.call_at(&request, FIND_COORDINATOR_VERSION).await?;
@@ -88,7 +88,7 @@ pub async fn commits_go_on(history: &History) {
 }
 
 /// Waits until the group has committed the end of every partition.
-pub async fn caught_up(bootstraps: Vec<String>, history: Arc<History>, directory: Arc<Directory>) {
+pub async fn caught_up(bootstraps: Vec<String>, history: Arc<History>, leaders: Arc<Leaders>) {
     let wait = Wait::until("the group commits the end of every partition");
     let mut offsets = BTreeMap::new();
     loop {
@@ -100,7 +100,7 @@ pub async fn caught_up(bootstraps: Vec<String>, history: Arc<History>, directory
         }
         let mut missing = false;
         for partition in 0..PARTITIONS {
-            let end = directory.latest(partition).await;
+            let end = leaders.latest(partition).await;
             missing |= end.is_none() || offsets.get(&partition) != end.as_ref();
         }
         if !missing {
@@ -109,13 +109,13 @@ pub async fn caught_up(bootstraps: Vec<String>, history: Arc<History>, directory
             }
             return;
         }
-        directory.refresh(Duration::from_millis(50)).await;
+        leaders.refresh(Duration::from_millis(50)).await;
         wait.again(format!("{offsets:?}")).await;
     }
 }
 
 async fn committed(coordinator: &str) -> Result<Option<BTreeMap<i32, i64>>, ClientError> {
-    let mut peer = BrokerConn::connect(coordinator, "groups", ANSWER).await?;
+    let mut peer = BrokerConn::connect(coordinator, "groups", REQUEST_TIMEOUT).await?;
     let topic = OffsetFetchRequestTopics::default()
         .with_name(named(TOPIC))
         .with_partition_indexes((0..PARTITIONS).collect());

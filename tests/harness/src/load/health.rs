@@ -13,7 +13,7 @@ use crate::{pause, program};
 /// After so long without an acknowledgement in a partition, health must not be good.
 const FAILING_MAX: Duration = Duration::from_secs(15);
 /// The cluster may have recovered just before it was asked: clients get this time to notice.
-const CLIENTS_NOTICE: Duration = Duration::from_secs(5);
+const CLIENT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The check runs until this is dropped, which must happen before the producers stop. A violation is an error in the load's history.
@@ -46,7 +46,7 @@ async fn check(history: Arc<History>, brokers: String) {
         if !is_good(&brokers).await {
             continue;
         }
-        pause(CLIENTS_NOTICE).await;
+        pause(CLIENT_GRACE_PERIOD).await;
         if is_good(&brokers).await && history.acked_by_partition()[partition] == *acked {
             let why = format!(
                 "health is good, but partition {partition} has acknowledged nothing for {:?}",

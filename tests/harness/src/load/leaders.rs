@@ -1,4 +1,4 @@
-//! Partition leaders from the brokers' metadata. All clients of a test share this directory.
+//! Partition leaders from the brokers' metadata. All clients of a test share them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::Wait;
 use crate::client::{View, ask_on};
 
 /// The newest known leader of each partition, shared by all clients of a test.
-pub struct Directory {
+pub struct Leaders {
     bootstraps: Vec<String>,
     pub topic: String,
     known: Mutex<Arc<View>>,
@@ -21,17 +21,17 @@ pub struct Directory {
     /// How long a broker may take to answer before the next one is tried.
     patience: Duration,
     /// Only one request runs at a time; all clients use its answer.
-    asking: tokio::sync::Mutex<Asking>,
+    asking: tokio::sync::Mutex<RefreshState>,
 }
 
 #[derive(Default)]
-struct Asking {
+struct RefreshState {
     next: usize,
     last: Option<Instant>,
     peers: BTreeMap<usize, BrokerConn>,
 }
 
-impl Directory {
+impl Leaders {
     pub fn new(bootstraps: &[String], topic: &str, patience: Duration, history: &Arc<History>) -> Arc<Self> {
         Arc::new(Self {
             bootstraps: bootstraps.to_vec(),
@@ -87,7 +87,7 @@ impl Directory {
         }
     }
 
-    /// Merges newer leader epochs into the directory, as clients do (KIP-951).
+    /// Merges newer leader epochs into the known leaders, as clients do (KIP-951).
     fn merge(&self, mut view: View) {
         let mut known = self.known.lock();
         for (number, partition) in &mut view.partitions {

@@ -24,33 +24,33 @@ use tokio::task::JoinHandle;
 use self::agent::{Agent, Family};
 use self::checker::{FINAL, Report};
 use self::history::{History, Op, State, now_ms};
-use self::leaders::Directory;
-use self::producer::{Producer, Sending};
+use self::leaders::Leaders;
+use self::producer::{Producer, ProducerOptions};
 use self::reader::Reader;
 pub use self::target::Target;
 use crate::{TIMEOUT, client, eventually, pause, skip};
 
 /// How long the clients wait for metadata before they ask the next broker.
-const METADATA_ANSWER: Duration = Duration::from_secs(1);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 /// The topic that all clients use.
 pub const TOPIC: &str = "t";
 /// The number of the first producer that sends everything once.
-const FIRST_ONCE: i64 = 500;
-/// Acknowledged sends that count as progress of a cluster (invariant I15).
+const FIRST_PRODUCER_WITHOUT_RETRIES: i64 = 500;
+/// Acknowledged sends that count as progress of a cluster, which it must make during and after each fault.
 pub const PROGRESS: u64 = 100;
 /// Acknowledged sends after which the raw producers count as being at full pace.
-const RUN_UP: u64 = 12;
+const WARM_UP_SENDS: u64 = 12;
 /// How long clients keep trying where nothing may be acknowledged.
-const REFUSED_FOR: Duration = Duration::from_secs(2);
+const NO_ACK_PERIOD: Duration = Duration::from_secs(2);
 
 /// The clients to run, and their topic.
 #[derive(Clone)]
-pub struct Work {
+pub struct Workload {
     pub partitions: i32,
     pub replicas: i16,
     /// Idempotent producers for each partition.
     pub producers: i64,
-    pub sending: Sending,
+    pub sending: ProducerOptions,
     /// Producers that send once, one for each of the first partitions.
     pub once: i32,
     /// What raw producers add to their pause, except at the moment of a fault ([`Load::at_full_pace`]).
@@ -63,20 +63,20 @@ pub struct Work {
     pub rack_of: fn(Family) -> &'static str,
 }
 
-impl Work {
+impl Workload {
     /// A load that is at full pace all the time. It is too much for unoptimised brokers that share a machine with other tests.
     pub fn at_full_pace() -> Self {
         Self { rest: Duration::ZERO, clients: 200, ..Self::default() }
     }
 }
 
-impl Default for Work {
+impl Default for Workload {
     fn default() -> Self {
         Self {
             partitions: 6,
             replicas: 3,
             producers: 1,
-            sending: Sending::default(),
+            sending: ProducerOptions::default(),
             once: 2,
             rest: Duration::from_millis(250),
             clients: 3,
@@ -89,8 +89,8 @@ impl Default for Work {
 /// The running clients.
 pub struct Load {
     pub history: Arc<History>,
-    pub directory: Arc<Directory>,
-    work: Work,
+    pub leaders: Arc<Leaders>,
+    work: Workload,
     stop: Arc<AtomicBool>,
     is_at_full_pace: watch::Sender<bool>,
     senders: Vec<JoinHandle<()>>,
@@ -109,14 +109,14 @@ pub struct Window {
 
 impl Load {
     /// Creates the topic, starts all clients and waits until every partition makes progress.
-    pub async fn start(cluster: &impl Target, work: Work) -> Self {
+    pub async fn start(cluster: &impl Target, work: Workload) -> Self {
         let topic = client::new_topic(TOPIC, work.partitions, work.replicas, &work.configs);
         client::create_on(&cluster.answering(), topic).await;
         client::until_in_sync(&cluster.answering(), TOPIC).await;
         let history = History::new();
         let agents = start_agents(cluster, &work, &history).await;
-        let directory = Directory::new(&cluster.bootstraps(), TOPIC, METADATA_ANSWER, &history);
-        directory.refresh(Duration::ZERO).await;
+        let leaders = Leaders::new(&cluster.bootstraps(), TOPIC, METADATA_TIMEOUT, &history);
+        leaders.refresh(Duration::ZERO).await;
         let stop = Arc::new(AtomicBool::new(false));
         let is_at_full_pace = watch::Sender::new(false);
         let run = |producer| {
@@ -126,25 +126,26 @@ impl Load {
         for partition in 0..work.partitions {
             for turn in 0..work.producers {
                 let number = i64::from(partition) + turn * i64::from(work.partitions);
-                let producer = Producer::new(number, partition, work.sending, &directory, &history);
+                let producer = Producer::new(number, partition, work.sending, &leaders, &history);
                 senders.push(run(producer));
             }
         }
         for partition in 0..work.once.min(work.partitions) {
-            let number = FIRST_ONCE + i64::from(partition);
-            let sending = Sending { idempotent: false, pause: Duration::from_millis(40), ..work.sending };
-            let producer = Producer::new(number, partition, sending, &directory, &history);
+            let number = FIRST_PRODUCER_WITHOUT_RETRIES + i64::from(partition);
+            let sending =
+                ProducerOptions { idempotent: false, pause: Duration::from_millis(40), ..work.sending };
+            let producer = Producer::new(number, partition, sending, &leaders, &history);
             senders.push(run(producer));
         }
         let mut readers = Vec::new();
         for partition in 0..work.partitions {
-            let reader = Reader::new("reader", partition, &directory, &history);
+            let reader = Reader::new("reader", partition, &leaders, &history);
             let end = Arc::new(AtomicI64::new(-1));
             readers.push((partition, Arc::clone(&end), tokio::spawn(reader.run(end))));
         }
         let load = Self {
             history,
-            directory,
+            leaders,
             work,
             stop,
             is_at_full_pace,
@@ -181,12 +182,12 @@ impl Load {
         (each.clone().sum(), each.min().unwrap_or_default())
     }
 
-    /// Waits until every partition of a window has made progress (invariant I15). A test without progress proves nothing.
+    /// Waits until every partition of a window has made progress. A test without progress proves nothing.
     pub async fn progress(&self, window: &Window) {
         eventually(&format!("progress: {}", window.name), async || {
             let (all, least) = self.acked_in(window);
             (all >= PROGRESS && least >= 3).then_some(()).ok_or_else(|| {
-                let (view, errors) = (self.directory.view(), self.history.errors());
+                let (view, errors) = (self.leaders.view(), self.history.errors());
                 format!(
                     "{all} acknowledged sends, {least} in the slowest partition\n{view:?}\nerrors: {errors:?}"
                 )
@@ -199,8 +200,10 @@ impl Load {
     pub async fn at_full_pace<T>(&self, fault: impl FnOnce() -> T) -> T {
         let before = self.history.acked().0;
         self.is_at_full_pace.send_replace(true);
-        eventually("the producers are at full pace", async || self.history.acked().0 >= before + RUN_UP)
-            .await;
+        eventually("the producers are at full pace", async || {
+            self.history.acked().0 >= before + WARM_UP_SENDS
+        })
+        .await;
         let result = fault();
         self.is_at_full_pace.send_replace(false);
         result
@@ -238,7 +241,7 @@ impl Load {
         })
         .await;
         // The length of the fault.
-        pause(REFUSED_FOR).await;
+        pause(NO_ACK_PERIOD).await;
         results();
     }
 
@@ -284,7 +287,7 @@ impl Load {
         self.senders_stop().await;
         self.clients_stop().await;
         let agents = std::mem::take(&mut self.agents);
-        let ends = self.directory.ends().await;
+        let ends = self.leaders.ends().await;
         for (partition, end, _) in &self.readers {
             end.store(ends[partition], Ordering::Relaxed);
         }
@@ -300,7 +303,7 @@ impl Load {
             }
         }
         for (&partition, &end) in &ends {
-            let reader = Reader::new(FINAL, partition, &self.directory, &self.history);
+            let reader = Reader::new(FINAL, partition, &self.leaders, &self.history);
             if !reader.run(Arc::new(AtomicI64::new(end))).await {
                 self.fail(format!("{partition} cannot be read back"));
             }
@@ -337,7 +340,7 @@ impl Load {
 }
 
 /// Starts the real clients one after the other, and waits for an acknowledged send of each: a JVM would otherwise miss the first faults.
-async fn start_agents(cluster: &impl Target, work: &Work, history: &Arc<History>) -> Vec<Agent> {
+async fn start_agents(cluster: &impl Target, work: &Workload, history: &Arc<History>) -> Vec<Agent> {
     let mut agents = Vec::new();
     for family in Family::ALL.into_iter().filter(|_| work.clients > 0) {
         let arguments = [

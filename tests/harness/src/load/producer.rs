@@ -10,7 +10,7 @@ use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 
 use super::history::{History, Op, State, now_ms};
-use super::leaders::Directory;
+use super::leaders::Leaders;
 use crate::client::{code, produce_request, producer_id};
 
 /// The last version that identifies topics by name.
@@ -22,7 +22,7 @@ const ACK_TIMEOUT_MS: i32 = 10_000;
 
 /// How a producer sends.
 #[derive(Debug, Clone, Copy)]
-pub struct Sending {
+pub struct ProducerOptions {
     /// Idempotent and with retries; otherwise every batch is sent once, and its result may stay unknown.
     pub idempotent: bool,
     pub records: i64,
@@ -35,7 +35,7 @@ pub struct Sending {
     pub backoff: Duration,
 }
 
-impl Default for Sending {
+impl Default for ProducerOptions {
     fn default() -> Self {
         Self {
             idempotent: true,
@@ -53,8 +53,8 @@ pub struct Producer {
     client: String,
     number: i64,
     partition: i32,
-    pub(super) sending: Sending,
-    directory: Arc<Directory>,
+    pub(super) sending: ProducerOptions,
+    leaders: Arc<Leaders>,
     history: Arc<History>,
     /// The producer ID from the broker; -1 without idempotence.
     id: i64,
@@ -79,8 +79,8 @@ impl Producer {
     pub fn new(
         number: i64,
         partition: i32,
-        sending: Sending,
-        directory: &Arc<Directory>,
+        sending: ProducerOptions,
+        leaders: &Arc<Leaders>,
         history: &Arc<History>,
     ) -> Self {
         let client = format!("raw-{number}");
@@ -90,7 +90,7 @@ impl Producer {
             number,
             partition,
             sending,
-            directory: Arc::clone(directory),
+            leaders: Arc::clone(leaders),
             history: Arc::clone(history),
             id: -1,
             sequence: 0,
@@ -130,11 +130,11 @@ impl Producer {
                     return self.note(State::Unknown, first, None, Some(format!("{error:?}")));
                 }
                 Attempt::Refused(error) if !self.sending.idempotent => {
-                    self.directory.refresh(Duration::from_millis(100)).await;
+                    self.leaders.refresh(Duration::from_millis(100)).await;
                     return self.note(State::Fail, first, None, Some(format!("{error:?}")));
                 }
                 Attempt::Unknown(why) if !self.sending.idempotent => {
-                    self.directory.refresh(Duration::from_millis(100)).await;
+                    self.leaders.refresh(Duration::from_millis(100)).await;
                     return self.note(State::Unknown, first, None, Some(why));
                 }
                 Attempt::Refused(error) => doubt = doubt.or(Some(format!("{error:?}"))),
@@ -146,7 +146,7 @@ impl Producer {
                 self.forget_id();
                 return self.note(State::Unknown, first, None, Some(why));
             }
-            self.directory.refresh(self.sending.backoff).await;
+            self.leaders.refresh(self.sending.backoff).await;
             tokio::time::sleep(self.sending.backoff).await;
         }
     }
@@ -160,7 +160,7 @@ impl Producer {
     async fn take_id(&mut self) {
         let deadline = Instant::now() + DELIVERY_TIMEOUT;
         loop {
-            let broker = self.directory.some_broker().await;
+            let broker = self.leaders.some_broker().await;
             let ask = async {
                 producer_id(&mut BrokerConn::connect(&broker, &self.client, self.sending.patience).await?)
                     .await
@@ -205,7 +205,7 @@ impl Producer {
     }
 
     async fn attempt(&mut self, batch: &Bytes) -> Attempt {
-        let Some((_, address, _)) = self.directory.leader(self.partition) else {
+        let Some((_, address, _)) = self.leaders.leader(self.partition) else {
             return Attempt::Refused(ErrorCode::LeaderNotAvailable);
         };
         if self.peer.as_ref().is_none_or(|(to, _)| *to != address) {
@@ -214,7 +214,7 @@ impl Producer {
                 Err(_) => return Attempt::Refused(ErrorCode::NetworkException),
             }
         }
-        let request = produce_request(&self.directory.topic, self.partition, -1, Some(batch.clone()))
+        let request = produce_request(&self.leaders.topic, self.partition, -1, Some(batch.clone()))
             .with_timeout_ms(ACK_TIMEOUT_MS);
         let (_, peer) = self.peer.as_mut().expect("just connected");
         let answer = match peer.call_at(&request, PRODUCE_VERSION).await {

@@ -11,7 +11,7 @@ use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::{batch, walk};
 
 use super::history::{History, Op, runs};
-use super::leaders::Directory;
+use super::leaders::Leaders;
 use crate::TIMEOUT;
 use crate::client::{code, fetch_partition, fetch_request, named};
 
@@ -23,15 +23,15 @@ const FETCH_WAIT: Duration = Duration::from_millis(300);
 /// Time between two attempts.
 const BACKOFF: Duration = Duration::from_millis(100);
 /// Time between two requests for the latest offset.
-const LATEST_EVERY: Duration = Duration::from_millis(700);
+const LIST_OFFSETS_INTERVAL: Duration = Duration::from_millis(700);
 /// How long a broker may take to answer before the leader is looked up again.
-const ANSWER: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads one partition until it has reached the end that it was given.
 pub struct Reader {
     client: String,
     partition: i32,
-    directory: Arc<Directory>,
+    leaders: Arc<Leaders>,
     history: Arc<History>,
     peer: Option<(String, BrokerConn)>,
     next: i64,
@@ -41,12 +41,12 @@ pub struct Reader {
 type Record = (i64, i64, i64);
 
 impl Reader {
-    pub fn new(client: &str, partition: i32, directory: &Arc<Directory>, history: &Arc<History>) -> Self {
+    pub fn new(client: &str, partition: i32, leaders: &Arc<Leaders>, history: &Arc<History>) -> Self {
         history.note(client, Op::Assign { partition, offset: Some(0) });
         Self {
             client: client.to_owned(),
             partition,
-            directory: Arc::clone(directory),
+            leaders: Arc::clone(leaders),
             history: Arc::clone(history),
             peer: None,
             next: 0,
@@ -72,9 +72,9 @@ impl Reader {
                 if !again {
                     return false;
                 }
-                self.directory.refresh(BACKOFF).await;
+                self.leaders.refresh(BACKOFF).await;
                 tokio::time::sleep(BACKOFF).await;
-            } else if asked.elapsed() > LATEST_EVERY {
+            } else if asked.elapsed() > LIST_OFFSETS_INTERVAL {
                 asked = Instant::now();
                 if let Ok(Ok(offset)) = self.latest().await {
                     let op = Op::Latest { partition: self.partition, offset };
@@ -90,7 +90,7 @@ impl Reader {
     async fn poll(&mut self) -> Result<(), bool> {
         let epoch = self.connect().await.map_err(|_| true)?;
         let (_, peer) = self.peer.as_mut().ok_or(true)?;
-        let topic = &self.directory.topic;
+        let topic = &self.leaders.topic;
         let found = fetch(peer, topic, self.partition, self.next, epoch).await.map_err(|_| true)?;
         match found {
             Ok(records) => {
@@ -112,16 +112,16 @@ impl Reader {
     async fn latest(&mut self) -> Result<Result<i64, ErrorCode>, ClientError> {
         let epoch = self.connect().await?;
         let (_, peer) = self.peer.as_mut().expect("just connected");
-        end(peer, &self.directory.topic, self.partition, epoch, Isolation::ReadUncommitted).await
+        end(peer, &self.leaders.topic, self.partition, epoch, Isolation::ReadUncommitted).await
     }
 
     /// Connects to the leader and returns its leader epoch.
     async fn connect(&mut self) -> Result<i32, ClientError> {
-        let Some((_, address, epoch)) = self.directory.leader(self.partition) else {
+        let Some((_, address, epoch)) = self.leaders.leader(self.partition) else {
             return Err(ClientError::NotServed { address: "no broker".into(), api: "a leader" });
         };
         if self.peer.as_ref().is_none_or(|(to, _)| *to != address) {
-            let peer = BrokerConn::connect(&address, &self.client, ANSWER).await?;
+            let peer = BrokerConn::connect(&address, &self.client, REQUEST_TIMEOUT).await?;
             self.peer = Some((address, peer));
         }
         Ok(epoch)
@@ -170,7 +170,7 @@ async fn fetch(
 ) -> Result<Result<Vec<Record>, ErrorCode>, ClientError> {
     let partition = fetch_partition(partition, offset).with_current_leader_epoch(epoch);
     let request = fetch_request(topic, vec![partition]).with_max_wait_ms(FETCH_WAIT.as_millis() as i32);
-    let answer = peer.call_within(&request, FETCH_VERSION, FETCH_WAIT + ANSWER).await?;
+    let answer = peer.call_within(&request, FETCH_VERSION, FETCH_WAIT + REQUEST_TIMEOUT).await?;
     let partition = &answer.responses[0].partitions[0];
     if partition.error_code != 0 {
         return Ok(Err(code(partition.error_code)));

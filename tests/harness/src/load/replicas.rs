@@ -1,4 +1,4 @@
-//! Compares the replicas of a partition on disk, byte for byte (invariant I9).
+//! Checks that the replicas of a partition are equal on disk, byte for byte.
 
 use std::path::Path;
 

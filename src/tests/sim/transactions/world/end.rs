@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::super::checker::Fate;
+use super::super::checker::TransactionOutcome;
 use super::super::network::Caller;
 use super::super::{GROUP, TOPIC};
 use super::World;
@@ -41,7 +41,7 @@ impl World {
         let mut present = self.clients.iter().map(|client| client.transaction);
         let is_early = |number: &u64| {
             let expected = self.checker.transactions.get(number);
-            expected.is_some_and(|one| one.fate == Fate::Absent)
+            expected.is_some_and(|one| one.fate == TransactionOutcome::Absent)
                 && self.offset(*number).is_some_and(|at| at >= 0)
         };
         match present.find(is_early) {

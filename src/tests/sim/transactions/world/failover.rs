@@ -1,6 +1,6 @@
 //! Leaders that are replaced.
 
-use super::super::network::Place;
+use super::super::network::PartitionId;
 use super::{Event, World};
 
 impl World {
@@ -10,16 +10,16 @@ impl World {
     }
 
     /// The leader of a partition is replaced. While etcd is away, there is no election.
-    pub fn crash(&mut self, place: Place) {
+    pub fn crash(&mut self, place: PartitionId) {
         let outage_end = self.outage_end();
-        if let (Some(end), Place::Data(_)) = (outage_end, place) {
+        if let (Some(end), PartitionId::Data(_)) = (outage_end, place) {
             return self.at(end, Event::Crash(place));
         }
         self.checker.counters.failovers += 1;
         let more = usize::try_from(self.random.below(101)).unwrap();
         let load_ms = self.random.between(2, 600);
         let epoch = match place {
-            Place::Transactions => {
+            PartitionId::Transactions => {
                 self.transactions.crash(more);
                 self.producer_ids.fail_over();
                 self.checker.failed_over();
@@ -28,11 +28,11 @@ impl World {
                 self.senders.replaced(self.now + learns_ms);
                 self.transactions.epoch
             }
-            Place::Groups => {
+            PartitionId::Groups => {
                 self.groups.crash(more);
                 self.groups.epoch
             }
-            Place::Data(index) => {
+            PartitionId::Data(index) => {
                 self.partition(index).fail_over(more);
                 return;
             }

@@ -14,9 +14,9 @@ use self::producer_ids::ProducerIds;
 use super::PARTITIONS;
 use super::checker::Checker;
 use super::client::{Client, transactional_id};
-use super::coordinator::{Led, time};
+use super::coordinator::{CoordinatorPartition, time};
 use super::markers::Senders;
-use super::network::{Caller, Lane, Network, Place, Produce, Request, Response, Weather};
+use super::network::{Caller, ConnectionId, FaultRates, Network, PartitionId, Produce, Request, Response};
 use super::partition::{Next, Partition};
 use crate::coordinator::group::command::{self as groups, TransactionOffsetCommitResult};
 use crate::coordinator::group::shard::GroupShard;
@@ -28,16 +28,16 @@ use crate::protocol::error::ErrorCode;
 use crate::types::{ProducerEpoch, ProducerId};
 
 /// How long a client and the sender of markers wait for an answer.
-const ANSWER_MS: u64 = 700;
+const REQUEST_TIMEOUT_MS: u64 = 700;
 /// When all faults end, when the last transactions begin, and when everything must be decided.
-pub const CALM_MS: u64 = 15_000;
-const LAST_MS: u64 = 17_000;
+pub const FAULTS_END_MS: u64 = 15_000;
+const LAST_BEGIN_MS: u64 = 17_000;
 pub const END_MS: u64 = 45_000;
 
 #[derive(Debug, Clone)]
 pub enum Event {
     Request {
-        place: Place,
+        place: PartitionId,
         request: Request,
         caller: Caller,
     },
@@ -47,13 +47,13 @@ pub enum Event {
     },
     /// The replicas of a partition have everything that its leader of this epoch has appended.
     Replicated {
-        place: Place,
+        place: PartitionId,
         epoch: i32,
     },
-    Crash(Place),
+    Crash(PartitionId),
     /// The next leader has replayed its log.
     Begins {
-        place: Place,
+        place: PartitionId,
         epoch: i32,
     },
     /// A client sends its present request.
@@ -78,14 +78,14 @@ pub enum Event {
         task: u64,
         round: u64,
     },
-    Calm,
+    FaultsEnd,
     /// etcd is back, with the data of a backup.
     EtcdRestored,
 }
 
 /// What a script does with an event instead of handling it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Catch {
+pub enum Interception {
     /// Nothing: the event is handled.
     Pass,
     /// Handle it, and keep a copy.
@@ -94,19 +94,19 @@ pub enum Catch {
     Hold,
 }
 
-pub type Catches = Box<dyn FnMut(&Event) -> Catch>;
+pub type Interceptor = Box<dyn FnMut(&Event) -> Interception>;
 
 pub struct World {
     /// Selects events for [`World::caught`].
-    pub catches: Option<Catches>,
+    pub catches: Option<Interceptor>,
     pub caught: Vec<Event>,
     pub now: u64,
     queue: BTreeMap<(u64, u64), Event>,
     events: u64,
     pub random: Random,
     pub network: Network,
-    pub transactions: Led<TransactionShard>,
-    pub groups: Led<GroupShard>,
+    pub transactions: CoordinatorPartition<TransactionShard>,
+    pub groups: CoordinatorPartition<GroupShard>,
     pub data: Vec<Partition>,
     senders: Senders,
     pub clients: Vec<Client>,
@@ -120,7 +120,7 @@ pub struct World {
     /// No producer is of Kafka 4.
     pub has_old_clients_only: bool,
     /// Places with a [`Event::Replicated`] on its way.
-    replicating: BTreeSet<Place>,
+    replicating: BTreeSet<PartitionId>,
     /// Requests between brokers without an answer. A repeated answer does not count.
     calls: BTreeSet<u64>,
     producer_ids: ProducerIds,
@@ -147,8 +147,8 @@ impl World {
             events: 0,
             random: Random::new(seed),
             network: Network::default(),
-            transactions: Led::new(known),
-            groups: Led::new(Vec::new()),
+            transactions: CoordinatorPartition::new(known),
+            groups: CoordinatorPartition::new(Vec::new()),
             data: (0..PARTITIONS).map(Partition::new).collect(),
             senders: Senders::default(),
             clients: Vec::new(),
@@ -171,7 +171,7 @@ impl World {
         self.queue.insert((at, self.events), event);
     }
 
-    fn send(&mut self, lane: Option<Lane>, event: &Event) {
+    fn send(&mut self, lane: Option<ConnectionId>, event: &Event) {
         for at in self.network.arrivals(&mut self.random, self.now, lane) {
             self.at(at, event.clone());
         }
@@ -213,11 +213,11 @@ impl World {
                 if self.prints {
                     println!("{:>6} {event:?}", self.now);
                 }
-                let catch = self.catches.as_mut().map_or(Catch::Pass, |catches| catches(&event));
-                if catch != Catch::Pass {
+                let catch = self.catches.as_mut().map_or(Interception::Pass, |catches| catches(&event));
+                if catch != Interception::Pass {
                     self.caught.push(event.clone());
                 }
-                if catch != Catch::Hold {
+                if catch != Interception::Hold {
                     self.handle(event)?;
                 }
             }
@@ -232,8 +232,10 @@ impl World {
             Event::Replicated { place, epoch } => return self.replicated(place, epoch),
             Event::Crash(place) => self.crash(place),
             Event::Begins { place, epoch } => match place {
-                Place::Transactions if self.transactions.epoch == epoch => self.transactions.begin(self.now),
-                Place::Groups if self.groups.epoch == epoch => self.groups.begin(self.now),
+                PartitionId::Transactions if self.transactions.epoch == epoch => {
+                    self.transactions.begin(self.now)
+                }
+                PartitionId::Groups if self.groups.epoch == epoch => self.groups.begin(self.now),
                 _ => {}
             },
             Event::Send { client, attempt } => self.client_sends(client, attempt),
@@ -251,8 +253,8 @@ impl World {
                 }
             }
             Event::EtcdRestored => self.producer_ids.restored(time(self.now).wall_ms),
-            Event::Calm => {
-                self.network.weather = Weather::default();
+            Event::FaultsEnd => {
+                self.network.weather = FaultRates::default();
                 self.slow = 0;
                 self.fragile = 0;
             }
@@ -260,7 +262,7 @@ impl World {
         Ok(())
     }
 
-    fn requested(&mut self, place: Place, request: Request, caller: Caller) {
+    fn requested(&mut self, place: PartitionId, request: Request, caller: Caller) {
         let accepted = match (place, request) {
             (_, Request::Transaction(mut command)) => {
                 let unused = self.producer_ids.take(self.outage_end().is_none());
@@ -277,15 +279,15 @@ impl World {
                 let caller = Caller::Offsets { offsets: Box::new(offsets), epoch: self.groups.epoch, client };
                 self.groups.ask(self.now, command, caller)
             }
-            (Place::Groups, Request::Marker(end)) => {
+            (PartitionId::Groups, Request::Marker(end)) => {
                 self.groups.ask(self.now, groups::Command::EndTransaction(end), caller.clone())
             }
-            (Place::Data(index), Request::Marker(end)) => {
+            (PartitionId::Data(index), Request::Marker(end)) => {
                 let next = self.partition(index).end_transaction(end, caller.clone());
                 self.follow(index, next.into_iter().collect());
                 true
             }
-            (Place::Data(index), Request::Produce(produce)) => {
+            (PartitionId::Data(index), Request::Produce(produce)) => {
                 let next = self.partition(index).produce(produce, caller.clone());
                 self.follow(index, next);
                 true
@@ -312,7 +314,7 @@ impl World {
                     let call = self.call();
                     let caller = Caller::Confirm { partition: index, epoch, producer, guard, call };
                     let request = Request::Transaction(Command::Add(add));
-                    self.send(None, &Event::Request { place: Place::Transactions, request, caller });
+                    self.send(None, &Event::Request { place: PartitionId::Transactions, request, caller });
                 }
             }
         }
@@ -378,15 +380,15 @@ impl World {
             }
         }
         if !self.transactions.is_committed() {
-            self.replicate(Place::Transactions, self.transactions.epoch);
+            self.replicate(PartitionId::Transactions, self.transactions.epoch);
         }
         if !self.groups.is_committed() {
-            self.replicate(Place::Groups, self.groups.epoch);
+            self.replicate(PartitionId::Groups, self.groups.epoch);
         }
         for index in 0..self.data.len() {
             let partition = &self.data[index];
             if partition.log.end() > partition.high_watermark {
-                self.replicate(Place::Data(partition.index), partition.epoch);
+                self.replicate(PartitionId::Data(partition.index), partition.epoch);
             }
         }
         Ok(())
@@ -409,7 +411,7 @@ impl World {
                 offsets.commit.verification = Some(number);
                 let request = Request::Transaction(Command::Add(offsets.add.clone()));
                 let caller = Caller::OffsetsConfirm { offsets, epoch, client, call: self.call() };
-                self.send(None, &Event::Request { place: Place::Transactions, request, caller });
+                self.send(None, &Event::Request { place: PartitionId::Transactions, request, caller });
             }
             (
                 Caller::Offsets { client, .. },
@@ -420,7 +422,7 @@ impl World {
         }
     }
 
-    fn replicate(&mut self, place: Place, epoch: i32) {
+    fn replicate(&mut self, place: PartitionId, epoch: i32) {
         if self.replicating.insert(place) {
             let is_slow = self.random.chance(self.slow);
             let ms = if is_slow { self.random.between(50, 1_500) } else { self.random.between(1, 3) };
@@ -428,15 +430,17 @@ impl World {
         }
     }
 
-    fn replicated(&mut self, place: Place, epoch: i32) -> Result<(), String> {
+    fn replicated(&mut self, place: PartitionId, epoch: i32) -> Result<(), String> {
         self.replicating.remove(&place);
         match place {
-            Place::Transactions if self.transactions.epoch == epoch => self.transactions.commit(self.now),
-            Place::Groups if self.groups.epoch == epoch => {
+            PartitionId::Transactions if self.transactions.epoch == epoch => {
+                self.transactions.commit(self.now)
+            }
+            PartitionId::Groups if self.groups.epoch == epoch => {
                 self.groups.commit(self.now);
                 return self.check_pending_offsets();
             }
-            Place::Data(index) if self.partition(index).epoch == epoch => {
+            PartitionId::Data(index) if self.partition(index).epoch == epoch => {
                 for caller in self.partition(index).commit() {
                     self.answer(caller, Response::Code(ErrorCode::None));
                 }
@@ -465,10 +469,10 @@ impl World {
             let caller = Caller::Marker { task, round, place };
             self.send(lane, &Event::Request { place, request: Request::Marker(end), caller });
         }
-        self.at(self.now + ANSWER_MS, Event::RoundOver { task, round });
+        self.at(self.now + REQUEST_TIMEOUT_MS, Event::RoundOver { task, round });
         if self.random.chance(self.fragile) {
             let ms = self.random.below(8);
-            self.at(self.now + ms, Event::Crash(Place::Transactions));
+            self.at(self.now + ms, Event::Crash(PartitionId::Transactions));
         }
     }
 

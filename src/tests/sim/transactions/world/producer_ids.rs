@@ -7,7 +7,7 @@ use crate::metadata::{first_after_rollback, next_producer_ids};
 use crate::types::{Millis, ProducerId};
 
 /// The first id that a simulation assigns. Those below belong to transactional ids that exist from the start.
-const FIRST: i64 = 100;
+const FIRST_PRODUCER_ID: i64 = 100;
 
 /// The counter in etcd, and the ids of the broker that leads the transaction coordinator.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub struct ProducerIds {
 
 impl ProducerIds {
     pub const fn new() -> Self {
-        Self { counter: FIRST, first: 0, block: 0..0, assigned: BTreeSet::new() }
+        Self { counter: FIRST_PRODUCER_ID, first: 0, block: 0..0, assigned: BTreeSet::new() }
     }
 
     /// The next id. `None` if a block is needed while etcd is away.
@@ -43,6 +43,6 @@ impl ProducerIds {
 
     /// etcd was restored from its backup, and the operator has accepted that. All brokers have restarted.
     pub const fn restored(&mut self, now_ms: Millis) {
-        (self.counter, self.block, self.first) = (FIRST, 0..0, first_after_rollback(now_ms));
+        (self.counter, self.block, self.first) = (FIRST_PRODUCER_ID, 0..0, first_after_rollback(now_ms));
     }
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::super::checker::{Expected, Fate};
-use super::super::client::{After, Client, Step, transactional_id};
+use super::super::checker::{Expected, TransactionOutcome};
+use super::super::client::{Client, NextAction, Step, transactional_id};
 use super::super::network::{Caller, Response};
-use super::{ANSWER_MS, Event, LAST_MS, World};
+use super::{Event, LAST_BEGIN_MS, REQUEST_TIMEOUT_MS, World};
 use crate::protocol::error::ErrorCode;
 
 impl World {
@@ -30,7 +30,7 @@ impl World {
         }
         let caller = Caller::Client { client, attempt };
         self.send(lane, &Event::Request { place, request, caller });
-        self.at(self.now + ANSWER_MS, Event::TimedOut { client, attempt });
+        self.at(self.now + REQUEST_TIMEOUT_MS, Event::TimedOut { client, attempt });
     }
 
     pub(super) fn client_answered(
@@ -66,25 +66,25 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn client_goes_on(&mut self, client: usize, after: After) {
+    pub(super) fn client_goes_on(&mut self, client: usize, after: NextAction) {
         let is_idle = self.clients[client].steps.is_empty();
         let pause = match after {
-            After::Dies => {
+            NextAction::Dies => {
                 self.checker.counters.dead += 1;
-                if self.is_busy && self.now < LAST_MS {
+                if self.is_busy && self.now < LAST_BEGIN_MS {
                     let slot = self.clients[client].slot;
                     let at = self.now + self.random.between(10, 1_000);
                     self.at(at, Event::Starts { slot });
                 }
                 return;
             }
-            After::Retry => self.random.between(10, 100),
-            After::GoOn if !is_idle => 0,
-            After::GoOn if self.is_busy && self.now < LAST_MS => {
+            NextAction::Retry => self.random.between(10, 100),
+            NextAction::GoOn if !is_idle => 0,
+            NextAction::GoOn if self.is_busy && self.now < LAST_BEGIN_MS => {
                 self.begin_any(client);
                 self.random.pick(&[0, 0, 20, 400])
             }
-            After::GoOn => return,
+            NextAction::GoOn => return,
         };
         let attempt = self.clients[client].attempt;
         self.at(self.now + pause, Event::Send { client, attempt });
@@ -107,7 +107,7 @@ impl World {
             by_partition.entry(*partition).or_default().push(*record);
         }
         let this = &mut self.clients[client];
-        let (slot, fate) = (this.slot, Fate::Absent);
+        let (slot, fate) = (this.slot, TransactionOutcome::Absent);
         let expected = Expected { slot, fate, records: by_partition, has_offsets };
         self.checker.transactions.insert(transaction, expected);
         this.begin(transaction, &records, has_offsets, commits);
