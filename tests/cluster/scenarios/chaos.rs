@@ -114,44 +114,44 @@ enum Fault {
 
 #[test]
 fn random_faults_lose_no_acknowledged_record() {
-    let counts = FaultCounts::from_environment();
-    eprintln!("{counts:?}");
-    let _repeat = RepeatHint(counts);
-    let counts = FaultCounts { disks: if disk::are_possible() { counts.disks } else { 0 }, ..counts };
+    let planned = FaultCounts::from_environment();
+    eprintln!("{planned:?}");
+    let _repeat = RepeatHint(planned);
+    let planned = FaultCounts { disks: if disk::are_possible() { planned.disks } else { 0 }, ..planned };
     let settings = SETTINGS.map(str::to_owned).to_vec();
     let options = Options {
         etcds: 3,
-        disks: counts.disks > 0,
+        disks: planned.disks > 0,
         session_ttl: SESSION_TTL,
         replica_lag: REPLICA_LAG,
         settings,
         ..Options::default()
     };
-    if counts.partitions + counts.names > 0 && scenario::has_networks() {
+    if planned.partitions + planned.names > 0 && scenario::has_networks() {
         scenario::run_in_network(move |network| {
-            let network = if counts.names > 0 { network.with_names() } else { network };
-            run(Options { network: Some(network), ..options }, counts)
+            let network = if planned.names > 0 { network.with_names() } else { network };
+            run(Options { network: Some(network), ..options }, planned)
         });
     } else {
-        scenario::run(run(options, FaultCounts { partitions: 0, names: 0, ..counts }));
+        scenario::run(run(options, FaultCounts { partitions: 0, names: 0, ..planned }));
     }
 }
 
-async fn run(options: Options, counts: FaultCounts) {
+async fn run(options: Options, planned: FaultCounts) {
     let Some(mut cluster) = cluster(options).await else { return };
     let sending =
         ProducerOptions { records: 20, pause: Duration::from_millis(20), ..ProducerOptions::default() };
-    let work = if counts.records > FEW_RECORDS { Workload::at_full_pace() } else { Workload::default() };
+    let work = if planned.records > FEW_RECORDS { Workload::at_full_pace() } else { Workload::default() };
     let mut load = Load::start(&cluster, Workload { sending, ..work }).await;
-    let bank = if counts.bank > 0 { Bank::start(&cluster, TRANSACTIONS).await } else { None };
-    let queues = if counts.records > FEW_RECORDS { ShareConsumers::start(&cluster).await } else { None };
+    let bank = if planned.bank > 0 { Bank::start(&cluster, TRANSACTIONS).await } else { None };
+    let queues = if planned.records > FEW_RECORDS { ShareConsumers::start(&cluster).await } else { None };
     let health = HealthCheck::start(&load, &cluster.bootstraps());
     let begun = Instant::now();
-    let mut random = Random::new(counts.seed);
+    let mut random = Random::new(planned.seed);
     let mut count = InjectedFaults::default();
-    while begun.elapsed() < Duration::from_secs(counts.minutes * 60) {
-        let Some(fault) = next(&mut random, counts, count) else { break };
-        happens(fault, &mut cluster, &load, &mut random, counts, &mut count).await;
+    while begun.elapsed() < Duration::from_secs(planned.minutes * 60) {
+        let Some(fault) = next(&mut random, planned, count) else { break };
+        happens(fault, &mut cluster, &load, &mut random, planned, &mut count).await;
         assert!(load.history.errors().is_empty(), "{:?}", load.history.errors());
         // Every third fault happens before the cluster has recovered from the last one, except after damage to a disk.
         if random.below(3) > 0 {
@@ -168,10 +168,10 @@ async fn run(options: Options, counts: FaultCounts) {
         faults::kill(&mut cluster, &load, leader, &mut count).await;
     }
     let missing = || {
-        load.history.acked().1 < counts.records
-            || bank.as_ref().is_some_and(|bank| bank.committed_records() < counts.bank)
+        load.history.acked().1 < planned.records
+            || bank.as_ref().is_some_and(|bank| bank.committed_records() < planned.bank)
     };
-    while missing() && begun.elapsed() < Duration::from_secs(counts.minutes * 60) {
+    while missing() && begun.elapsed() < Duration::from_secs(planned.minutes * 60) {
         load.progress(&load.window("until the records are there")).await;
     }
     drop(health);
@@ -201,18 +201,18 @@ async fn run(options: Options, counts: FaultCounts) {
 }
 
 /// A random fault of those that are still due; `None` if none is.
-fn next(random: &mut Random, counts: FaultCounts, done: InjectedFaults) -> Option<Fault> {
+fn next(random: &mut Random, planned: FaultCounts, done: InjectedFaults) -> Option<Fault> {
     let kill = if random.below(10) == 0 { Fault::KillAll } else { Fault::Kill };
     let due = [
-        (kill, counts.kills.saturating_sub(done.kills)),
-        (Fault::Pause, counts.pauses.saturating_sub(done.pauses)),
-        (Fault::Partition, counts.partitions.saturating_sub(done.partitions)),
-        (Fault::SlowNameServer, counts.names.saturating_sub(done.slow_name_servers)),
-        (Fault::Outage, counts.outages.saturating_sub(done.etcd_outages)),
-        (Fault::FlippedBit, counts.flips.saturating_sub(done.flipped_bits)),
-        (Fault::FailedDisk, counts.disks.saturating_sub(done.failed_disks)),
-        (Fault::FrozenDisk, counts.disks.saturating_sub(done.frozen_disks)),
-        (Fault::FailedFolder, counts.disks.saturating_sub(done.failed_folders)),
+        (kill, planned.kills.saturating_sub(done.kills)),
+        (Fault::Pause, planned.pauses.saturating_sub(done.pauses)),
+        (Fault::Partition, planned.partitions.saturating_sub(done.partitions)),
+        (Fault::SlowNameServer, planned.names.saturating_sub(done.slow_name_servers)),
+        (Fault::Outage, planned.outages.saturating_sub(done.etcd_outages)),
+        (Fault::FlippedBit, planned.flips.saturating_sub(done.flipped_bits)),
+        (Fault::FailedDisk, planned.disks.saturating_sub(done.failed_disks)),
+        (Fault::FrozenDisk, planned.disks.saturating_sub(done.frozen_disks)),
+        (Fault::FailedFolder, planned.disks.saturating_sub(done.failed_folders)),
     ];
     let all: u32 = due.iter().map(|(_, left)| left).sum();
     let mut at = random.below(u64::from(all.max(1))) as u32;
@@ -230,7 +230,7 @@ async fn happens(
     cluster: &mut Cluster,
     load: &Load,
     random: &mut Random,
-    counts: FaultCounts,
+    planned: FaultCounts,
     count: &mut InjectedFaults,
 ) {
     let ids = cluster.ids();
@@ -268,7 +268,7 @@ async fn happens(
         Fault::FailedDisk => faults::fail_disk(cluster, load, victim, count).await,
         Fault::FrozenDisk => disk_faults::freeze_disk(cluster, load, victim, count).await,
         Fault::FailedFolder => disk_faults::fail_folder(cluster, load, victim, count).await,
-        Fault::Outage if counts.outages > 1 && random.below(4) == 0 => {
+        Fault::Outage if planned.outages > 1 && random.below(4) == 0 => {
             let loss = random.pick(&[Loss::Killed, Loss::Frozen]);
             faults::etcd_leader_lost(cluster, load, loss).await;
             count.etcd_outages += 1;
@@ -276,7 +276,7 @@ async fn happens(
         Fault::Outage => {
             let loss = random.pick(&[Loss::Killed, Loss::Frozen]);
             // In a long run, one outage lasts two minutes.
-            let long = counts.outages > 1 && count.etcd_outages == 0;
+            let long = planned.outages > 1 && count.etcd_outages == 0;
             let seconds = if long { 120 } else { 6 + random.below(10) };
             faults::etcd_outage(cluster, load, loss, Duration::from_secs(seconds), count).await;
         }
