@@ -80,7 +80,7 @@ async fn only_replica_on_full_disk_serves_reads_and_accepts_records_once_space_i
     let mut peer = connect(&broker.address).await;
     let topic = topic(&mut peer, "full").await;
     produce_values(&mut peer, &topic.name, 0, &["before"]).await;
-    let disks = Arc::clone(broker.node().broker().cx.log_dirs);
+    let disks = Arc::clone(&broker.node().broker().cx.log_dirs);
     disks.faults(0).unwrap().set_space_left(Some(0));
     eventually("the broker has noticed the full disk", async || disks.offline().len() == 1).await;
     let large = "x".repeat(900_000);

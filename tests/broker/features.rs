@@ -3,7 +3,7 @@
 use etcd_client::Client;
 use harness::client::{connect, fetch, produce_values, text, values_of};
 use harness::eventually;
-use ketcd::broker::replicas::strays::TOPIC_ID_CONFIG;
+use ketcd::broker::admin::adoption::TOPIC_ID_CONFIG;
 use ketcd::client::BrokerConn;
 use ketcd::client::messages::update_features_request::FeatureUpdateKey;
 use ketcd::client::messages::{ApiVersionsRequest, FindCoordinatorRequest, UpdateFeaturesRequest};

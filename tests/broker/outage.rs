@@ -18,7 +18,7 @@ async fn writes_after_the_lease(acks1: &str) -> Vec<i16> {
     // The store ends with this broker.
     trio.brokers[0].take().unwrap().stop().await;
     let leader = trio.brokers[1].as_ref().unwrap().node().broker();
-    eventually("the leader's lease ends", async || leader.metadata().is_fenced()).await;
+    eventually("the leader's lease ends", async || leader.cx.metadata.is_fenced()).await;
     let mut codes = Vec::new();
     for acks in [1, -1] {
         let request = produce_request(&topic, 0, acks, Some(batch(&["v"])));

@@ -447,7 +447,7 @@ async fn leadership_moves_while_deletion_of_many_partitions_is_blocked() {
     for partition in 0..50 {
         produce_values(&mut peer, &deleted, partition, &["old"]).await;
     }
-    let log_dirs = Arc::clone(trio.brokers[0].as_ref().unwrap().node().broker().cx.log_dirs);
+    let log_dirs = Arc::clone(&trio.brokers[0].as_ref().unwrap().node().broker().cx.log_dirs);
     let disk = log_dirs.faults(0).unwrap();
     disk.set_hold_renames(true);
     let topic = DeleteTopicState::default().with_name(Some(named(&deleted)));

@@ -2,7 +2,7 @@
 
 use harness::client::{connect, fetch, list_offset, produce_values, values_of};
 use harness::eventually;
-use ketcd::broker::replicas::strays::{self, TOPIC_ID_CONFIG};
+use ketcd::broker::admin::adoption::TOPIC_ID_CONFIG;
 use ketcd::client::messages::DeleteTopicsRequest;
 use ketcd::client::messages::delete_topics_request::DeleteTopicState;
 use ketcd::protocol::error::ErrorCode;
@@ -31,7 +31,7 @@ async fn stray_log_is_kept_when_its_topic_name_is_reused() {
         }
         let fetched = fetch(&mut peer, &old.name, 0, 0).await;
         assert_eq!(values_of(fetched.records.as_ref()), ["new"]);
-        let strays = strays::strays(broker.node().broker());
+        let strays = broker.node().broker().strays.strays();
         let [stray] = strays.as_slice() else { panic!("{strays:?}") };
         assert_eq!(stray.topic_id.map(|id| id.uuid()), Some(old.id));
         let log = std::fs::read(stray.directory.join("00000000000000000000.log")).unwrap();

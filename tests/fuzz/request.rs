@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use harness::bodies::codec;
-use ketcd::protocol::codec::{guard, header};
+use ketcd::protocol::{codec::header, guard};
 
 pub fn run(data: &[u8]) {
     let frame = Bytes::copy_from_slice(data);
