@@ -7,9 +7,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use criterion::{Criterion, criterion_group, criterion_main};
 use kafka_protocol::messages::{FetchRequest as TheirFetch, ProduceRequest as TheirProduce};
 use kafka_protocol::protocol::Decodable;
-use ketcd::protocol::codec::{guard, header};
 use ketcd::protocol::messages::fetch_request::FetchRequest;
 use ketcd::protocol::messages::produce::ProduceRequest;
+use ketcd::protocol::{codec::header, guard};
 
 /// Produce v11: one topic, one partition, a batch of `records_bytes`.
 fn produce(records_bytes: usize) -> Bytes {

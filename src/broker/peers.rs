@@ -40,13 +40,13 @@ impl Peers {
         request: &R,
     ) -> Result<R::Response, Option<ClientError>> {
         let registered = (to, self.cx.image().brokers.get(&to).ok_or(None)?.epoch);
-        if let Some(answer) = self.pool.ask_idle(registered, request).await? {
-            return Ok(answer);
+        if let Some(response) = self.pool.ask_idle(registered, request).await? {
+            return Ok(response);
         }
         let mut peer = self.connect(to).await?.ok_or(None)?;
-        let answer = request.send(&mut peer).await?;
+        let response = request.send(&mut peer).await?;
         self.pool.put_back(registered, peer);
-        Ok(answer)
+        Ok(response)
     }
 
     /// Connects to another broker; `None` if it is not registered.
@@ -119,9 +119,9 @@ impl ConnectionPool {
     ) -> Result<Option<R::Response>, ClientError> {
         while let Some(mut peer) = self.take(to) {
             match request.send(&mut peer).await {
-                Ok(answer) => {
+                Ok(response) => {
                     self.put_back(to, peer);
-                    return Ok(Some(answer));
+                    return Ok(Some(response));
                 }
                 Err(error @ ClientError::Timeout { .. }) => {
                     self.idle.lock().remove(&to);

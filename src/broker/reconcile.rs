@@ -179,7 +179,7 @@ impl Reconciler {
                 "logs of this broker are missing, as on a new disk: they are copied from other replicas"
             );
         }
-        self.broker.cx.count_brokers(image);
+        self.broker.cx.broker_count.lock().observe(image.brokers.len(), self.broker.cx.clock.elapsed());
         self.broker.coordinators.lead_coordinators(image);
         if image.revision > 0 {
             self.broker.cx.log_dirs.finish_loading();

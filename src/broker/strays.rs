@@ -7,37 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 
 use super::context::BrokerContext;
 use super::peers::Peers;
-use crate::client::reports::STRAYS_ENTRY;
+use crate::client::reports::{STRAYS_ENTRY, StrayLog};
 use crate::log::{Extent, Stray};
 use crate::metadata::image::ClusterImage;
-use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition};
-
-/// A stray log, as brokers report it to each other and to the command line.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StrayLog {
-    /// The topic's name when the log was written; `None` if the directory's name does not contain it.
-    pub topic: Option<TopicName>,
-    /// The topic's id; `None` if `partition.metadata` is missing or damaged: such a log cannot be adopted.
-    pub topic_id: Option<TopicId>,
-    pub partition: i32,
-    pub directory: String,
-    /// Total size of its files.
-    pub size_bytes: u64,
-    /// The newest leader epoch in it; -1 if there is none.
-    pub leader_epoch: LeaderEpoch,
-    /// The offset after its last record.
-    pub end_offset: Offset,
-    /// The broker opened the log when the topic still existed. It cannot be renamed before a restart.
-    pub is_open: bool,
-    /// Its topic was deleted, and can be undeleted.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_of_deleted_topic: bool,
-}
+use crate::types::{BrokerId, TopicId, TopicName, TopicPartition};
 
 impl StrayLog {
     pub(in crate::broker) const fn extent(&self) -> Extent {

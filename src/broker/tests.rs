@@ -83,7 +83,7 @@ impl IdleBroker {
             follower: None,
             may_read_follower: false,
             near: None,
-            rights: None,
+            permissions: None,
         };
         let fetches = Fetches::new(&self.cx);
         let read = read_one(&fetches, partition, &asked, params, (0, Instant::now() + NEVER));

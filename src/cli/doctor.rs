@@ -75,7 +75,7 @@ impl Report {
             ok: value.is_some(),
             detail,
             key: fault.as_ref().and_then(|fault| fault.place.clone()),
-            help: fault.and_then(|fault| fault.cures.into_iter().next()),
+            help: fault.and_then(|fault| fault.remedies.into_iter().next()),
         });
         value
     }
@@ -87,7 +87,7 @@ impl Report {
         if let Some(key) = &failed.key {
             error = error.help(format!("check this broker setting: {key} (ketcd config explain {key})"));
         }
-        error.cures.extend(failed.help.clone());
+        error.remedies.extend(failed.help.clone());
         Err(error)
     }
 }
@@ -199,9 +199,9 @@ async fn check_cluster(report: &mut Report, args: &DoctorArgs, security: ClientS
     }
     let brokers = &metadata.brokers;
     let timeout = args.common.connect.timeout;
-    let looks = brokers.iter().map(|broker| advertised(&cluster.security, broker, &id, timeout));
+    let checks = brokers.iter().map(|broker| advertised(&cluster.security, broker, &id, timeout));
     let mut all_well = true;
-    for (broker, result) in brokers.iter().zip(join_all(looks).await) {
+    for (broker, result) in brokers.iter().zip(join_all(checks).await) {
         all_well &= report.note(&format!("broker {}", broker.node_id.0), result).is_some();
     }
     if all_well {
@@ -224,17 +224,17 @@ async fn advertised(
     };
     let failed = |error: ClientError| wrong(format!("advertises {error}"));
     let mut peer = BrokerConn::connect_as(security, &address, CLIENT_ID, timeout).await.map_err(failed)?;
-    let answer =
+    let response =
         peer.call(&MetadataRequest::default().with_topics(Some(Vec::new()))).await.map_err(failed)?;
-    let there = answer.cluster_id.map(|id| id.to_string()).unwrap_or_default();
+    let there = response.cluster_id.map(|id| id.to_string()).unwrap_or_default();
     if there != cluster_id {
         return Err(wrong(format!("advertises {address}, which is a broker of another cluster ({there})")));
     }
     // A broker describes only itself.
     let itself = Resource::Broker(broker.node_id.0).query(Some(&[]));
-    let answer =
+    let response =
         peer.call(&DescribeConfigsRequest::default().with_resources(vec![itself])).await.map_err(failed)?;
-    if answer.results.iter().any(|result| result.error_code == ErrorCode::InvalidRequest.code()) {
+    if response.results.iter().any(|result| result.error_code == ErrorCode::InvalidRequest.code()) {
         return Err(wrong(format!("advertises {address}, which leads to another broker")));
     }
     Ok(((), address))
@@ -283,8 +283,8 @@ async fn produce(cluster: &mut Cluster, topic: &MetadataResponseTopic) -> Outcom
         (leader, produce_request(topic, Acks::All, timeout_ms, [(partition, batch.bytes.clone())]))
     });
     let mut written = Vec::new();
-    for (leader, answer) in cluster.call_brokers(requests.collect(), version_max(topic)).await {
-        for result in answer?.responses.iter().flat_map(|topic| &topic.partition_responses) {
+    for (leader, response) in cluster.call_brokers(requests.collect(), version_max(topic)).await {
+        for result in response?.responses.iter().flat_map(|topic| &topic.partition_responses) {
             let checked = cluster.check("produce", result.error_code, &result.error_message);
             checked.map_err(|error| error.at(format!("broker {leader}")))?;
             written.push((result.index, result.base_offset));
@@ -322,7 +322,7 @@ mod tests {
         let error = report.ended().unwrap_err();
         assert_eq!(error.cause, "tcp: a:9092: connection refused");
         assert!(
-            error.cures[0].contains("broker setting: listeners") && error.cures[1] == "look there",
+            error.remedies[0].contains("broker setting: listeners") && error.remedies[1] == "look there",
             "{error}"
         );
     }

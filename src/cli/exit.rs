@@ -65,7 +65,7 @@ pub struct CliError {
     /// Where it happened: an address, a file, an option.
     pub place: Option<String>,
     /// What to do about it, one line each.
-    pub cures: Vec<String>,
+    pub remedies: Vec<String>,
     /// Print nothing: the reader of stdout closed the pipe, or the message is already on stderr.
     pub quiet: bool,
 }
@@ -73,7 +73,14 @@ pub struct CliError {
 impl CliError {
     /// An error with the exit code `exit` and the message `cause`.
     pub fn new(exit: Exit, cause: impl Into<String>) -> Self {
-        Self { exit, cause: cause.into(), details: Vec::new(), place: None, cures: Vec::new(), quiet: false }
+        Self {
+            exit,
+            cause: cause.into(),
+            details: Vec::new(),
+            place: None,
+            remedies: Vec::new(),
+            quiet: false,
+        }
     }
 
     /// An error with exit code 1.
@@ -108,8 +115,8 @@ impl CliError {
     }
 
     /// Adds a help line.
-    pub fn help(mut self, cure: impl Into<String>) -> Self {
-        self.cures.push(cure.into());
+    pub fn help(mut self, remedy: impl Into<String>) -> Self {
+        self.remedies.push(remedy.into());
         self
     }
 
@@ -122,8 +129,8 @@ impl CliError {
         let mut screen = Screen::line(format!("error: {}", self.cause));
         screen += self.details.iter().map(|line| format!("  {line}")).collect();
         screen += self.place.iter().map(|place| format!("  --> {place}")).collect();
-        for (index, cure) in self.cures.iter().enumerate() {
-            screen.push(format!("{} {cure}", if index == 0 { "help:" } else { "     " }));
+        for (index, remedy) in self.remedies.iter().enumerate() {
+            screen.push(format!("{} {remedy}", if index == 0 { "help:" } else { "     " }));
         }
         screen
     }
@@ -137,7 +144,7 @@ impl CliError {
         let may_pass = error.is_some_and(ErrorCode::retriable) && !is_missing;
         let exit = if may_pass { Exit::Temporary } else { Exit::Failure };
         let mut built = Self::new(exit, format!("{what}: {}", admin::reason(code, message)));
-        built.cures.extend(error.and_then(cure_of).map(str::to_owned));
+        built.remedies.extend(error.and_then(remedy_of).map(str::to_owned));
         built
     }
 }
@@ -148,7 +155,7 @@ pub fn check(what: impl fmt::Display, code: i16, message: Option<&str>) -> Outco
 }
 
 /// Help for an error code that a broker returned.
-const fn cure_of(error: ErrorCode) -> Option<&'static str> {
+const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
     match error {
         ErrorCode::UnknownTopicOrPartition => Some("list the topics: ketcd topic list"),
         ErrorCode::TopicAlreadyExists => {
@@ -202,7 +209,7 @@ pub fn first_error(results: impl IntoIterator<Item = Outcome>) -> Outcome {
 
 impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
-        let cures: &[&str] = match &error {
+        let remedies: &[&str] = match &error {
             ClientError::Refused { .. } => &[
                 "start a broker there: ketcd dev",
                 "or name another one: -b HOST:PORT, or KETCD_BROKERS=HOST:PORT",
@@ -244,7 +251,7 @@ impl From<ClientError> for CliError {
             error if error.is_unreachable() => Exit::Unreachable,
             _ => Exit::Failure,
         };
-        cures.iter().fold(Self::new(exit, error.to_string()), |built, cure| built.help(*cure))
+        remedies.iter().fold(Self::new(exit, error.to_string()), |built, remedy| built.help(*remedy))
     }
 }
 

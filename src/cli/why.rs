@@ -2,10 +2,10 @@
 
 use super::client::security::ClientSecurityArgs;
 use super::meta::etcd::EtcdArgs;
-use crate::broker::reports::why::{Report, report};
-use crate::cli::prelude::*;
+use super::prelude::*;
+use crate::broker::reports::why::report;
 use crate::client::admin::configs::{self, Resource};
-use crate::client::reports::WHY_ENTRY;
+use crate::client::reports::{PartitionReport, WHY_ENTRY};
 
 /// Options of `ketcd why`.
 #[derive(Debug, clap::Args)]
@@ -54,7 +54,7 @@ pub async fn run(args: WhyArgs) -> Outcome {
 }
 
 /// Asks the bootstrap broker about a partition of the topic `name`.
-pub async fn from_broker(cluster: &mut Cluster, name: &str, index: usize) -> Outcome<Report> {
+pub async fn from_broker(cluster: &mut Cluster, name: &str, index: usize) -> Outcome<PartitionReport> {
     let partitions = cluster.topic(name).await?.partitions.len();
     if index >= partitions {
         return Err(no_such_partition(name, partitions));
@@ -73,9 +73,9 @@ pub async fn from_broker(cluster: &mut Cluster, name: &str, index: usize) -> Out
     })
 }
 
-async fn from_etcd(args: &WhyArgs, name: &str, index: usize) -> Outcome<Report> {
+async fn from_etcd(args: &WhyArgs, name: &str, index: usize) -> Outcome<PartitionReport> {
     let stored = args.etcd.stored()?;
-    let (image, audit) = stored.look().await.map_err(|error| args.etcd.error(&error))?;
+    let (image, audit) = stored.read_state().await.map_err(|error| args.etcd.error(&error))?;
     if image.topics.is_empty() {
         args.etcd.check_cluster(&stored).await?;
     }
@@ -97,7 +97,7 @@ fn split(partition: &str) -> Option<(&str, usize)> {
     Some((topic, index.parse().ok()?)).filter(|_| !topic.is_empty())
 }
 
-fn screen(report: &Report, format: Format) -> Screen {
+fn screen(report: &PartitionReport, format: Format) -> Screen {
     let leader = match (report.leader, report.led) {
         (Some(leader), true) => format!("led by broker {leader}"),
         (Some(leader), false) => {
@@ -131,7 +131,7 @@ fn screen(report: &Report, format: Format) -> Screen {
     screen
 }
 
-fn replicas_table(report: &Report, format: Format) -> Table {
+fn replicas_table(report: &PartitionReport, format: Format) -> Table {
     let table = Table::new(&["REPLICA", "BROKER STATE", "ISR/ELR", "DATA", "ROLE"]);
     table.wide(&["IN-SYNC EPOCH", "BROKER EPOCH"]).rows(&report.replicas, |it| {
         let role = match (it.leader, it.preferred) {

@@ -52,9 +52,12 @@ impl BrokerConn {
     /// The value of a key in the configuration of this broker; `None` if the key does not exist.
     pub async fn broker_config_entry(&mut self, id: i32, name: &str) -> Result<Option<String>, ClientError> {
         let resource = Resource::Broker(id).query(Some(&[name]));
-        let answer = self.call(&DescribeConfigsRequest::default().with_resources(vec![resource])).await?;
-        let entry =
-            answer.results.into_iter().flat_map(|result| result.configs).find(|it| it.name.as_str() == name);
+        let response = self.call(&DescribeConfigsRequest::default().with_resources(vec![resource])).await?;
+        let entry = response
+            .results
+            .into_iter()
+            .flat_map(|result| result.configs)
+            .find(|it| it.name.as_str() == name);
         Ok(entry.and_then(|entry| entry.value).map(|value| value.to_string()))
     }
 
@@ -81,8 +84,8 @@ impl BrokerConn {
         if request.groups.is_empty() {
             return Ok(Some(0));
         }
-        let answer = self.call(&request).await?;
-        let topics = answer.groups.iter().flat_map(|group| &group.topics);
+        let response = self.call(&request).await?;
+        let topics = response.groups.iter().flat_map(|group| &group.topics);
         let offsets = topics.flat_map(|topic| &topic.partitions).map(|partition| partition.committed_offset);
         Ok(Some(offsets.fold(0, i64::max)))
     }
@@ -112,8 +115,8 @@ impl BrokerConn {
         at: i64,
     ) -> Result<BTreeMap<(String, i32), i64>, ClientError> {
         let topics = of.iter().map(|(name, indexes)| offsets_of_topic(name, indexes.iter().copied(), at));
-        let answer = self.call(&offsets_request(topics.collect())).await?;
-        let partitions = answer.topics.iter().flat_map(|topic| {
+        let response = self.call(&offsets_request(topics.collect())).await?;
+        let partitions = response.topics.iter().flat_map(|topic| {
             let known = topic.partitions.iter().filter(|partition| partition.error_code == 0);
             known.map(|partition| ((topic.name.to_string(), partition.partition_index), partition.offset))
         });

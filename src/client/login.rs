@@ -78,9 +78,9 @@ impl BrokerConn {
     async fn choose(&mut self, mechanism: Mechanism) -> Result<(), ClientError> {
         let request =
             SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism.name()));
-        let answer = self.request(&request, HANDSHAKE_VERSION, self.timeout).await?;
-        if answer.error_code != 0 {
-            let offered: Vec<&str> = answer.mechanisms.iter().map(StrBytes::as_str).collect();
+        let response = self.request(&request, HANDSHAKE_VERSION, self.timeout).await?;
+        if response.error_code != 0 {
+            let offered: Vec<&str> = response.mechanisms.iter().map(StrBytes::as_str).collect();
             return Err(self.login_failed(mechanism, format!("the broker offers {}", offered.join(", "))));
         }
         Ok(())
@@ -105,7 +105,7 @@ impl BrokerConn {
                 let nonce = random::uuid().simple().to_string();
                 let (exchange, first) = ClientExchange::begin(*hash, user, password, &nonce);
                 let challenge = self.send_token(*mechanism, first).await?;
-                let answered = exchange.answer(&challenge.auth_bytes);
+                let answered = exchange.respond(&challenge.auth_bytes);
                 let (last, expected) =
                     answered.map_err(|why| self.login_failed(*mechanism, why.to_owned()))?;
                 let response = self.send_token(*mechanism, last).await?;
@@ -124,13 +124,13 @@ impl BrokerConn {
         token: String,
     ) -> Result<SaslAuthenticateResponse, ClientError> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(token));
-        let answer =
+        let response =
             self.request(&request, self.version_of::<SaslAuthenticateRequest>()?, self.timeout).await?;
-        if answer.error_code == 0 {
-            return Ok(answer);
+        if response.error_code == 0 {
+            return Ok(response);
         }
-        let reason = answer.error_message.map(|text| text.to_string());
-        let code = || ErrorCode::from_code(answer.error_code).map_or("an unknown error", ErrorCode::name);
+        let reason = response.error_message.map(|text| text.to_string());
+        let code = || ErrorCode::from_code(response.error_code).map_or("an unknown error", ErrorCode::name);
         Err(self.login_failed(mechanism, reason.unwrap_or_else(|| code().to_owned())))
     }
 

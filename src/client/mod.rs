@@ -295,8 +295,8 @@ impl BrokerConn {
     ) -> Result<R::Response, ClientError> {
         let correlation_id = self.next_correlation_id();
         let frame = encode_frame(request, version, correlation_id, &self.client_id)?;
-        let answer = self.exchange(apis::name(R::KEY), &frame, timeout).await?;
-        decode_frame::<R>(&self.address, &answer, version, correlation_id)
+        let response = self.exchange(apis::name(R::KEY), &frame, timeout).await?;
+        decode_frame::<R>(&self.address, &response, version, correlation_id)
     }
 
     /// Sends a whole frame (length included) and returns the response frame without its length. For tests with raw
@@ -364,13 +364,13 @@ impl BrokerConn {
         let correlation_id = self.next_correlation_id();
         let version = ApiVersionsRequest::VERSIONS.max.min(3);
         let frame = encode_frame(&request, version, correlation_id, &self.client_id)?;
-        let answer = self.exchange(apis::name(ApiVersionsRequest::KEY), &frame, self.timeout).await?;
+        let reply = self.exchange(apis::name(ApiVersionsRequest::KEY), &frame, self.timeout).await?;
         // The error code follows the correlation id in every version (the header of this response is always version
         // 0).
-        let error_code = answer.get(4..6).map(|mut code| code.get_i16());
+        let error_code = reply.get(4..6).map(|mut code| code.get_i16());
         let answered = if error_code == Some(UNSUPPORTED_VERSION) { 0 } else { version };
         let response: ApiVersionsResponse =
-            decode_frame::<ApiVersionsRequest>(&self.address, &answer, answered, correlation_id)?;
+            decode_frame::<ApiVersionsRequest>(&self.address, &reply, answered, correlation_id)?;
         self.versions =
             response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
         Ok(())
@@ -386,7 +386,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     /// A server that reads one frame and answers with `answer`, then closes.
-    async fn one_answer(answer: &'static [u8]) -> String {
+    async fn one_answer(response: &'static [u8]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
@@ -395,7 +395,7 @@ mod tests {
             socket.read_exact(&mut prefix).await.unwrap();
             let mut request = vec![0; u32::from_be_bytes(prefix) as usize];
             socket.read_exact(&mut request).await.unwrap();
-            socket.write_all(answer).await.unwrap();
+            socket.write_all(response).await.unwrap();
         });
         address
     }

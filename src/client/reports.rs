@@ -1,6 +1,12 @@
-//! The names of ketcd's reports: read-only entries of DescribeConfigs whose values are JSON. `ARCHITECTURE.md` says how they may change.
+//! The names and types of ketcd's reports: read-only entries of DescribeConfigs whose values are JSON. `ARCHITECTURE.md` says how they may change.
 //!
 //! All but the last one are entries of a broker, and all but the first one are returned only if they are requested by name.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::{BrokerId, LeaderEpoch, Millis, Offset, TopicId, TopicName, enumeration};
 
 /// An array of the broker's problems, each with `kind`, `count` and `text`.
 pub const PROBLEMS_ENTRY: &str = "ketcd.problems";
@@ -20,3 +26,292 @@ pub const RESTORED_LOGS_ENTRY: &str = "ketcd.restored.report";
 pub const RESTORED_REPLICAS_ENTRY: &str = "ketcd.restored";
 /// Followed by a partition index, the entry of a topic that says why the partition has its leader.
 pub const WHY_ENTRY: &str = "ketcd.why.";
+
+enumeration! {
+    /// A kind of problem. Its name is stable, because alerts use it.
+    #[derive(Serialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum ProblemKind {
+        /// Log directories are offline after an I/O error, or could not be opened.
+        LogDirectoryFailed => "log_directory_failed",
+        /// Log directories take no records because their disk is full.
+        LogDirectoryFull => "log_directory_full",
+        /// The disks of log directories do not respond, or did not a short time ago.
+        LogDirectoryHangs => "log_directory_hangs",
+        /// No files can be written in log directories, although their disks work.
+        LogDirectoryNotWritable => "log_directory_not_writable",
+        /// Writes to logs keep failing although their directories work.
+        LogsNotWritten => "logs_not_written",
+        /// Replicas of this broker keep failing to fetch from their leaders.
+        ReplicasNotFetched => "replicas_not_fetched",
+        /// Writes with acks=all wait for followers that are still in the ISR.
+        FollowersStalled => "followers_stalled",
+        /// Logs cannot be opened although their directories work.
+        LogsNotOpened => "logs_not_opened",
+        /// etcd does not respond.
+        EtcdUnreachable => "etcd_unreachable",
+        /// etcd's database has reached its limit: etcd refuses every write.
+        EtcdFull => "etcd_full",
+        /// etcd's database is near its limit.
+        EtcdNearlyFull => "etcd_nearly_full",
+        /// Members of etcd do not respond, do not vote or are behind.
+        EtcdMembers => "etcd_members",
+        /// etcd has found that the data of a member is damaged.
+        EtcdCorrupt => "etcd_corrupt",
+        /// This broker's session in etcd has ended: other brokers may take over its partitions.
+        Fenced => "fenced",
+        /// Replicas have newer leader epochs than etcd, which was restored from a backup.
+        EtcdRolledBack => "etcd_rolled_back",
+        /// Restored values that would delete records or open access wait for an operator.
+        RestoredValuesHeld => "restored_values_held",
+        /// This broker runs with `etcd.accept.rollback`: it would also accept an etcd that lost everything.
+        RollbackAccepted => "rollback_accepted",
+        /// Values in etcd cannot be read.
+        EtcdUnreadable => "etcd_unreadable",
+        /// Logs of topics that etcd does not contain are kept and not served.
+        StrayLogs => "stray_logs",
+        /// Records are damaged and not served.
+        DamagedRecords => "damaged_records",
+        /// Logs are damaged, no other replica has their records, and they are not served.
+        DamagedLogs => "damaged_logs",
+        /// Logs of compacted topics are not compacted.
+        NotCompacted => "not_compacted",
+        /// No replica has some committed records any more.
+        LostRecords => "lost_records",
+        /// Logs are missing, and the number of their records is unknown.
+        LostLogs => "lost_logs",
+        /// This broker was asked to stop, and waits until its partitions can do without it.
+        Draining => "draining",
+        /// This broker has given all its replicas away, and still runs.
+        Drained => "drained",
+        /// The controller cannot replace replicas of brokers that are gone.
+        ReplicasNotReplaced => "replicas_not_replaced",
+        /// An advertised address refuses connections.
+        AddressRefused => "address_refused",
+        /// A certificate of this broker has expired, or is not valid yet.
+        CertificateInvalid => "certificate_invalid",
+        /// There are other brokers, and a TLS handshake of this broker with itself fails on the listener between them.
+        InterBrokerTls => "inter_broker_tls",
+        /// The controller cannot apply the files in `resources.path`.
+        ResourcesNotApplied => "resources_not_applied",
+        /// Topics of `create.topics` cannot be created.
+        TopicsNotCreated => "topics_not_created",
+        /// The state of share partitions that this broker leads cannot be loaded or stored.
+        ShareStateUnavailable => "share_state_unavailable",
+        /// Share groups that this broker coordinates have lost the state of partitions.
+        ShareStateLost => "share_state_lost",
+        /// Records of share groups wait for dead-letter topics that cannot be written.
+        DeadLettersNotWritten => "dead_letters_not_written",
+    }
+}
+
+/// A problem of this broker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Problem {
+    /// What kind of problem.
+    pub kind: ProblemKind,
+    /// How many directories, partitions or records are affected; 1 if there is nothing to count.
+    pub count: u64,
+    /// One sentence: what is wrong, and what an operator should do.
+    pub text: String,
+}
+
+impl Problem {
+    pub fn new(kind: ProblemKind, count: usize, text: String) -> Self {
+        Self { kind, count: count as u64, text }
+    }
+}
+
+enumeration! {
+    /// A kind of warning. Its name is stable, because alerts use it.
+    #[derive(Serialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum WarningKind {
+        /// Replicas of a partition share a rack although another rack has none. Only the controller reports it.
+        ReplicasShareRack => "replicas_share_rack",
+        /// `etcd.dedicated` is set, and etcd does not let this broker compact its history.
+        EtcdCompactionRefused => "etcd_compaction_refused",
+        /// etcd does not show this broker its status.
+        EtcdStatusRefused => "etcd_status_refused",
+        /// The keys that check the tokens of OAUTHBEARER cannot be read again.
+        TokenKeysNotRead => "token_keys_not_read",
+        /// A certificate of this broker expires soon.
+        CertificateExpires => "certificate_expires",
+        /// Certificate files have changed and cannot be used, so the old certificates stay.
+        CertificateNotReloaded => "certificate_not_reloaded",
+        /// A TLS handshake of this broker with itself fails on the listener between brokers, but no other broker is known to suffer.
+        InterBrokerTls => "inter_broker_tls",
+    }
+}
+
+/// A warning of this broker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Warning {
+    pub kind: WarningKind,
+    /// How many partitions are affected; 1 if there is nothing to count.
+    pub count: usize,
+    /// One sentence: what may happen, and what an operator can do.
+    pub text: String,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Status {
+    pub version: String,
+    /// The oldest first.
+    pub traffic: Vec<Sample>,
+}
+
+/// What producers wrote and consumers read per second, in the interval that ends at `at_ms`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub struct Sample {
+    pub at_ms: Millis,
+    pub records_in: f64,
+    pub bytes_in: f64,
+    pub records_out: f64,
+    pub bytes_out: f64,
+}
+
+/// A stray log, as brokers report it to each other and to the command line.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StrayLog {
+    /// The topic's name when the log was written; `None` if the directory's name does not contain it.
+    pub topic: Option<TopicName>,
+    /// The topic's id; `None` if `partition.metadata` is missing or damaged: such a log cannot be adopted.
+    pub topic_id: Option<TopicId>,
+    pub partition: i32,
+    pub directory: String,
+    /// Total size of its files.
+    pub size_bytes: u64,
+    /// The newest leader epoch in it; -1 if there is none.
+    pub leader_epoch: LeaderEpoch,
+    /// The offset after its last record.
+    pub end_offset: Offset,
+    /// The broker opened the log when the topic still existed. It cannot be renamed before a restart.
+    pub is_open: bool,
+    /// Its topic was deleted, and can be undeleted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_deleted_topic: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedTopic {
+    pub name: TopicName,
+    pub id: TopicId,
+    pub partitions: usize,
+    pub deleted_ms: Millis,
+    pub until_ms: Millis,
+    /// `None`: the broker that lists the topic runs an earlier version.
+    #[serde(default)]
+    pub logs: Option<KeptLogs>,
+}
+
+/// Where the records of a deleted topic are.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptLogs {
+    /// Brokers that may have records which no other running broker has.
+    pub needed: Vec<BrokerId>,
+    /// Those of them that are offline or unregistered, or have a directory that is offline.
+    pub missing: Vec<BrokerId>,
+    /// All brokers that were in sync for a partition may have lost data since.
+    pub may_be_incomplete: bool,
+}
+
+/// The moves that a rebalance would make, or still has to make.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RebalancePreview {
+    /// A rebalance was requested and is not finished.
+    pub asked: bool,
+    /// Partitions with a reassignment in progress.
+    pub moving: usize,
+    /// Partitions that get other replicas.
+    pub partitions: usize,
+    /// Replicas that must be copied.
+    pub copies: usize,
+    /// Partitions that only get another preferred leader.
+    pub leaders: usize,
+    /// Some of the partitions that get other replicas.
+    pub moves: Vec<PlannedMove>,
+}
+
+/// A partition and its replicas.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedMove {
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The current replicas.
+    pub from: Vec<i32>,
+    /// The planned replicas.
+    pub to: Vec<i32>,
+}
+
+/// A broker's logs of the partitions that wait for an election by logs, and of the partitions that etcd lacks.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct RestoredLogs {
+    /// The restore that it is about.
+    pub restore: (u32, i64),
+    pub logs: Vec<RestoredLog>,
+    /// Partitions whose logs may still grow, or cannot be read.
+    pub unknown: BTreeSet<(TopicId, i32)>,
+    /// The broker has no other log of such a partition. False if one of its log directories cannot be read.
+    pub is_complete: bool,
+}
+
+/// A log that may decide an election.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RestoredLog {
+    pub topic_id: TopicId,
+    pub partition: i32,
+    pub leader_epoch: LeaderEpoch,
+    pub end_offset: Offset,
+    pub may_lead: bool,
+}
+
+/// A partition, as `-o json` prints it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PartitionReport {
+    pub topic: String,
+    pub topic_id: String,
+    pub partition: i32,
+    pub leader: Option<i32>,
+    /// Whether the leader's registration is still the one that was elected.
+    pub led: bool,
+    pub leader_epoch: i32,
+    /// Revision of the record in etcd; 0 if the partition has not changed since its topic was created.
+    pub partition_epoch: i64,
+    /// Why the record was last changed.
+    pub why: String,
+    pub adding: Vec<i32>,
+    pub removing: Vec<i32>,
+    pub last_known_leader: Option<i32>,
+    pub recovering: bool,
+    pub replicas: Vec<ReplicaReport>,
+    pub audit: Vec<AuditEntry>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ReplicaReport {
+    pub broker: i32,
+    /// `alive`, `draining`, `stopping` or `away`.
+    pub state: String,
+    /// `isr`, `elr` or nothing.
+    pub member: Option<String>,
+    /// `counts` if the data is intact and the broker is registered, `unknown` while the broker is offline, `refuted` if it may have lost
+    /// data since.
+    pub standing: Option<String>,
+    pub leader: bool,
+    pub preferred: bool,
+    /// The broker epoch that was in sync.
+    pub entry_epoch: Option<i64>,
+    /// The current broker epoch.
+    pub broker_epoch: Option<i64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct AuditEntry {
+    pub at: String,
+    pub broker: i32,
+    pub who: String,
+    pub what: String,
+    pub revision: i64,
+}

@@ -79,7 +79,7 @@ fn round_of_racks(candidates: &[Candidate]) -> Vec<&Candidate> {
         racks.entry(candidate.rack.as_deref()).or_default().push(candidate);
     }
     let longest = racks.values().map(Vec::len).max().unwrap_or(0);
-    (0..longest).flat_map(|turn| racks.values().filter_map(move |rack| rack.get(turn).copied())).collect()
+    (0..longest).flat_map(|number| racks.values().filter_map(move |rack| rack.get(number).copied())).collect()
 }
 
 /// Places one partition: the leader at position `place`, then brokers of unused racks, then any others.

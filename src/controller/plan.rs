@@ -33,7 +33,7 @@ pub struct Task {
 }
 
 /// The compare that proves that `me` is the controller in `image`; `None` if it is not.
-pub fn proof(image: &ClusterImage, me: ReplicaEntry) -> Option<Precondition> {
+pub fn precondition(image: &ClusterImage, me: ReplicaEntry) -> Option<Precondition> {
     let (controller, epoch) = image.controller?;
     let mut candidates = image.candidates.iter();
     let (lease, _) = candidates.find(|(_, candidate)| {
@@ -189,13 +189,13 @@ mod tests {
         };
         image.candidates.insert(77, candidate(10, 20));
         image.candidates.insert(78, candidate(11, 30));
-        assert_eq!(proof(&image, entry(1, 10)), None, "no controller is elected");
+        assert_eq!(precondition(&image, entry(1, 10)), None, "no controller is elected");
         image.controller = Some((BrokerId(1), ControllerEpoch(20)));
         let proven = Some(Precondition::ControllerCurrent { lease: 77, epoch: ControllerEpoch(20) });
-        assert_eq!(proof(&image, entry(1, 10)), proven);
-        assert_eq!(proof(&image, entry(1, 11)), None, "another registration of the same broker");
-        assert_eq!(proof(&image, entry(2, 10)), None);
+        assert_eq!(precondition(&image, entry(1, 10)), proven);
+        assert_eq!(precondition(&image, entry(1, 11)), None, "another registration of the same broker");
+        assert_eq!(precondition(&image, entry(2, 10)), None);
         image.brokers.remove(&BrokerId(1));
-        assert_eq!(proof(&image, entry(1, 10)), None, "its registration has ended");
+        assert_eq!(precondition(&image, entry(1, 10)), None, "its registration has ended");
     }
 }

@@ -97,9 +97,9 @@ impl AsyncApi for DeleteAclsRequest {
             results.push(match delete(&context, &access, filter).await {
                 Ok(deleted) => DeleteAclsFilterResult::default()
                     .with_matching_acls(deleted.iter().map(matching).collect()),
-                Err(refusal) => DeleteAclsFilterResult::default()
-                    .with_error_code(refusal.code.code())
-                    .with_error_message(refusal.text()),
+                Err(error) => DeleteAclsFilterResult::default()
+                    .with_error_code(error.code.code())
+                    .with_error_message(error.text()),
             });
         }
         DeleteAclsResponse::default().with_filter_results(results)
@@ -145,9 +145,9 @@ impl Api for DescribeAclsRequest {
         let allowed = check(&context, &access, Operation::Describe);
         MaybeFuture::Ready(match allowed.and_then(|()| filter_of(names, codes)) {
             Ok(filter) => DescribeAclsResponse::default().with_resources(described(&context, &filter)),
-            Err(refusal) => DescribeAclsResponse::default()
-                .with_error_code(refusal.code.code())
-                .with_error_message(refusal.text()),
+            Err(error) => DescribeAclsResponse::default()
+                .with_error_code(error.code.code())
+                .with_error_message(error.text()),
         })
     }
 }

@@ -70,7 +70,7 @@ impl Api for Heartbeat {
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         let allowed = access.group(Operation::Read, &self.group);
-        let answer = if self.group.is_empty() {
+        let response = if self.group.is_empty() {
             MaybeFuture::Ready(ErrorCode::InvalidGroupId)
         } else {
             ask_coordinator(&context, allowed, &self.group.clone(), self, |error| match error {
@@ -79,7 +79,7 @@ impl Api for Heartbeat {
                 error => error,
             })
         };
-        answer.map(HeartbeatResponse::with_error)
+        response.map(HeartbeatResponse::with_error)
     }
 }
 

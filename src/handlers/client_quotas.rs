@@ -106,9 +106,9 @@ impl Api for DescribeClientQuotasRequest {
         let response = DescribeClientQuotasResponse::default().with_error_message(None);
         let (components, strict) = (&self.components, self.strict);
         let denied = access.cluster(Operation::DescribeConfigs).err().map(ApiError::from);
-        if let Some(refusal) = denied.or_else(|| components.iter().find_map(invalid)) {
-            let response = response.with_entries(None).with_error_message(refusal.text());
-            return MaybeFuture::Ready(response.with_error_code(refusal.code.code()));
+        if let Some(error) = denied.or_else(|| components.iter().find_map(invalid)) {
+            let response = response.with_entries(None).with_error_message(error.text());
+            return MaybeFuture::Ready(response.with_error_code(error.code.code()));
         }
         let image = context.broker.image();
         let entries = image.quotas().filter(|(entity, _)| selects(components, strict, entity));

@@ -66,7 +66,7 @@ pub(super) fn log_many<'n>(context: &RequestContext, done: &str, names: impl Ite
 
 /// Whether the client may create this topic.
 fn check(access: &Access, topic: &CreatableTopic) -> Result<(), ErrorCode> {
-    if !access.may(|rights| rights.whole_cluster(Operation::Create)) {
+    if !access.may(|permissions| permissions.whole_cluster(Operation::Create)) {
         access.topic(Operation::Create, &topic.name)?;
     }
     // Logs of a deleted topic can hold records that this client had no permission to read.
@@ -97,10 +97,10 @@ async fn create(
     let created = async { context.broker.admin.create_topic(spec?, validate_only, timeout).await };
     match created.await {
         Ok(created) => described(context, access, &created),
-        Err(refusal) => CreatableTopicResult::default()
+        Err(error) => CreatableTopicResult::default()
             .with_name(name)
-            .with_error_code(refusal.code.code())
-            .with_error_message(refusal.text())
+            .with_error_code(error.code.code())
+            .with_error_message(error.text())
             .with_num_partitions(-1)
             .with_replication_factor(-1)
             .with_configs(Some(Vec::new())),
@@ -146,7 +146,8 @@ fn described(context: &RequestContext, access: &Access, created: &NewTopic) -> C
         .with_name(topic_name(&created.name))
         .with_topic_id(created.id.uuid())
         .with_error_message(None);
-    let sees_configs = |rights: &Permissions| rights.topic(Operation::DescribeConfigs, created.name.as_str());
+    let sees_configs =
+        |permissions: &Permissions| permissions.topic(Operation::DescribeConfigs, created.name.as_str());
     if context.version >= 5 && !access.quietly(sees_configs) {
         let code = ErrorCode::TopicAuthorizationFailed.code();
         let result = result.with_topic_config_error_code(code).with_configs(None);

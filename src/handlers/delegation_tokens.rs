@@ -88,7 +88,7 @@ async fn create(
 ) -> Result<CreateDelegationTokenResponse, ErrorCode> {
     let named = request.owner_principal_name.as_ref().filter(|name| !name.is_empty());
     if let Some(owner) = named.map(|name| Principal::user(name))
-        && !access.quietly(|rights| owner == *rights.principal())
+        && !access.quietly(|permissions| owner == *permissions.principal())
     {
         access.check(Operation::CreateTokens, ResourceType::User, owner.as_str())?;
     }
@@ -181,12 +181,12 @@ impl Api for DescribeDelegationTokenRequest {
 }
 
 /// Whether the client may describe the token. Each may describe its own.
-fn sees(rights: &Permissions, token: &DelegationToken) -> bool {
-    let user = rights.principal().name();
+fn sees(permissions: &Permissions, token: &DelegationToken) -> bool {
+    let user = permissions.principal().name();
     let uses =
         token.owner == *user || token.requester == *user || token.renewers.iter().any(|one| one == user);
-    uses || rights.allows(Operation::Describe, ResourceType::DelegationToken, &token.id)
-        || rights.allows(
+    uses || permissions.allows(Operation::Describe, ResourceType::DelegationToken, &token.id)
+        || permissions.allows(
             Operation::DescribeTokens,
             ResourceType::User,
             Principal::user(&token.owner).as_str(),
@@ -207,7 +207,7 @@ fn tokens(
     let now_ms = context.broker.cx.clock.now_ms();
     let tokens = context.broker.auth.tokens().into_iter();
     let tokens = tokens.filter(|token| token.expires_ms > now_ms && is_asked(token));
-    let tokens = tokens.filter(|token| access.quietly(|rights| sees(rights, token)));
+    let tokens = tokens.filter(|token| access.quietly(|permissions| sees(permissions, token)));
     Ok(tokens
         .map(|token| described(&token, DelegationToken::hmac(&token.id, key), context.version))
         .collect())

@@ -29,8 +29,8 @@ impl AsyncApi for DeleteRecordsRequest {
         let timeout = timeout(self.timeout_ms);
         let topics = self.topics.iter().map(|topic| async {
             let partitions = topic.partitions.iter();
-            let deleted =
-                partitions.map(|partition| answer(&context.broker, &access, &topic.name, partition, timeout));
+            let deleted = partitions
+                .map(|partition| respond(&context.broker, &access, &topic.name, partition, timeout));
             DeleteRecordsTopicResult::default()
                 .with_partitions(join_all(deleted).await)
                 .with_name(topic.name.clone())
@@ -39,7 +39,7 @@ impl AsyncApi for DeleteRecordsRequest {
     }
 }
 
-async fn answer(
+async fn respond(
     broker: &Broker,
     access: &Access,
     topic: &str,
@@ -49,7 +49,7 @@ async fn answer(
     let result = DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
     match delete(broker, access, topic, asked, timeout).await {
         Ok(low_watermark) => result.with_low_watermark(low_watermark.get()),
-        Err(refusal) => result.with_low_watermark(-1).with_error_code(refusal.code.code()),
+        Err(error) => result.with_low_watermark(-1).with_error_code(error.code.code()),
     }
 }
 

@@ -61,7 +61,7 @@ async fn delete(
     let deleted = async {
         let id = found?;
         match context.broker.admin.delete_topic(id, request).await {
-            Err(refusal) if refusal.code == ErrorCode::UnknownTopicOrPartition && asked.name.is_none() => {
+            Err(error) if error.code == ErrorCode::UnknownTopicOrPartition && asked.name.is_none() => {
                 Err(ApiError::new(ErrorCode::UnknownTopicId, format!("no topic has the id {id}")))
             }
             deleted => deleted.map(|()| id),
@@ -74,14 +74,14 @@ async fn delete(
             let name = image.topics.get(&id).map(|topic| topic_name(&topic.name));
             result.with_topic_id(id.uuid()).with_name(name)
         }
-        Err(refusal) => result.with_error_code(refusal.code.code()).with_error_message(refusal.text()),
+        Err(error) => result.with_error_code(error.code.code()).with_error_message(error.text()),
     }
 }
 
 /// The topic to delete, if the client may delete it (`ControllerApis.deleteTopics`).
 fn find(image: &ClusterImage, access: &Access, asked: &DeleteTopicState) -> Result<TopicId, ApiError> {
     let check = |name: &str| {
-        let deletes_all = access.may(|rights| rights.whole_cluster(Operation::Delete));
+        let deletes_all = access.may(|permissions| permissions.whole_cluster(Operation::Delete));
         if deletes_all { Ok(()) } else { access.topic(Operation::Delete, name) }
     };
     match (&asked.name, TopicId::new(asked.topic_id)) {

@@ -18,12 +18,11 @@ use super::dispatch::wire::{config_entity, keep_first, text};
 use crate::broker::Broker;
 use crate::broker::admin::configs::entries;
 use crate::broker::admin::topics::not_found;
-use crate::broker::controller::rebalance_preview::RebalancePreview;
 use crate::broker::errors::ApiError;
 use crate::broker::reports::why;
 use crate::client::reports::{
     DELETED_TOPICS_ENTRY, PREVIEW_ENTRY, PROBLEMS_ENTRY, RESTORED_LOGS_ENTRY, RESTORED_REPLICAS_ENTRY,
-    STATUS_ENTRY, STRAYS_ENTRY, WARNINGS_ENTRY, WHY_ENTRY,
+    RebalancePreview, STATUS_ENTRY, STRAYS_ENTRY, WARNINGS_ENTRY, WHY_ENTRY,
 };
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
@@ -52,9 +51,7 @@ impl AsyncApi for DescribeConfigsRequest {
                 .with_resource_name(resource.resource_name.clone());
             results.push(match described.await {
                 Ok(entries) => result.with_configs(entries),
-                Err(refusal) => {
-                    result.with_error_code(refusal.code.code()).with_error_message(refusal.text())
-                }
+                Err(error) => result.with_error_code(error.code.code()).with_error_message(error.text()),
             });
         }
         DescribeConfigsResponse::default().with_results(results)

@@ -103,7 +103,7 @@ async fn describe_share(
     group: &Name,
 ) -> Result<DescribedShareGroup, ErrorCode> {
     access.group(Operation::Describe, group)?;
-    check_share_groups(context).map_err(|refusal| refusal.code)?;
+    check_share_groups(context).map_err(|error| error.code)?;
     let described = context.broker.coordinators.group.ask(group, DescribeShare(group.clone())).await?;
     check_topics(access, described.members.iter().map(|member| &member.assignment))?;
     Ok(described)

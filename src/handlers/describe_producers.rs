@@ -21,18 +21,18 @@ impl AsyncApi for DescribeProducersRequest {
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let topics = self.topics.iter().map(|topic| async {
             let indexes = topic.partition_indexes.iter();
-            let asked = indexes.map(|index| answer(&context.broker, &access, &topic.name, *index));
+            let asked = indexes.map(|index| respond(&context.broker, &access, &topic.name, *index));
             TopicResponse::default().with_partitions(join_all(asked).await).with_name(topic.name.clone())
         });
         DescribeProducersResponse::default().with_topics(join_all(topics).await)
     }
 }
 
-async fn answer(broker: &Broker, access: &Access, topic: &str, index: i32) -> PartitionResponse {
+async fn respond(broker: &Broker, access: &Access, topic: &str, index: i32) -> PartitionResponse {
     let response = PartitionResponse::default().with_partition_index(index);
     match producers(broker, access, topic, index).await {
         Ok(producers) => response.with_active_producers(producers),
-        Err(refusal) => response.with_error_code(refusal.code.code()).with_error_message(refusal.text()),
+        Err(error) => response.with_error_code(error.code.code()).with_error_message(error.text()),
     }
 }
 

@@ -29,7 +29,7 @@ impl AsyncApi for ElectLeadersRequest {
         };
         let allowed = access.cluster(Operation::Alter);
         let all = self.topic_partitions.is_none();
-        let asks = match &self.topic_partitions {
+        let requests = match &self.topic_partitions {
             None if allowed.is_err() => Vec::new(),
             None => all_that_need(&context.broker.image(), kind),
             Some(topics) => {
@@ -42,12 +42,14 @@ impl AsyncApi for ElectLeadersRequest {
             }
         };
         let outcomes = match allowed {
-            Ok(()) => context.broker.admin.elect(kind, &asks, timeout(self.timeout_ms), &context.who()).await,
-            Err(code) => vec![Err(code.into()); asks.len()],
+            Ok(()) => {
+                context.broker.admin.elect(kind, &requests, timeout(self.timeout_ms), &context.who()).await
+            }
+            Err(code) => vec![Err(code.into()); requests.len()],
         };
         let mut topics: BTreeMap<Arc<str>, Vec<PartitionResult>> = BTreeMap::new();
-        for (ask, outcome) in asks.into_iter().zip(outcomes) {
-            if all && outcome.as_ref().is_err_and(|refusal| refusal.code == ErrorCode::ElectionNotNeeded) {
+        for (ask, outcome) in requests.into_iter().zip(outcomes) {
+            if all && outcome.as_ref().is_err_and(|error| error.code == ErrorCode::ElectionNotNeeded) {
                 continue;
             }
             let result = PartitionResult::default().with_partition_id(ask.partition);

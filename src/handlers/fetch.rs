@@ -69,18 +69,18 @@ impl RawApi for FetchRequest {
             follower: params.follower.is_some(),
         };
         let now = context.broker.cx.clock.elapsed();
-        let rights = context.rights();
+        let permissions = context.permissions();
         // A client that poses as a follower must not move the high watermark (rule X10).
         if params.follower.is_some()
-            && let Some(rights) = &rights
-            && !rights.cluster(Operation::ClusterAction)
+            && let Some(permissions) = &permissions
+            && !permissions.cluster(Operation::ClusterAction)
         {
-            context.log_denied("Fetch", rights);
+            context.log_denied("Fetch", permissions);
             let body = FetchBody { error: ErrorCode::ClusterAuthorizationFailed, ..FetchBody::default() };
             return Ok(Reply::Ready(Ok(encode(&context, &body))));
         }
         // Followers may read every topic.
-        let rights = rights.filter(|_| params.follower.is_none());
+        let permissions = permissions.filter(|_| params.follower.is_none());
         let session = match context.broker.fetches.sessions.begin(session, partitions, &forgotten, now) {
             Ok(session) => session,
             Err(error) => {
@@ -95,13 +95,13 @@ impl RawApi for FetchRequest {
             let image = may_redirect.then(|| context.broker.image());
             let place = ClientMetadata { rack: &request.rack_id, listener: &context.connection.listener };
             let near = image.as_ref().map(|image| (place, image.as_ref()));
-            let params = FetchParams { near, rights: rights.as_ref(), ..params };
+            let params = FetchParams { near, permissions: permissions.as_ref(), ..params };
             let fetched = fetch::fetch(&context.broker.fetches, &session, params);
             let (fetched, pause) = match params.follower {
                 None => context.with_thread_time(fetched).await,
                 Some(_) => (fetched.await, Duration::ZERO),
             };
-            rights.iter().for_each(|rights| context.log_denied("Fetch", rights));
+            permissions.iter().for_each(|permissions| context.log_denied("Fetch", permissions));
             Ok(encode(&context, &respond(&context, &session, fetched, params, pause)))
         })))
     }
@@ -159,7 +159,7 @@ fn params(context: &RequestContext, request: &FetchRequest, size_bytes: usize) -
         }),
         may_read_follower: replica.replica_id < 0 && context.version >= FIRST_VERSION_WITH_RACKS,
         near: None,
-        rights: None,
+        permissions: None,
     }
 }
 
@@ -178,8 +178,8 @@ fn respond(
     for one in fetched {
         let new = one.is_new();
         let (size, cursor) = one.outcome.as_ref().map_or((0, None), |data| (data.size_bytes, data.cursor));
-        if let Some(turn) = session.turn() {
-            turn.answered(&one.asked.key, one.offsets(), cursor);
+        if let Some(current) = session.current() {
+            current.note_sent(&one.asked.key, one.offsets(), cursor);
         }
         if matches!(session, SessionContext::Incremental(..)) && !new {
             continue;

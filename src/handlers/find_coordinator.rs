@@ -42,8 +42,8 @@ impl Api for FindCoordinatorRequest {
         let keys: Vec<RequestedKey> = keys.collect();
         let coordinator = match coordinator_for(&context, self.key_type) {
             Ok(coordinator) => coordinator,
-            Err(refusal) => {
-                let refused = keys.into_iter().map(|(_, key)| unavailable(key, &refusal));
+            Err(error) => {
+                let refused = keys.into_iter().map(|(_, key)| unavailable(key, &error));
                 return MaybeFuture::Ready(response(batched, refused.collect()));
             }
         };
@@ -70,7 +70,7 @@ fn find(
     let found = keys.into_iter().map(|(allowed, key)| {
         let allowed = allowed.map_err(ApiError::from).and_then(|()| created.clone());
         let found = allowed.and_then(|()| context.broker.coordinators.coordinator_now(coordinator, &key));
-        answer(context, key, found)
+        respond(context, key, found)
     });
     response(context.version >= FIRST_BATCHED_VERSION, found.collect())
 }
@@ -87,7 +87,11 @@ fn coordinator_for(context: &RequestContext, key_type: i8) -> Result<Arc<dyn Any
     }
 }
 
-fn answer(context: &RequestContext, key: StrBytes, found: Result<Arc<BrokerImage>, ApiError>) -> Coordinator {
+fn respond(
+    context: &RequestContext,
+    key: StrBytes,
+    found: Result<Arc<BrokerImage>, ApiError>,
+) -> Coordinator {
     let found = match found {
         Ok(broker) => broker,
         Err(error) => {
@@ -108,13 +112,13 @@ fn answer(context: &RequestContext, key: StrBytes, found: Result<Arc<BrokerImage
         .with_error_message(None)
 }
 
-fn unavailable(key: StrBytes, refusal: &ApiError) -> Coordinator {
+fn unavailable(key: StrBytes, error: &ApiError) -> Coordinator {
     Coordinator::default()
         .with_key(key)
         .with_node_id(kafka_protocol::messages::BrokerId(NONE))
         .with_port(NONE)
-        .with_error_code(refusal.code.code())
-        .with_error_message(refusal.text())
+        .with_error_code(error.code.code())
+        .with_error_message(error.text())
 }
 
 /// Before v4 the response has one coordinator, in its top-level fields.

@@ -27,7 +27,7 @@ impl Api for ListGroupsRequest {
             let (states, types) = (Names::new(&self.states_filter), Names::new(&self.types_filter));
             let is_wanted =
                 |group: &ListedGroup| states.accept(group.state.name()) && types.accept(group.kind.name());
-            let sees_all = access.may(|rights| rights.whole_cluster(Operation::Describe));
+            let sees_all = access.may(|permissions| permissions.whole_cluster(Operation::Describe));
             let sees = |group: &ListedGroup| sees_all || access.sees(ResourceType::Group, &group.group);
             let wanted = listed.into_iter().flatten().filter(|group| is_wanted(group) && sees(group));
             ListGroupsResponse::default().with_groups(wanted.map(|group| line(&group)).collect())

@@ -45,7 +45,7 @@ impl AsyncApi for ListOffsetsRequest {
                     allowed?;
                     look_up(&context.broker, context.version, &topic.name, partition, committed).await
                 };
-                let failed = |refusal: ApiError| ListedOffset::with_error(refusal.code);
+                let failed = |error: ApiError| ListedOffset::with_error(error.code);
                 ListedOffset { index: partition.index, ..found.await.unwrap_or_else(failed) }
             });
             ListedOffsets { name: topic.name.clone(), partitions: join_all(asked).await }
@@ -73,8 +73,8 @@ async fn look_up(
     begun.map_err(|error| {
         // librdkafka retries a ListOffsets request only after this error code.
         let is_early = matches!(error, PartitionError::RoleNotReady { .. });
-        let refusal = ApiError::from(error);
-        if is_early { ApiError { code: ErrorCode::LeaderNotAvailable, ..refusal } } else { refusal }
+        let cause = ApiError::from(error);
+        if is_early { ApiError { code: ErrorCode::LeaderNotAvailable, ..cause } } else { cause }
     })?;
     let log = partition.log();
     let end = if read_committed { log.last_stable_offset() } else { log.high_watermark() };

@@ -106,8 +106,8 @@ async fn create(context: &RequestContext, name: &str) -> Result<(), ErrorCode> {
     match context.broker.admin.create_topic(spec, false, AUTO_CREATE_TIMEOUT).await {
         Ok(_) => Ok(()),
         // Another client created it meanwhile: a retry finds it.
-        Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => Err(ErrorCode::LeaderNotAvailable),
-        Err(refusal) => Err(refusal.code),
+        Err(error) if error.code == ErrorCode::TopicAlreadyExists => Err(ErrorCode::LeaderNotAvailable),
+        Err(error) => Err(error.code),
     }
 }
 
@@ -148,7 +148,8 @@ impl Query<'_> {
     /// Whether the client may describe this topic, and create it if the request does.
     fn check(&self, name: &str) -> Result<(), ErrorCode> {
         self.access.topic(Operation::Describe, name)?;
-        if self.creates(name) && !self.access.may(|rights| rights.whole_cluster(Operation::Create)) {
+        if self.creates(name) && !self.access.may(|permissions| permissions.whole_cluster(Operation::Create))
+        {
             self.access.topic(Operation::Create, name)?;
         }
         Ok(())
@@ -174,7 +175,7 @@ impl Query<'_> {
         let Self { context, access, request, image } = *self;
         let died = context.broker.elections.brokers_that_died();
         let encode = || {
-            let (response, mut body, mut errors) = (self.answer(&died, failed), BytesMut::new(), Vec::new());
+            let (response, mut body, mut errors) = (self.respond(&died, failed), BytesMut::new(), Vec::new());
             response.each_error_code(&mut |code| errors.extend((code != 0).then_some(code)));
             let encoded = response.encode(&mut body, context.version);
             encoded.map_err(|cause| unencodable(MetadataRequest::KEY, context, cause))?;
@@ -195,7 +196,7 @@ impl Query<'_> {
         context.broker.metadata_responses.get(image, key, encode)
     }
 
-    fn answer(&self, died: &[Arc<BrokerImage>], failed: &BTreeMap<String, ErrorCode>) -> MetadataResponse {
+    fn respond(&self, died: &[Arc<BrokerImage>], failed: &BTreeMap<String, ErrorCode>) -> MetadataResponse {
         let Self { context, access, request, image } = *self;
         let died = died.iter().filter(|broker| !image.brokers.contains_key(&broker.id));
         let brokers = image.brokers.values().chain(died).filter_map(|broker| {

@@ -69,9 +69,9 @@ pub fn take_refused(
 }
 
 /// Writes the coordinator's response to the topics of a response.
-pub fn fill_topics(topics: &mut [CommittedTopic], answer: Result<PartitionErrors, ErrorCode>) {
+pub fn fill_topics(topics: &mut [CommittedTopic], response: Result<PartitionErrors, ErrorCode>) {
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-    match answer {
+    match response {
         Ok(topics) => fill(partitions, topics.iter().flat_map(|(_, errors)| errors).map(|one| one.error)),
         Err(error) => fill(partitions, std::iter::repeat(error)),
     }

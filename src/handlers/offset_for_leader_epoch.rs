@@ -21,7 +21,7 @@ impl AsyncApi for OffsetForLeaderEpochRequest {
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let topics = self.topics.iter().map(|topic| async {
             let partitions = topic.partitions.iter();
-            let asked = partitions.map(|one| answer(&context.broker, &access, &topic.topic, one));
+            let asked = partitions.map(|one| respond(&context.broker, &access, &topic.topic, one));
             let result = OffsetForLeaderTopicResult::default().with_partitions(join_all(asked).await);
             result.with_topic(topic.topic.clone())
         });
@@ -29,7 +29,7 @@ impl AsyncApi for OffsetForLeaderEpochRequest {
     }
 }
 
-async fn answer(
+async fn respond(
     broker: &Broker,
     access: &Access,
     topic: &str,
@@ -40,7 +40,7 @@ async fn answer(
     match end_of(broker, access, topic, asked).await {
         Ok(None) => result,
         Ok(Some((epoch, end))) => result.with_leader_epoch(epoch.get()).with_end_offset(end.get()),
-        Err(refusal) => result.with_error_code(refusal.code.code()),
+        Err(error) => result.with_error_code(error.code.code()),
     }
 }
 
@@ -50,7 +50,7 @@ async fn end_of(
     topic: &str,
     asked: &OffsetForLeaderPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
-    if !access.may(|rights| rights.whole_cluster(Operation::ClusterAction)) {
+    if !access.may(|permissions| permissions.whole_cluster(Operation::ClusterAction)) {
         access.topic(Operation::Describe, topic)?;
     }
     let partition = broker.cx.replica(topic, asked.partition)?;

@@ -62,19 +62,19 @@ impl RawApi for ProduceRequest {
         let request = request.map_err(|cause| malformed(PRODUCE_KEY, cause))?;
         let acks = request.acks;
         let time = context.begin_thread_time();
-        let rights = context.rights();
-        let refused = refusal(&request, rights.as_ref());
+        let permissions = context.permissions();
+        let refused = error(&request, permissions.as_ref());
         let how = acknowledgement(&context, acks, request.timeout_ms);
         let transactional_id = request.transactional_id.as_ref().map(|id| id.as_str().into());
         let topics: SmallVec<[TopicAppend; 1]> = request
             .topics
             .into_iter()
             .map(|topic| {
-                let refused = refused.clone().or_else(|| topic_error(&topic, rights.as_ref()?));
+                let refused = refused.clone().or_else(|| topic_error(&topic, permissions.as_ref()?));
                 append_topic(&context, topic, how, transactional_id.as_ref(), refused.as_ref())
             })
             .collect();
-        rights.iter().for_each(|rights| context.log_denied("Produce", rights));
+        permissions.iter().for_each(|permissions| context.log_denied("Produce", permissions));
         let pause = context.end_thread_time(time).max(context.count_bytes(Quota::ProducerBytes, body.len()));
         if topics.iter().all(TopicAppend::is_ready) {
             let response =
@@ -90,23 +90,23 @@ impl RawApi for ProduceRequest {
 }
 
 /// Returns the error that makes the whole request invalid.
-fn refusal(request: &ProduceRequest, rights: Option<&Permissions>) -> Option<ApiError> {
+fn error(request: &ProduceRequest, permissions: Option<&Permissions>) -> Option<ApiError> {
     if !(ACKS_ALL..=1).contains(&request.acks) {
         let message = format!("acks={} is none of -1, 0 and 1", request.acks);
         return Some(ApiError::new(ErrorCode::InvalidRequiredAcks, message));
     }
     let id = request.transactional_id.as_ref()?;
-    (!rights?.transactional_id(Operation::Write, id)).then(|| {
+    (!permissions?.transactional_id(Operation::Write, id)).then(|| {
         let code = ErrorCode::TransactionalIdAuthorizationFailed;
         ApiError::new(code, "the client may not write with this transactional id")
     })
 }
 
 /// Returns the error for a topic to which the client may not write.
-fn topic_error(topic: &ProducedTopic, rights: &Permissions) -> Option<ApiError> {
+fn topic_error(topic: &ProducedTopic, permissions: &Permissions) -> Option<ApiError> {
     let is_allowed = match TopicId::new(topic.id) {
-        Some(id) => rights.topic_by_id(Operation::Write, id),
-        None => rights.topic(Operation::Write, &topic.name),
+        Some(id) => permissions.topic_by_id(Operation::Write, id),
+        None => permissions.topic(Operation::Write, &topic.name),
     };
     let refused =
         || ApiError::new(ErrorCode::TopicAuthorizationFailed, "the client may not write to this topic");
@@ -127,29 +127,29 @@ fn acknowledgement(context: &RequestContext, acks: i16, timeout_ms: i32) -> Acks
 /// What was appended to a partition, or the response if nothing was.
 type Outcome = Result<AppendInfo, Box<PartitionResponse>>;
 
-fn refused(refusal: &ApiError) -> Box<PartitionResponse> {
-    let (error, error_message) = (refusal.code, refusal.text());
+fn refused(cause: &ApiError) -> Box<PartitionResponse> {
+    let (error, error_message) = (cause.code, cause.text());
     Box::new(PartitionResponse { error, error_message, ..PartitionResponse::default() })
 }
 
 /// As [`refused`], with what the client should know: the leader that it should use (KIP-951), or the records that the log refused.
 fn refused_by_partition(error: PartitionError) -> Box<PartitionResponse> {
-    let mut answer = refused(&ApiError::new(errors::of_partition(&error), &error));
+    let mut response = refused(&ApiError::new(errors::of_partition(&error), &error));
     match error {
         PartitionError::NotLeader { leader, epoch, .. } => {
             let leader_id = leader.map_or(NONE, BrokerId::get);
-            answer.current_leader = CurrentLeader { leader_id, leader_epoch: epoch.get() };
+            response.current_leader = CurrentLeader { leader_id, leader_epoch: epoch.get() };
         }
         PartitionError::Append(AppendError::RefusedRecords(records)) => {
             let error = |record: &RefusedRecord| BatchRecordError {
                 batch_index: record.index,
                 message: Some(text(record.reason.to_string())),
             };
-            answer.record_errors = records.iter().map(error).collect();
+            response.record_errors = records.iter().map(error).collect();
         }
         _ => {}
     }
-    answer
+    response
 }
 
 struct TopicAppend {
@@ -208,7 +208,7 @@ fn append_topic(
     data: ProducedTopic,
     acks: Acks,
     transactional_id: Option<&TransactionalId>,
-    refusal: Option<&ApiError>,
+    error: Option<&ApiError>,
 ) -> TopicAppend {
     let topic = find_topic(&context.broker, context.version, &data).and_then(|topic| {
         // As in `ReplicaManager.appendRecords`, only the admin client may write to the topics of coordinators.
@@ -225,7 +225,7 @@ fn append_topic(
             let batch = partition.records.map(ProducedBatch::from);
             let sequenced = batch.as_ref().and_then(|batch| SequencedBatch::of(batch.header.as_ref().ok()?));
             let to = Destination { name: &data.name, id: data.id, index };
-            let outcome = match (refusal, &topic) {
+            let outcome = match (error, &topic) {
                 (Some(failure), _) => MaybeFuture::Ready(Err(refused(failure))),
                 (None, Err(failure)) => {
                     let unknown = failure.code != ErrorCode::InvalidTopicException;
@@ -325,11 +325,11 @@ fn append(
 fn counted(outcome: Appended, partition: &Partition) -> Outcome {
     let info = outcome.map_err(|error| {
         let is_of_log = matches!(error, PartitionError::Append(_));
-        let mut answer = refused_by_partition(error);
+        let mut response = refused_by_partition(error);
         if is_of_log {
-            answer.log_start_offset = partition.log().log_start_offset().get();
+            response.log_start_offset = partition.log().log_start_offset().get();
         }
-        answer
+        response
     })?;
     if !info.duplicate {
         let records = info.last_offset.distance_from(info.first_offset).unwrap_or(0) + 1;
@@ -345,10 +345,10 @@ fn silent(topics: impl IntoIterator<Item = TopicAppend>, pause: Duration) -> Res
     let mut failed = None;
     for topic in topics {
         for (index, outcome) in TopicAppend::outcomes(topic.partitions) {
-            if let Err(answer) = outcome {
-                metrics::request_error(PRODUCE_KEY, answer.error.code());
+            if let Err(response) = outcome {
+                metrics::request_error(PRODUCE_KEY, response.error.code());
                 failed.get_or_insert_with(|| {
-                    format!("{}-{index}: {}: {}", topic.name, answer.error.name(), cause(&answer))
+                    format!("{}-{index}: {}: {}", topic.name, response.error.name(), cause(&response))
                 });
             }
         }
@@ -360,8 +360,8 @@ fn silent(topics: impl IntoIterator<Item = TopicAppend>, pause: Duration) -> Res
 }
 
 /// The error message of a response.
-fn cause(answer: &PartitionResponse) -> &str {
-    answer.error_message.as_ref().map_or("", |message| message.as_str())
+fn cause(response: &PartitionResponse) -> &str {
+    response.error_message.as_ref().map_or("", |message| message.as_str())
 }
 
 fn respond(
@@ -375,12 +375,12 @@ fn respond(
         .map(|topic| {
             let partitions = TopicAppend::outcomes(topic.partitions).map(|(index, outcome)| match outcome {
                 Ok(info) => success(index, &info),
-                Err(answer) => {
-                    debug!(topic = %topic.name, partition = index, code = answer.error.name(), cause = cause(&answer), "produce refused");
-                    metrics::request_error(PRODUCE_KEY, answer.error.code());
-                    let leader = answer.current_leader.leader_id;
+                Err(reply) => {
+                    debug!(topic = %topic.name, partition = index, code = reply.error.name(), cause = cause(&reply), "produce refused");
+                    metrics::request_error(PRODUCE_KEY, reply.error.code());
+                    let leader = reply.current_leader.leader_id;
                     leaders.extend((leader != NONE).then_some(BrokerId(leader)));
-                    PartitionResponse { index, ..*answer }
+                    PartitionResponse { index, ..*reply }
                 }
             });
             TopicResponse { partitions: partitions.collect(), name: topic.name, id: topic.id }

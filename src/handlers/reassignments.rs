@@ -38,7 +38,7 @@ impl AsyncApi for AlterPartitionReassignmentsRequest {
             topics.flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)))
         };
         let repeated = repeated(partitions().map(|(topic, one)| (topic, one.partition_index)));
-        let asks: Vec<Reassign> = partitions()
+        let requests: Vec<Reassign> = partitions()
             .filter(|(topic, one)| !repeated.contains(&(*topic, one.partition_index)))
             .map(|(topic, one)| Reassign {
                 topic: topic.as_str().into(),
@@ -47,7 +47,7 @@ impl AsyncApi for AlterPartitionReassignmentsRequest {
             })
             .collect();
         let reassigned =
-            context.broker.admin.reassign(&asks, allow, timeout(self.timeout_ms), &context.who()).await;
+            context.broker.admin.reassign(&requests, allow, timeout(self.timeout_ms), &context.who()).await;
         let mut outcomes = reassigned.into_iter();
         let topics = self.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|one| {

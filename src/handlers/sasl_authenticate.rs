@@ -99,16 +99,16 @@ fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<Outcome> {
     };
     let nonce = random::uuid().simple().to_string();
     match exchange.advance(token, verifier, &nonce, PROCESS_KEY.as_bytes()) {
-        Ok(Step::Challenge(answer, next)) => match context.connection.login.begin(next) {
-            Ok(()) => SaslAuthenticateResponse::default().with_auth_bytes(Bytes::from(answer)).into(),
+        Ok(Step::Challenge(reply, next)) => match context.connection.login.begin(next) {
+            Ok(()) => SaslAuthenticateResponse::default().with_auth_bytes(Bytes::from(reply)).into(),
             Err(error) => fail(context, mechanism, &error.to_string()),
         },
-        Ok(Step::Done { user, is_token: false, answer }) => succeed(context, mechanism, &user, answer, None),
-        Ok(Step::Done { user: id, answer, .. }) => {
+        Ok(Step::Done { user, is_token: false, reply }) => succeed(context, mechanism, &user, reply, None),
+        Ok(Step::Done { user: id, reply, .. }) => {
             let Some(token) = context.broker.auth.token(&id) else {
                 return fail(context, mechanism, WRONG_PASSWORD);
             };
-            succeed(context, mechanism, &token.owner, answer, Some(token.expires_ms))
+            succeed(context, mechanism, &token.owner, reply, Some(token.expires_ms))
         }
         Ok(Step::CheckToken(bearer)) => check_token(context, bearer),
         Ok(Step::Check(user, password)) => check_password(context, user, password),
@@ -174,7 +174,7 @@ fn succeed(
     context: &RequestContext,
     mechanism: Mechanism,
     user: &str,
-    answer: String,
+    reply: String,
     expires_ms: Option<i64>,
 ) -> MaybeFuture<Outcome> {
     // The other tokens are delegation tokens.
@@ -190,7 +190,7 @@ fn succeed(
         return fail(context, mechanism, "the client wants to become another user");
     }
     let session_ms = session.map_or(0, |session| i64::try_from(session.as_millis()).unwrap_or(i64::MAX));
-    let response = SaslAuthenticateResponse::default().with_auth_bytes(Bytes::from(answer));
+    let response = SaslAuthenticateResponse::default().with_auth_bytes(Bytes::from(reply));
     if context.version >= 1 { response.with_session_lifetime_ms(session_ms) } else { response }.into()
 }
 

@@ -48,8 +48,8 @@ impl RawApi for ShareFetch {
                 async move { share(&context, &access, &request, Some(limits)).await },
             ))
         };
-        Ok(handled(context, <Self as Request>::KEY, fetch, |context, answered, pause| {
-            Ok(respond(context, answered, pause))
+        Ok(handled(context, <Self as Request>::KEY, fetch, |context, responses, pause| {
+            Ok(respond(context, responses, pause))
         }))
     }
 }
@@ -60,8 +60,8 @@ impl AsyncApi for ShareAcknowledge {
     async fn handle(self, context: RequestContext, access: Access) -> ShareAcknowledgeResponse {
         let Self { group, member, session_epoch, renews, topics } = self;
         let request = ShareFetch { group, member, session_epoch, renews, topics, ..ShareFetch::default() };
-        let answered = match share(&context, &access, &request, None).await {
-            Ok(answered) => answered,
+        let responses = match share(&context, &access, &request, None).await {
+            Ok(responses) => responses,
             Err(ApiError { code, message }) => {
                 return ShareAcknowledgeResponse {
                     message: Some(message),
@@ -69,14 +69,14 @@ impl AsyncApi for ShareAcknowledge {
                 };
             }
         };
-        let node_endpoints = leaders(&context, &answered);
-        let partitions = answered.partitions.into_iter().map(|((topic, index), one)| {
+        let node_endpoints = leaders(&context, &responses);
+        let partitions = responses.partitions.into_iter().map(|((topic, index), one)| {
             let (error, message, current_leader) =
                 (one.acknowledge_error, one.acknowledge_message, one.current_leader);
             (topic, Acknowledged { index, error, message, current_leader })
         });
         ShareAcknowledgeResponse {
-            lock_ms: answered.lock_ms,
+            lock_ms: responses.lock_ms,
             topics: by_topic(partitions),
             node_endpoints,
             ..Default::default()
@@ -99,16 +99,22 @@ async fn share(
     let member =
         member.ok_or_else(|| ApiError::invalid(format!("a member id has 1 to {MEMBER_BYTES_MAX} bytes")))?;
     check(request, limits.is_some())?;
-    let rights = context.rights();
+    let permissions = context.permissions();
     let connection = &context.connection.share_sessions;
-    let answered = context
+    let responses = context
         .broker
         .share_groups
-        .share(ShareRequest { id: (group, member), request, limits, rights: rights.as_ref(), connection })
+        .share(ShareRequest {
+            id: (group, member),
+            request,
+            limits,
+            permissions: permissions.as_ref(),
+            connection,
+        })
         .await;
     let api = if limits.is_some() { "ShareFetch" } else { "ShareAcknowledge" };
-    rights.iter().for_each(|rights| context.log_denied(api, rights));
-    Ok(answered?)
+    permissions.iter().for_each(|permissions| context.log_denied(api, permissions));
+    Ok(responses?)
 }
 
 fn check(request: &ShareFetch, fetches: bool) -> Result<(), ApiError> {
@@ -126,25 +132,25 @@ fn check(request: &ShareFetch, fetches: bool) -> Result<(), ApiError> {
 }
 
 /// The addresses of the other leaders that the partitions name.
-fn leaders(context: &RequestContext, answered: &PartitionResponses) -> Vec<NodeEndpoint> {
-    let leaders = answered.partitions.values().map(|partition| partition.current_leader.leader_id);
+fn leaders(context: &RequestContext, responses: &PartitionResponses) -> Vec<NodeEndpoint> {
+    let leaders = responses.partitions.values().map(|partition| partition.current_leader.leader_id);
     node_endpoints(context, &leaders.filter(|id| *id >= 0).map(BrokerId).collect::<Vec<_>>())
 }
 
 /// The client pauses for at least `pause`.
 fn respond(
     context: &RequestContext,
-    answered: Result<PartitionResponses, ApiError>,
+    responses: Result<PartitionResponses, ApiError>,
     mut pause: Duration,
 ) -> Response {
-    let mut body = match answered {
-        Ok(answered) => {
-            pause = pause.max(context.count_bytes(Quota::ConsumerBytes, answered.size_bytes));
+    let mut body = match responses {
+        Ok(responses) => {
+            pause = pause.max(context.count_bytes(Quota::ConsumerBytes, responses.size_bytes));
             ShareFetchResponse {
-                lock_ms: answered.lock_ms,
-                node_endpoints: leaders(context, &answered),
+                lock_ms: responses.lock_ms,
+                node_endpoints: leaders(context, &responses),
                 topics: by_topic(
-                    answered.partitions.into_iter().map(|((topic, _), partition)| (topic, partition)),
+                    responses.partitions.into_iter().map(|((topic, _), partition)| (topic, partition)),
                 ),
                 ..ShareFetchResponse::default()
             }

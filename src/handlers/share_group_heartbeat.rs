@@ -11,10 +11,10 @@ impl Api for ShareGroupHeartbeat {
     const VERSIONS: Versions = 1..=1;
 
     fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
-        if let Err(refusal) = check_share_groups(&context) {
-            let refused = Self::Response::with_error(refusal.code);
+        if let Err(error) = check_share_groups(&context) {
+            let refused = Self::Response::with_error(error.code);
             return MaybeFuture::Ready(ConsumerGroupHeartbeatResponse {
-                message: Some(refusal.message),
+                message: Some(error.message),
                 ..refused
             });
         }

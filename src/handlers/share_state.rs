@@ -25,7 +25,7 @@ impl RawApi for InitializeShareGroupState {
     const VERSIONS: Versions = 0..=0;
 
     fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
-        decode(&context, body).map(|Self { group, topics }| answer(context, group, topics))
+        decode(&context, body).map(|Self { group, topics }| respond(context, group, topics))
     }
 }
 
@@ -34,7 +34,7 @@ impl RawApi for ReadShareGroupState {
     const VERSIONS: Versions = 0..=0;
 
     fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
-        decode(&context, body).map(|Self { group, topics }| answer(context, group, topics))
+        decode(&context, body).map(|Self { group, topics }| respond(context, group, topics))
     }
 }
 
@@ -43,7 +43,7 @@ impl RawApi for WriteShareGroupState {
     const VERSIONS: Versions = 0..=1;
 
     fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
-        decode(&context, body).map(|Self { group, topics }| answer(context, group, topics))
+        decode(&context, body).map(|Self { group, topics }| respond(context, group, topics))
     }
 }
 
@@ -52,7 +52,7 @@ impl RawApi for DeleteShareGroupState {
     const VERSIONS: Versions = 0..=0;
 
     fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
-        decode(&context, body).map(|Self { group, topics }| answer(context, group, topics))
+        decode(&context, body).map(|Self { group, topics }| respond(context, group, topics))
     }
 }
 
@@ -61,29 +61,29 @@ impl RawApi for ReadShareGroupStateSummary {
     const VERSIONS: Versions = 0..=1;
 
     fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
-        decode(&context, body).map(|Self { group, topics }| answer(context, group, topics))
+        decode(&context, body).map(|Self { group, topics }| respond(context, group, topics))
     }
 }
 
-fn answer<Q: StateRequest>(context: RequestContext, group: Arc<str>, mut topics: ByTopic<Q>) -> Reply {
+fn respond<Q: StateRequest>(context: RequestContext, group: Arc<str>, mut topics: ByTopic<Q>) -> Reply {
     let allowed = Access::new(&context, apis::name(Q::Request::KEY)).cluster(Operation::ClusterAction);
     keep_first(&mut topics, |(topic, _)| *topic);
     Reply::Pending(Box::pin(async move {
-        let mut answered = Vec::new();
-        for (topic, mut questions) in topics {
-            keep_first(&mut questions, Q::index);
-            let answers = match allowed {
+        let mut responses = Vec::new();
+        for (topic, mut requests) in topics {
+            keep_first(&mut requests, Q::index);
+            let replies = match allowed {
                 Ok(()) => {
-                    let asked: Vec<_> = questions
+                    let asked: Vec<_> = requests
                         .iter()
                         .map(|one| one.ask(&context.broker.coordinators.share, &group, topic))
                         .collect();
                     join_all(asked).await
                 }
-                Err(error) => questions.iter().map(|one| one.refused(error)).collect(),
+                Err(error) => requests.iter().map(|one| one.refused(error)).collect(),
             };
-            answered.push((topic, answers));
+            responses.push((topic, replies));
         }
-        encode::<Q::Request>(&context, &Q::response(answered)).map(Into::into)
+        encode::<Q::Request>(&context, &Q::response(responses)).map(Into::into)
     }))
 }

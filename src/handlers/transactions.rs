@@ -48,7 +48,11 @@ impl Api for InitProducerId {
         let allowed = match &self.id {
             Some(id) => access.transactional_id(Operation::Write, id),
             // Whoever may write to a topic may also do it with an idempotent producer.
-            None if access.may(|rights| rights.allows_some(Operation::Write, ResourceType::Topic)) => Ok(()),
+            None if access
+                .may(|permissions| permissions.allows_some(Operation::Write, ResourceType::Topic)) =>
+            {
+                Ok(())
+            }
             None => access.cluster(Operation::IdempotentWrite),
         };
         if let Err(code) = allowed {
@@ -126,7 +130,7 @@ async fn add(
         access.transactional_id(Operation::Write, &id)?;
         access.topic(Operation::Write, topic)
     };
-    let refusal = |topic: &str, index| {
+    let cause = |topic: &str, index| {
         let exists = || image.topic(topic).is_some_and(|topic| topic.partition(index).is_some());
         // Offsets are added by AddOffsetsToTxn and by brokers. EndTxn would write markers into the logs of the coordinators.
         let is_of_client = version < BETWEEN_BROKERS;
@@ -139,14 +143,14 @@ async fn add(
         }
     };
     let partitions = transaction.partitions.clone();
-    let code = if partitions.iter().any(|(topic, index)| refusal(topic, index).is_some()) {
+    let code = if partitions.iter().any(|(topic, index)| cause(topic, index).is_some()) {
         ErrorCode::OperationNotAttempted
     } else {
         let code = broker.coordinators.transaction.ask(&id, transaction).await.unwrap_or_else(|code| code);
         known_error(code, version, KNOWS_FENCED)
     };
     let results = partitions.topics().map(|(topic, indexes)| {
-        let error = |index| refusal(topic, index).unwrap_or(code);
+        let error = |index| cause(topic, index).unwrap_or(code);
         let results = indexes.iter().map(|index| PartitionError { index: *index, error: error(*index) });
         (topic.clone(), results.collect())
     });

@@ -29,7 +29,7 @@ impl AsyncApi for UpdateFeaturesRequest {
                     names.map(|name| UpdatableFeatureResult::default().with_feature(name)).collect(),
                 )
             }
-            Err(refusal) => response.with_error_code(refusal.code.code()).with_error_message(refusal.text()),
+            Err(error) => response.with_error_code(error.code.code()).with_error_message(error.text()),
         }
     }
 }

@@ -24,12 +24,12 @@ impl RawApi for WriteTxnMarkers {
 
     fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
         let request: Self = decode(&context, body)?;
-        let may_write = |rights: &Permissions| {
-            rights.whole_cluster(Operation::Alter) || rights.cluster(Operation::ClusterAction)
+        let may_write = |permissions: &Permissions| {
+            permissions.whole_cluster(Operation::Alter) || permissions.cluster(Operation::ClusterAction)
         };
-        let rights = context.rights();
-        let is_allowed = rights.as_ref().is_none_or(may_write);
-        rights.iter().for_each(|rights| context.log_denied("WriteTxnMarkers", rights));
+        let permissions = context.permissions();
+        let is_allowed = permissions.as_ref().is_none_or(may_write);
+        permissions.iter().for_each(|permissions| context.log_denied("WriteTxnMarkers", permissions));
         Ok(Reply::Pending(Box::pin(async move {
             let markers = request.markers.iter().map(|marker| write(&context.broker, marker, is_allowed));
             let response = WriteTxnMarkersResponse { markers: join_all(markers).await, ..Default::default() };
@@ -45,9 +45,9 @@ async fn write(broker: &Broker, marker: &TxnMarker, is_allowed: bool) -> (i64, P
             let error = if is_allowed {
                 let written = broker.transactions.write_marker(topic, *index, end).await;
                 written.map_or_else(
-                    |refusal| {
-                        debug!(%topic, index, error = %refusal, "a marker is refused");
-                        refusal.code
+                    |cause| {
+                        debug!(%topic, index, error = %cause, "a marker is refused");
+                        cause.code
                     },
                     |()| ErrorCode::None,
                 )

@@ -14,8 +14,8 @@ use super::changes::producer_ids::ProducerIds;
 use super::context::EtcdContext;
 use super::error::MetadataError;
 use super::etcd::client::Connector;
+use super::etcd::maintenance::{self, EtcdDatabase};
 use super::etcd::members::Members;
-use super::etcd::upkeep::{self, EtcdDatabase};
 use super::handle::{Inner, Metadata, Task};
 use super::keys::first_after_rollback;
 use super::options::MetadataOptions;
@@ -43,10 +43,10 @@ impl Metadata {
             cell: Arc::new(ImageCell::new()),
             session: Arc::new(session),
             counters: Arc::default(),
-            turns: Arc::default(),
+            key_locks: Arc::default(),
             clock: options.clock.clone(),
         };
-        let (upkeep_options, members) = (options.upkeep, Members::new(&options.connection)?);
+        let (maintenance_options, members) = (options.maintenance, Members::new(&options.connection)?);
         // Without a limit for etcd there is none for the first image either.
         let image_timeout = options.start_timeout.max(FIRST_IMAGE_TIMEOUT);
         let registrar = Registrar::new(Arc::clone(&context.session), options.clone())?;
@@ -86,7 +86,7 @@ impl Metadata {
             drop(written);
         });
         let (found, database) = watch::channel(EtcdDatabase::default());
-        runtime.spawn(upkeep::run(context.clone(), members, upkeep_options, found, feed_closing));
+        runtime.spawn(maintenance::run(context.clone(), members, maintenance_options, found, feed_closing));
         let metadata = Self(Arc::new(Inner {
             context,
             producer_ids: Arc::new(ProducerIds::new(state_file, first_producer_id)),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::changes::turns::KeyLocks;
+use super::changes::key_locks::KeyLocks;
 use super::etcd::client::Connector;
 use super::keys::Keys;
 use super::session::Session;
@@ -19,7 +19,7 @@ pub(super) struct EtcdContext {
     pub cell: Arc<ImageCell>,
     pub session: Arc<Session>,
     pub counters: Arc<Mutex<MetadataCounters>>,
-    pub turns: Arc<KeyLocks>,
+    pub key_locks: Arc<KeyLocks>,
     pub clock: Clock,
 }
 

@@ -70,13 +70,13 @@ impl TargetState {
         })
     }
 
-    fn evidence(&self) -> RestoreSigns {
+    fn signs(&self) -> RestoreSigns {
         RestoreSigns { revision: self.image.revision, lead: self.lead, snapshot_end: self.snapshot_end }
     }
 
     /// Whether etcd was restored from its own snapshot, and the cluster's record does not say so yet.
     pub fn was_restored(&self) -> bool {
-        self.cluster.as_ref().is_some_and(|(cluster, _)| self.evidence().was_restored(&cluster.value))
+        self.cluster.as_ref().is_some_and(|(cluster, _)| self.signs().was_restored(&cluster.value))
     }
 
     /// Fails if a replacement of the metadata has not ended.
@@ -171,7 +171,7 @@ pub async fn accept(to: &StoredCluster, present: &TargetState) -> Result<(), Met
         return Err(MetadataError::NotFound { what: format!("a cluster under {}", to.keys.prefix()) });
     };
     present.check_whole()?;
-    let accepted = present.evidence().accept(&cluster.value, 0, Clock::system().now_ms());
+    let accepted = present.signs().accept(&cluster.value, 0, Clock::system().now_ms());
     let key = to.keys.bytes(&Key::Cluster);
     let change =
         guarded(&Guard::Is(key.clone(), bytes.clone())).put(key, cluster.clone().with(accepted).encode());

@@ -16,7 +16,7 @@ use super::changes::producer_ids::ProducerIds;
 use super::changes::{CurrentState, Decision, audit};
 use super::context::{EtcdContext, MetadataCounters};
 use super::error::MetadataError;
-use super::etcd::upkeep::EtcdDatabase;
+use super::etcd::maintenance::EtcdDatabase;
 use super::image::ClusterImage;
 use super::keys::{AuditValue, Key, Record};
 use super::session::SessionState;

@@ -93,7 +93,7 @@ impl StoredCluster {
     }
 
     /// The cluster's metadata as one image, as a broker would load it now, and the audit trail, oldest first.
-    pub async fn look(&self) -> Result<(ClusterImage, Vec<AuditValue>), MetadataError> {
+    pub async fn read_state(&self) -> Result<(ClusterImage, Vec<AuditValue>), MetadataError> {
         let snapshot = load(&self.connector, &self.keys).await?;
         let audit =
             snapshot.entries.iter().filter_map(|event| match (&event.change, self.keys.parse(&event.key)) {

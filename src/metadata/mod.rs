@@ -37,8 +37,8 @@ pub use changes::producer_ids::next_block as next_producer_ids;
 pub use changes::topics::NewTopic;
 pub use context::MetadataCounters;
 pub use error::{MetadataError, Remedy};
+pub use etcd::maintenance::EtcdDatabase;
 pub use etcd::start_wait::WaitReason;
-pub use etcd::upkeep::EtcdDatabase;
 pub use handle::Metadata;
 pub use keys::first_after_rollback;
 pub use options::{

@@ -101,7 +101,7 @@ pub struct MetadataOptions {
     /// `etcd.login.create`.
     pub creates_login: bool,
     /// Monitoring and compaction of etcd's database.
-    pub upkeep: MaintenanceOptions,
+    pub maintenance: MaintenanceOptions,
     /// Continue although this etcd stores a Kubernetes control plane.
     pub allow_kubernetes: bool,
     /// How long [`super::Metadata::connect`] waits for an unavailable etcd. [`Duration::MAX`]: without a limit.
@@ -184,7 +184,7 @@ impl MetadataOptions {
             accept_rollback: false,
             topic_defaults: TopicDefaults::new(),
             creates_login: false,
-            upkeep: MaintenanceOptions::default(),
+            maintenance: MaintenanceOptions::default(),
             allow_kubernetes: false,
             start_timeout: Duration::from_secs(30),
             waits_for_operator: false,

@@ -9,7 +9,7 @@ use tracing::info;
 
 use super::last_error::LastError;
 use crate::broker::Broker;
-use crate::broker::context::health::ProblemKind;
+use crate::client::reports::ProblemKind;
 use crate::config::{AdvertisedListener, BrokerConfig};
 use crate::metadata::image::Endpoint;
 use crate::net::{self, ConnectError};

@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::security::Security;
 use crate::broker::Broker;
-use crate::broker::context::health::{ProblemKind, WarningKind};
+use crate::client::reports::{ProblemKind, WarningKind};
 use crate::config::BrokerConfig;
 use crate::metadata::image::Endpoint;
 use crate::security::tls::{Summary, TlsError, handshake};
@@ -127,12 +127,12 @@ pub fn follow(
         let _metrics = metrics;
         while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
             let (security, broker) = (Arc::clone(&security), Arc::clone(&broker));
-            let looked = tokio::task::spawn_blocking(move || {
+            let reloaded = tokio::task::spawn_blocking(move || {
                 let errors = security.reload(own_endpoint(&broker).as_ref(), broker.cx.clock.now_ms());
                 broker.cx.health.set_warning(WarningKind::CertificateNotReloaded, not_reloaded(errors));
                 report_state(&security, &broker);
             });
-            if looked.await.is_err() {
+            if reloaded.await.is_err() {
                 return;
             }
         }

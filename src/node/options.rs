@@ -191,7 +191,7 @@ pub fn metadata(
     options.creates_login =
         keys.etcd.creates_login && matches!(keys.etcd.endpoints, EtcdEndpoints::Servers(_));
     options.accept_rollback = keys.etcd.accept_rollback;
-    options.upkeep.is_dedicated = keys.etcd.dedicated;
+    options.maintenance.is_dedicated = keys.etcd.dedicated;
     options.allow_kubernetes = keys.etcd.allow_kubernetes;
     options
 }

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::broker::Broker;
-use crate::broker::context::health::WarningKind;
+use crate::client::reports::WarningKind;
 use crate::config::ListenerConfig;
 use crate::security::oauth::TokenVerifier;
 use crate::security::oauth::http::FetchError;

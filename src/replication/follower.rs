@@ -155,7 +155,7 @@ mod tests {
         panic!("{follower:?} does not converge on {leader:?}");
     }
 
-    fn answer(leader: &Epochs, offset: i64, epoch: i32) -> Option<(i32, i64)> {
+    fn respond(leader: &Epochs, offset: i64, epoch: i32) -> Option<(i32, i64)> {
         let from = FetchPosition { offset: at(offset), last_fetched_epoch: Some(LeaderEpoch(epoch)) };
         divergence(leader, from).map(|(epoch, end)| (epoch.get(), end.get()))
     }
@@ -173,16 +173,16 @@ mod tests {
     fn leader_finds_where_follower_log_diverges() {
         guarded(&[Mutation::L10NoDivergence], || {
             let leader = Epochs(vec![(1, 0), (3, 10), (5, 20)], 30);
-            assert_eq!(answer(&leader, 12, 1), Some((1, 10)), "longer than the leader's in that epoch");
-            assert_eq!(answer(&leader, 12, 2), Some((1, 10)), "an epoch that the leader never had");
-            assert_eq!(answer(&leader, 8, 2), Some((1, 10)), "also if the follower's log is shorter");
-            assert_eq!(answer(&leader, 30, 6), Some((5, 30)), "above all epochs of the leader");
-            assert_eq!(answer(&leader, 31, 5), Some((5, 30)));
+            assert_eq!(respond(&leader, 12, 1), Some((1, 10)), "longer than the leader's in that epoch");
+            assert_eq!(respond(&leader, 12, 2), Some((1, 10)), "an epoch that the leader never had");
+            assert_eq!(respond(&leader, 8, 2), Some((1, 10)), "also if the follower's log is shorter");
+            assert_eq!(respond(&leader, 30, 6), Some((5, 30)), "above all epochs of the leader");
+            assert_eq!(respond(&leader, 31, 5), Some((5, 30)));
         });
         let leader = Epochs(vec![(1, 0), (3, 10), (5, 20)], 30);
         for (offset, epoch) in [(10, 1), (9, 1), (15, 3), (20, 3), (20, 5), (30, 5)] {
             assert_eq!(
-                answer(&leader, offset, epoch),
+                respond(&leader, offset, epoch),
                 None,
                 "offset {offset} in epoch {epoch} is in the leader's log"
             );
@@ -193,8 +193,8 @@ mod tests {
     #[test]
     fn epochs_that_retention_removed_on_leader_do_not_diverge() {
         let leader = Epochs(vec![(5, 100)], 130);
-        assert_eq!(answer(&leader, 100, 3), None);
-        assert_eq!(answer(&leader, 101, 3), Some((3, 100)));
+        assert_eq!(respond(&leader, 100, 3), None);
+        assert_eq!(respond(&leader, 101, 3), Some((3, 100)));
     }
 
     // N2.

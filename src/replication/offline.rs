@@ -258,7 +258,7 @@ mod tests {
         assert_eq!(decide_of(&world, 1, OfflineReason::Damaged, 2), Decision::Reached(Stage::Pending));
         assert_eq!(world.ballot(1, 2), None, "the damaged replica sends no ballot");
         world.register(2, true);
-        assert_eq!(world.ballot(2, 2).unwrap().grounds, ElectionReason::InSync);
+        assert_eq!(world.ballot(2, 2).unwrap().reason, ElectionReason::InSync);
     }
 
     #[test]
@@ -268,7 +268,7 @@ mod tests {
         withdraws(&mut world, 1, OfflineReason::Damaged, 1);
         world.register(2, false);
         assert_eq!(decide_of(&world, 1, OfflineReason::Damaged, 1), Decision::Reached(Stage::LastCopy));
-        assert_eq!(world.ballot(1, 1).unwrap().grounds, ElectionReason::LastKnownLeader);
+        assert_eq!(world.ballot(1, 1).unwrap().reason, ElectionReason::LastKnownLeader);
         assert_eq!(world.ballot(2, 1), None);
     }
 
@@ -292,7 +292,7 @@ mod tests {
         // If its log is gone too, no other replica has more records.
         assert_eq!(decide_of(&world, 2, OfflineReason::Gone, 1), Decision::Reached(Stage::LastCopy));
         let ballot = world.ballot(2, 1).unwrap();
-        assert_eq!(ballot.grounds, ElectionReason::LastKnownLeader);
+        assert_eq!(ballot.reason, ElectionReason::LastKnownLeader);
         assert!(matches!(world.submit(&ballot.change), PartitionOutcome::Written(_)));
         assert_eq!(decide_of(&world, 1, OfflineReason::Gone, 1), Decision::Reached(Stage::Replaceable));
     }
@@ -385,7 +385,7 @@ mod tests {
         let mut world = World::with(&[1, 2], |state| state.elr = state.isr.split_off(1));
         withdraws(&mut world, 1, OfflineReason::Damaged, 2);
         assert_eq!((world.state().leader, ids(&world.state().elr)), (None, vec![2]));
-        assert_eq!(world.ballot(2, 2).unwrap().grounds, ElectionReason::Eligible);
+        assert_eq!(world.ballot(2, 2).unwrap().reason, ElectionReason::Eligible);
     }
 
     #[test]
@@ -433,6 +433,6 @@ mod tests {
         );
         assert!(may_withdraw(&world, 1, OfflineReason::Hangs));
         withdraws(&mut world, 1, OfflineReason::Hangs, 2);
-        assert_eq!(world.ballot(2, 2).unwrap().grounds, ElectionReason::Eligible);
+        assert_eq!(world.ballot(2, 2).unwrap().reason, ElectionReason::Eligible);
     }
 }

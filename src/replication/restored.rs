@@ -258,8 +258,8 @@ mod tests {
                 let mut world = World::new(replicas);
                 restore(&mut world);
                 assert_eq!(election::leader_now(&world.image, world.state()), None);
-                let answers: Vec<_> = world.image.brokers.keys().map(|id| (id.get(), 7, 9)).collect();
-                let change = elected(&world, rules(1, false), &answers).unwrap();
+                let responses: Vec<_> = world.image.brokers.keys().map(|id| (id.get(), 7, 9)).collect();
+                let change = elected(&world, rules(1, false), &responses).unwrap();
                 assert!(change.value.value.leader_epoch.get() > 7 + 1);
             }
         });
@@ -299,13 +299,13 @@ mod tests {
     fn added_partitions_come_back_up_to_the_last_one_with_records() {
         let world = World::new(&[1, 2]);
         let topic = &world.image.topics[&topic()];
-        let answers = |ends: &[(i32, i32, i64)]| {
+        let responses = |ends: &[(i32, i32, i64)]| {
             let mut all: ComparedLogs =
                 world.image.brokers.keys().map(|id| (*id, ComparedLog::NONE)).collect();
             all.extend(logs(ends));
             all
         };
-        let (empty, written) = (answers(&[]), answers(&[(1, 2, 5), (2, 3, 4)]));
+        let (empty, written) = (responses(&[]), responses(&[(1, 2, 5), (2, 3, 4)]));
         let found = added(&world.image, topic, &[empty.clone(), written, empty.clone()]).unwrap();
         assert_eq!(found.assignment, [[id(1), id(2)], [id(2), id(1)]]);
         assert!(found.leader_epoch.get() > 3 + 1);

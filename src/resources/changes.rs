@@ -204,9 +204,9 @@ async fn set_replicas(
     partitions: usize,
     factor: usize,
 ) -> Result<Result<(), String>, AdminError> {
-    let (looks, pause) = POLLS;
+    let (polls, pause) = POLLS;
     let mut present = Current::layout(peer).await?;
-    for _ in 0..looks {
+    for _ in 0..polls {
         // If the new partitions were refused, the others get their replicas in the end.
         if present.topics.get(name).is_none_or(|topic| topic.replicas.len() >= partitions) {
             break;

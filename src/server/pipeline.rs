@@ -35,7 +35,7 @@ struct InFlightRequest {
     api_key: i16,
     concurrency: Concurrency,
     received_at: Duration,
-    answer: Option<Response>,
+    response: Option<Response>,
 }
 
 /// Memory used by a response. Fetched records are slices of mapped files, which the system can evict.
@@ -74,7 +74,7 @@ struct PendingResponse {
     number: u64,
     api_key: i16,
     frame: RequestFrame,
-    answer: BoxFuture<'static, Result<Response, CloseReason>>,
+    response: BoxFuture<'static, Result<Response, CloseReason>>,
 }
 
 impl Future for PendingResponse {
@@ -82,9 +82,9 @@ impl Future for PendingResponse {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        match std::panic::catch_unwind(AssertUnwindSafe(|| this.answer.as_mut().poll(cx))) {
+        match std::panic::catch_unwind(AssertUnwindSafe(|| this.response.as_mut().poll(cx))) {
             Ok(Poll::Pending) => Poll::Pending,
-            Ok(Poll::Ready(answer)) => Poll::Ready(Ok((this.number, this.frame.bytes, answer))),
+            Ok(Poll::Ready(response)) => Poll::Ready(Ok((this.number, this.frame.bytes, response))),
             Err(payload) => Poll::Ready(Err(Panicked::new(this.api_key, payload.as_ref()))),
         }
     }
@@ -177,14 +177,14 @@ impl Pipeline {
     }
 
     /// Adds the next request, with its response.
-    pub(super) fn push_ready(&mut self, api_key: i16, received_at: Duration, mut answer: Response) {
-        self.closing = answer.then_close.take().or(self.closing.take());
-        self.pause = self.pause.max(answer.pause);
-        let bytes = answer.size_bytes();
+    pub(super) fn push_ready(&mut self, api_key: i16, received_at: Duration, mut response: Response) {
+        self.closing = response.then_close.take().or(self.closing.take());
+        self.pause = self.pause.max(response.pause);
+        let bytes = response.size_bytes();
         self.waiting_bytes += bytes;
         self.waiting_memory_bytes += memory_bytes(api_key, bytes);
         let concurrency = Concurrency::Exclusive;
-        self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, answer: Some(answer) });
+        self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, response: Some(response) });
     }
 
     /// Adds the next request, whose response is not ready.
@@ -194,13 +194,13 @@ impl Pipeline {
         concurrency: Concurrency,
         received_at: Duration,
         frame: RequestFrame,
-        answer: BoxFuture<'static, Result<Response, CloseReason>>,
+        response: BoxFuture<'static, Result<Response, CloseReason>>,
     ) {
         let number = self.first_number + self.slots.len() as u64;
         self.appends += usize::from(concurrency == Concurrency::Append);
         self.exclusive |= concurrency == Concurrency::Exclusive;
-        self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, answer: None });
-        self.pending.push(PendingResponse { number, api_key, frame, answer });
+        self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, response: None });
+        self.pending.push(PendingResponse { number, api_key, frame, response });
     }
 
     /// Polls the responses. Returns the size of the frames that are no longer needed.
@@ -210,16 +210,16 @@ impl Pipeline {
             match Pin::new(&mut self.pending).poll_next(cx) {
                 Poll::Pending | Poll::Ready(None) => break,
                 Poll::Ready(Some(Err(panicked))) => return Err(panicked),
-                Poll::Ready(Some(Ok((number, frame_bytes, answer)))) => {
+                Poll::Ready(Some(Ok((number, frame_bytes, response)))) => {
                     frame_bytes_done += frame_bytes;
-                    self.fill(number, answer);
+                    self.fill(number, response);
                 }
             }
         }
         Ok(frame_bytes_done)
     }
 
-    fn fill(&mut self, number: u64, answer: Result<Response, CloseReason>) {
+    fn fill(&mut self, number: u64, response: Result<Response, CloseReason>) {
         let index = number.checked_sub(self.first_number).and_then(|index| usize::try_from(index).ok());
         // No slot: an earlier request has ended the connection.
         let Some((index, slot)) = index.and_then(|index| Some((index, self.slots.get_mut(index)?))) else {
@@ -230,19 +230,19 @@ impl Pipeline {
             Concurrency::Append => self.appends -= 1,
             Concurrency::Read => {}
         }
-        match answer {
-            Ok(mut answer) => {
-                self.closing = answer.then_close.take().or(self.closing.take());
-                self.pause = self.pause.max(answer.pause);
-                let bytes = answer.size_bytes();
+        match response {
+            Ok(mut response) => {
+                self.closing = response.then_close.take().or(self.closing.take());
+                self.pause = self.pause.max(response.pause);
+                let bytes = response.size_bytes();
                 self.waiting_bytes += bytes;
                 self.waiting_memory_bytes += memory_bytes(slot.api_key, bytes);
-                slot.answer = Some(answer);
+                slot.response = Some(response);
             }
             Err(reason) => {
                 for slot in self.slots.drain(index..) {
-                    let Some(answer) = slot.answer else { continue };
-                    let bytes = answer.size_bytes();
+                    let Some(response) = slot.response else { continue };
+                    let bytes = response.size_bytes();
                     self.waiting_bytes -= bytes;
                     self.waiting_memory_bytes -= memory_bytes(slot.api_key, bytes);
                 }
@@ -255,15 +255,15 @@ impl Pipeline {
     fn queue_ready(&mut self, now: Duration) {
         while self.outgoing_bytes < WRITE_BYTES_MAX {
             let Some(slot) = self.slots.front_mut() else { return };
-            let Some(answer) = slot.answer.take() else { return };
+            let Some(response) = slot.response.take() else { return };
             metrics::request_done(slot.api_key, now.saturating_sub(slot.received_at));
-            let bytes = answer.size_bytes();
+            let bytes = response.size_bytes();
             let memory_bytes = memory_bytes(slot.api_key, bytes);
             self.waiting_bytes -= bytes;
             self.waiting_memory_bytes -= memory_bytes;
             self.outgoing_memory_bytes += memory_bytes;
             self.outgoing_bytes += bytes;
-            self.outgoing.extend(answer.chunks.into_iter().filter(|chunk| !chunk.is_empty()));
+            self.outgoing.extend(response.chunks.into_iter().filter(|chunk| !chunk.is_empty()));
             self.slots.pop_front();
             self.first_number += 1;
         }
@@ -351,7 +351,7 @@ mod tests {
         RequestFrame { bytes: 10, _memory: None }
     }
 
-    fn answer(text: &'static str) -> Response {
+    fn respond(text: &'static str) -> Response {
         Bytes::from_static(text.as_bytes()).into()
     }
 
@@ -368,7 +368,7 @@ mod tests {
     fn ready_response_waits_for_older_ones() {
         let mut pipeline = Pipeline::default();
         let (send, receive) = tokio::sync::oneshot::channel::<Response>();
-        pipeline.push_ready(0, Duration::ZERO, answer("a"));
+        pipeline.push_ready(0, Duration::ZERO, respond("a"));
         pipeline.push_pending(
             0,
             Concurrency::Append,
@@ -376,10 +376,10 @@ mod tests {
             frame(),
             Box::pin(async { Ok(receive.await.unwrap()) }),
         );
-        pipeline.push_ready(0, Duration::ZERO, answer("c"));
+        pipeline.push_ready(0, Duration::ZERO, respond("c"));
         assert_eq!(written(&mut pipeline), "a");
         assert_eq!((pipeline.requests(), pipeline.response_bytes()), (2, 1));
-        send.send(answer("b")).unwrap();
+        send.send(respond("b")).unwrap();
         assert_eq!(written(&mut pipeline), "bc");
         assert!(pipeline.is_empty());
         assert_eq!(pipeline.response_bytes(), 0);
@@ -427,10 +427,10 @@ mod tests {
             (async { Ok(receive.await.unwrap()) }, std::future::ready(Err(reason.clone())));
         pipeline.push_pending(0, Concurrency::Append, Duration::ZERO, frame(), Box::pin(first));
         pipeline.push_pending(1, Concurrency::Append, Duration::ZERO, frame(), Box::pin(failing));
-        pipeline.push_ready(2, Duration::ZERO, answer("never sent"));
+        pipeline.push_ready(2, Duration::ZERO, respond("never sent"));
         assert_eq!(written(&mut pipeline), "");
         assert_eq!(pipeline.take_closing(), Some(reason));
-        send.send(answer("first")).unwrap();
+        send.send(respond("first")).unwrap();
         assert_eq!(written(&mut pipeline), "first");
         assert!(pipeline.is_empty());
         assert_eq!(pipeline.response_bytes(), 0);
@@ -445,7 +445,7 @@ mod tests {
             let later = async { Ok(receive.await.unwrap()) };
             pipeline.push_pending(0, first, Duration::ZERO, frame(), Box::pin(later));
             let admitted = [Exclusive, Append, Read].map(|next| pipeline.admits(next));
-            send.send(answer("a")).unwrap();
+            send.send(respond("a")).unwrap();
             assert_eq!(written(&mut pipeline), "a");
             assert!([Exclusive, Append, Read].iter().all(|next| pipeline.admits(*next)));
             admitted

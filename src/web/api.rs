@@ -24,13 +24,13 @@ type StateRef = State<Arc<WebState>>;
 
 pub fn routes() -> Router<Arc<WebState>> {
     Router::new()
-        .route("/cluster", get(|page: StateRef| answer(page, cluster::state)))
-        .route("/traffic", get(|page: StateRef| answer(page, cluster::traffic::traffic)))
+        .route("/cluster", get(|page: StateRef| respond(page, cluster::state)))
+        .route("/traffic", get(|page: StateRef| respond(page, cluster::traffic::traffic)))
         .route("/topics", get(topics))
         .route("/topic", get(one_topic))
         .route("/settings", get(settings))
         .route("/why", get(last_change))
-        .route("/groups", get(|page: StateRef| answer(page, group::list::list)))
+        .route("/groups", get(|page: StateRef| respond(page, group::list::list)))
         .route("/group", get(one_group))
         .route("/lag", get(lag))
         .route("/records", get(read))
@@ -67,7 +67,7 @@ struct Group<Name> {
 
 async fn topics(page: StateRef, Query(rate): Query<Rate>) -> ApiResult {
     let wanted = ListOptions { internal: true, usage: rate.usage(), retention: true };
-    answer(page, async move |cluster| topic::list::list(cluster, wanted).await).await
+    respond(page, async move |cluster| topic::list::list(cluster, wanted).await).await
 }
 
 async fn one_topic(
@@ -75,26 +75,28 @@ async fn one_topic(
     Query(Topic { topic }): Query<Topic>,
     Query(rate): Query<Rate>,
 ) -> ApiResult {
-    answer(page, async move |cluster| topic::describe::describe(cluster, &[topic], false, rate.usage()).await)
-        .await
+    respond(page, async move |cluster| {
+        topic::describe::describe(cluster, &[topic], false, rate.usage()).await
+    })
+    .await
 }
 
 async fn settings(page: StateRef, Query(Topic { topic }): Query<Topic>) -> ApiResult {
-    answer(page, async move |cluster| cluster.describe_configs(&Resource::Topic(topic)).await).await
+    respond(page, async move |cluster| cluster.describe_configs(&Resource::Topic(topic)).await).await
 }
 
 async fn last_change(page: StateRef, Query(of): Query<Partition>) -> ApiResult {
-    answer(page, async move |cluster| why::from_broker(cluster, &of.topic, of.partition).await).await
+    respond(page, async move |cluster| why::from_broker(cluster, &of.topic, of.partition).await).await
 }
 
 async fn one_group(page: StateRef, Query(Group { group }): Query<Group<String>>) -> ApiResult {
     check_groups_exist(&page, &group)?;
-    answer(page, async move |cluster| Ok([group::members::describe_existing(cluster, &group).await?])).await
+    respond(page, async move |cluster| Ok([group::members::describe_existing(cluster, &group).await?])).await
 }
 
 async fn lag(page: StateRef, Query(Group { group }): Query<Group<Option<String>>>) -> ApiResult {
     group.iter().try_for_each(|group| check_groups_exist(&page, group))?;
-    answer(page, async move |cluster| group::lag::lags(cluster, group.as_slice(), &[]).await).await
+    respond(page, async move |cluster| group::lag::lags(cluster, group.as_slice(), &[]).await).await
 }
 
 /// FindCoordinator for the first group would create the offsets topic, and the web UI changes nothing.
@@ -107,10 +109,10 @@ fn check_groups_exist(page: &WebState, group: &str) -> Result<(), Failure> {
 
 async fn read(page: StateRef, visitor: Visitor, Query(search): Query<records::Search>) -> ApiResult {
     visitor.may_read(&page, &search.topic)?;
-    answer(page, async move |cluster| search.run(cluster).await).await
+    respond(page, async move |cluster| search.run(cluster).await).await
 }
 
-async fn answer<T: Serialize>(
+async fn respond<T: Serialize>(
     State(page): StateRef,
     question: impl AsyncFnOnce(&mut Cluster) -> Outcome<T> + Send + 'static,
 ) -> ApiResult {

@@ -23,12 +23,12 @@ const LIFETIME: Duration = Duration::from_secs(60);
 pub struct Clusters {
     /// Idle clients, each with the time at which its connections are closed.
     idle: Mutex<Vec<(Cluster, Instant)>>,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl Default for Clusters {
     fn default() -> Self {
-        Self { idle: Mutex::default(), turns: Arc::new(Semaphore::new(CONCURRENT_MAX)) }
+        Self { idle: Mutex::default(), permits: Arc::new(Semaphore::new(CONCURRENT_MAX)) }
     }
 }
 
@@ -39,24 +39,24 @@ impl Clusters {
         broker: &Arc<Broker>,
         question: impl AsyncFnOnce(&mut Cluster) -> Outcome<Vec<u8>> + Send + 'static,
     ) -> Outcome<Vec<u8>> {
-        let turn = Arc::clone(&self.turns).acquire_owned().await;
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
         let (clusters, broker, runtime) = (Arc::clone(self), Arc::clone(broker), Handle::current());
         let abandoned = CancellationToken::new();
         let _abandons = abandoned.clone().drop_guard();
         let work = move || {
-            let _turn = turn;
+            let _permit = permit;
             // As a trait object, so that the runtime's generic code exists once for all requests.
             let work: Pin<Box<dyn Future<Output = Outcome<Vec<u8>>>>> = Box::pin(async {
                 let (mut cluster, until) = clusters.take(&broker).await?;
                 // After an error the connections are closed: a late response may still come on one.
-                let answer = question(&mut cluster).await?;
+                let response = question(&mut cluster).await?;
                 clusters.put_back(cluster, until);
-                Ok(answer)
+                Ok(response)
             });
             runtime.block_on(abandoned.run_until_cancelled(work))
         };
-        let answer = tokio::task::spawn_blocking(work).await.ok().flatten();
-        answer.unwrap_or_else(|| {
+        let response = tokio::task::spawn_blocking(work).await.ok().flatten();
+        response.unwrap_or_else(|| {
             Err(CliError::new(Exit::Internal, "this is a bug in ketcd: see the broker's log"))
         })
     }

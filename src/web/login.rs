@@ -74,8 +74,9 @@ impl Visitor {
             Access::Unavailable { reason } => reason.to_owned(),
             Access::Login { user: None } => "log in to see records".to_owned(),
             Access::Login { user: Some(user) } => {
-                let rights = page.broker()?.auth.rights(&Login::of(Principal::user(&user)), self.address);
-                if rights.is_none_or(|rights| rights.topic(Operation::Read, topic)) {
+                let permissions =
+                    page.broker()?.auth.permissions(&Login::of(Principal::user(&user)), self.address);
+                if permissions.is_none_or(|permissions| permissions.topic(Operation::Read, topic)) {
                     return Ok(());
                 }
                 format!("the ACLs do not allow user {user:?} to read topic {topic:?}")

@@ -93,11 +93,11 @@ impl Failure {
 impl From<CliError> for Failure {
     fn from(error: CliError) -> Self {
         let (status, help) = match error.exit {
-            Exit::Usage => (StatusCode::BAD_REQUEST, error.cures),
+            Exit::Usage => (StatusCode::BAD_REQUEST, error.remedies),
             // The help of these errors names command line options, which the web UI does not have.
             Exit::Unreachable | Exit::Temporary => (StatusCode::SERVICE_UNAVAILABLE, Vec::new()),
-            Exit::Internal => (StatusCode::INTERNAL_SERVER_ERROR, error.cures),
-            _ => (StatusCode::UNPROCESSABLE_ENTITY, error.cures),
+            Exit::Internal => (StatusCode::INTERNAL_SERVER_ERROR, error.remedies),
+            _ => (StatusCode::UNPROCESSABLE_ENTITY, error.remedies),
         };
         Self { status, error: error.cause, help }
     }

@@ -38,7 +38,7 @@ pub async fn are_served(peer: &mut BrokerConn) {
 /// The first error of a response.
 pub fn error(key: i16, v: i16, id: i32, answer: Bytes) -> ErrorCode {
     fn of_state<Q: PartitionRequest>(v: i16, id: i32, answer: Bytes) -> ErrorCode {
-        Q::error(&Q::answers(body::<Q::Request>(v, id, answer))[0].1[0])
+        Q::error(&Q::responses(body::<Q::Request>(v, id, answer))[0].1[0])
     }
     match key {
         76 => body::<ShareGroupHeartbeat>(v, id, answer).error,

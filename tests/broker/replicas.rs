@@ -421,7 +421,7 @@ async fn deleted_topic_is_removed_from_all_brokers_including_a_stopped_one() {
     let keys = Keys::of_cluster("dev");
     let stored = StoredCluster::new(ConnectionOptions::new(vec![trio.etcd.clone()]), keys).unwrap();
     let remaining = async || {
-        let (image, _) = stored.look().await.unwrap();
+        let (image, _) = stored.read_state().await.unwrap();
         let value = image.topic_values.values().find(|value| value.name.as_str() == name);
         value.map(|value| value.remaining.iter().map(|id| id.get()).collect::<Vec<_>>())
     };

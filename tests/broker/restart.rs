@@ -9,9 +9,9 @@ use harness::client::{
 };
 use harness::eventually;
 use harness::process::command;
-use ketcd::broker::context::health::ProblemKind;
 use ketcd::client::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use ketcd::client::messages::{DeleteRecordsRequest, DescribeClusterRequest, InitProducerIdRequest};
+use ketcd::client::reports::ProblemKind;
 use ketcd::protocol::records::BatchBuilder;
 
 use crate::broker::configs::{TOPIC, alter};

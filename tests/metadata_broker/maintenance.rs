@@ -17,7 +17,7 @@ crate::on_real_servers!(
 );
 
 fn often(options: &mut MetadataOptions) {
-    options.upkeep.interval = Duration::from_millis(50);
+    options.maintenance.interval = Duration::from_millis(50);
 }
 
 async fn full_database_is_reported_until_its_alarm_is_disarmed(server: &mut Server) {
@@ -49,8 +49,8 @@ async fn controller_compacts_history(server: &mut Server) {
     let first = client.put("/other", "1", None).await.unwrap().header().unwrap().revision();
     let _broker = Broker::start_with(&server.endpoint(), 1, |options| {
         often(options);
-        options.upkeep.is_dedicated = true;
-        options.upkeep.history = Duration::from_millis(100);
+        options.maintenance.is_dedicated = true;
+        options.maintenance.history = Duration::from_millis(100);
     })
     .await;
     let error = eventually("the first revision cannot be read", async || {
@@ -77,7 +77,7 @@ async fn refused_compaction_is_reported_until_the_user_has_the_role_root(server:
     let is_refused = login("limited").await.unwrap().compact(1, None).await.is_err();
     let broker = Broker::start_with(&server.endpoint(), 1, |options| {
         often(options);
-        options.upkeep.is_dedicated = true;
+        options.maintenance.is_dedicated = true;
         options.connection.user = Some("limited".to_owned());
         options.connection.password = Some("secret".to_owned().into());
     })

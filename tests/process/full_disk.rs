@@ -69,7 +69,7 @@ async fn disk_that_fills_up_ends_the_undo_of_the_oldest_deletion() {
     }
     // A little less than a tenth stays free.
     take_space(&disk.path().join("filler"), 20 << 20);
-    node.wait_for_line(0, "deleted topic older for good: a disk fills up");
+    node.wait_for_line(0, "deleted topic older permanently: a disk fills up");
     eventually_blocking("its space is free", || free_bytes(disk.path()) > 28 << 20);
 }
 

@@ -1,12 +1,15 @@
 //! Source rules that neither the compiler nor clippy checks. Each check has a test with a snippet that breaks it.
 //!
 //! - **Layers**: a file uses only modules of lower layers, or its own module (`src/ARCHITECTURE.md`).
-//! - **Access rules**: some crates and functions may be used in certain modules only. Tests are exempt.
+//! - **Circles**: folders that lie side by side do not import each other.
+//! - **Access rules**: some crates and functions may be used in certain modules only. Tests are exempt. Clippy's `disallowed_methods`
+//!   (`.clippy.toml`) has the rules that also hold for tests: it has one switch for all its entries, so an owner would be free of them all.
 //! - **Words**: no unfinished code.
 //! - **Sizes**: a file has at most 700 lines, and a folder few files.
 //! - **Rules**: every rule that a comment cites exists in `src/types/rules.rs`, and each of those is tested.
 //! - **Handlers**: the file of every API is registered.
 
+mod circles;
 mod rules;
 mod source;
 
@@ -71,7 +74,7 @@ const ACCESS_RULES: &[AccessRule] = &[
         instead: "use the file functions of sys",
     },
     AccessRule {
-        names: &["Utc::now", "clock_gettime", "Uuid::new_v4", "Uuid::now_v7", "getrandom"],
+        names: &["clock_gettime", "Uuid::new_v4", "Uuid::now_v7", "getrandom"],
         owners: &["types/"],
         instead: "use types::clock and types::random",
     },
@@ -273,6 +276,25 @@ fn files_use_only_modules_of_lower_layers() {
     let sources = all_sources();
     assert!(sources.len() > 20, "the sources were not found");
     assert_tidy(sources.iter().flat_map(layers_broken).collect());
+}
+
+#[test]
+fn folders_do_not_import_each_other() {
+    assert_tidy(circles::broken(all_sources()));
+}
+
+#[test]
+fn circles_check_finds_a_circle_through_a_third_folder() {
+    let sources = |last: &str| {
+        [
+            snippet("src/log/a/mod.rs", "use super::b::B;"),
+            snippet("src/log/b/mod.rs", ""),
+            snippet("src/log/b/file.rs", "use super::super::c::C;"),
+            snippet("src/log/c/mod.rs", last),
+        ]
+    };
+    assert_eq!(circles::broken(&sources("use crate::log::{a::A, error::E};")).len(), 3);
+    assert_tidy(circles::broken(&sources("#[cfg(test)]\nmod tests {\n    use crate::log::a::A;\n}")));
 }
 
 #[test]

@@ -106,6 +106,25 @@ impl Source {
         modules
     }
 
+    /// The path of this file's module, beginning with its top folder.
+    pub fn module(&self) -> Vec<&str> {
+        self.path.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect()
+    }
+
+    /// What the code outside of tests names with `crate::` or `super::`, in the form of [`Source::module`].
+    pub fn paths_used(&self) -> impl Iterator<Item = Vec<&str>> {
+        self.paths.iter().filter(|(at, _)| !self.is_test(*at)).filter_map(|(_, path)| {
+            let (mut absolute, mut segments) = (self.module(), path.split("::").peekable());
+            match *segments.peek()? {
+                "crate" => absolute.truncate(1),
+                "super" => absolute.truncate(absolute.len().saturating_sub(path.matches("super::").count())),
+                _ => return None,
+            }
+            absolute.extend(segments.skip_while(|segment| ["crate", "super"].contains(segment)));
+            Some(absolute)
+        })
+    }
+
     /// The last segment of `T` in every `name::<T>` of the code.
     pub fn generic_arguments_of(&self, name: &str) -> Vec<String> {
         self.types_after(&format!("{name}::<"))

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{Admin, undelete};
 use crate::broker::errors::ApiError;
-use crate::broker::strays::{StrayLog, of_topic};
+use crate::broker::strays::of_topic;
+use crate::client::reports::StrayLog;
 use crate::log::Extent;
 use crate::types::{BrokerId, LeaderEpoch, TopicId, TopicName};
 

@@ -16,12 +16,12 @@ const ATTEMPTS_MAX: u32 = 8;
 const NEWER_IMAGE: Duration = Duration::from_millis(200);
 
 impl Admin {
-    /// Makes one change for each element of `asks`. `decide` returns the change to write under an image, or `Ok(None)` for none; it is
+    /// Makes one change for each element of `requests`. `decide` returns the change to write under an image, or `Ok(None)` for none; it is
     /// called again while the change is rejected. Returns when this broker has applied what was written, or after `timeout`.
-    /// The outcomes are in the order of `asks`: whether something was written.
+    /// The outcomes are in the order of `requests`: whether something was written.
     pub(super) async fn change_each<A>(
         &self,
-        asks: &[A],
+        requests: &[A],
         timeout: Duration,
         decide: impl Fn(&ClusterImage, &A) -> Result<Option<PartitionChange>, ApiError>,
     ) -> Vec<Result<bool, ApiError>> {
@@ -32,9 +32,9 @@ impl Admin {
         loop {
             let image = self.cx.image();
             let (mut sent, mut changes) = (Vec::new(), Vec::new());
-            for (index, ask) in asks.iter().enumerate() {
+            for (index, request) in requests.iter().enumerate() {
                 let Entry::Vacant(outcome) = done.entry(index) else { continue };
-                match decide(&image, ask) {
+                match decide(&image, request) {
                     Ok(Some(change)) => {
                         let same = tried.get(&index).filter(|(read, _)| *read == change.read);
                         let round = same.map_or(1, |(_, rounds)| rounds + 1);
@@ -63,7 +63,7 @@ impl Admin {
                 };
                 done.insert(index, outcome.map_err(ApiError::from));
             }
-            if done.len() == asks.len() {
+            if done.len() == requests.len() {
                 break;
             }
             let _ = self.cx.metadata.wait_for(image.revision + 1, NEWER_IMAGE).await;

@@ -36,30 +36,31 @@ pub struct Elect {
 }
 
 impl Admin {
-    /// Elects leaders, each partition separately. Returns the outcomes in the order of `asks`.
+    /// Elects leaders, each partition separately. Returns the outcomes in the order of `requests`.
     pub async fn elect(
         &self,
         kind: ElectionKind,
-        asks: &[Elect],
+        requests: &[Elect],
         timeout: Duration,
         who: &str,
     ) -> Vec<Result<(), ApiError>> {
         let image = self.cx.image();
         let is_restored = kind == ElectionKind::Unclean && image.restored_revision > 0;
         let logs = if is_restored { self.restore.reports(&image).await } else { LogReports::default() };
-        let decide =
-            |image: &ClusterImage, ask: &Elect| self.decide_election(image, kind, ask, &logs).map(Some);
-        let outcomes = self.change_each(asks, timeout, decide).await;
+        let decide = |image: &ClusterImage, request: &Elect| {
+            self.decide_election(image, kind, request, &logs).map(Some)
+        };
+        let outcomes = self.change_each(requests, timeout, decide).await;
         let elected = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
         if elected > 0 {
-            for (ask, _) in asks.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
+            for (request, _) in requests.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
                 match kind {
                     ElectionKind::Preferred => events::elected(ElectionLabel::LeaderTransfer),
                     ElectionKind::Unclean => {
                         events::elected(ElectionLabel::Unclean);
                         warn!(
-                            topic = %ask.topic,
-                            partition = ask.partition,
+                            topic = %request.topic,
+                            partition = request.partition,
                             who,
                             "unclean election done on request"
                         );
@@ -79,12 +80,12 @@ impl Admin {
         &self,
         image: &ClusterImage,
         kind: ElectionKind,
-        ask: &Elect,
+        request: &Elect,
         logs: &LogReports,
     ) -> Result<PartitionChange, ApiError> {
-        let (topic, state) = find_partition(image, &ask.topic, ask.partition)?;
+        let (topic, state) = find_partition(image, &request.topic, request.partition)?;
         let min_insync_replicas = self.cx.election_rules(image, topic).min_insync_replicas;
-        let at = image.at(topic.id, ask.partition);
+        let at = image.at(topic.id, request.partition);
         match kind {
             ElectionKind::Preferred => prefer(at, state, min_insync_replicas),
             ElectionKind::Unclean => {
@@ -93,7 +94,7 @@ impl Admin {
                 }
                 let rules = ElectionRules { min_insync_replicas, unclean: true };
                 let elected = if members::waits_for_logs(image, topic, state) {
-                    restored::elect(at, rules, &logs.of(image, (topic.id, ask.partition)))
+                    restored::elect(at, rules, &logs.of(image, (topic.id, request.partition)))
                 } else {
                     best(at, state, rules)
                 };
@@ -149,7 +150,7 @@ fn prefer(
 fn best(at: PartitionRef<'_>, state: &PartitionImage, rules: ElectionRules) -> Option<PartitionChange> {
     let alive = state.replicas.iter().filter_map(|id| registration(at.image, *id));
     let ballots = alive.filter_map(|me| election::ballot(at, me, rules));
-    ballots.min_by_key(|ballot| (ballot.grounds, ballot.rank)).map(|ballot| ballot.change)
+    ballots.min_by_key(|ballot| (ballot.reason, ballot.rank)).map(|ballot| ballot.change)
 }
 
 fn registration(image: &ClusterImage, id: crate::types::BrokerId) -> Option<ReplicaEntry> {

@@ -7,8 +7,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::Admin;
 use super::topics::TopicSpec;
-use crate::broker::context::health::ProblemKind;
 use crate::broker::context::image_updates::ImageUpdates;
+use crate::client::reports::ProblemKind;
 use crate::protocol::error::ErrorCode;
 
 const APPLIED_WITHIN: Duration = Duration::from_secs(10);
@@ -32,10 +32,10 @@ pub async fn create(admin: &Arc<Admin>) -> bool {
             ..TopicSpec::default()
         };
         match admin.create_topic(spec, false, APPLIED_WITHIN).await {
-            Err(refusal) if refusal.code != ErrorCode::TopicAlreadyExists => {
+            Err(error) if error.code != ErrorCode::TopicAlreadyExists => {
                 refused.push(format!(
                     "topic {} of create.topics is not created yet: {}",
-                    topic.name, refusal.message
+                    topic.name, error.message
                 ));
             }
             _ => {}

@@ -25,30 +25,31 @@ pub struct Reassign {
 }
 
 impl Admin {
-    /// Begins or cancels reassignments, each independently. Returns the results in the order of `asks`.
+    /// Begins or cancels reassignments, each independently. Returns the results in the order of `requests`.
     pub async fn reassign(
         &self,
-        asks: &[Reassign],
+        requests: &[Reassign],
         allow_factor_change: bool,
         timeout: Duration,
         who: &str,
     ) -> Vec<Result<(), ApiError>> {
-        let decide =
-            |image: &ClusterImage, ask: &Reassign| self.decide_reassignment(image, ask, allow_factor_change);
-        self.reassign_by(asks, timeout, who, decide).await
+        let decide = |image: &ClusterImage, request: &Reassign| {
+            self.decide_reassignment(image, request, allow_factor_change)
+        };
+        self.reassign_by(requests, timeout, who, decide).await
     }
 
     /// As [`Admin::reassign`], with the changes that `decide` returns.
     pub(in crate::broker) async fn reassign_by(
         &self,
-        asks: &[Reassign],
+        requests: &[Reassign],
         timeout: Duration,
         who: &str,
         decide: impl Fn(&ClusterImage, &Reassign) -> Result<Option<PartitionChange>, ApiError>,
     ) -> Vec<Result<(), ApiError>> {
-        let outcomes = self.change_each(asks, timeout, decide).await;
-        let changed = asks.iter().zip(&outcomes).filter(|(_, outcome)| matches!(outcome, Ok(true)));
-        let all: Vec<String> = changed.take(LISTED_MAX).map(|(ask, _)| describe(ask)).collect();
+        let outcomes = self.change_each(requests, timeout, decide).await;
+        let changed = requests.iter().zip(&outcomes).filter(|(_, outcome)| matches!(outcome, Ok(true)));
+        let all: Vec<String> = changed.take(LISTED_MAX).map(|(request, _)| describe(request)).collect();
         let written = outcomes.iter().filter(|outcome| matches!(outcome, Ok(true))).count();
         if written > 0 {
             let more = (written > all.len()).then(|| format!(" and {} more", written - all.len()));
@@ -61,13 +62,13 @@ impl Admin {
     pub(in crate::broker) fn decide_reassignment(
         &self,
         image: &ClusterImage,
-        ask: &Reassign,
+        request: &Reassign,
         allow_factor_change: bool,
     ) -> Result<Option<PartitionChange>, ApiError> {
-        let (topic, state) = find_partition(image, &ask.topic, ask.partition)?;
+        let (topic, state) = find_partition(image, &request.topic, request.partition)?;
         let min = self.cx.election_rules(image, topic).min_insync_replicas;
-        let Some(target) = &ask.target else {
-            return Ok(reassignment::cancel(image.at(topic.id, ask.partition), min)?);
+        let Some(target) = &request.target else {
+            return Ok(reassignment::cancel(image.at(topic.id, request.partition), min)?);
         };
         check_target(image, state, target)?;
         let now = state.replicas.iter().filter(|id| !state.adding.contains(id)).count();
@@ -80,7 +81,7 @@ impl Admin {
                 ),
             ));
         }
-        Ok(reassignment::begin(image.at(topic.id, ask.partition), target, min)?)
+        Ok(reassignment::begin(image.at(topic.id, request.partition), target, min)?)
     }
 }
 
@@ -98,12 +99,12 @@ pub(in crate::broker) fn find_partition<'a>(
 /// Most partitions that one entry of the audit trail lists.
 const LISTED_MAX: usize = 10;
 
-fn describe(ask: &Reassign) -> String {
-    match &ask.target {
-        None => format!("{}-{} (cancelled)", ask.topic, ask.partition),
+fn describe(request: &Reassign) -> String {
+    match &request.target {
+        None => format!("{}-{} (cancelled)", request.topic, request.partition),
         Some(target) => {
             let ids: Vec<i32> = target.iter().map(|id| id.get()).collect();
-            format!("{}-{} to {ids:?}", ask.topic, ask.partition)
+            format!("{}-{} to {ids:?}", request.topic, request.partition)
         }
     }
 }

@@ -284,7 +284,7 @@ impl Admin {
         };
         if image.undo(id).is_some() {
             let revision = self.cx.metadata.end_undo(id).await?;
-            self.cx.audit(&request.who, format!("deleted topic {} for good", topic.name), revision);
+            self.cx.audit(&request.who, format!("deleted topic {} permanently", topic.name), revision);
             return Ok(self.cx.wait_until_applied(revision, request.timeout).await?);
         }
         if topic.deleting {

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -17,12 +16,12 @@ use super::adoption::Adoption;
 use crate::broker::context::BrokerContext;
 use crate::broker::context::image_updates::ImageUpdates;
 use crate::broker::errors::ApiError;
-use crate::broker::strays::StrayLog;
+use crate::client::reports::{DeletedTopic, KeptLogs, StrayLog};
 use crate::controller::kept_logs;
 use crate::log::DirectoryInfo;
 use crate::metadata::image::{ClusterImage, SelectedTopics};
 use crate::metadata::keys::{TopicValue, Undo};
-use crate::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
+use crate::types::{BrokerId, LeaderEpoch, TopicId};
 
 /// Interval between checks for expiry and disk space. It lets the removal of files begin first, because one topic may free enough space.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -31,29 +30,6 @@ const KEPT_WITHIN: Duration = Duration::from_secs(5);
 /// A disk counts as filling up if less than this fraction of it is free, and also less than [`FREE_BYTES`].
 const FREE_PART: u64 = 10;
 const FREE_BYTES: u64 = 4 << 30;
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeletedTopic {
-    pub name: TopicName,
-    pub id: TopicId,
-    pub partitions: usize,
-    pub deleted_ms: Millis,
-    pub until_ms: Millis,
-    /// `None`: the broker that lists the topic runs an earlier version.
-    #[serde(default)]
-    pub logs: Option<KeptLogs>,
-}
-
-/// Where the records of a deleted topic are.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptLogs {
-    /// Brokers that may have records which no other running broker has.
-    pub needed: Vec<BrokerId>,
-    /// Those of them that are offline or unregistered, or have a directory that is offline.
-    pub missing: Vec<BrokerId>,
-    /// All brokers that were in sync for a partition may have lost data since.
-    pub may_be_incomplete: bool,
-}
 
 impl KeptLogs {
     fn of(image: &ClusterImage, topic: &TopicValue) -> Self {
@@ -94,7 +70,9 @@ pub async fn run(admin: Arc<Admin>, stop: CancellationToken) {
 async fn end(cx: &BrokerContext, image: &ClusterImage, id: TopicId, why: &str) {
     let name = image.topics.get(&id).map_or("", |topic| topic.name.as_str());
     match cx.metadata.end_undo(id).await {
-        Ok(revision) => cx.audit("delete.undo.ms", format!("deleted topic {name} for good: {why}"), revision),
+        Ok(revision) => {
+            cx.audit("delete.undo.ms", format!("deleted topic {name} permanently: {why}"), revision)
+        }
         Err(cause) => debug!(topic = name, %cause, "a deletion cannot be made final yet"),
     }
 }
@@ -165,10 +143,10 @@ fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &Undo), ApiE
         return Err(ApiError::invalid(format!("topic {id} is permanently deleted, or is already undeleted")));
     };
     for broker in value.assignment.iter().flatten().filter(|broker| image.knows(**broker)) {
-        let is_away = !image.brokers.contains_key(broker);
-        let why = if is_away && kept_logs::is_needed_for(image, value, *broker) {
+        let is_offline = !image.brokers.contains_key(broker);
+        let why = if is_offline && kept_logs::is_needed_for(image, value, *broker) {
             "is offline, and the others may lack some of their records: start it".to_owned()
-        } else if is_away {
+        } else if is_offline {
             format!("is offline: start it, or if it is permanently gone: ketcd cluster unregister {broker}")
         } else if !value.remaining.contains(broker) {
             "has deleted them: it ran an earlier version".to_owned()

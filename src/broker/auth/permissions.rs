@@ -35,7 +35,7 @@ pub struct Denied {
 
 impl Auth {
     /// The permissions of a client; `None` if every client may do everything.
-    pub fn rights(&self, login: &Login, host: IpAddr) -> Option<Permissions> {
+    pub fn permissions(&self, login: &Login, host: IpAddr) -> Option<Permissions> {
         self.cx.broker_config().access.as_ref().filter(|_| !login.is_this_broker())?;
         Some(Permissions {
             config: Arc::clone(&self.cx.config),

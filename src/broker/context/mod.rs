@@ -36,8 +36,7 @@ pub struct BrokerContext {
     /// Revision of the newest image that [`super::reconcile`] has applied.
     pub(super) applied: watch::Sender<i64>,
     pub(super) replica_counts: Mutex<ReplicaCounts>,
-    /// The number of brokers, and since when it is unchanged.
-    broker_count: Mutex<(usize, Duration)>,
+    pub(super) broker_count: Mutex<BrokerCount>,
     shared_topic_config: Mutex<Option<SharedTopicConfig>>,
 }
 
@@ -177,16 +176,9 @@ impl BrokerContext {
         self.metadata.audit(who, &what, revision);
     }
 
-    pub(super) fn count_brokers(&self, image: &ClusterImage) {
-        let mut count = self.broker_count.lock();
-        if count.0 != image.brokers.len() {
-            *count = (image.brokers.len(), self.clock.elapsed());
-        }
-    }
-
     /// How long the number of brokers has been unchanged.
     pub(super) fn brokers_settled_for(&self) -> Duration {
-        self.clock.elapsed().saturating_sub(self.broker_count.lock().1)
+        self.clock.elapsed().saturating_sub(self.broker_count.lock().since)
     }
 }
 
@@ -198,5 +190,35 @@ pub fn dynamic(image: &ClusterImage, me: BrokerId) -> Dynamic<'_> {
     Dynamic {
         broker: image.config(&ConfigEntity::Broker(me)).map(Arc::as_ref),
         cluster: image.config(&ConfigEntity::ClusterDefault).map(Arc::as_ref),
+    }
+}
+
+/// The number of registered brokers, and since when it is unchanged.
+#[derive(Default)]
+pub(super) struct BrokerCount {
+    count: usize,
+    since: Duration,
+}
+
+impl BrokerCount {
+    pub fn observe(&mut self, count: usize, now: Duration) {
+        if self.count != count {
+            *self = Self { count, since: now };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settle_time_restarts_when_number_of_brokers_changes() {
+        let (mut brokers, at) = (BrokerCount::default(), Duration::from_secs);
+        brokers.observe(1, at(10));
+        brokers.observe(1, at(12));
+        assert_eq!(brokers.since, at(10));
+        brokers.observe(2, at(13));
+        assert_eq!(brokers.since, at(13));
     }
 }

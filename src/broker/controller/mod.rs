@@ -55,8 +55,8 @@ async fn round(
     balance_at: &mut Option<Duration>,
 ) -> Option<Duration> {
     // A broker that is fenced or cannot reach etcd stops acting immediately.
-    let proof = cx.is_acting_controller().then(|| plan::proof(image, cx.replica_entry()));
-    let Some(proof) = proof.flatten() else {
+    let precondition = cx.is_acting_controller().then(|| plan::precondition(image, cx.replica_entry()));
+    let Some(precondition) = precondition.flatten() else {
         *balance_at = None;
         // This broker is fenced or cannot reach etcd. No new image announces the end of that state, so it is polled.
         let elected = image.controller.is_some_and(|(controller, _)| controller == cx.id());
@@ -74,7 +74,7 @@ async fn round(
     } else {
         plan::plan(image, unsettled.of(image), false)
     };
-    let (tasks, changes) = decide(cx, image, proof, planned);
+    let (tasks, changes) = decide(cx, image, precondition, planned);
     let is_full = changes.len() >= BATCH_MAX.min(ELECTIONS_MAX);
     if !changes.is_empty() && !carry_out(cx, &tasks, changes).await {
         return Some(Duration::from_millis(BACK_OFF_MS + random::below(BACK_OFF_MS)));
@@ -90,7 +90,7 @@ async fn round(
 fn decide(
     cx: &BrokerContext,
     image: &ClusterImage,
-    proof: Precondition,
+    precondition: Precondition,
     planned: Vec<Task>,
 ) -> (Vec<Task>, Vec<PartitionChange>) {
     let mut due: Vec<(Task, PartitionChange)> = Vec::new();
@@ -100,7 +100,7 @@ fn decide(
             due.last().is_some_and(|(last, _)| (last.topic, last.partition) == (task.topic, task.partition));
         if due.len() < BATCH_MAX
             && !is_busy
-            && let Some(change) = change_of(cx, image, &task, proof)
+            && let Some(change) = change_of(cx, image, &task, precondition)
         {
             due.push((task, change));
         }
@@ -112,18 +112,18 @@ fn change_of(
     cx: &BrokerContext,
     image: &ClusterImage,
     task: &Task,
-    proof: Precondition,
+    precondition: Precondition,
 ) -> Option<PartitionChange> {
     let min = cx.election_rules(image, image.topics.get(&task.topic)?).min_insync_replicas;
     let at = image.at(task.topic, task.partition);
     match task.kind {
-        TaskKind::CompleteReassignment => reassignment::complete(at, min, proof)
+        TaskKind::CompleteReassignment => reassignment::complete(at, min, precondition)
             .inspect_err(
                 |wait| debug!(topic = %task.topic, partition = task.partition, %wait, "reassignment is not complete"),
             )
             .ok()?,
-        TaskKind::PreferLeader => reassignment::prefer(at, min, proof),
-        TaskKind::TidyElr => reassignment::tidy_elr(at, min, proof),
+        TaskKind::PreferLeader => reassignment::prefer(at, min, precondition),
+        TaskKind::TidyElr => reassignment::tidy_elr(at, min, precondition),
     }
 }
 

@@ -1,9 +1,8 @@
 //! What a rebalance would move, for `ketcd cluster rebalance`.
 
-use serde::{Deserialize, Serialize};
-
 use super::balance::requested_plan;
 use crate::broker::context::BrokerContext;
+use crate::client::reports::{PlannedMove, RebalancePreview};
 use crate::controller::balance::{Goal, Plan};
 use crate::controller::substitutes::target_replicas;
 use crate::metadata::image::ClusterImage;
@@ -12,35 +11,6 @@ use crate::types::BrokerId;
 
 /// Most bytes of the moves in a [`RebalancePreview`]: strings in Kafka's protocol hold at most 32,767.
 const MOVES_BYTES_MAX: usize = 24_000;
-
-/// The moves that a rebalance would make, or still has to make.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RebalancePreview {
-    /// A rebalance was requested and is not finished.
-    pub asked: bool,
-    /// Partitions with a reassignment in progress.
-    pub moving: usize,
-    /// Partitions that get other replicas.
-    pub partitions: usize,
-    /// Replicas that must be copied.
-    pub copies: usize,
-    /// Partitions that only get another preferred leader.
-    pub leaders: usize,
-    /// Some of the partitions that get other replicas.
-    pub moves: Vec<Change>,
-}
-
-/// A partition and its replicas.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
-    pub topic: String,
-    /// The partition's index.
-    pub partition: i32,
-    /// The current replicas.
-    pub from: Vec<i32>,
-    /// The planned replicas.
-    pub to: Vec<i32>,
-}
 
 impl RebalancePreview {
     /// What a rebalance would move in the current image. Cost: as [`crate::controller::balance::plan`] for the whole cluster.
@@ -59,9 +29,9 @@ pub(in crate::broker) fn preview(image: &ClusterImage, plan: &Plan, asked: bool)
         let topic = image.topics.get(&one.topic)?;
         let from = topic.partition(one.partition).map(|state| target_replicas(state))?;
         let topic = topic.name.to_string();
-        Some(Change { topic, partition: one.partition, from: ids(&from), to: ids(&one.replicas) })
+        Some(PlannedMove { topic, partition: one.partition, from: ids(&from), to: ids(&one.replicas) })
     });
-    let fits = |change: &Change| {
+    let fits = |change: &PlannedMove| {
         let size = serde_json::to_string(change).map_or(usize::MAX, |text| text.len() + 1);
         bytes_left.checked_sub(size).inspect(|left| bytes_left = *left).is_some()
     };

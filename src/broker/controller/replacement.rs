@@ -28,9 +28,14 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    /// Notes which brokers are `away` now. They are gone after `limit`; `None`: never.
-    pub fn observe(&mut self, away: impl Iterator<Item = BrokerId>, now: Duration, limit: Option<Duration>) {
-        self.since = away.map(|id| (id, self.since.get(&id).copied().unwrap_or(now))).collect();
+    /// Notes which brokers are `offline` now. They are gone after `limit`; `None`: never.
+    pub fn observe(
+        &mut self,
+        offline: impl Iterator<Item = BrokerId>,
+        now: Duration,
+        limit: Option<Duration>,
+    ) {
+        self.since = offline.map(|id| (id, self.since.get(&id).copied().unwrap_or(now))).collect();
         let is_over = |since: &Duration| limit.is_some_and(|limit| now.saturating_sub(*since) >= limit);
         let gone: BTreeSet<_> =
             self.since.iter().filter(|(_, since)| is_over(since)).map(|(id, _)| *id).collect();
@@ -73,12 +78,12 @@ impl Space {
             .chain(next)
             .map(|(topic, index, _)| (StrBytes::from(topic.name.to_string()), vec![index]));
         let request = &Newest(DescribeLogDirsRequest { topics: Some(asked.collect()) });
-        let answers =
+        let responses =
             image.brokers.keys().map(|id| async move { (*id, peers.ask_broker(*id, request).await.ok()) });
         let mut space = Self::default();
-        for (id, answer) in join_all(answers).await {
-            match answer {
-                Some(answer) => space.add(image, id, &answer.results, percent_max),
+        for (id, response) in join_all(responses).await {
+            match response {
+                Some(response) => space.add(image, id, &response.results, percent_max),
                 None => debug!(broker = %id, "a broker does not describe its log directories"),
             }
         }
@@ -135,8 +140,8 @@ mod tests {
     #[test]
     fn broker_is_gone_only_after_one_long_absence() {
         let (mut absences, limit) = (Absences::default(), Some(Duration::from_secs(10)));
-        let mut gone_at = |second, away: &[i32], limit| {
-            absences.observe(away.iter().copied().map(BrokerId), Duration::from_secs(second), limit);
+        let mut gone_at = |second, offline: &[i32], limit| {
+            absences.observe(offline.iter().copied().map(BrokerId), Duration::from_secs(second), limit);
             absences.gone.iter().map(|id| id.get()).collect::<Vec<_>>()
         };
         assert!(gone_at(100, &[3, 4], limit).is_empty());

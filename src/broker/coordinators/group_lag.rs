@@ -70,7 +70,7 @@ impl Coordinators {
     pub fn group_metrics(&self) -> GroupMetrics {
         let mut numbers = GroupMetrics::default();
         let image = self.cx.image();
-        self.group.look(|shard| {
+        self.group.inspect(|shard| {
             for group in shard.listed() {
                 *numbers.states.entry((group.kind, group.state)).or_default() += 1;
             }
@@ -83,7 +83,7 @@ impl Coordinators {
                 range: None,
             }));
         });
-        self.share.look(|shard| {
+        self.share.inspect(|shard| {
             numbers.add(shard.progress().filter_map(|(key, progress)| {
                 let (group, topic) = (key.group.clone(), image.topic_by_id(key.topic)?.name.as_str().into());
                 let (offset, progress) = (progress.start(), Some(progress.clone()));
@@ -121,13 +121,15 @@ impl Coordinators {
                 remote.entry(leader).or_default().entry(topic.clone()).or_default().insert(*index);
             }
         }
-        let answers = remote.iter().map(|(leader, partitions)| async {
-            let answer =
+        let responses = remote.iter().map(|(leader, partitions)| async {
+            let response =
                 tokio::time::timeout(RESPONSE_TIMEOUT, self.peers.ask_broker(*leader, partitions)).await;
-            answer.ok()?.ok()
+            response.ok()?.ok()
         });
-        let answers = join_all(answers).await.into_iter().flatten().flatten();
-        answers.chain(partitions.iter().filter_map(|one| Some((one.clone(), self.own_range(one)?)))).collect()
+        let responses = join_all(responses).await.into_iter().flatten().flatten();
+        responses
+            .chain(partitions.iter().filter_map(|one| Some((one.clone(), self.own_range(one)?))))
+            .collect()
     }
 
     /// `None` unless this broker leads the partition.

@@ -294,15 +294,4 @@ mod tests {
         assert_eq!((of(1), of(2), of(3)), (None, None, Some("2".to_owned())));
         assert_eq!(configs(&topic, 3).len(), 2);
     }
-
-    #[test]
-    fn settle_time_restarts_when_number_of_brokers_changes() {
-        let creating = TopicCreations::default();
-        let at = Duration::from_secs;
-        creating.count_brokers(&image(1, 0), at(10));
-        creating.count_brokers(&image(1, 1), at(12));
-        assert_eq!(creating.settled_for(at(13)), at(3));
-        creating.count_brokers(&image(2, 0), at(13));
-        assert_eq!(creating.settled_for(at(14)), at(1));
-    }
 }

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 
 use super::Elections;
 use crate::broker::context::BrokerContext;
-use crate::broker::context::health::ProblemKind;
+use crate::client::reports::ProblemKind;
 use crate::metadata::MetadataError;
 use crate::metadata::image::ClusterImage;
 use crate::replication::members;
@@ -63,7 +63,7 @@ async fn try_to_leave(elections: &Elections) -> Option<(usize, String)> {
         if let Some(needed) = needed_by(&elections.cx, &image) {
             return Some(needed);
         }
-        let _turn = elections.flags.lock().await;
+        let _locked = elections.flags.lock().await;
         match elections.cx.metadata.stop_if_brokers_are_as_in(Arc::clone(&image)).await {
             Ok(false) => {}
             // Without a registration, no partition counts on this broker.

@@ -53,7 +53,7 @@ async fn follow_configuration(
     let wanted = elections.cx.config.is_draining(&elections.cx.dynamic(image));
     let Some(live) = image.brokers.get(&me.id).filter(|live| live.epoch == me.epoch) else { return wanted };
     if live.draining != wanted {
-        let _turn = elections.flags.lock().await;
+        let _locked = elections.flags.lock().await;
         if elections.is_leaving() {
             return false;
         }
@@ -133,7 +133,7 @@ async fn while_it_progresses<T>(
 
 /// Adds each hand-over to `progress`.
 async fn leave_in_order(elections: &Elections, progress: &AtomicUsize) -> Result<usize, MetadataError> {
-    let _turn = elections.flags.lock().await;
+    let _locked = elections.flags.lock().await;
     // Set both flags first, in one change: no broker hands leaderships to this broker, all other leaders remove it from their ISRs, and no
     // new leader adds it again (KIP-841).
     elections.cx.metadata.set_flags(true, true).await?;

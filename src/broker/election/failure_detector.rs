@@ -77,8 +77,8 @@ impl FailureDetector {
 
     /// Checks whether a watched broker is alive. Returns when it responds, is suspected, or does not respond in time.
     async fn check_broker(&self, entry: ReplicaEntry) {
-        let (answer, answered) = oneshot::channel();
-        let asked = self.checks.lock().get(&entry).is_some_and(|to| to.try_send(answer).is_ok());
+        let (response, answered) = oneshot::channel();
+        let asked = self.checks.lock().get(&entry).is_some_and(|to| to.try_send(response).is_ok());
         if asked {
             let _ = tokio::time::timeout(CHECK_TIMEOUT, answered).await;
         }

@@ -34,7 +34,7 @@ pub(super) const EXAMINED_FIRST: usize = 256;
 pub(super) struct LeaderlessPartitions {
     seen: Arc<ClusterImage>,
     me: Option<ReplicaEntry>,
-    vacant: BTreeMap<PartitionId, Leaderless>,
+    partitions: BTreeMap<PartitionId, Leaderless>,
     /// The partitions that have a time for their next check, earliest first. So those for which this broker ranks first come first.
     due: BTreeSet<(Duration, PartitionId)>,
     /// The first topic that is not examined yet, and since when the examination is due.
@@ -60,7 +60,8 @@ impl LeaderlessPartitions {
         let seen = std::mem::replace(&mut self.seen, Arc::clone(image));
         for id in image.changed_topics(&seen) {
             let Some(topic) = image.topic_by_id(id) else {
-                let gone: Vec<_> = self.vacant.range((id, 0)..=(id, i32::MAX)).map(|(id, _)| *id).collect();
+                let gone: Vec<_> =
+                    self.partitions.range((id, 0)..=(id, i32::MAX)).map(|(id, _)| *id).collect();
                 gone.into_iter().for_each(|id| self.remove(id));
                 continue;
             };
@@ -102,13 +103,13 @@ impl LeaderlessPartitions {
             }
             let is_leaderless = state.replicas.contains(&me.id) && election::is_leaderless(&self.seen, state);
             // With another epoch, another broker led meanwhile, and is gone too.
-            if self.vacant.get(&id).is_some_and(|vacancy| !is_leaderless || vacancy.epoch != epoch) {
+            if self.partitions.get(&id).is_some_and(|partition| !is_leaderless || partition.epoch != epoch) {
                 self.remove(id);
             }
             if is_leaderless {
-                let vacancy =
+                let partition =
                     Leaderless { epoch, since: now, check_at: None, not_before: Duration::ZERO, losses: 0 };
-                self.vacant.entry(id).or_insert(vacancy);
+                self.partitions.entry(id).or_insert(partition);
                 self.check_at(id, Some(now));
             }
         }
@@ -116,13 +117,13 @@ impl LeaderlessPartitions {
 
     fn remove(&mut self, id: PartitionId) {
         self.check_at(id, None);
-        self.vacant.remove(&id);
+        self.partitions.remove(&id);
     }
 
     fn check_at(&mut self, id: PartitionId, at: Option<Duration>) {
-        let Some(vacancy) = self.vacant.get_mut(&id) else { return };
-        let at = at.map(|at| at.max(vacancy.not_before));
-        if let Some(before) = std::mem::replace(&mut vacancy.check_at, at) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        let at = at.map(|at| at.max(partition.not_before));
+        if let Some(before) = std::mem::replace(&mut partition.check_at, at) {
             self.due.remove(&(before, id));
         }
         self.due.extend(at.map(|at| (at, id)));
@@ -131,7 +132,7 @@ impl LeaderlessPartitions {
     /// The number of partitions without a leader.
     #[cfg(test)]
     pub fn count(&self) -> usize {
-        self.vacant.len()
+        self.partitions.len()
     }
 
     /// When [`LeaderlessPartitions::ballots`] has something to do next; `None`: only after a change.
@@ -157,12 +158,12 @@ impl LeaderlessPartitions {
                 }
                 let ballot = self.ballot(id, &rules);
                 match ballot
-                    .zip(self.vacant.get(&id))
-                    .map(|(it, vacancy)| (vacancy.since + rank_delay(it.rank), it))
+                    .zip(self.partitions.get(&id))
+                    .map(|(it, partition)| (partition.since + rank_delay(it.rank), it))
                 {
                     None => self.check_at(id, None),
                     // This holds even if the delay has passed: with thousands of partitions, the candidates ahead need more time.
-                    Some((turn, _)) if turn > at => self.check_at(id, Some(turn)),
+                    Some((due_at, _)) if due_at > at => self.check_at(id, Some(due_at)),
                     Some((_, ballot)) => {
                         ballots.push(ballot);
                         self.check_at(id, Some(now + OUTCOME_RETRY));
@@ -188,17 +189,17 @@ impl LeaderlessPartitions {
     /// Applies the outcome of a ballot. `chance`, from 0 to 1, is random: candidates that lost retry at different times.
     pub fn outcome(&mut self, ballot: &Ballot, outcome: &PartitionOutcome, now: Duration, chance: f64) {
         let id = (ballot.change.topic, ballot.change.partition);
-        let Some(vacancy) = self.vacant.get_mut(&id) else { return };
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
         let pause = match outcome {
             PartitionOutcome::Written(_) => OUTCOME_RETRY,
             PartitionOutcome::Rejected => {
-                vacancy.losses = vacancy.losses.saturating_add(1);
-                conflict_pause(vacancy.losses).mul_f64(chance.clamp(0.0, 1.0))
+                partition.losses = partition.losses.saturating_add(1);
+                conflict_pause(partition.losses).mul_f64(chance.clamp(0.0, 1.0))
             }
             PartitionOutcome::Unknown { .. } => UNKNOWN_RETRY,
             PartitionOutcome::NotSent(_) => NOT_SENT_RETRY,
         };
-        vacancy.not_before = now + pause;
+        partition.not_before = now + pause;
         self.check_at(id, Some(now));
     }
 }
@@ -276,24 +277,24 @@ mod tests {
     }
 
     struct Campaign {
-        vacancies: LeaderlessPartitions,
+        leaderless: LeaderlessPartitions,
         unclean: bool,
         not_ready: Vec<i32>,
     }
 
     impl Campaign {
         fn new() -> Self {
-            Self { vacancies: LeaderlessPartitions::default(), unclean: false, not_ready: vec![] }
+            Self { leaderless: LeaderlessPartitions::default(), unclean: false, not_ready: vec![] }
         }
 
         fn observe(&mut self, image: &ClusterImage, at: u64) {
-            self.vacancies.observe(&Arc::new(image.clone()), ME, ms(at));
+            self.leaderless.observe(&Arc::new(image.clone()), ME, ms(at));
         }
 
         fn ballots(&mut self, at: u64) -> Vec<Ballot> {
             let (unclean, not_ready) = (self.unclean, self.not_ready.clone());
             let rules = |_: &ClusterImage, _: &TopicImage| ElectionRules { min_insync_replicas: 1, unclean };
-            self.vacancies.ballots(ms(at), rules, |_, index| !not_ready.contains(&index))
+            self.leaderless.ballots(ms(at), rules, |_, index| !not_ready.contains(&index))
         }
 
         /// The partitions of the ballots sent at a time.
@@ -302,7 +303,7 @@ mod tests {
         }
 
         fn next(&self) -> Option<u64> {
-            self.vacancies.next_due().map(|at| u64::try_from(at.as_millis()).unwrap())
+            self.leaderless.next_due().map(|at| u64::try_from(at.as_millis()).unwrap())
         }
     }
 
@@ -310,7 +311,7 @@ mod tests {
     fn no_ballot_is_sent_while_all_leaders_live() {
         let mut campaign = Campaign::new();
         campaign.observe(&image(&[1, 2, 3], &[topic(1, &[&[1, 2, 3], &[2, 3, 1]])]), 0);
-        assert_eq!((campaign.vacancies.count(), campaign.next()), (0, None));
+        assert_eq!((campaign.leaderless.count(), campaign.next()), (0, None));
         assert_eq!(campaign.sent(10_000), NONE);
     }
 
@@ -321,7 +322,7 @@ mod tests {
         campaign.observe(&image(&[1, 2, 3], &topics), 0);
         campaign.observe(&image(&[2, 3], &topics), 1_000);
         // Partition 0: rank 0. Partition 1: behind broker 3. Partition 2: its leader lives. Partition 3: no replica on this broker.
-        assert_eq!((campaign.vacancies.count(), campaign.next()), (2, Some(1_000)));
+        assert_eq!((campaign.leaderless.count(), campaign.next()), (2, Some(1_000)));
         assert_eq!(campaign.sent(1_000), [0]);
         assert_eq!(campaign.sent(1_399), NONE);
         assert_eq!(campaign.sent(1_400), [1]);
@@ -367,7 +368,7 @@ mod tests {
         after.partitions[0] = Arc::new(won);
         let after = Arc::new(after);
         campaign.observe(&image(&[2, 3], &[Arc::clone(&after)]), 50);
-        assert_eq!((campaign.vacancies.count(), campaign.sent(400)), (1, vec![1]));
+        assert_eq!((campaign.leaderless.count(), campaign.sent(400)), (1, vec![1]));
         // The new leader dies too: a new vacancy with its own times.
         campaign.observe(&image(&[2], &[after]), 5_000);
         assert_eq!(campaign.sent(5_000), [0, 1], "no candidate is ahead any more");
@@ -395,7 +396,7 @@ mod tests {
         for _ in 0..8 {
             let ballots = campaign.ballots(now);
             assert_eq!(ballots.len(), 1, "at {now}");
-            campaign.vacancies.outcome(&ballots[0], &PartitionOutcome::Rejected, ms(now), 1.0);
+            campaign.leaderless.outcome(&ballots[0], &PartitionOutcome::Rejected, ms(now), 1.0);
             // Other changes do not shorten the pause.
             campaign.observe(&image(&[2, 9], &topics), now);
             campaign.observe(&image(&[2], &topics), now);
@@ -413,7 +414,7 @@ mod tests {
             let mut campaign = Campaign::new();
             campaign.observe(&image(&[2], &topics), 0);
             let ballots = campaign.ballots(0);
-            campaign.vacancies.outcome(&ballots[0], &PartitionOutcome::Rejected, Duration::ZERO, chance);
+            campaign.leaderless.outcome(&ballots[0], &PartitionOutcome::Rejected, Duration::ZERO, chance);
             assert_eq!(campaign.next(), Some(expected));
         }
     }
@@ -427,7 +428,7 @@ mod tests {
             let mut campaign = Campaign::new();
             campaign.observe(&image(&[2], &topics), 0);
             let first = campaign.ballots(0);
-            campaign.vacancies.outcome(&first[0], &outcome, Duration::ZERO, 1.0);
+            campaign.leaderless.outcome(&first[0], &outcome, Duration::ZERO, 1.0);
             assert_eq!(campaign.sent(expected - 1), NONE);
             // The same compares: etcd accepts at most one of both.
             assert_eq!(campaign.ballots(expected), first);
@@ -449,7 +450,7 @@ mod tests {
         campaign.observe(&image(&[1, 2], &[Arc::new(topic)]), 0);
         let ballots = campaign.ballots(0);
         assert_eq!(ballots.len(), 1);
-        assert_eq!((ballots[0].change.partition, ballots[0].grounds), (0, ElectionReason::InSync));
+        assert_eq!((ballots[0].change.partition, ballots[0].reason), (0, ElectionReason::InSync));
     }
 
     #[test]
@@ -483,7 +484,7 @@ mod tests {
             image.configs.insert(entity.clone(), Arc::default());
             campaign.observe(&image, 5);
             let ballots = campaign.ballots(5);
-            assert_eq!((ballots.len(), ballots[0].grounds), (1, ElectionReason::Unclean), "{entity:?}");
+            assert_eq!((ballots.len(), ballots[0].reason), (1, ElectionReason::Unclean), "{entity:?}");
             image.configs.remove(&entity);
         }
     }
@@ -493,11 +494,11 @@ mod tests {
         let topics = [topic(1, &[&[1, 2]]), topic(2, &[&[1, 2]])];
         let mut campaign = Campaign::new();
         campaign.observe(&image(&[2], &topics), 0);
-        assert_eq!(campaign.vacancies.count(), 2);
+        assert_eq!(campaign.leaderless.count(), 2);
         let mut deleting = TopicImage::clone(&topics[0]);
         deleting.deleting = true;
         campaign.observe(&image(&[2], &[Arc::new(deleting)]), 1);
-        assert_eq!((campaign.vacancies.count(), campaign.next()), (0, None));
+        assert_eq!((campaign.leaderless.count(), campaign.next()), (0, None));
     }
 
     #[test]
@@ -514,7 +515,7 @@ mod tests {
             sent += ballots.len();
             for ballot in &ballots {
                 let written = PartitionOutcome::Written(PartitionEpoch(200));
-                campaign.vacancies.outcome(ballot, &written, ms(1), 0.5);
+                campaign.leaderless.outcome(ballot, &written, ms(1), 0.5);
             }
         }
         assert_eq!(sent, partitions.len());

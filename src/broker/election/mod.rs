@@ -79,8 +79,8 @@ impl Elections {
     }
 }
 
-const fn won_by(grounds: ElectionReason) -> ElectionLabel {
-    match grounds {
+const fn won_by(reason: ElectionReason) -> ElectionLabel {
+    match reason {
         ElectionReason::InSync => ElectionLabel::InSync,
         ElectionReason::Eligible => ElectionLabel::Eligible,
         ElectionReason::LastKnownLeader => ElectionLabel::LastKnownLeader,
@@ -91,20 +91,20 @@ const fn won_by(grounds: ElectionReason) -> ElectionLabel {
 /// Sends ballots for partitions without a leader until `stop`.
 pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
     let mut images = ImageUpdates::new(&elections.cx, stop);
-    let mut vacancies = LeaderlessPartitions::default();
+    let mut leaderless = LeaderlessPartitions::default();
     let (mut pause, mut campaigns) = (None, None);
     while let Some(image) = images.next(pause).await {
-        vacancies.observe(&image, elections.cx.replica_entry(), elections.cx.clock.elapsed());
+        leaderless.observe(&image, elections.cx.replica_entry(), elections.cx.clock.elapsed());
         campaigns = campaigns.or_else(|| elections.campaign.try_lock().ok());
-        pause = campaign(&elections, &mut vacancies).await;
+        pause = campaign(&elections, &mut leaderless).await;
         campaigns = campaigns.filter(|_| pause == Some(Duration::ZERO));
     }
 }
 
 /// Sends the ballots that are due. Returns the time until the next ones, if no new image arrives before.
-async fn campaign(elections: &Elections, vacancies: &mut LeaderlessPartitions) -> Option<Duration> {
+async fn campaign(elections: &Elections, leaderless: &mut LeaderlessPartitions) -> Option<Duration> {
     let now = elections.cx.clock.elapsed();
-    let next = vacancies.next_due()?;
+    let next = leaderless.next_due()?;
     if next > now {
         return Some(next - now);
     }
@@ -114,7 +114,7 @@ async fn campaign(elections: &Elections, vacancies: &mut LeaderlessPartitions) -
     if held_back || drain::is_to_be_announced(&elections.cx) {
         return Some(INACTIVE_RETRY);
     }
-    let ballots = vacancies.ballots(
+    let ballots = leaderless.ballots(
         now,
         |image, topic| elections.cx.election_rules(image, topic),
         |topic, partition| elections.can_serve(topic, partition),
@@ -126,12 +126,12 @@ async fn campaign(elections: &Elections, vacancies: &mut LeaderlessPartitions) -
         for (ballot, outcome) in ballots.iter().zip(&outcomes) {
             let chance =
                 f64::from(u32::try_from(random::below(CHANCES.into())).unwrap_or(0)) / f64::from(CHANCES);
-            vacancies.outcome(ballot, outcome, then, chance);
+            leaderless.outcome(ballot, outcome, then, chance);
         }
         report_outcomes(&elections.cx, &ballots, &outcomes, then.saturating_sub(now));
     }
     let now = elections.cx.clock.elapsed();
-    vacancies.next_due().map(|at| at.saturating_sub(now))
+    leaderless.next_due().map(|at| at.saturating_sub(now))
 }
 
 /// Counts and logs the outcomes of ballots: one line for all normal elections, one per topic for elections that may lose records.
@@ -144,9 +144,9 @@ fn report_outcomes(cx: &BrokerContext, ballots: &[Ballot], outcomes: &[Partition
         match outcome {
             PartitionOutcome::Written(_) => {
                 won += 1;
-                events::elected(won_by(ballot.grounds));
-                if ballot.grounds >= ElectionReason::LastKnownLeader {
-                    let topic = doubtful.entry((ballot.grounds, ballot.change.topic)).or_default();
+                events::elected(won_by(ballot.reason));
+                if ballot.reason >= ElectionReason::LastKnownLeader {
+                    let topic = doubtful.entry((ballot.reason, ballot.change.topic)).or_default();
                     topic.push(ballot.change.partition);
                 }
             }
@@ -166,10 +166,10 @@ fn report_outcomes(cx: &BrokerContext, ballots: &[Ballot], outcomes: &[Partition
     if let Some(why) = failed {
         warn!(why, "leader elections failed, trying again");
     }
-    for ((grounds, topic), partitions) in doubtful {
+    for ((reason, topic), partitions) in doubtful {
         let image = cx.image();
         let topic = image.topics.get(&topic).map_or_else(String::new, |topic| topic.name.to_string());
-        match grounds {
+        match reason {
             ElectionReason::LastKnownLeader => warn!(
                 topic,
                 ?partitions,

@@ -53,8 +53,9 @@ impl AbsentBrokers {
     /// Brokers that died recently and did not return. They stay in the list of brokers that clients get: librdkafka ends its thread for a
     /// broker that is missing there, and moves that broker's partitions only at its next metadata refresh.
     pub fn died(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
-        let away = |(_, broker): &&(Duration, Arc<BrokerImage>)| !self.image.brokers.contains_key(&broker.id);
-        self.died.values().filter(away).map(|(_, broker)| broker)
+        let offline =
+            |(_, broker): &&(Duration, Arc<BrokerImage>)| !self.image.brokers.contains_key(&broker.id);
+        self.died.values().filter(offline).map(|(_, broker)| broker)
     }
 
     /// Returns the leaders, except `me`, of partitions in `topics` (`None`: all topics) that another replica can take over.

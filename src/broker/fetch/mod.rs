@@ -75,7 +75,7 @@ pub struct FetchParams<'a> {
     /// Location of a consumer that may be redirected to the nearest replica, and the image to find that replica in.
     pub near: Option<(ClientMetadata<'a>, &'a ClusterImage)>,
     /// The topics that a consumer may read; `None`: all.
-    pub rights: Option<&'a Permissions>,
+    pub permissions: Option<&'a Permissions>,
 }
 
 /// Result of the read of one partition.
@@ -196,7 +196,7 @@ impl From<PartitionError> for FetchError {
 /// Cost: one lookup and one read for each partition that the request names or that changed; without a session, for each partition.
 pub async fn fetch(fetches: &Fetches, request: &SessionContext, params: FetchParams<'_>) -> Vec<Fetched> {
     let watch = request.watch();
-    let in_session = request.turn().is_some();
+    let in_session = request.current().is_some();
     let at_least_every = fetches.cx.broker_config().replication.lag_max / READS_IN_LAG;
     let deadline = tokio::time::sleep(params.max_wait);
     let ready_before = tokio::time::Instant::now() + params.max_wait.min(ROLE_TIMEOUT_MAX);
@@ -266,8 +266,8 @@ async fn read_all(
     let mut total = 0;
     let soon = tokio::time::Instant::now() + BEGINS_WITHIN_MIN;
     for asked in asked {
-        let found = match params.rights {
-            Some(rights) if !may_read(rights, &asked.key.0) => {
+        let found = match params.permissions {
+            Some(permissions) if !may_read(permissions, &asked.key.0) => {
                 Err(ErrorCode::TopicAuthorizationFailed.into())
             }
             _ => find(&fetches.cx, &asked.key),
@@ -290,10 +290,10 @@ async fn read_all(
     (fetched, total)
 }
 
-fn may_read(rights: &Permissions, topic: &TopicKey) -> bool {
+fn may_read(permissions: &Permissions, topic: &TopicKey) -> bool {
     match topic {
-        TopicKey::Name(name) => rights.topic(Operation::Read, name),
-        TopicKey::Id(id) => rights.topic_by_id(Operation::Read, *id),
+        TopicKey::Name(name) => permissions.topic(Operation::Read, name),
+        TopicKey::Id(id) => permissions.topic_by_id(Operation::Read, *id),
     }
 }
 

@@ -71,24 +71,24 @@ pub struct FollowerState {
 pub fn apply(
     partition: &Arc<Partition>,
     follows: FollowerState,
-    answer: FetchedPartition,
+    response: FetchedPartition,
 ) -> ResponseApplied {
-    match answer.error {
+    match response.error {
         ErrorCode::None => {}
-        ErrorCode::OffsetOutOfRange => return out_of_range(partition, follows, &answer),
+        ErrorCode::OffsetOutOfRange => return out_of_range(partition, follows, &response),
         error => return failed(FetchFailure::Refused(error)),
     }
-    if answer.diverging_epoch != EpochEndOffset::default() {
-        return diverged(partition, follows, answer.diverging_epoch);
+    if response.diverging_epoch != EpochEndOffset::default() {
+        return diverged(partition, follows, response.diverging_epoch);
     }
     let (Some(high_watermark), Some(log_start)) =
-        (Offset::new(answer.high_watermark), Offset::new(answer.log_start_offset))
+        (Offset::new(response.high_watermark), Offset::new(response.log_start_offset))
     else {
         return failed(FetchFailure::InvalidResponse("a negative offset"));
     };
     let this = Arc::clone(partition);
     let update_offsets = move || this.update_from_leader(follows.epoch, high_watermark, log_start);
-    let Some(records) = answer.records.into_iter().next() else {
+    let Some(records) = response.records.into_iter().next() else {
         // The next fetch then has the new log start: DeleteRecords waits for it.
         return update_offsets().map(Ok);
     };
@@ -117,8 +117,8 @@ fn leaves_out_uncommitted(records: &Bytes, end: Offset, high_watermark: Offset) 
     false
 }
 
-const fn failed(trouble: FetchFailure) -> ResponseApplied {
-    MaybeFuture::Ready(Err(trouble))
+const fn failed(failure: FetchFailure) -> ResponseApplied {
+    MaybeFuture::Ready(Err(failure))
 }
 
 /// Truncates the log to where the leader's epoch ends (rule F2). The next fetch compares the epochs again.
@@ -184,9 +184,9 @@ fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> R
 fn out_of_range(
     partition: &Arc<Partition>,
     follows: FollowerState,
-    answer: &FetchedPartition,
+    response: &FetchedPartition,
 ) -> ResponseApplied {
-    let bounds = (Offset::new(answer.log_start_offset), Offset::new(answer.high_watermark));
+    let bounds = (Offset::new(response.log_start_offset), Offset::new(response.high_watermark));
     let (Some(leader_start), Some(leader_end)) = bounds else {
         return failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange));
     };

@@ -119,7 +119,7 @@ impl Session {
 
     /// Records the response to the oldest pending request, without a session error and with the session id `id`. The id is 0 if the leader
     /// keeps no session: then every request names all partitions.
-    pub fn answer(&mut self, id: i32) {
+    pub fn respond(&mut self, id: i32) {
         if self.epoch == 0 && id > 0 {
             self.epoch = 1;
         }
@@ -176,7 +176,7 @@ mod tests {
         let turn = session.request();
         assert_eq!((turn.session_id, turn.session_epoch), (0, 0));
         assert_eq!(named(&turn), [(1, 0, 0), (1, 1, 5), (2, 0, 7)]);
-        session.answer(42);
+        session.respond(42);
         session
     }
 
@@ -187,7 +187,7 @@ mod tests {
         assert!(!session.is_new());
         let turn = session.request();
         assert_eq!((turn.session_id, turn.session_epoch, named(&turn)), (42, 1, vec![]));
-        session.answer(42);
+        session.respond(42);
         session.put(key(1, 1), asked(1, 6));
         session.put(key(2, 0), asked(0, 7));
         session.forget(key(1, 0));
@@ -204,7 +204,7 @@ mod tests {
         let mut session = Session::new(17);
         session.put(key(1, 0), asked(0, 0));
         assert_eq!(session.request().session_id, 17, "this ends the earlier session");
-        session.answer(0);
+        session.respond(0);
         session.put(key(1, 1), asked(1, 1));
         assert!(!session.may_interrupt());
         let turn = session.request();
@@ -230,11 +230,11 @@ mod tests {
         session.put(key(1, 0), asked(0, 9));
         session.put(key(3, 0), asked(0, 1));
         session.request();
-        session.answer(42);
+        session.respond(42);
         assert_eq!(session.asked(key(1, 0)), None, "the response belongs to the previous request");
         assert_eq!(session.asked(key(3, 0)), None);
         assert_eq!(session.asked(key(1, 1)), Some(asked(1, 5)));
-        session.answer(42);
+        session.respond(42);
         assert_eq!(session.asked(key(1, 0)), Some(asked(0, 9)));
         assert_eq!(session.asked(key(3, 0)), Some(asked(0, 1)));
         session.put(key(3, 0), asked(0, 2));

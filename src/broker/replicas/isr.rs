@@ -81,9 +81,9 @@ impl Checks {
     /// Returns the task that sends the changes of ISRs, if there are any.
     fn check(&self, partitions: Vec<Arc<Partition>>) -> Option<JoinHandle<()>> {
         let Self { replicas, again, batches } = self;
-        let withdrawn = offline::take_changes(&replicas.cx, &partitions);
-        if !withdrawn.is_empty() {
-            batches.spawn(offline::send(Arc::clone(replicas), withdrawn));
+        let offline_changes = offline::take_changes(&replicas.cx, &partitions);
+        if !offline_changes.is_empty() {
+            batches.spawn(offline::send(Arc::clone(replicas), offline_changes));
         }
         offline::repair(replicas, &partitions, batches);
         let taken = take_changes(&replicas.cx, &partitions);

@@ -107,19 +107,19 @@ async fn largest_committed(replicas: &Replicas, replica: &Partition) -> Offset {
     let mut is_complete = tokio::time::timeout(GROUPS_TIMEOUT, loaded).await.is_ok();
     let (mut largest, mut share_groups) = (0, Vec::new());
     let image = replicas.cx.image();
-    replicas.coordinators.group.look(|shard| {
+    replicas.coordinators.group.inspect(|shard| {
         let all = shard.offsets().iter(&image);
         let of_this = all.filter(|(_, name, at, _)| ***name == *topic && *at == index);
         largest = of_this.map(|(.., offset)| offset).fold(largest, i64::max);
         share_groups.extend(shard.listed().filter(|it| it.kind == GroupKind::Share).map(|it| it.group));
     });
     let request = &LargestCommitted(topic, index);
-    let answers = join_all(replicas.peers.others().into_iter().map(|id| async move {
+    let responses = join_all(replicas.peers.others().into_iter().map(|id| async move {
         tokio::time::timeout(GROUPS_TIMEOUT, replicas.peers.ask_broker(id, request)).await.ok()?.ok()
     }));
-    for answer in answers.await {
-        is_complete &= answer.is_some();
-        let (offset, groups) = answer.unwrap_or_default();
+    for response in responses.await {
+        is_complete &= response.is_some();
+        let (offset, groups) = response.unwrap_or_default();
         largest = largest.max(offset);
         share_groups.extend(groups);
     }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::Reports;
+use crate::client::reports::{Sample, Status};
 use crate::telemetry::metrics::{Flow, total};
 use crate::types::Millis;
 
@@ -17,23 +17,6 @@ const INTERVAL_MS: Millis = 5_000;
 const SAMPLES_MAX: usize = 120;
 const FLOWS: [Flow; 4] =
     [Flow::ProducedRecords, Flow::ProducedBytes, Flow::FetchedRecords, Flow::FetchedBytes];
-
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Status {
-    pub version: String,
-    /// The oldest first.
-    pub traffic: Vec<Sample>,
-}
-
-/// What producers wrote and consumers read per second, in the interval that ends at `at_ms`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-pub struct Sample {
-    pub at_ms: Millis,
-    pub records_in: f64,
-    pub bytes_in: f64,
-    pub records_out: f64,
-    pub bytes_out: f64,
-}
 
 #[derive(Debug, Default)]
 pub(in crate::broker) struct Traffic(Mutex<VecDeque<Sample>>);

@@ -7,7 +7,7 @@
 //! it keeps with [`Health::set_warning`].
 
 use super::Reports;
-use crate::broker::context::health::{Warning, WarningKind};
+use crate::client::reports::{Warning, WarningKind};
 use crate::metadata::EtcdDatabase;
 
 impl Reports {
@@ -49,8 +49,8 @@ fn of_etcd(database: &EtcdDatabase) -> impl Iterator<Item = Warning> {
     });
     let status = database.status_refusal.as_ref().map(|why| {
         let text = format!(
-            "etcd does not show the broker its status ({why}), so a restore of etcd from its snapshot may go unnoticed, and nobody is \
-             told of a database that is nearly full or a member that is behind: {REPAIR}, or upgrade etcd to 3.7"
+            "etcd does not show the broker its status ({why}), so a restore of etcd from its snapshot may go unnoticed, and no warning \
+             shows a database that is nearly full or a member that is behind: {REPAIR}, or upgrade etcd to 3.7"
         );
         Warning { kind: WarningKind::EtcdStatusRefused, count: 1, text }
     });

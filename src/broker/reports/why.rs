@@ -2,8 +2,8 @@
 //! why. Pure: the command reads image and audit trail from etcd, or asks a broker for the report.
 
 use jiff::Timestamp;
-use serde::{Deserialize, Serialize};
 
+use crate::client::reports::{AuditEntry, PartitionReport, ReplicaReport};
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry, TopicImage};
 use crate::metadata::keys::AuditValue;
 use crate::replication::election;
@@ -12,62 +12,13 @@ use crate::types::BrokerId;
 /// Maximum number of entries from the audit trail.
 const AUDIT_MAX: usize = 10;
 
-/// A partition, as `-o json` prints it.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Report {
-    pub topic: String,
-    pub topic_id: String,
-    pub partition: i32,
-    pub leader: Option<i32>,
-    /// Whether the leader's registration is still the one that was elected.
-    pub led: bool,
-    pub leader_epoch: i32,
-    /// Revision of the record in etcd; 0 if the partition has not changed since its topic was created.
-    pub partition_epoch: i64,
-    /// Why the record was last changed.
-    pub why: String,
-    pub adding: Vec<i32>,
-    pub removing: Vec<i32>,
-    pub last_known_leader: Option<i32>,
-    pub recovering: bool,
-    pub replicas: Vec<Replica>,
-    pub audit: Vec<Audit>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Replica {
-    pub broker: i32,
-    /// `alive`, `draining`, `stopping` or `away`.
-    pub state: String,
-    /// `isr`, `elr` or nothing.
-    pub member: Option<String>,
-    /// `counts` if the data is intact and the broker is registered, `unknown` while the broker is offline, `refuted` if it may have lost
-    /// data since.
-    pub standing: Option<String>,
-    pub leader: bool,
-    pub preferred: bool,
-    /// The broker epoch that was in sync.
-    pub entry_epoch: Option<i64>,
-    /// The current broker epoch.
-    pub broker_epoch: Option<i64>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Audit {
-    pub at: String,
-    pub broker: i32,
-    pub who: String,
-    pub what: String,
-    pub revision: i64,
-}
-
 pub fn report(
     image: &ClusterImage,
     topic: &TopicImage,
     index: usize,
     state: &PartitionImage,
     audit: &[AuditValue],
-) -> Report {
+) -> PartitionReport {
     let partition = i32::try_from(index).unwrap_or(i32::MAX);
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.get()).collect();
     let replicas = state.replicas.iter().map(|id| replica(image, state, *id)).collect();
@@ -76,7 +27,7 @@ pub fn report(
         (why, _) => why.to_owned(),
     };
     let about = audit.iter().rev().filter(|entry| is_about(entry, topic.name.as_str(), partition));
-    Report {
+    PartitionReport {
         topic: topic.name.to_string(),
         topic_id: topic.id.to_string(),
         partition,
@@ -94,7 +45,7 @@ pub fn report(
     }
 }
 
-fn replica(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> Replica {
+fn replica(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> ReplicaReport {
     let live = image.brokers.get(&id);
     let entry_in = |entries: &[ReplicaEntry]| entries.iter().find(|entry| entry.id == id).copied();
     let (member, entry) = match (entry_in(&state.isr), entry_in(&state.elr)) {
@@ -102,7 +53,7 @@ fn replica(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> Replic
         (None, Some(entry)) => (Some("elr"), Some(entry)),
         (None, None) => (None, None),
     };
-    Replica {
+    ReplicaReport {
         broker: id.get(),
         state: match live {
             None => "away",
@@ -134,8 +85,8 @@ pub fn is_about(entry: &AuditValue, topic: &str, partition: i32) -> bool {
     words.any(|word| word == topic || word == place)
 }
 
-fn audit_entry(entry: &AuditValue) -> Audit {
-    Audit {
+fn audit_entry(entry: &AuditValue) -> AuditEntry {
+    AuditEntry {
         at: format!("{:.3}", Timestamp::from_millisecond(entry.at_ms).unwrap_or_default()),
         broker: entry.broker.get(),
         who: entry.who.clone(),

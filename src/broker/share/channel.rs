@@ -49,16 +49,16 @@ impl Channels {
     fn take<Q: PartitionRequest>(&self, id: &QueueId) -> Option<Queue<Q>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(id)?.downcast_mut::<Queue<Q>>()?;
-        queue.retain(|(.., answer)| !answer.is_closed());
+        queue.retain(|(.., response)| !response.is_closed());
         // A request can name a partition only once.
         let mut named = BTreeSet::new();
-        let is_new = |(topic, question, _): &mut (TopicId, Q, _)| named.insert((*topic, question.index()));
+        let is_new = |(topic, request, _): &mut (TopicId, Q, _)| named.insert((*topic, request.index()));
         let mut taken: Queue<Q> = queue.extract_if(.., is_new).take(BATCH_MAX).collect();
         if taken.is_empty() {
             queues.remove(id);
             return None;
         }
-        taken.sort_by_key(|(topic, question, _)| (*topic, question.index()));
+        taken.sort_by_key(|(topic, request, _)| (*topic, request.index()));
         Some(taken)
     }
 }
@@ -69,9 +69,9 @@ impl ShareGroups {
         &self,
         channel: Channel,
         key: &ShareKey,
-        question: Q,
+        request: Q,
     ) -> Option<Q::Response> {
-        let (id, (sender, answer)) = ((channel, Q::Request::KEY, key.group.clone()), oneshot::channel());
+        let (id, (sender, response)) = ((channel, Q::Request::KEY, key.group.clone()), oneshot::channel());
         let groups = self.me.upgrade()?;
         let start = |id: &QueueId| -> Box<dyn Any + Send> {
             self.runtime.spawn(groups.send_queue::<Q>(id.clone()));
@@ -83,8 +83,8 @@ impl ShareGroups {
             .entry(id)
             .or_insert_with_key(start)
             .downcast_mut::<Queue<Q>>()?
-            .push((key.topic, question, sender));
-        answer.await.ok()
+            .push((key.topic, request, sender));
+        response.await.ok()
     }
 
     async fn send_queue<Q: PartitionRequest>(self: Arc<Self>, id: QueueId) {
@@ -95,15 +95,17 @@ impl ShareGroups {
         while let Ok(_under_way) = requests.acquire().await
             && let Some(taken) = channels.take::<Q>(&id)
         {
-            let (questions, senders): (Vec<_>, Vec<_>) =
-                taken.into_iter().map(|(topic, question, sender)| ((topic, question), sender)).unzip();
-            let request = Newest(Q::request(group.clone(), by_topic(questions)));
+            let (partition_requests, senders): (Vec<_>, Vec<_>) = taken
+                .into_iter()
+                .map(|(topic, partition_request, sender)| ((topic, partition_request), sender))
+                .unzip();
+            let request = Newest(Q::request(group.clone(), by_topic(partition_requests)));
             if let Ok(Ok(response)) =
                 tokio::time::timeout(limit, self.peers.ask_broker(channel.to, &request)).await
             {
-                let answers = Q::answers(response).into_iter().flat_map(|(_, answers)| answers);
+                let responses = Q::responses(response).into_iter().flat_map(|(_, responses)| responses);
                 // The task that asked may have ended.
-                senders.into_iter().zip(answers).for_each(|(sender, answer)| drop(sender.send(answer)));
+                senders.into_iter().zip(responses).for_each(|(sender, reply)| drop(sender.send(reply)));
             }
         }
     }

@@ -42,7 +42,7 @@ impl ShareGroups {
         let (slot, image) = (&source.slot, self.cx.image());
         let rules = self.delivery_rules(&slot.key.group);
         let mut letters: Vec<_> =
-            source.loaded.look(|core| core.dead_letters(&rules).take(LETTERS_MAX).collect());
+            source.loaded.inspect(|core| core.dead_letters(&rules).take(LETTERS_MAX).collect());
         let topic =
             DeadLetterTopic::of(image.group_config(&slot.key.group)).filter(|_| image.has_dead_letters());
         if let Some(topic) = topic {
@@ -105,7 +105,7 @@ impl ShareGroups {
             let size = batch.len();
             match self.produce(&target, source.slot.key.index, batch).await {
                 // The topic's compression can make a batch larger.
-                Err(refusal) if refusal.code == ErrorCode::MessageTooLarge && size <= bytes_max => {
+                Err(error) if error.code == ErrorCode::MessageTooLarge && size <= bytes_max => {
                     bytes_max = size - 1
                 }
                 written => return written.map(|()| count),
@@ -168,12 +168,12 @@ impl ShareGroups {
             ]);
         let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS.into());
         let response = self.peers.ask_broker(leader, &Newest(request.with_topic_data(vec![data]))).await.ok();
-        let answer = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
-        let answer = answer
+        let reply = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
+        let reply = reply
             .ok_or_else(|| ApiError::invalid(format!("its leader, broker {leader}, does not respond")))?;
-        match ErrorCode::from_code(answer.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+        match ErrorCode::from_code(reply.error_code).unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => Ok(()),
-            code => Err(ApiError::new(code, answer.error_message.as_deref().unwrap_or(code.message()))),
+            code => Err(ApiError::new(code, reply.error_message.as_deref().unwrap_or(code.message()))),
         }
     }
 }

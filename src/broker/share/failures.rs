@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 
 use super::ShareGroups;
 use super::slot::Slot;
-use crate::broker::context::health::{LASTING, Problem, ProblemKind};
+use crate::broker::context::health::LASTING;
+use crate::client::reports::{Problem, ProblemKind};
 use crate::coordinator::share::{STATE_TOPIC, ShareKey};
 use crate::types::shortened;
 

@@ -35,7 +35,7 @@ struct Found {
 
 impl Fetch<'_> {
     /// Ends with the first records, or with an error that is new to the member: it would fetch again immediately after an old one.
-    pub async fn run(self, answered: &mut PartitionResponses) {
+    pub async fn run(self, responses: &mut PartitionResponses) {
         while !self.session.ended.is_cancelled() {
             let now = tokio::time::Instant::now();
             let has_passed = |deadline| now >= deadline || self.groups.cx.stopping.is_cancelled();
@@ -44,18 +44,18 @@ impl Fetch<'_> {
             let is_due = has_passed(self.time.deadline) || self.has_min_bytes(&mut steps).await;
             let found = if is_due { self.acquire(&mut steps).await } else { Found::default() };
             for (held, source, taking) in found.records {
-                deliver(&held, &source, taking, answered);
+                deliver(&held, &source, taking, responses);
             }
             let new_errors = found.errors.iter().filter(|(held, error)| held.note(error.code)).count();
             let deadline = self.time.until(!found.not_ready.iter().any(|held| self.is_in_first_load(held)));
-            if new_errors > 0 || has_passed(deadline) || answered.records > 0 {
+            if new_errors > 0 || has_passed(deadline) || responses.records > 0 {
                 // Beside records, a partition that is not ready is only silent: after an error the client asks for metadata.
-                let not_ready = found.not_ready.into_iter().filter(|_| answered.records == 0);
+                let not_ready = found.not_ready.into_iter().filter(|_| responses.records == 0);
                 let errors: Vec<_> =
                     not_ready.map(|held| (held, NO_STATE.into())).chain(found.errors).collect();
                 return errors
                     .into_iter()
-                    .for_each(|(held, error)| answered.failed(held.id(), error).error = error.code);
+                    .for_each(|(held, error)| responses.failed(held.id(), error).error = error.code);
             }
             let wakes_at = if has_passed(self.time.deadline) { deadline } else { self.time.deadline };
             self.wait(wakes_at.min(all_due)).await;
@@ -168,14 +168,14 @@ fn deliver(
     held: &CachedPartition,
     source: &LeaderPartition,
     taking: AcquireRequest,
-    answered: &mut PartitionResponses,
+    responses: &mut PartitionResponses,
 ) {
     let records = taking.acquisition.count();
-    answered.records += records;
-    answered.size_bytes += taking.size_bytes;
+    responses.records += records;
+    responses.size_bytes += taking.size_bytes;
     source.partition.traffic().fetched(taking.size_bytes);
     metrics::count(Flow::FetchedRecords, records.unsigned_abs());
     metrics::count(Flow::FetchedBytes, taking.size_bytes as u64);
-    let answer = answered.partition(held.id());
-    (answer.records, answer.acquired) = (taking.records, taking.acquisition.acquired);
+    let response = responses.partition(held.id());
+    (response.records, response.acquired) = (taking.records, taking.acquisition.acquired);
 }

@@ -33,7 +33,7 @@ pub async fn run(groups: Arc<ShareGroups>, stop: CancellationToken) {
             tokio::time::sleep(INTERVAL).await;
             let (image, mut keys) = (groups.cx.image(), Vec::new());
             if image.has_share_groups() {
-                groups.coordinators.share.look(|shard| keys.extend(shard.to_load(&image).cloned()));
+                groups.coordinators.share.inspect(|shard| keys.extend(shard.to_load(&image).cloned()));
             }
             groups.load_at_leaders(keys).await;
         }
@@ -70,7 +70,7 @@ impl ShareGroups {
             let limits = Some(Limits { max_wait: Duration::ZERO, max_bytes: 0 });
             let (request, connection) = (&request, &ShareConnection::default());
             let _ = self
-                .share(ShareRequest { id: (group, member), request, limits, rights: None, connection })
+                .share(ShareRequest { id: (group, member), request, limits, permissions: None, connection })
                 .await;
         } else {
             (request.group, request.member) = (Some(group), Some(member));

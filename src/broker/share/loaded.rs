@@ -74,8 +74,8 @@ impl Loaded {
         Self { leader_epoch, state_epoch, core, stored, late, is_dropped, expiry_ms, expires_sooner, running }
     }
 
-    pub fn look<T>(&self, look: impl FnOnce(&SharePartition) -> T) -> T {
-        look(&self.core.lock())
+    pub fn inspect<T>(&self, inspect: impl FnOnce(&SharePartition) -> T) -> T {
+        inspect(&self.core.lock())
     }
 
     pub fn is_late(&self) -> bool {

@@ -24,7 +24,7 @@ pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
             let image = share_groups.cx.image();
             let Some(states) = image.topic(STATE_TOPIC) else { continue };
             let mut groups = BTreeMap::new();
-            share_groups.coordinators.group.look(|shard| groups.extend(shard.share_partitions()));
+            share_groups.coordinators.group.inspect(|shard| groups.extend(shard.share_partitions()));
             let now = Some((states.partitions.iter().map(|it| it.leader_epoch).collect::<Vec<_>>(), groups));
             if let Some((_, groups)) = now.as_ref().filter(|_| now != complete) {
                 let (missing, is_complete) = share_groups.without_state(groups).await;

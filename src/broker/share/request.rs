@@ -32,7 +32,7 @@ pub struct ShareRequest<'a> {
     pub request: &'a ShareFetch,
     pub limits: Option<Limits>,
     /// `None`: it may read every topic.
-    pub rights: Option<&'a Permissions>,
+    pub permissions: Option<&'a Permissions>,
     pub connection: &'a ShareConnection,
 }
 
@@ -94,12 +94,12 @@ impl ShareGroups {
         let for_writes = Time { began, deadline: began + max_wait.min(write_timeout) };
         let mut ended = Vec::new();
         let entered = self.enter_share_session(&asked, &mut ended);
-        let mut answered = PartitionResponses {
+        let mut responses = PartitionResponses {
             lock_ms: self.delivery_rules(&asked.id.0).lock_ms,
             ..PartitionResponses::default()
         };
         if let Ok(session) = &entered {
-            self.acknowledge(&asked, session, for_writes, &mut answered).await;
+            self.acknowledge(&asked, session, for_writes, &mut responses).await;
         }
         // ORDER: the last request of a session may acknowledge its records.
         for session in &ended {
@@ -110,7 +110,7 @@ impl ShareGroups {
         match (&entered, asked.limits) {
             (Ok(session), Some(limits)) if session_epoch != CLOSES && max_records > 0 && max_bytes > 0 => {
                 let time = Time { began, deadline: began + max_wait };
-                Fetch { groups: self, asked: &asked, session, limits, time }.run(&mut answered).await
+                Fetch { groups: self, asked: &asked, session, limits, time }.run(&mut responses).await
             }
             (Ok(session), Some(_)) if session_epoch == OPENS => {
                 join_all(session.marked().iter().map(|held| self.loaded_source(&asked, held, for_writes)))
@@ -122,7 +122,7 @@ impl ShareGroups {
             }
             _ => {}
         }
-        entered.map(|_| answered)
+        entered.map(|_| responses)
     }
 
     /// As [`ShareGroups::share_source`], if the client may read the topic.
@@ -131,7 +131,10 @@ impl ShareGroups {
         asked: &ShareRequest<'_>,
         held: &CachedPartition,
     ) -> Result<Option<LeaderPartition>, FetchError> {
-        if asked.rights.is_some_and(|rights| !rights.topic_by_id(Operation::Read, held.slot.key.topic)) {
+        if asked
+            .permissions
+            .is_some_and(|permissions| !permissions.topic_by_id(Operation::Read, held.slot.key.topic))
+        {
             return Err(ErrorCode::TopicAuthorizationFailed.into());
         }
         self.share_source(held)
@@ -153,7 +156,7 @@ impl ShareGroups {
         asked: &ShareRequest<'_>,
         session: &Session,
         time: Time,
-        answered: &mut PartitionResponses,
+        responses: &mut PartitionResponses,
     ) {
         let mut steps = self.steps_of(session);
         for (topic, partitions) in &asked.request.topics {
@@ -164,7 +167,7 @@ impl ShareGroups {
                 let source = match self.loaded_source(asked, &held, time).await {
                     Ok(source) => source,
                     Err(error) => {
-                        answered.failed(held.id(), error).acknowledge_error = error.code;
+                        responses.failed(held.id(), error).acknowledge_error = error.code;
                         continue;
                     }
                 };
@@ -172,21 +175,21 @@ impl ShareGroups {
                     Acknowledgements::read(&partition.batches, asked.request.renews).and_then(|all| {
                         steps.take(&source, |core, step| core.acknowledge(step, &all)).map(|()| count(&all))
                     });
-                let answer = answered.partition(held.id());
+                let response = responses.partition(held.id());
                 if let Err((error, message)) = applied {
-                    (answer.acknowledge_error, answer.acknowledge_message) =
+                    (response.acknowledge_error, response.acknowledge_message) =
                         (error, Some(message.to_owned()));
                 }
             }
         }
         for id in steps.not_stored(time).await {
-            answered.partition(id).acknowledge_error = NO_STATE;
+            responses.partition(id).acknowledge_error = NO_STATE;
         }
     }
 }
 
 fn count(acknowledgements: &Acknowledgements) {
-    let count = |verdict| acknowledgements.count(verdict) as f64;
+    let count = |kind| acknowledgements.count(kind) as f64;
     events::SHARE_RECORDS_ACCEPTED.add(count(AcknowledgeType::Accept));
     events::SHARE_RECORDS_RELEASED.add(count(AcknowledgeType::Release));
     events::SHARE_RECORDS_REJECTED.add(count(AcknowledgeType::Reject) + count(AcknowledgeType::Gap));

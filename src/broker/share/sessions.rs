@@ -131,7 +131,7 @@ impl CachedPartition {
     }
 
     fn has_locks(&self, holder: LockOwner) -> bool {
-        self.slot.loaded.load().as_ref().is_some_and(|loaded| loaded.look(|core| core.has_locks(holder)))
+        self.slot.loaded.load().as_ref().is_some_and(|loaded| loaded.inspect(|core| core.has_locks(holder)))
     }
 }
 

@@ -129,9 +129,9 @@ impl ShareGroups {
         slot.load_has_failed.store(loaded.is_err(), Ordering::SeqCst);
         match loaded {
             Ok(()) => *slot.checked_at.lock() = began,
-            Err(refusal) => {
+            Err(error) => {
                 slot.wake();
-                tokio::time::sleep(self.note_not_loaded(&slot, refusal)).await;
+                tokio::time::sleep(self.note_not_loaded(&slot, error)).await;
             }
         }
         slot.is_loading.store(false, Ordering::SeqCst);
@@ -258,8 +258,8 @@ impl ShareGroups {
     pub(super) async fn ask_about<Q: StateRequest>(
         &self,
         slot: &Slot,
-        question: Q,
+        request: Q,
     ) -> Result<Q::Response, ErrorCode> {
-        checked::<Q>(self.ask_once(&slot.key, question, slot.state_failures.are_any()).await)
+        checked::<Q>(self.ask_once(&slot.key, request, slot.state_failures.are_any()).await)
     }
 }

@@ -49,9 +49,9 @@ where
         topic: TopicId,
     ) -> impl Future<Output = Q::Response> + Send + 'static + use<Q> {
         let key = ShareKey { group: group.clone(), topic, index: self.index() };
-        let answer = coordinator.ask(&key.to_string(), (key, self.clone()));
-        let question = self.clone();
-        async move { answer.await.unwrap_or_else(|error| question.refused(error)) }
+        let response = coordinator.ask(&key.to_string(), (key, self.clone()));
+        let request = self.clone();
+        async move { response.await.unwrap_or_else(|error| request.refused(error)) }
     }
 }
 
@@ -60,17 +60,17 @@ impl ShareGroups {
     pub(super) async fn ask_once<Q: StateRequest>(
         &self,
         key: &ShareKey,
-        question: Q,
+        request: Q,
         is_retry: bool,
     ) -> Q::Response {
         let coordinator: Arc<dyn AnyCoordinator> = self.coordinators.share.clone();
-        let unanswered = question.refused(ErrorCode::CoordinatorNotAvailable);
+        let unanswered = request.refused(ErrorCode::CoordinatorNotAvailable);
         match self.coordinators.coordinator_now(&coordinator, &key.to_string()).map(|at| at.id) {
             Ok(to) if to == self.cx.id() => {
-                question.ask(&self.coordinators.share, &key.group, key.topic).await
+                request.ask(&self.coordinators.share, &key.group, key.topic).await
             }
             Ok(to) => self
-                .ask_over(Channel { to, is_for_retries: is_retry }, key, question)
+                .ask_over(Channel { to, is_for_retries: is_retry }, key, request)
                 .await
                 .unwrap_or(unanswered),
             Err(_) => unanswered,
@@ -78,13 +78,13 @@ impl ShareGroups {
     }
 
     /// As [`ShareGroups::ask_once`], and again while no coordinator responds.
-    async fn ask_with_retries<Q: StateRequest>(&self, key: &ShareKey, question: Q) -> Q::Response {
+    async fn ask_with_retries<Q: StateRequest>(&self, key: &ShareKey, request: Q) -> Q::Response {
         let (deadline, mut pause) = (tokio::time::Instant::now() + RESPONSE_TIMEOUT, PAUSE);
         loop {
-            let answer = self.ask_once(key, question.clone(), pause > PAUSE).await;
+            let response = self.ask_once(key, request.clone(), pause > PAUSE).await;
             let is_over = tokio::time::Instant::now() >= deadline || self.cx.stopping.is_cancelled();
-            if is_over || !is_unanswered(Q::error(&answer)) {
-                return answer;
+            if is_over || !is_unanswered(Q::error(&response)) {
+                return response;
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -95,17 +95,17 @@ impl ShareGroups {
     pub async fn ask_share_coordinators<Q: StateRequest>(
         &self,
         group: &Name,
-        questions: &[(TopicId, Q)],
+        requests: &[(TopicId, Q)],
     ) -> Vec<Q::Response> {
-        let ask = async |topic, question: Q| {
-            let key = ShareKey { group: group.clone(), topic, index: question.index() };
-            self.ask_with_retries(&key, question).await
+        let ask = async |topic, request: Q| {
+            let key = ShareKey { group: group.clone(), topic, index: request.index() };
+            self.ask_with_retries(&key, request).await
         };
-        let mut answers = Vec::new();
-        for (topic, question) in questions {
-            answers.push(ask(*topic, question.clone()));
+        let mut responses = Vec::new();
+        for (topic, request) in requests {
+            responses.push(ask(*topic, request.clone()));
         }
-        join_all(answers).await
+        join_all(responses).await
     }
 
     /// The stored progress, read without fencing a leader.
@@ -137,27 +137,24 @@ impl ShareGroups {
         let outcomes = match change {
             StateChange::Initialize { state_epoch, offsets } => {
                 let coordinator: Arc<dyn AnyCoordinator> = self.coordinators.share.clone();
-                self.coordinators
-                    .ensure_coordinator_topic(&coordinator)
-                    .await
-                    .map_err(|refusal| refusal.code)?;
-                let mut questions = Vec::new();
+                self.coordinators.ensure_coordinator_topic(&coordinator).await.map_err(|error| error.code)?;
+                let mut requests = Vec::new();
                 for ((topic, index), start_offset) in offsets {
-                    questions.push((topic, InitializeState { index, state_epoch, start_offset }));
+                    requests.push((topic, InitializeState { index, state_epoch, start_offset }));
                 }
-                let outcomes = self.ask_share_coordinators(group, &questions).await;
+                let outcomes = self.ask_share_coordinators(group, &requests).await;
                 // A load notes the leader epoch in which the offset was chosen, and ends what the leader did with the old state.
-                let moved = questions.iter().filter(|(_, it)| it.start_offset != NO_START);
+                let moved = requests.iter().filter(|(_, it)| it.start_offset != NO_START);
                 let key = |topic, index| ShareKey { group: group.clone(), topic, index };
                 self.load_at_leaders(moved.map(|(topic, it)| key(*topic, it.index)).collect()).await;
                 outcomes
             }
             StateChange::Delete(partitions) => {
-                let mut questions = Vec::new();
+                let mut requests = Vec::new();
                 for (topic, indexes) in partitions {
-                    questions.extend(indexes.into_iter().map(|index| (topic, DeleteState { index })));
+                    requests.extend(indexes.into_iter().map(|index| (topic, DeleteState { index })));
                 }
-                self.ask_share_coordinators(group, &questions).await
+                self.ask_share_coordinators(group, &requests).await
             }
         };
         outcomes.iter().find(|outcome| !outcome.error.is_none()).map_or(Ok(()), |failed| Err(failed.error))
@@ -171,8 +168,8 @@ pub(super) const fn is_unanswered(error: ErrorCode) -> bool {
 }
 
 /// The response, or its error.
-pub(super) fn checked<Q: PartitionRequest>(answer: Q::Response) -> Result<Q::Response, ErrorCode> {
-    if Q::error(&answer).is_none() { Ok(answer) } else { Err(Q::error(&answer)) }
+pub(super) fn checked<Q: PartitionRequest>(response: Q::Response) -> Result<Q::Response, ErrorCode> {
+    if Q::error(&response).is_none() { Ok(response) } else { Err(Q::error(&response)) }
 }
 
 /// Runs the task of a share group. Whatever fails, the client that waits for it may try again.

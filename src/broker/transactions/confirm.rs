@@ -30,15 +30,15 @@ impl Transactions {
             self.coordinators.transaction.ask(&add.id.clone(), add).await?
         } else {
             let request = AddPartitionsToTxn { transactions: vec![add], ..AddPartitionsToTxn::default() };
-            let answer = self.peers.ask_broker(at, &Newest(request)).await;
-            answer.map_or(ErrorCode::CoordinatorNotAvailable, |answer| first_error(&answer))
+            let response = self.peers.ask_broker(at, &Newest(request)).await;
+            response.map_or(ErrorCode::CoordinatorNotAvailable, |response| first_error(&response))
         };
         if code.is_none() { Ok(()) } else { Err(code) }
     }
 }
 
-fn first_error(answer: &AddPartitionsToTxnResponse) -> ErrorCode {
-    let topics = answer.transactions.iter().flat_map(|(_, topics)| topics);
+fn first_error(response: &AddPartitionsToTxnResponse) -> ErrorCode {
+    let topics = response.transactions.iter().flat_map(|(_, topics)| topics);
     let errors = topics.flat_map(|(_, partitions)| partitions).map(|partition| partition.error);
-    std::iter::once(answer.error).chain(errors).find(|error| !error.is_none()).unwrap_or_default()
+    std::iter::once(response.error).chain(errors).find(|error| !error.is_none()).unwrap_or_default()
 }

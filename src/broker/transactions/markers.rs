@@ -110,9 +110,9 @@ impl Transactions {
             .map(|(topic, index)| async move { (topic, index, self.write_marker(topic, index, end).await) });
         let mut missing = Partitions::default();
         for (topic, index, result) in join_all(written).await {
-            let Err(refusal) = result else { continue };
-            if !is_over(task, topic, index, refusal.code) {
-                debug!(transaction = %task.id, %topic, index, error = %refusal, "a marker is not written yet");
+            let Err(cause) = result else { continue };
+            if !is_over(task, topic, index, cause.code) {
+                debug!(transaction = %task.id, %topic, index, error = %cause, "a marker is not written yet");
                 missing.insert(topic, index);
             }
         }
@@ -147,14 +147,14 @@ impl Transactions {
             transaction_version: if task.has_new_epoch { NEW_EPOCH_VERSION } else { 0 },
         };
         let request = WriteTxnMarkers { markers: vec![marker] };
-        let answer = tokio::select! {
-            answer = self.peers.ask_broker(leader, &request) => answer,
+        let response = tokio::select! {
+            response = self.peers.ask_broker(leader, &request) => response,
             // Another broker leads now: it needs the markers.
             () = self.until_leader_changes(leader, &partitions) => return partitions,
         };
-        match answer {
-            Ok(answer) => {
-                for (topic, results) in answer.markers.into_iter().flat_map(|(_, topics)| topics) {
+        match response {
+            Ok(response) => {
+                for (topic, results) in response.markers.into_iter().flat_map(|(_, topics)| topics) {
                     for result in results {
                         if result.error.is_none() || is_over(task, &topic, result.index, result.error) {
                             partitions.remove(&topic, result.index);

@@ -38,15 +38,15 @@ impl Cluster {
     ) -> Outcome<R::Response> {
         retry(Some(self.timeout), async || {
             let coordinator = self.coordinator(kind, id).await?;
-            let answer = self.call(coordinator, &request).await.and_then(|answer| {
-                self.check_coordinator(format_args!("{} {id:?}", kind.name()), code(&answer))?;
-                Ok(answer)
+            let response = self.call(coordinator, &request).await.and_then(|response| {
+                self.check_coordinator(format_args!("{} {id:?}", kind.name()), code(&response))?;
+                Ok(response)
             });
-            if answer.is_err() {
+            if response.is_err() {
                 self.disconnect(coordinator);
                 self.coordinators.remove(&(kind, id.to_owned()));
             }
-            answer
+            response
         })
         .await
     }
@@ -58,16 +58,16 @@ impl Cluster {
         request: impl Fn(i16) -> R,
         code: impl Fn(&R::Response) -> i16,
     ) -> Outcome<Vec<(i32, R::Response)>> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for broker in self.brokers().await? {
-            let answer = retry(Some(self.timeout), async || {
-                let answer = self.call(broker, &request).await?;
-                self.check(format_args!("the {}s of broker {broker}", kind.name()), code(&answer), &None)?;
-                Ok(answer)
+            let response = retry(Some(self.timeout), async || {
+                let response = self.call(broker, &request).await?;
+                self.check(format_args!("the {}s of broker {broker}", kind.name()), code(&response), &None)?;
+                Ok(response)
             });
-            answers.push((broker, answer.await?));
+            responses.push((broker, response.await?));
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     /// The id of the coordinator of `id`, cached or looked up.
@@ -83,10 +83,10 @@ impl Cluster {
         };
         // Version 0 only finds the coordinators of groups.
         let request = if version >= 1 { request.with_key_type(kind as i8) } else { request };
-        let mut answer = self.first.call_at(&request, version).await?;
-        let (found, code, message) = match answer.coordinators.pop() {
+        let mut response = self.first.call_at(&request, version).await?;
+        let (found, code, message) = match response.coordinators.pop() {
             Some(found) => (found.node_id.0, found.error_code, found.error_message),
-            None => (answer.node_id.0, answer.error_code, answer.error_message),
+            None => (response.node_id.0, response.error_code, response.error_message),
         };
         self.check(format_args!("the coordinator of {} {id:?}", kind.name()), code, &message)?;
         // For the address of the coordinator.

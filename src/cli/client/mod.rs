@@ -138,27 +138,27 @@ impl Cluster {
         requests: Vec<(i32, R)>,
         version_max: i16,
     ) -> Vec<(i32, Outcome<R::Response>)> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for (id, _) in &requests {
             if let Err(error) = self.broker(*id).await {
-                answers.push((*id, Err(error)));
+                responses.push((*id, Err(error)));
             }
         }
         let calls = self.peers.iter_mut().filter_map(|(id, peer)| {
             let (_, request) = requests.iter().find(|(asked, _)| asked == id)?;
             Some(async move {
-                let answer = match peer.version_of::<R>() {
+                let response = match peer.version_of::<R>() {
                     Ok(version) => peer.call_at(request, version.min(version_max)).await,
                     Err(error) => Err(error),
                 };
-                (*id, answer.map_err(CliError::from))
+                (*id, response.map_err(CliError::from))
             })
         });
-        answers.extend(join_all(calls).await);
-        for (id, _) in answers.iter().filter(|(_, answer)| answer.is_err()) {
+        responses.extend(join_all(calls).await);
+        for (id, _) in responses.iter().filter(|(_, response)| response.is_err()) {
             self.disconnect(*id);
         }
-        answers
+        responses
     }
 
     /// Sends a request that has no response (Produce with acks=0).
@@ -177,8 +177,8 @@ impl Cluster {
         request: impl Fn(Vec<i32>) -> R,
     ) -> Outcome<Vec<R::Response>> {
         let requests = by_leader(topic).into_iter().map(|(leader, partitions)| (leader, request(partitions)));
-        let answers = self.call_brokers(requests.collect(), i16::MAX).await;
-        answers.into_iter().map(|(_, answer)| answer).collect()
+        let responses = self.call_brokers(requests.collect(), i16::MAX).await;
+        responses.into_iter().map(|(_, response)| response).collect()
     }
 
     /// The metadata of all topics.
@@ -386,7 +386,7 @@ mod tests {
         for bad in ["http://a:9092", "PLAINTEXT://a:9092", "a:9092/", "a:9092/topic"] {
             let error = check_address(bad).unwrap_err();
             assert_eq!(
-                (error.exit, error.cures),
+                (error.exit, error.remedies),
                 (Exit::Usage, vec!["write HOST:PORT: -b a:9092".to_owned()])
             );
         }

@@ -24,8 +24,8 @@ impl Cluster {
         let name = name_of(topic);
         let request = |led: Vec<i32>| offsets_request(vec![offsets_of_topic(&name, led.into_iter(), at)]);
         let mut found = BTreeMap::new();
-        for answer in self.call_leaders(topic, request).await? {
-            for one in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+        for response in self.call_leaders(topic, request).await? {
+            for one in response.topics.iter().flat_map(|topic| &topic.partitions) {
                 let what = format_args!("offsets of {name}-{}", one.partition_index);
                 self.check(what, one.error_code, &None)?;
                 found.extend((one.offset >= 0).then_some((one.partition_index, one.offset)));
@@ -45,8 +45,8 @@ impl Cluster {
             // A broker returns the first batch, however large it is.
             let request = fetch_request(topic, [(partition, offset)], 1, Duration::ZERO);
             let requests = vec![(leader(topic, partition).ok()?, request)];
-            let answer = self.call_brokers(requests, version_max(topic)).await.pop()?.1.ok()?;
-            let mut partitions = answer.responses.into_iter().flat_map(|topic| topic.partitions);
+            let response = self.call_brokers(requests, version_max(topic)).await.pop()?.1.ok()?;
+            let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
             let data = partitions.find(|data| data.error_code == 0)?;
             let Some((header, batch)) = split(&data.records.unwrap_or_default()).next().transpose().ok()?
             else {

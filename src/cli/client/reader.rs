@@ -47,10 +47,10 @@ impl PartitionReader {
     /// Fetches once.
     pub async fn fetch(&mut self) -> Outcome<Fetched> {
         let request = fetch_request(&self.topic, [(self.partition, self.next)], self.bytes_max, WAIT);
-        let answer = self.peer.call_at(&request, self.version).await?;
+        let response = self.peer.call_at(&request, self.version).await?;
         let place = format!("{}-{}", name_of(&self.topic), self.partition);
-        let partition = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let code = partition.as_ref().map_or(answer.error_code, |partition| partition.error_code);
+        let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let code = partition.as_ref().map_or(response.error_code, |partition| partition.error_code);
         check("fetch", code, None).map_err(|error| error.at(&place))?;
         let records = partition.and_then(|partition| partition.records).unwrap_or_default();
         let fetched = walk(&records, self.next, self.checks_crc);

@@ -206,7 +206,7 @@ mod tests {
             ("acks", None),
         ] {
             std::fs::write(&path, format!("sasl.mechanism=PLAIN\n{name}=SSL\n")).unwrap();
-            let help = read_file(&path).err().map(|error| error.cures);
+            let help = read_file(&path).err().map(|error| error.remedies);
             assert_eq!(help, meant.map(|meant| vec![format!("did you mean {meant}?")]), "{name}");
         }
     }

@@ -64,9 +64,9 @@ pub async fn run(args: ElectArgs) -> Outcome {
         .with_election_type(if args.unclean { UNCLEAN } else { PREFERRED })
         .with_topic_partitions((!partitions.is_empty()).then_some(partitions))
         .with_timeout_ms(cluster.timeout_ms());
-    let answer = cluster.ask(&request).await?;
-    cluster.check("no leader was elected", answer.error_code, &None)?;
-    let results = answer.replica_election_results.iter().flat_map(|topic| {
+    let response = cluster.ask(&request).await?;
+    cluster.check("no leader was elected", response.error_code, &None)?;
+    let results = response.replica_election_results.iter().flat_map(|topic| {
         topic.partition_result.iter().map(|result| {
             let (topic, partition) = (topic.topic.to_string(), result.partition_id);
             let elected = result.error_code == ErrorCode::None.code();

@@ -67,12 +67,12 @@ async fn features(cluster: &mut Cluster) -> Outcome<Vec<Feature>> {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text(CLIENT_ID))
         .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
-    let answer = cluster.ask(&request).await?;
+    let response = cluster.ask(&request).await?;
     let level = |name: &str| {
-        let finalized = answer.finalized_features.iter().find(|feature| feature.name.as_str() == name);
+        let finalized = response.finalized_features.iter().find(|feature| feature.name.as_str() == name);
         finalized.map_or(0, |feature| feature.max_version_level)
     };
-    let features = answer.supported_features.iter().map(|feature| Feature {
+    let features = response.supported_features.iter().map(|feature| Feature {
         name: feature.name.to_string(),
         level: level(&feature.name),
         min: feature.min_version,
@@ -95,9 +95,9 @@ async fn set(cluster: &mut Cluster, before: &[Feature], args: &FeaturesArgs) -> 
         .with_timeout_ms(cluster.timeout_ms())
         .with_validate_only(args.dry_run)
         .with_feature_updates(updates.collect());
-    let answer = cluster.ask(&request).await?;
-    cluster.check("no level was changed", answer.error_code, &answer.error_message)?;
+    let response = cluster.ask(&request).await?;
+    cluster.check("no level was changed", response.error_code, &response.error_message)?;
     // Apache Kafka before 4.0 returns a result for each feature.
-    let mut results = answer.results.iter();
+    let mut results = response.results.iter();
     results.try_for_each(|one| cluster.check("no level was changed", one.error_code, &one.error_message))
 }

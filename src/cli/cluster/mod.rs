@@ -14,9 +14,8 @@ use self::snapshot::{BrokerProblem, ClusterSnapshot, Disk};
 use super::prelude::*;
 use super::topic::list::is_under_replicated;
 use super::topic::undelete::logs_to_undelete;
-use crate::broker::context::health::ProblemKind;
-use crate::broker::reports::status::Sample;
 use crate::client::messages::metadata_response::MetadataResponsePartition;
+use crate::client::reports::{ProblemKind, Sample};
 
 /// Options of `ketcd cluster`.
 #[derive(Debug, clap::Args)]

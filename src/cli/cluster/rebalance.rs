@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use crate::broker::controller::balance::REBALANCE;
-use crate::broker::controller::rebalance_preview::RebalancePreview;
 use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
-use crate::client::reports::PREVIEW_ENTRY;
+use crate::client::reports::{PREVIEW_ENTRY, RebalancePreview};
 
 /// Options of `ketcd cluster rebalance`.
 #[derive(Debug, clap::Args)]
@@ -32,7 +31,7 @@ pub struct RebalanceArgs {
 /// Runs the command.
 pub async fn run(args: RebalanceArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.common.connect).await?;
-    let before = outlook(&mut cluster).await?;
+    let before = preview(&mut cluster).await?;
     if !args.dry_run {
         cluster.alter_configs(&Resource::AllBrokers, [(REBALANCE, Some("true"))]).await?;
     }
@@ -46,7 +45,7 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
     };
     let mut progress = Progress::default();
     let done = retry(limit, async || {
-        let now = outlook(&mut cluster).await?;
+        let now = preview(&mut cluster).await?;
         if !now.asked {
             return Ok(now);
         }
@@ -59,12 +58,12 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
 }
 
 /// The planned moves, as reported by any broker.
-async fn outlook(cluster: &mut Cluster) -> Outcome<RebalancePreview> {
+async fn preview(cluster: &mut Cluster) -> Outcome<RebalancePreview> {
     let mut last = CliError::failure("no broker is in the cluster");
     // A broker reports only its own configuration, and one may be down.
     for id in cluster.brokers().await? {
         match asked(cluster, id).await {
-            Ok(outlook) => return Ok(outlook),
+            Ok(preview) => return Ok(preview),
             Err(error) => last = error,
         }
     }
@@ -73,14 +72,14 @@ async fn outlook(cluster: &mut Cluster) -> Outcome<RebalancePreview> {
 
 async fn asked(cluster: &mut Cluster, id: i32) -> Outcome<RebalancePreview> {
     let value = cluster.broker(id).await?.broker_config_entry(id, PREVIEW_ENTRY).await?;
-    let outlook = value.and_then(|value| serde_json::from_str(&value).ok());
-    outlook.ok_or_else(|| {
+    let preview = value.and_then(|value| serde_json::from_str(&value).ok());
+    preview.ok_or_else(|| {
         CliError::failure(format!("broker {id} does not report what would move: it runs another version"))
     })
 }
 
-fn sentence(outlook: &RebalancePreview, dry_run: bool) -> String {
-    let RebalancePreview { partitions, copies, leaders, .. } = outlook;
+fn sentence(preview: &RebalancePreview, dry_run: bool) -> String {
+    let RebalancePreview { partitions, copies, leaders, .. } = preview;
     if *partitions == 0 && *leaders == 0 {
         return "replicas and leaders are balanced already".to_owned();
     }
@@ -90,7 +89,7 @@ fn sentence(outlook: &RebalancePreview, dry_run: bool) -> String {
     if *leaders > 0 {
         sentence += &format!(", {} {verb} another preferred leader", count(*leaders, "partition"));
     }
-    match partitions.saturating_sub(outlook.moves.len()) {
+    match partitions.saturating_sub(preview.moves.len()) {
         0 => sentence,
         more => sentence + &format!("; not listed: {more}"),
     }
@@ -103,8 +102,8 @@ mod tests {
     #[test]
     fn sentence_counts_copies_and_leader_changes() {
         let printed = |partitions, copies, leaders, dry_run| {
-            let outlook = RebalancePreview { partitions, copies, leaders, ..RebalancePreview::default() };
-            sentence(&outlook, dry_run)
+            let preview = RebalancePreview { partitions, copies, leaders, ..RebalancePreview::default() };
+            sentence(&preview, dry_run)
         };
         assert_eq!(printed(0, 0, 0, true), "replicas and leaders are balanced already");
         assert_eq!(

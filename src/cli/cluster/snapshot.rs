@@ -6,14 +6,12 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::traffic::status_of;
-use crate::broker::admin::undelete::DeletedTopic;
-use crate::broker::reports::status::Status;
 use crate::cli::prelude::*;
 use crate::cli::topic::list::is_under_replicated;
 use crate::cli::topic::reassign::running::running;
 use crate::cli::topic::undelete::deleted;
 use crate::client::admin::configs::Resource;
-use crate::client::reports::{PROBLEMS_ENTRY, WARNINGS_ENTRY};
+use crate::client::reports::{DeletedTopic, PROBLEMS_ENTRY, Status, WARNINGS_ENTRY};
 
 /// Topics in one DescribeConfigs request.
 const TOPICS_PER_REQUEST: usize = 1_000;
@@ -138,8 +136,8 @@ pub async fn collect_snapshot(cluster: &mut Cluster) -> Outcome<ClusterSnapshot>
 async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot) -> Outcome {
     let peer = cluster.broker(id).await?;
     if peer.serves::<DescribeLogDirsRequest>() {
-        let answer = peer.call(&DescribeLogDirsRequest::default().with_topics(None)).await?;
-        seen.disks.insert(id, answer.results.iter().map(Disk::of).collect());
+        let response = peer.call(&DescribeLogDirsRequest::default().with_topics(None)).await?;
+        seen.disks.insert(id, response.results.iter().map(Disk::of).collect());
     }
     if peer.serves::<DescribeConfigsRequest>() {
         // Older brokers and Apache Kafka have no such entries.
@@ -167,8 +165,8 @@ async fn fenced(cluster: &mut Cluster) -> Outcome<BTreeMap<i32, (String, i32)>> 
         return Ok(BTreeMap::new());
     }
     let request = DescribeClusterRequest::default().with_endpoint_type(1).with_include_fenced_brokers(true);
-    let answer = peer.call_at(&request, WITH_FENCED).await?;
-    let fenced = answer.brokers.iter().filter(|broker| broker.is_fenced);
+    let response = peer.call_at(&request, WITH_FENCED).await?;
+    let fenced = response.brokers.iter().filter(|broker| broker.is_fenced);
     Ok(fenced.map(|broker| (broker.broker_id.0, (broker.host.to_string(), broker.port))).collect())
 }
 

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::broker::reports::status::{Sample, Status};
 use crate::cli::prelude::*;
-use crate::client::reports::STATUS_ENTRY;
+use crate::client::reports::{STATUS_ENTRY, Sample, Status};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\

@@ -42,9 +42,9 @@ pub async fn run(args: UnregisterArgs) -> Outcome {
         confirm(args.yes, &format!("unregister broker {}, which may have {logs}", args.broker))?;
     }
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(args.broker));
-    let answer = cluster.ask(&request).await?;
+    let response = cluster.ask(&request).await?;
     let what = format_args!("broker {} was not unregistered", args.broker);
-    cluster.check(what, answer.error_code, &answer.error_message)?;
+    cluster.check(what, response.error_code, &response.error_message)?;
     message!("broker {} is unregistered", args.broker);
     Ok(())
 }

@@ -20,17 +20,18 @@ pub async fn committed(cluster: &mut Cluster, group: &str) -> Outcome<Offsets> {
             OffsetFetchRequest::default().with_group_id(group_id(group)).with_topics(None)
         }
     };
-    let code =
-        |answer: &OffsetFetchResponse| answer.groups.first().map_or(answer.error_code, |it| it.error_code);
-    let answer = cluster.call_coordinator(Kind::Group, group, request, code).await?;
-    if code(&answer) != ErrorCode::GroupIdNotFound.code() {
-        cluster.check(format_args!("offsets of group {group:?}"), code(&answer), &None)?;
+    let code = |response: &OffsetFetchResponse| {
+        response.groups.first().map_or(response.error_code, |it| it.error_code)
+    };
+    let response = cluster.call_coordinator(Kind::Group, group, request, code).await?;
+    if code(&response) != ErrorCode::GroupIdNotFound.code() {
+        cluster.check(format_args!("offsets of group {group:?}"), code(&response), &None)?;
     }
-    let old = answer.topics.iter().flat_map(|topic| {
+    let old = response.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(|p| (topic.name.to_string(), p.partition_index, p.committed_offset, p.error_code))
     });
-    let new = answer.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| {
+    let new = response.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(|p| (topic.name.to_string(), p.partition_index, p.committed_offset, p.error_code))
     });
@@ -46,8 +47,8 @@ pub async fn committed(cluster: &mut Cluster, group: &str) -> Outcome<Offsets> {
 
 /// Commits `offsets` for a group without members.
 pub async fn commit(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
-    let answer = commit_as(cluster, group, ("", -1), offsets).await?;
-    for topic in &answer.topics {
+    let response = commit_as(cluster, group, ("", -1), offsets).await?;
+    for topic in &response.topics {
         for partition in &topic.partitions {
             let what =
                 format!("the offset of {}-{} was not moved", topic.name.as_str(), partition.partition_index);
@@ -62,8 +63,8 @@ pub async fn commit(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Ou
 }
 
 /// The first error code in the response to a commit.
-pub fn first_code(answer: &OffsetCommitResponse) -> i16 {
-    let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
+pub fn first_code(response: &OffsetCommitResponse) -> i16 {
+    let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
     codes.find(|code| *code != ErrorCode::None.code()).unwrap_or_default()
 }
 

@@ -79,9 +79,9 @@ async fn delete_group(cluster: &mut Cluster, name: &str, dry_run: bool) -> Outco
     let offsets = group.offsets(cluster).await?.values().map(|partitions| partitions.len()).sum();
     if !dry_run {
         let request = |_| DeleteGroupsRequest::default().with_groups_names(vec![group_id(name)]);
-        let code = |answer: &DeleteGroupsResponse| answer.results.first().map_or(0, |it| it.error_code);
-        let answer = cluster.call_coordinator(Kind::Group, name, request, code).await?;
-        cluster.check(format_args!("group {name:?} was not deleted"), code(&answer), &None)?;
+        let code = |response: &DeleteGroupsResponse| response.results.first().map_or(0, |it| it.error_code);
+        let response = cluster.call_coordinator(Kind::Group, name, request, code).await?;
+        cluster.check(format_args!("group {name:?} was not deleted"), code(&response), &None)?;
     }
     Ok(Deleted { group: name.to_owned(), topic: None, offsets, deleted: !dry_run })
 }
@@ -125,9 +125,10 @@ async fn delete_committed(cluster: &mut Cluster, name: &str, committed: &Offsets
         });
         OffsetDeleteRequest::default().with_group_id(group_id(name)).with_topics(topics.collect())
     };
-    let answer = cluster.call_coordinator(Kind::Group, name, request, |answer| answer.error_code).await?;
-    cluster.check(format_args!("offsets of group {name:?} were not deleted"), answer.error_code, &None)?;
-    for topic in &answer.topics {
+    let response =
+        cluster.call_coordinator(Kind::Group, name, request, |response| response.error_code).await?;
+    cluster.check(format_args!("offsets of group {name:?} were not deleted"), response.error_code, &None)?;
+    for topic in &response.topics {
         for one in &topic.partitions {
             let partition = format_args!("{}-{}", topic.name.as_str(), one.partition_index);
             let what = format!("the offset of {partition} was not deleted");

@@ -54,10 +54,10 @@ pub async fn run(args: ListArgs) -> Outcome {
 pub async fn list(cluster: &mut Cluster) -> Outcome<Vec<ListedGroup>> {
     let request = |_| ListGroupsRequest::default();
     let mut groups: Vec<ListedGroup> = Vec::new();
-    for (coordinator, answer) in
-        cluster.call_coordinators(Kind::Group, request, |answer| answer.error_code).await?
+    for (coordinator, response) in
+        cluster.call_coordinators(Kind::Group, request, |response| response.error_code).await?
     {
-        groups.extend(answer.groups.into_iter().map(|group| ListedGroup {
+        groups.extend(response.groups.into_iter().map(|group| ListedGroup {
             group: group.group_id.to_string(),
             kind: group.group_type.to_string(),
             state: group.group_state.to_string(),

@@ -93,19 +93,19 @@ pub async fn describe(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group
     if cluster.first.serves::<ConsumerGroupDescribe>() {
         let request =
             |_| ConsumerGroupDescribe { groups: vec![name.into()], include_authorized_operations: false };
-        let answer = cluster.call_coordinator(Kind::Group, name, request, |answer| {
-            answer.groups.first().map_or(0, |group| group.error.code())
+        let response = cluster.call_coordinator(Kind::Group, name, request, |response| {
+            response.groups.first().map_or(0, |group| group.error.code())
         });
-        if let Some(found) = answer.await?.groups.into_iter().find(|found| is_found(found.error)) {
+        if let Some(found) = response.await?.groups.into_iter().find(|found| is_found(found.error)) {
             cluster.check(what, found.error.code(), &found.message.as_deref().map(text))?;
             return Ok(Some(of_consumer(&found, cluster.coordinator(Kind::Group, name).await?)));
         }
     }
     let request = |_| DescribeGroupsRequest::default().with_groups(vec![group_id(name)]);
-    let answer = cluster.call_coordinator(Kind::Group, name, request, |answer| {
-        answer.groups.first().map_or(0, |group| group.error_code)
+    let response = cluster.call_coordinator(Kind::Group, name, request, |response| {
+        response.groups.first().map_or(0, |group| group.error_code)
     });
-    let Some(found) = answer.await?.groups.into_iter().next() else { return Ok(None) };
+    let Some(found) = response.await?.groups.into_iter().next() else { return Ok(None) };
     // Up to version 5 a missing group is reported as Dead.
     if found.error_code == ErrorCode::GroupIdNotFound.code() || found.group_state.as_str() == "Dead" {
         return describe_share(cluster, name).await;
@@ -120,10 +120,10 @@ async fn describe_share(cluster: &mut Cluster, name: &str) -> Outcome<Option<Gro
         return Ok(None);
     }
     let request = |_| ShareGroupDescribe { groups: vec![name.into()], include_authorized_operations: false };
-    let answer = cluster.call_coordinator(Kind::Group, name, request, |answer| {
-        answer.groups.first().map_or(0, |group| group.error.code())
+    let response = cluster.call_coordinator(Kind::Group, name, request, |response| {
+        response.groups.first().map_or(0, |group| group.error.code())
     });
-    let Some(found) = answer.await?.groups.into_iter().find(|found| is_found(found.error)) else {
+    let Some(found) = response.await?.groups.into_iter().find(|found| is_found(found.error)) else {
         return Ok(None);
     };
     cluster.check(format!("group {name:?}"), found.error.code(), &found.message.as_deref().map(text))?;

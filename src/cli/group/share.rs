@@ -18,11 +18,11 @@ pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offse
     let request = |_| DescribeShareGroupOffsets {
         groups: vec![DescribeOffsetsOfGroup { group: group.into(), topics: None }],
     };
-    let answer = cluster.call_coordinator(Kind::Group, group, request, |answer| {
-        answer.groups.first().map_or(0, |it| it.error.code())
+    let response = cluster.call_coordinator(Kind::Group, group, request, |response| {
+        response.groups.first().map_or(0, |it| it.error.code())
     });
     let (mut offsets, mut lags) = (Offsets::new(), Lags::new());
-    for described in answer.await?.groups {
+    for described in response.await?.groups {
         check(cluster, format!("offsets of group {group:?}"), described.error, described.message)?;
         for topic in described.topics {
             for one in topic.partitions {
@@ -43,9 +43,15 @@ pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offse
 pub async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
     let topics = offsets.iter().map(|(topic, of)| (topic.as_str().into(), of.clone().into_iter().collect()));
     let request = |_| AlterShareGroupOffsets { group: group.into(), topics: topics.clone().collect() };
-    let answer = cluster.call_coordinator(Kind::Group, group, request, |answer| answer.error.code()).await?;
-    check(cluster, format!("the offsets of group {group:?} were not moved"), answer.error, answer.message)?;
-    for topic in answer.topics {
+    let response =
+        cluster.call_coordinator(Kind::Group, group, request, |response| response.error.code()).await?;
+    check(
+        cluster,
+        format!("the offsets of group {group:?} were not moved"),
+        response.error,
+        response.message,
+    )?;
+    for topic in response.topics {
         for one in topic.partitions {
             let what = format!("the offset of {}-{} was not moved", topic.name, one.index);
             check(cluster, what, one.error, one.message)?;
@@ -58,9 +64,10 @@ pub async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Out
 pub async fn delete(cluster: &mut Cluster, group: &str, topics: &[String]) -> Outcome {
     let topics = topics.iter().map(|topic| NamedTopic { name: topic.as_str().into() });
     let request = |_| DeleteShareGroupOffsets { group: group.into(), topics: topics.clone().collect() };
-    let answer = cluster.call_coordinator(Kind::Group, group, request, |answer| answer.error.code()).await?;
-    check(cluster, format!("offsets of group {group:?} were not deleted"), answer.error, answer.message)?;
-    for topic in answer.topics.into_iter().filter(|it| it.error != ErrorCode::UnknownTopicOrPartition) {
+    let response =
+        cluster.call_coordinator(Kind::Group, group, request, |response| response.error.code()).await?;
+    check(cluster, format!("offsets of group {group:?} were not deleted"), response.error, response.message)?;
+    for topic in response.topics.into_iter().filter(|it| it.error != ErrorCode::UnknownTopicOrPartition) {
         let what = format!("the offsets of {} were not deleted", topic.name);
         check(cluster, what, topic.error, topic.message)?;
     }

@@ -25,7 +25,7 @@ const RATE_MIN: f64 = 500.0;
 pub async fn echo(rate: Option<f64>, size: usize) -> Outcome<Option<LatencySummary>> {
     let listener = TcpListener::bind(("127.0.0.1", 0))?;
     let address = listener.local_addr()?.to_string();
-    std::thread::spawn(move || listener.accept().map(|(socket, _)| answer(socket)));
+    std::thread::spawn(move || listener.accept().map(|(socket, _)| respond(socket)));
     let mut peer =
         BrokerConn::connect_bare(&ClientSecurity::default(), &address, CLIENT_ID, Duration::from_secs(5))
             .await?;
@@ -50,7 +50,7 @@ pub async fn echo(rate: Option<f64>, size: usize) -> Outcome<Option<LatencySumma
 }
 
 /// Responds to each message of one connection until it closes.
-fn answer(mut socket: TcpStream) -> std::io::Result<()> {
+fn respond(mut socket: TcpStream) -> std::io::Result<()> {
     socket.set_nodelay(true)?;
     let mut reply = u32::try_from(RESPONSE_BYTES).unwrap_or_default().to_be_bytes().to_vec();
     reply.resize(RESPONSE_BYTES + 4, 0);

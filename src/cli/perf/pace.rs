@@ -51,8 +51,8 @@ impl Schedule {
 
     /// The intended time of this task's request with number `index`.
     pub fn moment(&self, index: u32) -> Duration {
-        let turn = f64::from(index) * f64::from(self.shares) + f64::from(self.share);
-        self.start + Duration::from_secs_f64(turn / self.rate)
+        let number = f64::from(index) * f64::from(self.shares) + f64::from(self.share);
+        self.start + Duration::from_secs_f64(number / self.rate)
     }
 }
 

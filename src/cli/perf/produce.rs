@@ -175,11 +175,11 @@ impl PerfProducer {
 }
 
 /// Fails if the records were not written.
-fn check_response(mut answer: Bytes, version: i16) -> Outcome {
-    let decoded = ResponseHeader::decode(&mut answer, ProduceResponse::header_version(version))
-        .and_then(|_| ProduceResponse::decode(&mut answer, version));
-    let answer = decoded
+fn check_response(mut response: Bytes, version: i16) -> Outcome {
+    let decoded = ResponseHeader::decode(&mut response, ProduceResponse::header_version(version))
+        .and_then(|_| ProduceResponse::decode(&mut response, version));
+    let response = decoded
         .map_err(|error| CliError::failure(format!("a Produce response cannot be decoded: {error}")))?;
-    let mut results = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     results.try_for_each(|result| check("produce", result.error_code, None))
 }

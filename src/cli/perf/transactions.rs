@@ -92,9 +92,9 @@ impl<'a> Producer<'a> {
         records: usize,
     ) -> Outcome<Self> {
         let init = |_| producer_id_request(Some(id), 60_000);
-        let answer =
-            cluster.call_coordinator(Kind::Transaction, id, init, |answer| answer.error_code).await?;
-        cluster.check("init", answer.error_code, &None)?;
+        let response =
+            cluster.call_coordinator(Kind::Transaction, id, init, |response| response.error_code).await?;
+        cluster.check("init", response.error_code, &None)?;
         let mut leaders = Vec::new();
         for (leader, partitions) in by_leader(topic) {
             leaders.push(Leader { peer: cluster.open(leader).await?, topic, partitions });
@@ -102,8 +102,8 @@ impl<'a> Producer<'a> {
         let coordinator = cluster.coordinator(Kind::Transaction, id).await?;
         Ok(Self {
             id: TransactionalId(text(id)),
-            producer: answer.producer_id,
-            epoch: answer.producer_epoch,
+            producer: response.producer_id,
+            epoch: response.producer_epoch,
             coordinator: cluster.open(coordinator).await?,
             leaders,
             value,
@@ -146,12 +146,12 @@ impl<'a> Producer<'a> {
             .with_producer_epoch(self.epoch)
             .with_committed(true);
         loop {
-            let answer = self.coordinator.call_at(&request, END_VERSION).await?;
-            if must_wait(answer.error_code) {
+            let response = self.coordinator.call_at(&request, END_VERSION).await?;
+            if must_wait(response.error_code) {
                 continue;
             }
-            check("commit", answer.error_code, None)?;
-            (self.producer, self.epoch) = (answer.producer_id, answer.producer_epoch);
+            check("commit", response.error_code, None)?;
+            (self.producer, self.epoch) = (response.producer_id, response.producer_epoch);
             return Ok(());
         }
     }
@@ -166,8 +166,8 @@ impl Leader<'_> {
             let request = produce_request(self.topic, Acks::All, 30_000, batches);
             let request = request.with_transactional_id(Some(id.clone()));
             let version = self.peer.version_of::<ProduceRequest>()?.min(version_max(self.topic));
-            let answer = self.peer.call_at(&request, version).await?;
-            let results = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+            let response = self.peer.call_at(&request, version).await?;
+            let results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
             let codes: BTreeMap<i32, i16> = results.map(|result| (result.index, result.error_code)).collect();
             missing.retain(|partition| codes.get(partition).is_some_and(|code| must_wait(*code)));
             codes

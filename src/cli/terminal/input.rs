@@ -57,9 +57,9 @@ pub fn confirm(yes: bool, what: &str) -> Outcome {
         return Ok(());
     }
     super::output::question(&format!("{what}? [y/N] "));
-    let mut answer = String::new();
-    std::io::stdin().lock().read_line(&mut answer)?;
-    if matches!(answer.trim(), "y" | "Y" | "yes") {
+    let mut response = String::new();
+    std::io::stdin().lock().read_line(&mut response)?;
+    if matches!(response.trim(), "y" | "Y" | "yes") {
         Ok(())
     } else {
         Err(CliError::failure("nothing was done"))

@@ -69,8 +69,8 @@ pub async fn create(
     dry_run: bool,
     output: OutputArgs,
 ) -> Outcome {
-    let answer = topics::create(&mut cluster.first, topics, dry_run).await?;
-    let results = answer.topics.iter().map(|topic| {
+    let response = topics::create(&mut cluster.first, topics, dry_run).await?;
+    let results = response.topics.iter().map(|topic| {
         let exists = topic.error_code == ErrorCode::TopicAlreadyExists.code();
         if !exists || !if_not_exists {
             let what = format_args!("topic {:?} was not created", topic.name.as_str());

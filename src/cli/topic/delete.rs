@@ -72,11 +72,11 @@ pub async fn run(args: DeleteArgs) -> Outcome {
         message!("{line}");
     }
     confirm(args.yes, &what)?;
-    let answer = topics::delete(&mut cluster.first, &names, &ids).await?;
+    let response = topics::delete(&mut cluster.first, &names, &ids).await?;
     if args.now {
-        purge_deleted(&mut cluster, &answer).await?;
+        purge_deleted(&mut cluster, &response).await?;
     }
-    let results = answer.responses.iter().map(|result| {
+    let results = response.responses.iter().map(|result| {
         let id = || encode_uuid(result.topic_id);
         let name = result.name.as_ref().map_or_else(id, |name| name.to_string());
         let is_missing = result.error_code == ErrorCode::UnknownTopicOrPartition.code();
@@ -128,8 +128,8 @@ async fn describe(cluster: &mut Cluster, names: &[String], ids: &[TopicId]) -> V
 }
 
 /// Makes the deletion of these topics final, where the cluster has kept them. Others have nothing left, and report the topics as unknown.
-async fn purge_deleted(cluster: &mut Cluster, answer: &DeleteTopicsResponse) -> Outcome {
-    let deleted = answer.responses.iter().filter(|result| result.error_code == ErrorCode::None.code());
+async fn purge_deleted(cluster: &mut Cluster, response: &DeleteTopicsResponse) -> Outcome {
+    let deleted = response.responses.iter().filter(|result| result.error_code == ErrorCode::None.code());
     let ids: Vec<TopicId> = deleted.filter_map(|result| TopicId::new(result.topic_id)).collect();
     if ids.is_empty() {
         return Ok(());

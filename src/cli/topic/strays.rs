@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::create::create;
 use super::undelete;
 use crate::broker::admin::adoption::TOPIC_ID_CONFIG;
-use crate::broker::strays::StrayLog;
 use crate::cli::prelude::*;
 use crate::client::admin::topics::new_topic;
-use crate::client::reports::STRAYS_ENTRY;
+use crate::client::reports::{STRAYS_ENTRY, StrayLog};
 use crate::types::TopicId;
 
 /// Options of `ketcd topic strays`.

@@ -65,8 +65,8 @@ pub async fn run(args: TrimArgs) -> Outcome {
         DeleteRecordsRequest::default().with_timeout_ms(timeout_ms).with_topics(topics)
     };
     let mut trimmed = Vec::new();
-    for answer in cluster.call_leaders(&topic, request).await? {
-        for result in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+    for response in cluster.call_leaders(&topic, request).await? {
+        for result in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let what = format_args!("{}-{} was not trimmed", args.topic, result.partition_index);
             cluster.check(what, result.error_code, &None)?;
             trimmed.push(Trimmed { partition: result.partition_index, start_offset: result.low_watermark });

@@ -4,10 +4,9 @@ use jiff::Timestamp;
 
 use super::create::create;
 use crate::broker::admin::adoption::TOPIC_ID_CONFIG;
-use crate::broker::admin::undelete::{DeletedTopic, KeptLogs};
 use crate::cli::prelude::*;
 use crate::client::admin::topics::new_topic;
-use crate::client::reports::DELETED_TOPICS_ENTRY;
+use crate::client::reports::{DELETED_TOPICS_ENTRY, DeletedTopic, KeptLogs};
 use crate::types::TopicId;
 
 /// Options of `ketcd topic undelete`.
@@ -138,12 +137,13 @@ pub async fn list(cluster: &mut Cluster, output: OutputArgs) -> Outcome {
 pub async fn deleted(cluster: &mut Cluster) -> Outcome<Vec<DeletedTopic>> {
     let mut listed = Err(CliError::new(Exit::Temporary, "the cluster has no brokers"));
     for broker in cluster.brokers().await? {
-        let answer: Outcome<Vec<DeletedTopic>> =
+        let response: Outcome<Vec<DeletedTopic>> =
             cluster.listed_by(broker, DELETED_TOPICS_ENTRY, "deleted topics").await;
         // During an upgrade, another broker may know where the logs are.
-        let is_complete = answer.as_ref().is_ok_and(|topics| topics.iter().all(|topic| topic.logs.is_some()));
-        if answer.is_ok() || listed.is_err() {
-            listed = answer;
+        let is_complete =
+            response.as_ref().is_ok_and(|topics| topics.iter().all(|topic| topic.logs.is_some()));
+        if response.is_ok() || listed.is_err() {
+            listed = response;
         }
         if is_complete {
             break;

@@ -97,10 +97,10 @@ async fn sizes(cluster: &mut Cluster) -> Outcome<ByPartition<u64>> {
     let request = DescribeLogDirsRequest::default().with_topics(None);
     let requests = cluster.brokers().await?.into_iter().map(|broker| (broker, request.clone())).collect();
     let mut sizes = ByPartition::new();
-    for (broker, answer) in cluster.call_brokers(requests, i16::MAX).await {
-        let answer = answer?;
-        check(format_args!("the sizes of broker {broker}"), answer.error_code, None)?;
-        for topic in answer.results.iter().flat_map(|directory| &directory.topics) {
+    for (broker, response) in cluster.call_brokers(requests, i16::MAX).await {
+        let response = response?;
+        check(format_args!("the sizes of broker {broker}"), response.error_code, None)?;
+        for topic in response.results.iter().flat_map(|directory| &directory.topics) {
             for one in &topic.partitions {
                 *sizes.entry((topic.name.to_string(), one.partition_index)).or_default() +=
                     one.partition_size.max(0).unsigned_abs();

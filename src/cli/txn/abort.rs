@@ -45,8 +45,8 @@ async fn abort(cluster: &mut Cluster, id: &str) -> Outcome<String> {
     let request = |_| producer_id_request(Some(id), before.timeout_ms);
     // The request is refused while the markers of the aborted transaction are being written.
     retry(Some(cluster.timeout), async || {
-        let answer = cluster.call_coordinator(Kind::Transaction, id, request, |it| it.error_code).await?;
-        cluster.check(format_args!("the transaction of {id:?} was not aborted"), answer.error_code, &None)
+        let response = cluster.call_coordinator(Kind::Transaction, id, request, |it| it.error_code).await?;
+        cluster.check(format_args!("the transaction of {id:?} was not aborted"), response.error_code, &None)
     })
     .await?;
     Ok(before.state)

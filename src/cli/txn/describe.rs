@@ -57,11 +57,11 @@ pub async fn run(args: DescribeArgs) -> Outcome {
 pub async fn describe(cluster: &mut Cluster, id: &str) -> Outcome<Described> {
     let request =
         |_| DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(id))]);
-    let code = |answer: &DescribeTransactionsResponse| {
-        answer.transaction_states.first().map_or(0, |state| state.error_code)
+    let code = |response: &DescribeTransactionsResponse| {
+        response.transaction_states.first().map_or(0, |state| state.error_code)
     };
-    let mut answer = cluster.call_coordinator(Kind::Transaction, id, request, code).await?;
-    let state = answer.transaction_states.pop().unwrap_or_default();
+    let mut response = cluster.call_coordinator(Kind::Transaction, id, request, code).await?;
+    let state = response.transaction_states.pop().unwrap_or_default();
     cluster
         .check(format_args!("transactional id {id:?}"), state.error_code, &None)
         .map_err(|error| error.help("list the transactional ids: ketcd txn list"))?;

@@ -84,9 +84,9 @@ async fn open_transactions(cluster: &mut Cluster, topics: &[String]) -> Outcome<
                 .with_partition_indexes(partitions);
             DescribeProducersRequest::default().with_topics(vec![topic])
         };
-        let answers = cluster.call_leaders(&topic, request).await?;
+        let responses = cluster.call_leaders(&topic, request).await?;
         for partition in
-            answers.into_iter().flat_map(|answer| answer.topics).flat_map(|topic| topic.partitions)
+            responses.into_iter().flat_map(|response| response.topics).flat_map(|topic| topic.partitions)
         {
             let what = format_args!("the producers of {name}-{}", partition.partition_index);
             cluster.check(what, partition.error_code, &None)?;
@@ -115,9 +115,10 @@ async fn known_partitions(
     let producers: BTreeSet<i64> = open.iter().map(|one| one.producer_id).collect();
     let filters: Vec<ProducerId> = producers.into_iter().map(ProducerId).collect();
     let request = |_| ListTransactionsRequest::default().with_producer_id_filters(filters.clone());
-    let listed = cluster.call_coordinators(Kind::Transaction, request, |answer| answer.error_code).await?;
+    let listed =
+        cluster.call_coordinators(Kind::Transaction, request, |response| response.error_code).await?;
     let mut known = BTreeSet::new();
-    for one in listed.into_iter().flat_map(|(_, answer)| answer.transaction_states) {
+    for one in listed.into_iter().flat_map(|(_, response)| response.transaction_states) {
         let described = describe(cluster, &one.transactional_id).await?;
         known.extend(described.partitions.into_iter().map(|partition| (described.producer_id, partition)));
     }
@@ -138,8 +139,8 @@ async fn abort(cluster: &mut Cluster, one: &OpenTransaction) -> Outcome {
             .with_topics(vec![topic.with_partition_indexes(partitions)]);
         WriteTxnMarkersRequest::default().with_markers(vec![marker])
     };
-    for answer in cluster.call_leaders(&topic, request).await? {
-        let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
+    for response in cluster.call_leaders(&topic, request).await? {
+        let topics = response.markers.iter().flat_map(|marker| &marker.topics);
         for partition in topics.flat_map(|topic| &topic.partitions) {
             let what = format_args!("the transaction in {}-{} was not aborted", one.topic, one.partition);
             cluster.check(what, partition.error_code, &None)?;

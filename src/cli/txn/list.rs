@@ -43,10 +43,10 @@ pub async fn run(args: ListArgs) -> Outcome {
         ListTransactionsRequest::default().with_state_filters(states).with_duration_filter(ms)
     };
     let mut listed: Vec<ListedTransaction> = Vec::new();
-    for (coordinator, answer) in
-        cluster.call_coordinators(Kind::Transaction, request, |answer| answer.error_code).await?
+    for (coordinator, response) in
+        cluster.call_coordinators(Kind::Transaction, request, |response| response.error_code).await?
     {
-        listed.extend(answer.transaction_states.into_iter().map(|one| ListedTransaction {
+        listed.extend(response.transaction_states.into_iter().map(|one| ListedTransaction {
             transactional_id: one.transactional_id.to_string(),
             state: one.transaction_state.to_string(),
             producer_id: one.producer_id.0,

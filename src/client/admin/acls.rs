@@ -42,9 +42,9 @@ pub async fn list(peer: &mut BrokerConn, filter: &Filter<'_>) -> Result<Vec<Acl>
         .with_host_filter(None)
         .with_operation(ANY)
         .with_permission_type(ANY);
-    let answer = peer.call(&request).await?;
-    peer.check("the ACLs cannot be listed", answer.error_code, &answer.error_message)?;
-    let rules = answer.resources.iter().flat_map(|of| {
+    let response = peer.call(&request).await?;
+    peer.check("the ACLs cannot be listed", response.error_code, &response.error_message)?;
+    let rules = response.resources.iter().flat_map(|of| {
         // A broker sends only the codes that the version of the request has.
         of.acls.iter().filter_map(|acl| {
             let resource = ResourcePattern {
@@ -73,8 +73,8 @@ pub async fn create(peer: &mut BrokerConn, (resource, entry): &Acl) -> Result<()
         .with_host(text(&entry.host))
         .with_operation(entry.operation.code())
         .with_permission_type(entry.permission.code());
-    let answer = peer.call(&CreateAclsRequest::default().with_creations(vec![creation])).await?;
-    answer
+    let response = peer.call(&CreateAclsRequest::default().with_creations(vec![creation])).await?;
+    response
         .results
         .iter()
         .try_for_each(|it| peer.check("the ACL was not added", it.error_code, &it.error_message))
@@ -99,9 +99,9 @@ pub async fn delete_all(peer: &mut BrokerConn, filter: &Filter<'_>) -> Result<us
 }
 
 async fn send_deletion(peer: &mut BrokerConn, filter: DeleteAclsFilter) -> Result<usize, AdminError> {
-    let answer = peer.call(&DeleteAclsRequest::default().with_filters(vec![filter])).await?;
+    let response = peer.call(&DeleteAclsRequest::default().with_filters(vec![filter])).await?;
     let mut deleted = 0;
-    for result in &answer.filter_results {
+    for result in &response.filter_results {
         peer.check("the ACLs were not deleted", result.error_code, &result.error_message)?;
         for rule in &result.matching_acls {
             peer.check("an ACL was not deleted", rule.error_code, &rule.error_message)?;

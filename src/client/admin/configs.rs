@@ -207,8 +207,8 @@ async fn send(
 ) -> Result<(), AdminError> {
     let (resources, changes): (Vec<_>, Vec<_>) = changes.into_iter().unzip();
     let request = IncrementalAlterConfigsRequest::default().with_resources(changes);
-    let answer = peer.call(&request.with_validate_only(validate_only)).await?;
-    let Some(failed) = answer.responses.iter().find(|result| result.error_code != 0) else { return Ok(()) };
+    let response = peer.call(&request.with_validate_only(validate_only)).await?;
+    let Some(failed) = response.responses.iter().find(|result| result.error_code != 0) else { return Ok(()) };
     let resource = resources.iter().find(|resource| resource.name() == failed.resource_name.as_str());
     let resource = resource.map_or_else(|| failed.resource_name.to_string(), ToString::to_string);
     let what = format_args!("configuration of {resource} was not changed");

@@ -26,9 +26,9 @@ pub async fn list(peer: &mut BrokerConn, entity: &QuotaEntity) -> Result<Quotas,
     });
     let components: Vec<_> = components.collect();
     let request = DescribeClientQuotasRequest::default().with_strict(!components.is_empty());
-    let answer = peer.call(&request.with_components(components)).await?;
-    peer.check("the quotas cannot be listed", answer.error_code, &answer.error_message)?;
-    let entries = answer.entries.unwrap_or_default().into_iter().map(|entry| {
+    let response = peer.call(&request.with_components(components)).await?;
+    peer.check("the quotas cannot be listed", response.error_code, &response.error_message)?;
+    let entries = response.entries.unwrap_or_default().into_iter().map(|entry| {
         let [user, client_id, ip] =
             [QuotaEntity::USER, QuotaEntity::CLIENT_ID, QuotaEntity::IP].map(|kind| {
                 let part = entry.entity.iter().find(|part| part.entity_type.as_str() == kind)?;
@@ -59,8 +59,8 @@ pub async fn alter(
     });
     let entry = EntryData::default().with_entity(parts.collect()).with_ops(changes.collect());
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
-    let answer = peer.call(&request.with_validate_only(validate_only)).await?;
-    answer
+    let response = peer.call(&request.with_validate_only(validate_only)).await?;
+    response
         .entries
         .iter()
         .try_for_each(|it| peer.check("the quota was not changed", it.error_code, &it.error_message))

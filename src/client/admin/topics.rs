@@ -97,10 +97,10 @@ pub async fn reassign(
     let topic =
         ReassignableTopic::default().with_name(topic_name(name)).with_partitions(partitions.collect());
     let request = AlterPartitionReassignmentsRequest::default().with_timeout_ms(peer.timeout_ms());
-    let answer = peer.call(&request.with_topics(vec![topic])).await?;
+    let response = peer.call(&request.with_topics(vec![topic])).await?;
     let what = format_args!("the replicas of {name} were not {done}");
-    peer.check(what, answer.error_code, &answer.error_message)?;
-    let errors = answer.responses.iter().flat_map(|topic| &topic.partitions).filter_map(|one| {
+    peer.check(what, response.error_code, &response.error_message)?;
+    let errors = response.responses.iter().flat_map(|topic| &topic.partitions).filter_map(|one| {
         let what = format_args!("the replicas of {name}-{} were not {done}", one.partition_index);
         peer.check(what, one.error_code, &one.error_message).err()
     });
@@ -120,7 +120,7 @@ pub async fn reassignments(
         ]
     });
     let request = ListPartitionReassignmentsRequest::default().with_timeout_ms(peer.timeout_ms());
-    let answer = peer.call(&request.with_topics(topics)).await?;
-    peer.check("the reassignments cannot be listed", answer.error_code, &answer.error_message)?;
-    Ok(answer.topics)
+    let response = peer.call(&request.with_topics(topics)).await?;
+    peer.check("the reassignments cannot be listed", response.error_code, &response.error_message)?;
+    Ok(response.topics)
 }

@@ -19,9 +19,9 @@ use crate::types::random;
 pub type Users = BTreeMap<String, BTreeSet<Hash>>;
 
 pub async fn list(peer: &mut BrokerConn) -> Result<Users, AdminError> {
-    let answer = peer.call(&DescribeUserScramCredentialsRequest::default()).await?;
-    peer.check("the users cannot be listed", answer.error_code, &answer.error_message)?;
-    let users = answer.results.iter().map(|result| {
+    let response = peer.call(&DescribeUserScramCredentialsRequest::default()).await?;
+    peer.check("the users cannot be listed", response.error_code, &response.error_message)?;
+    let users = response.results.iter().map(|result| {
         let hashes = result.credential_infos.iter().filter_map(|info| Hash::from_code(info.mechanism));
         (result.user.to_string(), hashes.collect())
     });

@@ -112,13 +112,13 @@ pub enum Goal {
 ///
 /// # Cost
 /// 10,000 partitions: some milliseconds for a few moves, up to 20 for all (release build, five brokers).
-pub fn plan(members: &[Member], partitions: &[PartitionAssignment], aim: Goal, most: usize) -> Plan {
+pub fn plan(members: &[Member], partitions: &[PartitionAssignment], goal: Goal, most: usize) -> Plan {
     let mut draft = Draft::new(members, partitions, most);
-    match aim {
+    match goal {
         Goal::Leave | Goal::Even => draft.empty_leaving(),
         Goal::Back => draft.move_back(),
     }
-    if aim == Goal::Even {
+    if goal == Goal::Even {
         draft.spread_over_racks();
         draft.even_replicas();
         if !draft.is_full() {

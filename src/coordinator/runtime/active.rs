@@ -33,7 +33,7 @@ pub(super) struct Target<'a> {
 
 /// The output of a step, which waits until the step is committed.
 struct Output<S: Shard> {
-    answers: Vec<(Ticket, S::Response)>,
+    responses: Vec<(Ticket, S::Response)>,
     tasks: Vec<S::Task>,
     /// When the responses started to wait.
     since: Duration,
@@ -85,7 +85,7 @@ impl<S: Shard> Active<S> {
     /// A shard whose state matches the log below `end`.
     pub fn new(shard: S, attempt: u64, end: Offset) -> Self {
         // No response may be sent before all replayed records are committed.
-        let loaded = Output { answers: Vec::new(), tasks: Vec::new(), since: Duration::ZERO };
+        let loaded = Output { responses: Vec::new(), tasks: Vec::new(), since: Duration::ZERO };
         Self {
             shard,
             timers: Timers::default(),
@@ -108,24 +108,24 @@ impl<S: Shard> Active<S> {
     /// Appends the records of a step and sends the responses that are ready. Returns what a new task has to wait for.
     pub fn finish_step(
         &mut self,
-        turn: CoordinatorResult<S>,
+        result: CoordinatorResult<S>,
         target: &Target<'_>,
         codec: Codec,
         wall_ms: Millis,
     ) -> Result<Option<Work>, ShardLogError> {
-        let batches = match batches::encode(&turn, wall_ms, codec, target.log.batch_bytes_max()) {
+        let batches = match batches::encode(&result, wall_ms, codec, target.log.batch_bytes_max()) {
             Ok(batches) => batches,
             Err(refused) => {
                 // A retry would fail as well for these requests.
-                for (ticket, _) in turn.answers {
+                for (ticket, _) in result.responses {
                     self.send(ticket, Err(ErrorCode::UnknownServerError));
                 }
                 return Err(refused);
             }
         };
-        if !batches.is_empty() || !turn.answers.is_empty() || !turn.tasks.is_empty() {
-            let CoordinatorResult { answers, tasks, .. } = turn;
-            self.queued.push_back((batches, Output { answers, tasks, since: target.now }));
+        if !batches.is_empty() || !result.responses.is_empty() || !result.tasks.is_empty() {
+            let CoordinatorResult { responses, tasks, .. } = result;
+            self.queued.push_back((batches, Output { responses, tasks, since: target.now }));
         }
         match self.waiting {
             Waiting::Nothing => return self.advance(target),
@@ -175,8 +175,8 @@ impl<S: Shard> Active<S> {
             }
             let Some((_, output)) = self.appended.pop_front() else { break };
             self.due.extend(output.tasks);
-            for (ticket, answer) in output.answers {
-                self.send(ticket, Ok(answer));
+            for (ticket, response) in output.responses {
+                self.send(ticket, Ok(response));
             }
         }
         Ok(None)
@@ -211,7 +211,7 @@ impl<S: Shard> Active<S> {
 
     /// When the oldest waiting response started to wait; `None` if none does.
     pub fn waiting_since(&self) -> Option<Duration> {
-        self.outputs().find(|output| !output.answers.is_empty()).map(|output| output.since)
+        self.outputs().find(|output| !output.responses.is_empty()).map(|output| output.since)
     }
 
     /// The steps that are not committed, oldest first.
@@ -225,7 +225,7 @@ impl<S: Shard> Active<S> {
         let queued = self.queued.iter_mut().map(|(_, output)| output);
         let output = self.appended.iter_mut().map(|(_, output)| output).chain(queued);
         let late =
-            output.take_while(|output| output.since <= until).flat_map(|output| output.answers.drain(..));
+            output.take_while(|output| output.since <= until).flat_map(|output| output.responses.drain(..));
         let late: Vec<Ticket> = late.map(|(ticket, _)| ticket).collect();
         for ticket in late {
             self.send(ticket, Err(ErrorCode::CoordinatorNotAvailable));
@@ -242,7 +242,7 @@ impl<S: Shard> Active<S> {
     /// Answers all requests that do not wait for the log with `code`.
     pub fn end_parked(&mut self, code: ErrorCode) {
         let decided: HashSet<Ticket> =
-            self.outputs().flat_map(|output| output.answers.iter().map(|(ticket, _)| *ticket)).collect();
+            self.outputs().flat_map(|output| output.responses.iter().map(|(ticket, _)| *ticket)).collect();
         let parked: Vec<Ticket> =
             self.requests.keys().filter(|ticket| !decided.contains(ticket)).copied().collect();
         for ticket in parked {

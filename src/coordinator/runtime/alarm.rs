@@ -31,9 +31,9 @@ impl Alarm {
     }
 
     /// Returns the next deadline, which `look` finds, and records that the task sleeps until then.
-    pub fn next(&self, look: impl FnOnce() -> Millis) -> Millis {
+    pub fn next(&self, inspect: impl FnOnce() -> Millis) -> Millis {
         self.wakes_at.store(NEVER, Ordering::SeqCst);
-        let next = look();
+        let next = inspect();
         self.wakes_at.store(next, Ordering::SeqCst);
         next
     }

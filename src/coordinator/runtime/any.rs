@@ -1,20 +1,20 @@
 //! The interface through which a broker runs a coordinator of any kind.
 
-use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use super::alarm::NEVER;
 use super::coordinator::{Coordinator, OwnedPartition};
-use super::numbers::Totals;
 use super::options::RuntimeOptions;
 use super::owned_partition::OwnedShard;
 use super::partitioner;
 use super::shard::Shard;
+use super::totals::Totals;
 use crate::metadata::image::ClusterImage;
 
 /// A coordinator of any kind.
@@ -131,7 +131,7 @@ impl<S: Shard> AnyCoordinator for Coordinator<S> {
 
     fn shard_counts(&self) -> (usize, usize) {
         let shards = self.shards.load();
-        let loaded = shards.values().filter(|shard| shard.look(|_| ()).is_some()).count();
+        let loaded = shards.values().filter(|shard| shard.inspect(|_| ()).is_some()).count();
         (shards.len(), loaded)
     }
 

@@ -22,21 +22,21 @@ const BATCH_OVERHEAD_BYTES: usize = 128;
 ///
 /// Errors: [`ShardLogError::TooLarge`] if one record alone is larger than `max_bytes`.
 pub(super) fn encode<S: Shard>(
-    turn: &CoordinatorResult<S>,
+    result: &CoordinatorResult<S>,
     wall_ms: Millis,
     codec: Codec,
     max_bytes: usize,
 ) -> Result<VecDeque<Bytes>, ShardLogError> {
     let mut batches = VecDeque::new();
-    if let Some(TransactionPart::Marker(producer, marker)) = turn.transaction {
+    if let Some(TransactionPart::Marker(producer, marker)) = result.transaction {
         batches.push_back(marker.batch(producer, wall_ms));
     }
-    if turn.records.is_empty() {
+    if result.records.is_empty() {
         return Ok(batches);
     }
     let empty = || {
         let builder = BatchBuilder::new().codec(codec, None);
-        match turn.transaction {
+        match result.transaction {
             // As `CoordinatorRuntime`: the sequence is always 0.
             Some(TransactionPart::Records(producer)) => builder
                 .producer(producer.id.get(), producer.epoch.get(), 0)
@@ -45,7 +45,7 @@ pub(super) fn encode<S: Shard>(
         }
     };
     let mut builder = empty();
-    for record in &turn.records {
+    for record in &result.records {
         let (key, value) = record.encode();
         let size = RECORD_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len);
         let too_large = ShardLogError::TooLarge { size_bytes: size, max_bytes };

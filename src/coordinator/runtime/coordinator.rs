@@ -96,7 +96,7 @@ impl<S: Shard> Coordinator<S> {
         question: A,
     ) -> impl Future<Output = Result<A::Response, ErrorCode>> + Send + 'static + use<A, S> {
         let asked = self.submit(index, question.into_command());
-        answer::<S, A>(asked, self.shared.options.name)
+        respond::<S, A>(asked, self.shared.options.name)
     }
 
     /// Asks every shard of this broker.
@@ -108,16 +108,16 @@ impl<S: Shard> Coordinator<S> {
     ) -> Result<Vec<A::Response>, ErrorCode> {
         let shards = self.shards.load_full();
         let asked: Vec<_> = shards.values().map(|shard| shard.ask(question.into_command())).collect();
-        let mut answers = Vec::with_capacity(asked.len());
+        let mut responses = Vec::with_capacity(asked.len());
         for asked in asked {
-            match answer::<S, A>(asked, self.shared.options.name).await {
-                Ok(answer) => answers.push(answer),
+            match respond::<S, A>(asked, self.shared.options.name).await {
+                Ok(response) => responses.push(response),
                 // The new leader has this shard.
                 Err(ErrorCode::NotCoordinator) => {}
                 Err(code) => return Err(code),
             }
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     fn submit(&self, index: i32, command: S::Command) -> Result<oneshot::Receiver<Reply<S>>, ErrorCode> {
@@ -138,15 +138,15 @@ impl<S: Shard> Coordinator<S> {
     }
 
     /// Calls `look` with each loaded shard, under its lock: `look` must be short.
-    pub fn look(&self, mut look: impl FnMut(&S)) {
+    pub fn inspect(&self, mut inspect: impl FnMut(&S)) {
         for shard in self.shards.load_full().values() {
-            shard.look(&mut look);
+            shard.inspect(&mut inspect);
         }
     }
 }
 
 /// Waits for the reply to a request and extracts the response.
-async fn answer<S: Shard, A: IntoCommand<S>>(
+async fn respond<S: Shard, A: IntoCommand<S>>(
     asked: Result<oneshot::Receiver<Reply<S>>, ErrorCode>,
     name: &'static str,
 ) -> Result<A::Response, ErrorCode> {

@@ -23,7 +23,6 @@ mod any;
 mod batches;
 mod coordinator;
 mod log;
-mod numbers;
 mod options;
 mod owned_partition;
 mod partitioner;
@@ -32,11 +31,11 @@ mod shared;
 #[cfg(test)]
 pub(crate) mod tests;
 mod timers;
+mod totals;
 
 pub use self::any::AnyCoordinator;
 pub use self::coordinator::{Coordinator, OwnedPartition};
 pub use self::log::{CoordinatorLog, ShardLogError};
-pub use self::numbers::Totals;
 pub use self::options::{InternalTopic, RuntimeOptions};
 pub(crate) use self::shard::ask;
 pub use self::shard::{
@@ -44,3 +43,4 @@ pub use self::shard::{
 };
 pub use self::shared::RunTask;
 pub use self::timers::Timers;
+pub use self::totals::Totals;

@@ -84,7 +84,7 @@ impl<S: Shard> OwnedShard<S> {
         self.deadline.load(Ordering::SeqCst)
     }
 
-    /// Whether the state was dropped for good.
+    /// Whether the state was dropped permanently.
     pub fn is_gone(&self) -> bool {
         matches!(&*self.state.lock(), State::Gone)
     }
@@ -104,7 +104,7 @@ impl<S: Shard> OwnedShard<S> {
             State::Active(active) if !self.shared.is_stopping() => active.wait(ticket, sender),
             state => return Err(state.refusal()),
         }
-        self.turn(state, |shard, context| shard.step(context, ticket, command));
+        self.run_step(state, |shard, context| shard.step(context, ticket, command));
         Ok(receiver)
     }
 
@@ -120,7 +120,7 @@ impl<S: Shard> OwnedShard<S> {
             return;
         }
         let has_new_image = self.has_new_image.swap(false, Ordering::SeqCst);
-        self.turn(state, |shard, context| {
+        self.run_step(state, |shard, context| {
             if has_new_image {
                 shard.image_changed(context);
             }
@@ -135,9 +135,9 @@ impl<S: Shard> OwnedShard<S> {
     }
 
     /// Calls `look` with the shard, if it is loaded.
-    pub fn look<T>(&self, look: impl FnOnce(&S) -> T) -> Option<T> {
+    pub fn inspect<T>(&self, inspect: impl FnOnce(&S) -> T) -> Option<T> {
         match &*self.state.lock() {
-            State::Active(active) => Some(look(&active.shard)),
+            State::Active(active) => Some(inspect(&active.shard)),
             State::Loading(_) | State::Gone => None,
         }
     }
@@ -159,14 +159,14 @@ impl<S: Shard> OwnedShard<S> {
     }
 
     /// Runs a step of an active shard. The lock is held from the step to the append.
-    fn turn(
+    fn run_step(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, State<S>>,
         step: impl FnOnce(&mut S, &mut Context<'_, S>),
     ) {
         let State::Active(active) = &mut *state else { return };
         let attempt = active.attempt;
-        let mut turn = CoordinatorResult::default();
+        let mut result = CoordinatorResult::default();
         let mut context: Context<'_, S> = Context {
             now: self.shared.now(),
             epoch: self.epoch,
@@ -174,13 +174,13 @@ impl<S: Shard> OwnedShard<S> {
             settings: &self.shared.settings.load(),
             image: &self.shared.image.load(),
             timers: &mut active.timers,
-            turn: &mut turn,
+            result: &mut result,
         };
         let wall_ms = context.now.wall_ms;
         let stepped = catch_unwind(AssertUnwindSafe(|| step(&mut active.shard, &mut context)));
         let done = stepped
             .map_err(|_| ShardLogError::Panicked)
-            .and_then(|()| active.finish_step(turn, &self.target(), self.shared.options.codec, wall_ms));
+            .and_then(|()| active.finish_step(result, &self.target(), self.shared.options.codec, wall_ms));
         if let Some(work) = self.after(state, done) {
             let shard = Arc::clone(self);
             self.shared.runtime.spawn(async move { shard.wait_for_log(attempt, work).await });
@@ -234,7 +234,7 @@ impl<S: Shard> OwnedShard<S> {
         let state = self.state.lock();
         if matches!(&*state, State::Active(active) if active.attempt == attempt) {
             let ticket = self.shared.next_ticket();
-            self.turn(state, |shard, context| shard.step(context, ticket, command));
+            self.run_step(state, |shard, context| shard.step(context, ticket, command));
         }
     }
 
@@ -406,7 +406,7 @@ impl<S: Shard> OwnedShard<S> {
             return;
         }
         *state = State::Active(Box::new(Active::new(shard, attempt, end)));
-        self.turn(state, S::loaded);
+        self.run_step(state, S::loaded);
         self.image_changed();
     }
 }

@@ -100,14 +100,14 @@ pub struct CoordinatorResult<S: Shard> {
     /// `None`: the records count immediately.
     pub transaction: Option<TransactionPart>,
     /// May be sent when the records of this step, and of all steps before, are below the high watermark.
-    pub answers: Vec<(Ticket, S::Response)>,
+    pub responses: Vec<(Ticket, S::Response)>,
     /// May start at the same time as the responses are sent.
     pub tasks: Vec<S::Task>,
 }
 
 impl<S: Shard> Default for CoordinatorResult<S> {
     fn default() -> Self {
-        Self { records: Vec::new(), transaction: None, answers: Vec::new(), tasks: Vec::new() }
+        Self { records: Vec::new(), transaction: None, responses: Vec::new(), tasks: Vec::new() }
     }
 }
 
@@ -126,17 +126,17 @@ pub struct Context<'a, S: Shard> {
     /// The deadlines of the shard.
     pub timers: &'a mut Timers<S::Timer>,
     /// The output so far.
-    pub turn: &'a mut CoordinatorResult<S>,
+    pub result: &'a mut CoordinatorResult<S>,
 }
 
 impl<S: Shard> Context<'_, S> {
     /// Adds `record` to the output.
     pub fn write(&mut self, record: S::Record) {
-        self.turn.records.push(record);
+        self.result.records.push(record);
     }
 
-    pub fn answer(&mut self, ticket: Ticket, answer: S::Response) {
-        self.turn.answers.push((ticket, answer));
+    pub fn respond(&mut self, ticket: Ticket, response: S::Response) {
+        self.result.responses.push((ticket, response));
     }
 }
 
@@ -148,23 +148,23 @@ pub trait IntoCommand<S: Shard>: 'static {
     fn into_command(self) -> S::Command;
 
     /// Extracts the response; `None` if it belongs to another command.
-    fn from_response(answer: S::Response) -> Option<Self::Response>;
+    fn from_response(response: S::Response) -> Option<Self::Response>;
 }
 
 /// Implements [`IntoCommand`] for the requests of a shard. The enums `Command` and `Response` must be in scope and have the same variant for a
 /// request. That of `Command` contains the request, or the field that is named.
 macro_rules! ask {
-    ($shard:ty: $($request:ty => $variant:ident $(. $field:tt)? -> $answer:ty;)*) => {$(
+    ($shard:ty: $($request:ty => $variant:ident $(. $field:tt)? -> $response:ty;)*) => {$(
         impl $crate::coordinator::runtime::IntoCommand<$shard> for $request {
-            type Response = $answer;
+            type Response = $response;
 
             fn into_command(self) -> Command {
                 Command::$variant(self $(. $field)?)
             }
 
-            fn from_response(answer: Response) -> Option<$answer> {
-                match answer {
-                    Response::$variant(answer) => Some(answer),
+            fn from_response(response: Response) -> Option<$response> {
+                match response {
+                    Response::$variant(response) => Some(response),
                     _ => None,
                 }
             }

@@ -9,9 +9,9 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 use super::alarm::Alarm;
-use super::numbers::Totals;
 use super::options::RuntimeOptions;
 use super::shard::{Now, Shard, Ticket};
+use super::totals::Totals;
 use crate::metadata::image::ClusterImage;
 use crate::types::Clock;
 

@@ -105,7 +105,7 @@ impl Shard for ShareShard {
     fn loaded(&mut self, _: &mut Context<'_>) {}
 
     fn step(&mut self, context: &mut Context<'_>, ticket: Ticket, command: Command) {
-        let answer = match command {
+        let response = match command {
             Command::Initialize((key, asked)) => {
                 Response::Initialize(outcome(&asked, self.initialize(context, key, &asked)))
             }
@@ -123,7 +123,7 @@ impl Shard for ShareShard {
             }
             Command::Summarize((key, _)) => Response::Summarize(self.summary(&key)),
         };
-        context.answer(ticket, answer);
+        context.respond(ticket, response);
     }
 
     fn on_timer(&mut self, _: &mut Context<'_>, timer: Infallible) {

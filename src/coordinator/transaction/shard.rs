@@ -101,11 +101,11 @@ impl Shard for TransactionShard {
         match command {
             Command::Describe(Describe(id)) => {
                 let described = self.ids.get(&id).map(|known| known.described(&id));
-                context.answer(ticket, Response::Describe(described));
+                context.respond(ticket, Response::Describe(described));
             }
             Command::List(List) => {
                 let all = self.ids.iter().map(|(id, known)| known.described(id)).collect();
-                context.answer(ticket, Response::List(all));
+                context.respond(ticket, Response::List(all));
             }
             Command::MarkersWritten(written) => self.markers_written(context, &written),
             Command::Init(_) | Command::Add(_) | Command::End(_) => self.change(context, ticket, command),
@@ -124,7 +124,7 @@ impl Shard for TransactionShard {
             Timer::Waiting(id) => {
                 for (ticket, command) in self.ids.get_mut(&id).map(KnownId::take_waiting).unwrap_or_default()
                 {
-                    answer(context, ticket, &command, Err(TxnError::Incomplete));
+                    respond(context, ticket, &command, Err(TxnError::Incomplete));
                 }
             }
             Timer::Expiration => self.expire(context),
@@ -152,7 +152,7 @@ impl TransactionShard {
             known.waiting.push((ticket, command));
             return;
         }
-        answer(context, ticket, &command, done);
+        respond(context, ticket, &command, done);
     }
 
     fn init(&mut self, context: &mut Context<'_>, init: &Init) -> Ended {
@@ -281,7 +281,7 @@ fn write(context: &mut Context<'_>, id: &TransactionalId, transaction: &Transact
 }
 
 fn write_markers(context: &mut Context<'_>, id: &TransactionalId, transaction: &Transaction) {
-    context.turn.tasks.push(WriteMarkers {
+    context.result.tasks.push(WriteMarkers {
         id: id.clone(),
         producer: transaction.producer,
         coordinator_epoch: context.epoch,
@@ -300,11 +300,11 @@ fn set_timeout(context: &mut Context<'_>, id: &TransactionalId, transaction: &Tr
     }
 }
 
-fn answer(context: &mut Context<'_>, ticket: Ticket, command: &Command, done: Ended) {
-    let answer = match command {
+fn respond(context: &mut Context<'_>, ticket: Ticket, command: &Command, done: Ended) {
+    let response = match command {
         Command::Init(_) => Response::Init(done),
         Command::End(_) => Response::End(done),
         _ => Response::Add(done.err().map_or(ErrorCode::None, TxnError::code)),
     };
-    context.answer(ticket, answer);
+    context.respond(ticket, response);
 }

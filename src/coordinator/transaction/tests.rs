@@ -24,7 +24,7 @@ struct World {
     shard: LoneShard<TransactionShard>,
     now: Now,
     records: Vec<Record>,
-    answers: Vec<(Ticket, Response)>,
+    responses: Vec<(Ticket, Response)>,
     tasks: Vec<WriteMarkers>,
     tickets: u64,
     ids: i64,
@@ -43,40 +43,40 @@ fn partitions(indexes: &[i32]) -> Partitions {
 }
 
 impl World {
-    fn take(&mut self, turn: CoordinatorResult<TransactionShard>) {
-        for record in &turn.records {
+    fn take(&mut self, result: CoordinatorResult<TransactionShard>) {
+        for record in &result.records {
             let (key, value) = record.encode();
             assert_eq!(Record::decode(&key, value.as_deref()).unwrap().as_ref(), Some(record));
         }
-        self.records.extend(turn.records);
-        self.answers.extend(turn.answers);
-        self.tasks.extend(turn.tasks);
+        self.records.extend(result.records);
+        self.responses.extend(result.responses);
+        self.tasks.extend(result.tasks);
     }
 
     /// Sends a command; its answer may come later.
     fn send(&mut self, command: Command) -> Ticket {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
-        let turn = self.shard.step(self.now, &SETTINGS, &ClusterImage::default(), ticket, command);
-        self.take(turn);
+        let result = self.shard.step(self.now, &SETTINGS, &ClusterImage::default(), ticket, command);
+        self.take(result);
         ticket
     }
 
-    fn answer(&mut self, ticket: Ticket) -> Option<Response> {
-        let place = self.answers.iter().position(|(answered, _)| *answered == ticket)?;
-        Some(self.answers.swap_remove(place).1)
+    fn respond(&mut self, ticket: Ticket) -> Option<Response> {
+        let place = self.responses.iter().position(|(answered, _)| *answered == ticket)?;
+        Some(self.responses.swap_remove(place).1)
     }
 
     fn ask(&mut self, command: Command) -> Response {
         let ticket = self.send(command);
-        self.answer(ticket).expect("an answer at once")
+        self.respond(ticket).expect("an answer at once")
     }
 
     fn pass(&mut self, ms: i64) {
         self.now.elapsed_ms += ms;
         self.now.wall_ms += ms;
-        let turn = self.shard.tick(self.now, &SETTINGS, &ClusterImage::default());
-        self.take(turn);
+        let result = self.shard.tick(self.now, &SETTINGS, &ClusterImage::default());
+        self.take(result);
     }
 
     /// Another broker loads the log.
@@ -84,8 +84,8 @@ impl World {
         self.shard = LoneShard::default();
         self.records.iter().cloned().for_each(|record| self.shard.replay(record));
         self.tasks.clear();
-        let turn = self.shard.loaded(self.now, &SETTINGS, &ClusterImage::default());
-        self.take(turn);
+        let result = self.shard.loaded(self.now, &SETTINGS, &ClusterImage::default());
+        self.take(result);
     }
 
     fn init_with(&mut self, expected: Option<Producer>) -> Ticket {
@@ -96,7 +96,7 @@ impl World {
 
     fn init(&mut self) -> Producer {
         let ticket = self.init_with(None);
-        match self.answer(ticket) {
+        match self.respond(ticket) {
             Some(Response::Init(Ok(producer))) => producer,
             other => panic!("{other:?}"),
         }
@@ -109,7 +109,7 @@ impl World {
 
     fn added(&mut self, producer: Producer, indexes: &[i32]) -> ErrorCode {
         let ticket = self.add(producer, indexes);
-        match self.answer(ticket) {
+        match self.respond(ticket) {
             Some(Response::Add(code)) => code,
             other => panic!("{other:?}"),
         }
@@ -199,14 +199,14 @@ fn next_transaction_waits_for_markers_of_the_one_before() {
     world.added(producer, &[0]);
     world.end(producer, true, false).unwrap();
     let waiting = world.add(producer, &[1]);
-    assert_eq!(world.answer(waiting), None);
+    assert_eq!(world.respond(waiting), None);
     world.write_markers();
-    assert_eq!(world.answer(waiting), Some(Response::Add(ErrorCode::None)));
+    assert_eq!(world.respond(waiting), Some(Response::Add(ErrorCode::None)));
     assert_eq!(world.described().partitions, partitions(&[1]));
     world.end(producer, true, false).unwrap();
     let waiting = world.add(producer, &[2]);
     world.pass(500);
-    assert_eq!(world.answer(waiting), Some(Response::Add(ErrorCode::ConcurrentTransactions)));
+    assert_eq!(world.respond(waiting), Some(Response::Add(ErrorCode::ConcurrentTransactions)));
 }
 
 #[test]
@@ -215,19 +215,19 @@ fn new_instance_aborts_transaction_of_the_old_one_and_fences_it() {
     let old = world.init();
     world.added(old, &[0]);
     let ticket = world.init_with(None);
-    assert_eq!(world.answer(ticket), None, "it waits for the markers");
+    assert_eq!(world.respond(ticket), None, "it waits for the markers");
     assert!(!world.tasks[0].commits);
     assert_eq!(world.end(old, true, false), refused(ErrorCode::ProducerFenced));
     world.write_markers();
-    let Some(Response::Init(Ok(new))) = world.answer(ticket) else { panic!("no answer") };
+    let Some(Response::Init(Ok(new))) = world.respond(ticket) else { panic!("no answer") };
     assert_eq!((new.id, new.epoch), (old.id, ProducerEpoch(2)));
     assert_eq!(world.added(old, &[0]), ErrorCode::ProducerFenced);
     let resumed = world.init_with(Some(old));
-    assert_eq!(world.answer(resumed), Some(Response::Init(refused(ErrorCode::ProducerFenced))));
+    assert_eq!(world.respond(resumed), Some(Response::Init(refused(ErrorCode::ProducerFenced))));
     let resumed = world.init_with(Some(new));
-    let Some(Response::Init(Ok(newer))) = world.answer(resumed) else { panic!("no answer") };
+    let Some(Response::Init(Ok(newer))) = world.respond(resumed) else { panic!("no answer") };
     let repeated = world.init_with(Some(new));
-    assert_eq!(world.answer(repeated), Some(Response::Init(Ok(newer))), "the answer was lost");
+    assert_eq!(world.respond(repeated), Some(Response::Init(Ok(newer))), "the answer was lost");
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn epoch_from(world: &mut World, producer: Producer, end: Option<(bool, bool)>) 
         Some((commits, bumps_epoch)) => world.end(producer, commits, bumps_epoch),
         None => {
             let ticket = world.init_with(Some(producer));
-            let Some(Response::Init(ended)) = world.answer(ticket) else { panic!("no answer") };
+            let Some(Response::Init(ended)) = world.respond(ticket) else { panic!("no answer") };
             ended
         }
     };
@@ -342,7 +342,7 @@ fn producer_that_continues_during_its_transaction_may_have_to_ask_again() {
     world.added(first, &[0]);
     let early = world.init_with(Some(first));
     world.pass(500);
-    assert_eq!(world.answer(early), Some(Response::Init(Err(TxnError::Incomplete))));
+    assert_eq!(world.respond(early), Some(Response::Init(Err(TxnError::Incomplete))));
     world.write_markers();
     assert_eq!(epoch_from(&mut world, first, None), Ok(1));
 }
@@ -409,9 +409,9 @@ fn next_transaction_waits_for_markers_also_if_the_producer_id_is_replaced() {
     let Ok(next) = world.end(last, true, true) else { panic!("refused") };
     assert_ne!(next.id, last.id);
     let early = world.add(next, &[0]);
-    assert_eq!(world.answer(early), None);
+    assert_eq!(world.respond(early), None);
     world.write_markers();
-    assert_eq!(world.answer(early), Some(Response::Add(ErrorCode::None)));
+    assert_eq!(world.respond(early), Some(Response::Add(ErrorCode::None)));
 }
 
 /// Otherwise it would continue with the same id and epoch as the instance that fenced it.
@@ -429,7 +429,7 @@ fn fenced_producer_stays_fenced_when_the_producer_id_is_replaced() {
     let fenced = producer(id, i16::MAX - 3);
     assert_eq!(world.end(fenced, false, true), refused(ErrorCode::InvalidProducerIdMapping));
     let resumed = world.init_with(Some(fenced));
-    assert_eq!(world.answer(resumed), Some(Response::Init(refused(ErrorCode::ProducerFenced))));
+    assert_eq!(world.respond(resumed), Some(Response::Init(refused(ErrorCode::ProducerFenced))));
 }
 
 #[test]

@@ -15,7 +15,7 @@ pub use crate::security::authorizer::{CLUSTER, Operation, ResourceType};
 pub struct Access(Option<Arc<Restricted>>);
 
 struct Restricted {
-    rights: Permissions,
+    permissions: Permissions,
     context: RequestContext,
     api: &'static str,
 }
@@ -23,8 +23,8 @@ struct Restricted {
 impl Access {
     /// The permissions for a request of `api`.
     pub fn new(context: &RequestContext, api: &'static str) -> Self {
-        let restricted = |rights| Arc::new(Restricted { rights, context: context.clone(), api });
-        Self(context.rights().map(restricted))
+        let restricted = |permissions| Arc::new(Restricted { permissions, context: context.clone(), api });
+        Self(context.permissions().map(restricted))
     }
 
     /// Whether the broker has no authorizer.
@@ -34,33 +34,37 @@ impl Access {
 
     /// Whether the client may describe a resource that it has not asked for. A denial is not logged.
     pub fn sees(&self, kind: ResourceType, name: &str) -> bool {
-        self.quietly(|rights| rights.allows(Operation::Describe, kind, name))
+        self.quietly(|permissions| permissions.allows(Operation::Describe, kind, name))
     }
 
     /// As [`Access::sees`], for one of many topics.
     pub fn sees_topic(&self, name: &str) -> bool {
-        self.quietly(|rights| rights.sees_topic(name))
+        self.quietly(|permissions| permissions.sees_topic(name))
     }
 
     /// As [`Access::may`], but logs nothing.
     pub fn quietly(&self, has: impl FnOnce(&Permissions) -> bool) -> bool {
-        self.0.as_deref().is_none_or(|restricted| has(&restricted.rights))
+        self.0.as_deref().is_none_or(|restricted| has(&restricted.permissions))
     }
 
     /// Whether the client has the permissions that `has` checks. Logs the first denial of the request.
     pub fn may(&self, has: impl FnOnce(&Permissions) -> bool) -> bool {
-        let Some(Restricted { rights, context, api }) = self.0.as_deref() else { return true };
-        let is_logged = rights.denied().is_some();
-        let may = has(rights);
+        let Some(Restricted { permissions, context, api }) = self.0.as_deref() else { return true };
+        let is_logged = permissions.denied().is_some();
+        let may = has(permissions);
         if !is_logged {
-            context.log_denied(api, rights);
+            context.log_denied(api, permissions);
         }
         may
     }
 
     /// Errors: the authorization error of the resource type, such as TOPIC_AUTHORIZATION_FAILED.
     pub fn check(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), ErrorCode> {
-        if self.may(|rights| rights.allows(operation, kind, name)) { Ok(()) } else { Err(refused(kind)) }
+        if self.may(|permissions| permissions.allows(operation, kind, name)) {
+            Ok(())
+        } else {
+            Err(refused(kind))
+        }
     }
 
     pub fn cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
@@ -76,7 +80,7 @@ impl Access {
         if !name.is_empty() || id == TopicId::ZERO {
             return self.topic(operation, name);
         }
-        let is_allowed = self.may(|rights| rights.topic_by_id(operation, id));
+        let is_allowed = self.may(|permissions| permissions.topic_by_id(operation, id));
         if is_allowed { Ok(()) } else { Err(refused(ResourceType::Topic)) }
     }
 
@@ -90,7 +94,7 @@ impl Access {
 
     /// The operations in the bit field `all` that the client may do on a resource.
     pub fn operations(&self, all: i32, kind: ResourceType, name: &str) -> i32 {
-        self.0.as_deref().map_or(all, |restricted| restricted.rights.operations(all, kind, name))
+        self.0.as_deref().map_or(all, |restricted| restricted.permissions.operations(all, kind, name))
     }
 }
 
@@ -106,7 +110,7 @@ const fn refused(kind: ResourceType) -> ErrorCode {
 
 impl RequestContext {
     /// The permissions of the client; `None` if every client may do everything.
-    pub fn rights(&self) -> Option<Permissions> {
-        self.broker.auth.rights(&self.connection.login, self.connection.peer.ip())
+    pub fn permissions(&self) -> Option<Permissions> {
+        self.broker.auth.permissions(&self.connection.login, self.connection.peer.ip())
     }
 }

@@ -61,8 +61,8 @@ impl RequestContext {
     }
 
     /// Logs what the client was denied, at most once per second and client.
-    pub fn log_denied(&self, api: &str, rights: &Permissions) {
-        let Some(Denied { operation, kind, name }) = rights.denied() else { return };
+    pub fn log_denied(&self, api: &str, permissions: &Permissions) {
+        let Some(Denied { operation, kind, name }) = permissions.denied() else { return };
         let Some(kept_back) = self.may_log() else { return };
         let (who, name) = (self.who(), shortened(name, LOGGED_CHARS_MAX));
         info!(who, api, %operation, resource = %kind, name = name.as_ref(), kept_back, "a request was denied");

@@ -10,7 +10,7 @@ macro_rules! with_outcome {
     ($result:expr, $outcome:expr) => {
         match $outcome {
             Ok(()) => $result,
-            Err(refusal) => $result.with_error_code(refusal.code.code()).with_error_message(refusal.text()),
+            Err(error) => $result.with_error_code(error.code.code()).with_error_message(error.text()),
         }
     };
 }

@@ -130,7 +130,7 @@ mod tests {
     #[tokio::test]
     async fn waits_do_not_count_as_thread_time() {
         let (clock, millis) = (Clock::manual(0), Duration::from_millis);
-        let (answer, answered) = tokio::sync::oneshot::channel();
+        let (response, answered) = tokio::sync::oneshot::channel();
         let work = async {
             clock.advance(millis(3));
             answered.await.unwrap();
@@ -138,7 +138,7 @@ mod tests {
         };
         let meanwhile = async {
             clock.advance(millis(10_000));
-            answer.send(()).unwrap();
+            response.send(()).unwrap();
         };
         let (((), time), ()) = tokio::join!(thread_time_of(work, &clock), meanwhile);
         assert_eq!(time, millis(7));

@@ -93,9 +93,9 @@ mod tests {
         let topic = MetadataResponseTopic::default()
             .with_error_code(3)
             .with_partitions(vec![partition(5), partition(0)]);
-        let answer = MetadataResponse::default().with_error_code(7).with_topics(vec![topic]);
+        let response = MetadataResponse::default().with_error_code(7).with_topics(vec![topic]);
         let mut codes = Vec::new();
-        answer.each_error_code(&mut |code| codes.push(code));
+        response.each_error_code(&mut |code| codes.push(code));
         assert_eq!(codes, [7, 3, 5, 0]);
     }
 }

@@ -109,11 +109,13 @@ pub fn ask_coordinator<Q: IntoCommand<GroupShard, Response: Send>>(
 
 /// Polls `answer` once now, so that the coordinator gets the requests of a connection in order. If it must wait, the response follows
 /// later.
-pub fn poll_in_order<R: Send + 'static>(answer: impl Future<Output = R> + Send + 'static) -> MaybeFuture<R> {
-    let mut answer = Box::pin(answer);
-    match answer.as_mut().now_or_never() {
-        Some(answer) => MaybeFuture::Ready(answer),
-        None => MaybeFuture::Pending(answer),
+pub fn poll_in_order<R: Send + 'static>(
+    response: impl Future<Output = R> + Send + 'static,
+) -> MaybeFuture<R> {
+    let mut response = Box::pin(response);
+    match response.as_mut().now_or_never() {
+        Some(response) => MaybeFuture::Ready(response),
+        None => MaybeFuture::Pending(response),
     }
 }
 

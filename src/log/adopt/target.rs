@@ -97,8 +97,8 @@ impl Target {
             checkpoints.change(kind, &self.volume, |all| *all = offsets)?;
         }
         let directory_id = random::uuid();
-        let proof = RunMarker::of_this_run(&self.volume, self.node_id)?;
-        RunMarker { incarnations: vec![incarnation], ..proof }.write(&self.volume)?;
+        let marker = RunMarker::of_this_run(&self.volume, self.node_id)?;
+        RunMarker { incarnations: vec![incarnation], ..marker }.write(&self.volume)?;
         // ORDER: the marker states that everything is on the disk.
         self.volume.sync_file_system()?;
         let ends =

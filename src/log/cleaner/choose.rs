@@ -63,8 +63,8 @@ pub const fn first_dirty(checkpoint: Option<i64>, log_start: i64, log_end: i64) 
 
 impl CleaningPlan {
     /// `LogCleanerManager.cleanableOffsets`, `maxCompactionDelay` and `LogToClean`.
-    pub fn of(facts: LogInfo<'_>, config: &TopicConfig, now: Millis) -> Self {
-        let LogInfo { segments, log_start, log_end, stable_end, checkpoint, is_disk_full } = facts;
+    pub fn of(info: LogInfo<'_>, config: &TopicConfig, now: Millis) -> Self {
+        let LogInfo { segments, log_start, log_end, stable_end, checkpoint, is_disk_full } = info;
         let (first_dirty, resets_checkpoint) = first_dirty(checkpoint, log_start, log_end);
         let active_base = segments.last().map_or(0, |active| active.base_offset);
         let sealed = segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
@@ -150,7 +150,7 @@ mod tests {
             .collect()
     }
 
-    fn verdict(stable_end: i64, checkpoint: Option<i64>, config: &TopicConfig) -> CleaningPlan {
+    fn plan(stable_end: i64, checkpoint: Option<i64>, config: &TopicConfig) -> CleaningPlan {
         let segments = segments();
         CleaningPlan::of(
             LogInfo {
@@ -168,37 +168,37 @@ mod tests {
 
     #[test]
     fn active_segment_and_uncommitted_records_are_not_cleaned() {
-        let all = verdict(45, None, &config());
+        let all = plan(45, None, &config());
         assert_eq!((all.first_dirty, all.first_uncleanable, all.cleanable_bytes), (0, 40, 400));
-        let some = verdict(25, None, &config());
+        let some = plan(25, None, &config());
         assert_eq!((some.first_uncleanable, some.cleanable_bytes), (20, 200), "whole segments only");
-        let none = verdict(5, None, &config());
+        let none = plan(5, None, &config());
         assert_eq!((none.first_uncleanable, none.cleanable_bytes), (0, 0));
         assert!(!none.is_due(&config()));
     }
 
     #[test]
     fn dirty_ratio_must_be_above_minimum() {
-        let verdict = verdict(45, Some(20), &config());
-        assert_eq!((verdict.first_dirty, verdict.clean_bytes, verdict.cleanable_bytes), (20, 200, 200));
-        assert!((verdict.ratio() - 0.5).abs() < f64::EPSILON);
-        assert!(!verdict.is_due(&config()), "Kafka requires more than the minimum");
-        assert!(verdict.is_due(&TopicConfig { min_cleanable_dirty_ratio: 0.49, ..config() }));
+        let plan = plan(45, Some(20), &config());
+        assert_eq!((plan.first_dirty, plan.clean_bytes, plan.cleanable_bytes), (20, 200, 200));
+        assert!((plan.ratio() - 0.5).abs() < f64::EPSILON);
+        assert!(!plan.is_due(&config()), "Kafka requires more than the minimum");
+        assert!(plan.is_due(&TopicConfig { min_cleanable_dirty_ratio: 0.49, ..config() }));
     }
 
     #[test]
     fn young_records_are_not_cleaned_before_min_lag() {
         let config = TopicConfig { min_compaction_lag_ms: 850, ..config() };
-        let verdict = verdict(45, None, &config);
-        assert_eq!(verdict.first_uncleanable, 20);
-        assert_eq!(verdict.holds_until, NOW - 1000 + 200 + 850);
+        let plan = plan(45, None, &config);
+        assert_eq!(plan.first_uncleanable, 20);
+        assert_eq!(plan.holds_until, NOW - 1000 + 200 + 850);
     }
 
     #[test]
     fn records_beyond_max_lag_are_cleaned_with_any_ratio() {
         let config = TopicConfig { max_compaction_lag_ms: 900, min_cleanable_dirty_ratio: 1.0, ..config() };
-        assert!(verdict(45, None, &config).is_due(&config));
-        let later = verdict(45, Some(20), &config);
+        assert!(plan(45, None, &config).is_due(&config));
+        let later = plan(45, Some(20), &config);
         assert!(!later.is_overdue && !later.is_due(&config));
         assert_eq!(later.holds_until, NOW - 850 + 900);
     }
@@ -206,11 +206,11 @@ mod tests {
     #[test]
     fn checkpoint_outside_of_log_is_ignored() {
         for (checkpoint, expected) in [(Some(46), 0), (Some(45), 45), (Some(0), 0)] {
-            let verdict = verdict(45, checkpoint, &config());
-            assert_eq!((verdict.first_dirty, verdict.resets_checkpoint), (expected, checkpoint == Some(46)));
+            let plan = plan(45, checkpoint, &config());
+            assert_eq!((plan.first_dirty, plan.resets_checkpoint), (expected, checkpoint == Some(46)));
         }
         assert_eq!(first_dirty(Some(3), 5, 9), (5, true));
-        let caught_up = verdict(45, Some(45), &config());
+        let caught_up = plan(45, Some(45), &config());
         assert_eq!((caught_up.cleanable_bytes, caught_up.clean_bytes), (0, 500));
     }
 }

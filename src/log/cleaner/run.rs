@@ -48,18 +48,18 @@ pub struct Cleaned {
 /// Cleans `log` as `verdict` describes. Waits for the disk, and for the log's writer.
 pub fn clean(
     log: &Arc<Log>,
-    verdict: &CleaningPlan,
+    plan: &CleaningPlan,
     config: &CleanerConfig,
     control: &Control,
 ) -> Result<Cleaned, Stopped> {
     let started = log.log_dir().clock.elapsed();
     let pace = IoThrottle::new(log, control);
     let run = Run { log, config, control, topic: log.config(), pace: &pace };
-    let (end_offset, keys) = match run.clean(verdict) {
+    let (end_offset, keys) = match run.clean(plan) {
         Err(bad @ Stopped::Bad { .. }) => {
             // If the log is being truncated or deleted, missing bytes are no damage: wait for the end of that.
             control.with_log(log, |_, _| ())?;
-            return Err(pace.look().err().unwrap_or(bad));
+            return Err(pace.check().err().unwrap_or(bad));
         }
         done => done?,
     };
@@ -91,15 +91,15 @@ struct Pass {
 }
 
 impl Run<'_> {
-    fn clean(&self, verdict: &CleaningPlan) -> Result<(i64, usize), Stopped> {
-        let first_dirty = verdict.first_dirty;
+    fn clean(&self, plan: &CleaningPlan) -> Result<(i64, usize), Stopped> {
+        let first_dirty = plan.first_dirty;
         // The log may have been closed as idle since it was chosen.
         self.log.touch();
         self.control.with_log(self.log, |log, state| drop(log.writer(state)))?;
-        let upper = self.upper(verdict)?;
+        let upper = self.upper(plan)?;
         if upper <= first_dirty || self.sealed_before(upper)?.is_empty() {
             // On a full disk the log would be due again immediately.
-            return if verdict.is_disk_full { Err(self.disk_full()) } else { Ok((first_dirty, 0)) };
+            return if plan.is_disk_full { Err(self.disk_full()) } else { Ok((first_dirty, 0)) };
         }
         let mut pass = self.pass(first_dirty..upper, first_dirty)?;
         if pass.is_complete {
@@ -118,11 +118,11 @@ impl Run<'_> {
     }
 
     /// The end of the part to clean.
-    fn upper(&self, verdict: &CleaningPlan) -> Result<i64, Stopped> {
+    fn upper(&self, plan: &CleaningPlan) -> Result<i64, Stopped> {
         // It is unknown whether the records of an open transaction count.
-        let upper = verdict.first_uncleanable.min(self.log.last_stable_offset().get());
+        let upper = plan.first_uncleanable.min(self.log.last_stable_offset().get());
         let split = self.sealed_before(upper)?.pop().filter(|last| last.end_offset() > upper);
-        Ok(split.filter(|_| !verdict.is_disk_full).map_or(upper, |split| split.base_offset()))
+        Ok(split.filter(|_| !plan.is_disk_full).map_or(upper, |split| split.base_offset()))
     }
 
     /// Whether the segment that `upper` splits has an abort marker in the part that is not cleaned.
@@ -315,7 +315,7 @@ impl Run<'_> {
     ) -> Result<(), Stopped> {
         let Some(first) = group.first() else { return Ok(()) };
         self.pace.needs(first);
-        self.pace.look()?;
+        self.pace.check()?;
         let base = first.base_offset();
         let buffer = self.config.write_buffer_bytes();
         let target = self.with_log(move |log, _| Target::create(log, base, buffer))??;

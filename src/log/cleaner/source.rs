@@ -23,7 +23,7 @@ pub struct IoThrottle<'a> {
     needed: Cell<Option<Arc<Segment>>>,
     pub read: Cell<u64>,
     pub written: Cell<u64>,
-    since_look: Cell<usize>,
+    since_check: Cell<usize>,
 }
 
 impl<'a> IoThrottle<'a> {
@@ -34,7 +34,7 @@ impl<'a> IoThrottle<'a> {
             needed: Cell::new(None),
             read: Cell::new(0),
             written: Cell::new(0),
-            since_look: Cell::new(0),
+            since_check: Cell::new(0),
         }
     }
 
@@ -56,19 +56,19 @@ impl<'a> IoThrottle<'a> {
     }
 
     fn did_move(&self, bytes: usize) -> Result<(), Stopped> {
-        let since = self.since_look.get() + bytes;
-        self.since_look.set(since);
+        let since = self.since_check.get() + bytes;
+        self.since_check.set(since);
         if since < CHUNK_BYTES {
             return Ok(());
         }
-        self.since_look.set(0);
-        self.look()?;
+        self.since_check.set(0);
+        self.check()?;
         self.control.wait_for_rate(since, self.log.log_dir().clock.elapsed());
         Ok(())
     }
 
     /// Fails if the cleaning was stopped or the log lost the needed segment.
-    pub fn look(&self) -> Result<(), Stopped> {
+    pub fn check(&self) -> Result<(), Stopped> {
         // Keeps the log open: it would be closed as idle.
         self.log.touch();
         let needed = self.needed.take();
@@ -135,7 +135,7 @@ impl Source {
             let start = position as usize;
             let head = start..(start + BATCH_HEADER_BYTES).min(size);
             if head.end > present {
-                pace.look()?;
+                pace.check()?;
             }
             present = read_ahead(&self.map, present, head.end).map_err(io)?;
             let header = BatchHeader::parse(self.map.get(head).unwrap_or_default())

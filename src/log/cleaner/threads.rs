@@ -60,7 +60,7 @@ struct LastCheck {
     first_dirty: i64,
     active_base: i64,
     stable_end: i64,
-    verdict: CleaningPlan,
+    plan: CleaningPlan,
 }
 
 impl Cleaner {
@@ -142,7 +142,7 @@ impl Cleaner {
 /// A log to clean. No other thread takes the log until this is dropped.
 struct Job {
     log: Arc<Log>,
-    verdict: CleaningPlan,
+    plan: CleaningPlan,
     control: Arc<Control>,
 }
 
@@ -210,18 +210,18 @@ impl Control {
                 self.roll_large_segment(&log);
             }
             let now = log.log_dir().clock.now_ms();
-            let Some(verdict) = self.verdict(&log, is_disk_full, now) else { continue };
-            ratio_max = ratio_max.max(verdict.ratio());
-            let is_better = best.as_ref().is_none_or(|(_, best)| verdict.ratio() > best.ratio());
-            if verdict.is_due(&log.config_ref()) && is_better {
-                best = Some((log, verdict));
+            let Some(plan) = self.plan(&log, is_disk_full, now) else { continue };
+            ratio_max = ratio_max.max(plan.ratio());
+            let is_better = best.as_ref().is_none_or(|(_, best)| plan.ratio() > best.ratio());
+            if plan.is_due(&log.config_ref()) && is_better {
+                best = Some((log, plan));
             }
         }
         events::CLEANER_DIRTY_RATIO_MAX.set(ratio_max);
         events::CLEANER_UNCLEANABLE_LOGS.set(self.uncleanable.lock().len() as f64);
-        let (log, verdict) = best?;
+        let (log, plan) = best?;
         let is_mine = self.busy.lock().insert(log.partition().clone());
-        is_mine.then(|| Job { log, verdict, control: Arc::clone(self) })
+        is_mine.then(|| Job { log, plan, control: Arc::clone(self) })
     }
 
     /// Rolls the active segment of a log on a full disk. It may be what has filled the disk, and no append will roll it.
@@ -292,7 +292,7 @@ impl Control {
     }
 
     /// Decides whether a log needs cleaning. Opens a closed log only if the verdict may have changed.
-    fn verdict(&self, log: &Arc<Log>, is_disk_full: bool, now: Millis) -> Option<CleaningPlan> {
+    fn plan(&self, log: &Arc<Log>, is_disk_full: bool, now: Millis) -> Option<CleaningPlan> {
         let topic = log.config();
         let (log_start, log_end) = (log.log_start_offset().get(), log.log_end_offset().get());
         let stable_end = log.last_stable_offset().get();
@@ -308,20 +308,20 @@ impl Control {
                 Arc::ptr_eq(&last.topic, &topic)
                     && (last.first_dirty, last.active_base, last.stable_end)
                         == (first_dirty, active_base, stable_end)
-                    && last.verdict.is_disk_full == is_disk_full
-                    && now <= last.verdict.holds_until
-                    && !last.verdict.is_due(&topic)
+                    && last.plan.is_disk_full == is_disk_full
+                    && now <= last.plan.holds_until
+                    && !last.plan.is_due(&topic)
             });
             if let Some(last) = holds {
-                return Some(last.verdict);
+                return Some(last.plan);
             }
             self.with_log(log, |log, state| log.writer(state).map(drop)).ok()?.ok()?;
         }
         let segments: Vec<SegmentInfo> =
             log.segments()?.iter().map(|segment| segment_info(log, segment, first_dirty, &topic)).collect();
-        let facts = LogInfo { segments: &segments, log_start, log_end, stable_end, checkpoint, is_disk_full };
-        let verdict = CleaningPlan::of(facts, &topic, now);
-        if verdict.resets_checkpoint {
+        let info = LogInfo { segments: &segments, log_start, log_end, stable_end, checkpoint, is_disk_full };
+        let plan = CleaningPlan::of(info, &topic, now);
+        if plan.resets_checkpoint {
             if !topic.cleanup_delete || checkpoint > Some(log_end) {
                 tracing::warn!(partition = %log.partition(), checkpoint, first_dirty, "cleaner checkpoint is outside the log and is reset");
             }
@@ -330,16 +330,16 @@ impl Control {
             });
             stored.ok()?;
         }
-        let last = LastCheck { topic, first_dirty, active_base, stable_end, verdict };
+        let last = LastCheck { topic, first_dirty, active_base, stable_end, plan };
         self.last_checks.lock().insert(log.partition().clone(), last);
-        Some(verdict)
+        Some(plan)
     }
 
     fn clean(&self, job: &Job) -> Result<Cleaned, String> {
-        let Job { log, verdict, .. } = job;
+        let Job { log, plan, .. } = job;
         let config = self.config.load_full();
-        tracing::debug!(partition = %log.partition(), first_dirty = verdict.first_dirty, to = verdict.first_uncleanable, ratio = verdict.ratio(), "cleaning");
-        let result = catch_unwind(AssertUnwindSafe(|| run::clean(log, verdict, &config, self)));
+        tracing::debug!(partition = %log.partition(), first_dirty = plan.first_dirty, to = plan.first_uncleanable, ratio = plan.ratio(), "cleaning");
+        let result = catch_unwind(AssertUnwindSafe(|| run::clean(log, plan, &config, self)));
         let stopped = match result {
             Ok(Ok(cleaned)) => {
                 let Cleaned { keys, bytes_read, bytes_written, end_offset, elapsed, .. } = &cleaned;

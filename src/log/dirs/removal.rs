@@ -33,7 +33,7 @@ impl LogDirs {
         &self,
         logs: &mut HashMap<TopicPartition, Arc<Log>>,
         log: &Arc<Log>,
-        fate: Disposal,
+        disposal: Disposal,
     ) -> MaybeFuture<Result<(), Unusable>> {
         let name = Box::new(self.shared.names.take(log.partition()));
         if logs.get(log.partition()).is_some_and(|open| Arc::ptr_eq(open, log)) {
@@ -41,7 +41,7 @@ impl LogDirs {
             log.log_dir().logs.fetch_sub(1, Ordering::Relaxed);
         }
         let (done, step) = MaybeFuture::promise(|| Err(Unusable::Closed));
-        log.close_and_remove(Removal { partition: log.partition().clone(), name, fate, done });
+        log.close_and_remove(Removal { partition: log.partition().clone(), name, disposal, done });
         step
     }
 
@@ -69,12 +69,14 @@ impl LogDirs {
     fn remove_unopened(
         &self,
         partition: &TopicPartition,
-        fate: impl FnOnce(&Found) -> Disposal,
+        disposal: impl FnOnce(&Found) -> Disposal,
     ) -> MaybeFuture<Result<(), Unusable>> {
         // Held until the name is reserved: another thread may open the partition at the same time.
         let _logs = self.shared.logs.lock();
         let found = self.shared.found.lock().remove(partition);
-        found.map_or(MaybeFuture::Ready(Ok(())), |found| self.remove_found(partition, &found, fate(&found)))
+        found.map_or(MaybeFuture::Ready(Ok(())), |found| {
+            self.remove_found(partition, &found, disposal(&found))
+        })
     }
 
     /// Removes the files of a log that was found on the disk.
@@ -82,11 +84,11 @@ impl LogDirs {
         &self,
         partition: &TopicPartition,
         found: &Found,
-        fate: Disposal,
+        disposal: Disposal,
     ) -> MaybeFuture<Result<(), Unusable>> {
         let (done, step) = MaybeFuture::promise(|| Err(Unusable::Closed));
         let name = Box::new(self.shared.names.take(partition));
-        found.log_dir.remove(Removal { partition: partition.clone(), name, fate, done });
+        found.log_dir.remove(Removal { partition: partition.clone(), name, disposal, done });
         step
     }
 }

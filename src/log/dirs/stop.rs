@@ -132,14 +132,14 @@ impl LogDirsInner {
         } else {
             PossibleLoss { logs: log_dir.lost.logs || self.lacks_directory, ..log_dir.lost }
         };
-        let proof = RunMarker {
+        let marker = RunMarker {
             io_errors: io_errors.to_owned(),
             incarnations: newest_incarnations(incarnations),
             directories: self.directories.clone(),
             lost,
             ..RunMarker::of_this_run(&log_dir.volume, self.node_id)?
         };
-        proof.write(&log_dir.volume)
+        marker.write(&log_dir.volume)
     }
 
     /// Clears the possible loss that the start found in a directory, once all of its logs are recovered.

@@ -199,16 +199,16 @@ pub(in crate::log) struct LastRun {
 pub(in crate::log) fn last_run(volume: &Volume, node_id: BrokerId) -> LastRun {
     let read = || -> io::Result<LastRun> {
         let Some(bytes) = volume.read(RUN_MARKER)? else { return Ok(LastRun::default()) };
-        let proof: RunMarker = serde_json::from_slice(&bytes)?;
+        let marker: RunMarker = serde_json::from_slice(&bytes)?;
         let here = RunMarker::of_this_run(volume, node_id)?;
-        let is_here = (proof.node_id, &proof.boot_id, proof.device_id, proof.directory_inode)
+        let is_here = (marker.node_id, &marker.boot_id, marker.device_id, marker.directory_inode)
             == (here.node_id, &here.boot_id, here.device_id, here.directory_inode);
         Ok(LastRun {
-            lost_nothing: is_here && proof.io_errors == NO_IO_ERRORS,
-            incarnations: proof.incarnations,
-            directories: proof.directories,
-            lost: proof.lost,
-            was_earlier_version: proof.form < LAYOUT_VERSION,
+            lost_nothing: is_here && marker.io_errors == NO_IO_ERRORS,
+            incarnations: marker.incarnations,
+            directories: marker.directories,
+            lost: marker.lost,
+            was_earlier_version: marker.form < LAYOUT_VERSION,
         })
     };
     read().unwrap_or_else(|error| {

@@ -30,7 +30,7 @@ pub(in crate::log) struct Removal {
     pub partition: TopicPartition,
     /// Keeps the name of the directory from the next log until it is dropped.
     pub name: Box<dyn Debug + Send>,
-    pub fate: Disposal,
+    pub disposal: Disposal,
     pub done: oneshot::Sender<Result<(), Unusable>>,
 }
 
@@ -116,8 +116,8 @@ impl LogDir {
         // topic of that name. A full disk must not keep the files that fill it: then this is only done by the last step.
         let _ =
             self.forget_kind(Checkpoint::HighWatermark, removals.iter().map(|removal| &removal.partition));
-        for Removal { partition, fate, .. } in removals {
-            let renamed = match fate {
+        for Removal { partition, disposal, .. } in removals {
+            let renamed = match disposal {
                 Disposal::Deleted(delay_ms) => self.set_aside(partition, *delay_ms),
                 Disposal::Stray(log_start, why) => strays::keep(self, partition, *log_start, why),
             };

@@ -233,8 +233,8 @@ impl Segment {
     }
 
     /// Calls `look` with the index, if it is loaded.
-    pub fn with_index<T>(&self, look: impl FnOnce(&OffsetIndex) -> T) -> Option<T> {
-        self.index.read().as_ref().map(look)
+    pub fn with_index<T>(&self, read: impl FnOnce(&OffsetIndex) -> T) -> Option<T> {
+        self.index.read().as_ref().map(read)
     }
 
     /// The time index entries of an active segment.
@@ -253,8 +253,8 @@ impl Segment {
     }
 
     /// Calls `look` with the aborted transactions, if they are loaded.
-    pub fn with_aborted<T>(&self, look: impl FnOnce(&[AbortedTransaction]) -> T) -> Option<T> {
-        self.aborted.lock().as_deref().map(look)
+    pub fn with_aborted<T>(&self, read: impl FnOnce(&[AbortedTransaction]) -> T) -> Option<T> {
+        self.aborted.lock().as_deref().map(read)
     }
 
     /// Sets the map and the index of a sealed segment.

@@ -287,9 +287,9 @@ fn unopened_logs_stay_clean_over_several_clean_stops() {
 /// Rewrites the proof of the last run as an earlier version writes it: without `form`.
 pub fn leave_proof_of_earlier_version(fixture: &Fixture) {
     let path = fixture.path().join("ketcd-run");
-    let mut proof: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
-    proof.as_object_mut().unwrap().remove("form").expect("this version writes `form`");
-    fs::write(&path, proof.to_string()).unwrap();
+    let mut marker: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    marker.as_object_mut().unwrap().remove("form").expect("this version writes `form`");
+    fs::write(&path, marker.to_string()).unwrap();
 }
 
 #[test]

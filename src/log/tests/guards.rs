@@ -68,9 +68,9 @@ fn loss_of_data_is_reported_by_every_start_until_one_has_registered() {
         fixture.dirs().registered().unwrap();
         fixture.crash();
         // The machine restarts.
-        let proof = fixture.path().join(RUN_MARKER);
-        let text = fs::read_to_string(&proof).unwrap();
-        fs::write(&proof, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
+        let marker = fixture.path().join(RUN_MARKER);
+        let text = fs::read_to_string(&marker).unwrap();
+        fs::write(&marker, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
         assert!(fixture.open().data_may_be_lost());
         fixture.reopen_logs();
         assert!(fixture.dirs().data_may_be_lost(), "etcd has not learned of the loss");

@@ -9,11 +9,11 @@
 pub(super) mod audit;
 pub(super) mod brokers;
 pub(super) mod configs;
+pub(super) mod key_locks;
 pub(super) mod partitions;
 pub(super) mod producer_ids;
 pub(super) mod sequence;
 pub(super) mod topics;
-pub(super) mod turns;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -98,7 +98,7 @@ impl EtcdContext {
         E: From<MetadataError>,
     {
         let mut error = MetadataError::Conflict { what: key.to_string(), attempts: ATTEMPTS };
-        let _turn = self.turns.take(key).await;
+        let _locked = self.key_locks.take(key).await;
         let (mut attempt, mut read_before) = (0, None);
         while attempt < ATTEMPTS {
             let stored = self.read(&self.keys.bytes(key)).await?.0;

@@ -211,7 +211,7 @@ impl NewTopic {
         if self.replaces_revision > 0 && revision != Some(self.replaces_revision) {
             return Err(MetadataError::Invalid {
                 what,
-                why: "it was deleted for good or brought back meanwhile".to_owned(),
+                why: "it was permanently deleted or undeleted meanwhile".to_owned(),
             });
         }
         if self.adopts_logs_from.is_some() {

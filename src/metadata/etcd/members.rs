@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 
 use super::call_error::CallError;
 use super::client::Connector;
-use super::upkeep::or_refusal;
+use super::maintenance::or_refusal;
 use crate::metadata::error::MetadataError;
 use crate::metadata::options::ConnectionOptions;
 

@@ -292,7 +292,7 @@ pub struct TopicValue {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undo {
     pub deleted_ms: i64,
-    /// When the logs are deleted for good.
+    /// When the logs are permanently deleted.
     pub until_ms: i64,
     pub configs: BTreeMap<String, String>,
     /// The highest leader epoch of its partitions. Clients ignore lower ones.

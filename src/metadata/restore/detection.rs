@@ -157,7 +157,7 @@ mod tests {
         RaftLead { at_least: lead, at_most: lead }
     }
 
-    const fn evidence(lead: Option<RaftLead>) -> RestoreSigns {
+    const fn signs(lead: Option<RaftLead>) -> RestoreSigns {
         RestoreSigns { revision: 500, lead, snapshot_end: 70 }
     }
 
@@ -167,11 +167,11 @@ mod tests {
 
     #[test]
     fn lower_lead_of_the_raft_log_shows_a_restore_once() {
-        let next = |cluster: &ClusterValue, now| evidence(Some(lead(now))).next(cluster);
+        let next = |cluster: &ClusterValue, now| signs(Some(lead(now))).next(cluster);
         assert_eq!(next(&created(), 4), None);
         assert_eq!(next(&created(), 900), None, "leases and restarts increase it");
         assert_eq!(next(&created(), 1_005).unwrap().raft_lead, Some(1_005), "the record follows");
-        assert_eq!(evidence(None).next(&created()), None, "the server does not show it");
+        assert_eq!(signs(None).next(&created()), None, "the server does not show it");
         let marked = next(&created(), -60).unwrap();
         assert_eq!((marked.restored_revision, marked.raft_lead), (500, Some(-60)));
         assert_eq!(marked.history, [created().position(70)]);
@@ -180,14 +180,14 @@ mod tests {
 
     #[test]
     fn accepted_older_metadata_counts_as_restored_and_continues_nothing() {
-        let accepted = evidence(Some(lead(4))).accept(&created(), 7, 0);
+        let accepted = signs(Some(lead(4))).accept(&created(), 7, 0);
         assert_eq!((accepted.restore_generation, accepted.restored_revision), (8, 500));
         assert_eq!(accepted.history, [created().position(0)]);
     }
 
     #[test]
     fn cluster_of_an_earlier_version_gets_a_lead() {
-        let next = evidence(Some(lead(7))).next(&ClusterValue::new("c".to_owned(), 0));
+        let next = signs(Some(lead(7))).next(&ClusterValue::new("c".to_owned(), 0));
         assert_eq!(next.unwrap().raft_lead, Some(7));
     }
 

@@ -204,7 +204,7 @@ mod tests {
             };
             let applied =
                 from_snapshot(&Keys::under(""), &self.0.iter().map(event).collect::<Vec<_>>(), revision);
-            assert_eq!(applied.facts, []);
+            assert_eq!(applied.anomalies, []);
             applied.image
         }
 

@@ -214,33 +214,32 @@ impl Registrar {
             return Err(MetadataError::BeingReplaced);
         }
         let (last_run, accepts_older) = (&self.last_run, self.options.accept_rollback);
-        let mut evidence =
-            RestoreSigns { revision, lead: self.connector.raft_lead().await?, snapshot_end: 0 };
-        let was_restored = evidence.was_restored(cluster);
+        let mut signs = RestoreSigns { revision, lead: self.connector.raft_lead().await?, snapshot_end: 0 };
+        let was_restored = signs.was_restored(cluster);
         let is_known =
             cluster.position(0).restore() != (last_run.restore_generation, last_run.restored_revision);
         if was_restored || is_known || accepts_older {
             self.session.set_after_restore();
-            let lost = self.compare_copy(&mut evidence, was_restored).await?;
+            let lost = self.compare_copy(&mut signs, was_restored).await?;
             is_older |= lost.is_some();
             if let Some(error) = lost.filter(|_| !accepts_older) {
                 return Err(error);
             }
         }
         let next = if is_older {
-            Some(evidence.accept(cluster, last_run.restore_generation, self.options.clock.now_ms()))
+            Some(signs.accept(cluster, last_run.restore_generation, self.options.clock.now_ms()))
         } else {
-            evidence.next(cluster)
+            signs.next(cluster)
         };
         let Some(next) = next else { return Ok(false) };
         self.connector.change_cluster(&self.keys, |now| (now == cluster).then_some(next)).await?;
         Ok(true)
     }
 
-    /// Finds a change that this broker's copy of the metadata has and etcd lacks, and completes `evidence`.
+    /// Finds a change that this broker's copy of the metadata has and etcd lacks, and completes `signs`.
     async fn compare_copy(
         &self,
-        evidence: &mut RestoreSigns,
+        signs: &mut RestoreSigns,
         was_restored: bool,
     ) -> Result<Option<MetadataError>, MetadataError> {
         let all = load(&self.connector, &self.keys).await?;
@@ -249,10 +248,10 @@ impl Registrar {
             all.entries.iter().map(|entry| entry.mod_revision),
             copy.as_ref().map_or(0, |copy| copy.revision),
         );
-        evidence.snapshot_end = evidence.lead.map_or(0, |lead| lead.snapshot_end(revisions, seen));
+        signs.snapshot_end = signs.lead.map_or(0, |lead| lead.snapshot_end(revisions, seen));
         let fresh = from_snapshot(&self.keys, &all.entries, all.revision).image;
         Ok(copy.and_then(|copy| {
-            let snapshot_end = was_restored.then_some(evidence.snapshot_end);
+            let snapshot_end = was_restored.then_some(signs.snapshot_end);
             contradiction(&history::to_compare(copy, &fresh, was_restored), &fresh, snapshot_end)
         }))
     }

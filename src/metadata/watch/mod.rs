@@ -1,14 +1,14 @@
 //! The feed: one full read, then one watch for the whole process, and a new image after every response.
 //!
 //! Watches are hints (rule E7): events are applied in revision order, events that are already applied are ignored, and
-//! every few minutes the keys are compared with etcd ([`ledger`]).
+//! every few minutes the keys are compared with etcd ([`revisions`]).
 
 pub(super) mod cell;
 mod delivery;
-mod ledger;
 pub(super) mod load;
 pub(super) mod responses;
 mod restores;
+mod revisions;
 #[cfg(test)]
 mod tests;
 
@@ -27,9 +27,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use self::delivery::Delivery;
-use self::ledger::KeyRevisions;
 use self::load::Pages;
 use self::responses::{Batch, End, Responses};
+use self::revisions::KeyRevisions;
 use super::context::EtcdContext;
 use super::etcd::call_error::CallError;
 use super::image::ClusterImage;
@@ -68,7 +68,7 @@ pub(super) struct Feed {
     last_read: tokio::time::Instant,
     /// The lead of etcd's raft log at that time.
     raft_lead: Option<i64>,
-    ledger: Arc<Mutex<KeyRevisions>>,
+    revisions: Arc<Mutex<KeyRevisions>>,
 }
 
 impl Feed {
@@ -87,7 +87,7 @@ impl Feed {
             logged: BTreeSet::new(),
             last_read: tokio::time::Instant::now(),
             raft_lead: None,
-            ledger: Arc::default(),
+            revisions: Arc::default(),
         }
     }
 
@@ -145,7 +145,7 @@ impl Feed {
             let state_dir = self.options.state_dir.clone();
             let copy = (present.revision == 0)
                 .then(|| tokio::task::spawn_blocking(move || detection::copy_in(&state_dir)));
-            let (Applied { image, facts }, ledger) =
+            let (Applied { image, anomalies }, revisions) =
                 self.load(&present).await.map_err(|error| error.to_string())?;
             let lead = self.context.connector.raft_lead().await.map_err(|error| error.to_string())?;
             let is_restored = self.is_restored(lead, image.raft_lead);
@@ -158,7 +158,7 @@ impl Feed {
                 None => present,
             };
             // This broker may have written to the restored etcd already, at a revision that it has seen before.
-            let snapshot_end = lead.map_or(0, |lead| lead.snapshot_end(ledger.revisions(), 0));
+            let snapshot_end = lead.map_or(0, |lead| lead.snapshot_end(revisions.revisions(), 0));
             if self
                 .follow_restore(&known, &image, RestoreSigns { revision: image.revision, lead, snapshot_end })
                 .await?
@@ -169,10 +169,10 @@ impl Feed {
                 self.context.session.accept();
             }
             self.suspicions = 0;
-            *self.ledger.lock() = ledger;
+            *self.revisions.lock() = revisions;
             self.last_read = tokio::time::Instant::now();
             self.raft_lead = lead.map(|lead| lead.at_least);
-            self.report(facts);
+            self.report(anomalies);
             return Ok(image);
         }
     }
@@ -180,10 +180,10 @@ impl Feed {
     /// Builds the image page by page: all entries together would need more memory than the image.
     async fn load(&self, known: &ClusterImage) -> Result<(Applied, KeyRevisions), CallError> {
         let mut pages = Pages::new(&self.context.connector, &self.context.keys, 0);
-        let (mut loading, mut ledger) = (Loading::new(&self.context.keys, known), KeyRevisions::default());
+        let (mut loading, mut revisions) = (Loading::new(&self.context.keys, known), KeyRevisions::default());
         let mut next = pages.next().await?;
         while let Some(page) = next {
-            ledger.note(&page);
+            revisions.note(&page);
             // The page is applied in steps, so that the request for the next page is sent and etcd works on it meanwhile.
             let add = async {
                 let mut entries = page.into_iter().peekable();
@@ -194,8 +194,8 @@ impl Feed {
             };
             next = tokio::join!(pages.next(), add).0?;
         }
-        ledger.revision = pages.revision;
-        Ok((loading.finish(pages.revision), ledger))
+        revisions.revision = pages.revision;
+        Ok((loading.finish(pages.revision), revisions))
     }
 
     async fn follow_until_reload(&mut self) {
@@ -254,7 +254,7 @@ impl Feed {
         for timer in [&mut resync, &mut remember, &mut delivers] {
             timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
-        let (context, ledger) = (self.context.clone(), Arc::clone(&self.ledger));
+        let (context, revisions) = (self.context.clone(), Arc::clone(&self.revisions));
         let mut comparison = pin!(Fuse::terminated());
         loop {
             tokio::select! {
@@ -279,7 +279,7 @@ impl Feed {
                     return End::Reload("the state of etcd was refused");
                 },
                 _ = resync.tick(), if comparison.is_terminated() => {
-                    comparison.set(ledger::differences(&context, &ledger).fuse());
+                    comparison.set(revisions::differences(&context, &revisions).fuse());
                 }
                 found = &mut comparison, if !comparison.is_terminated() => match found {
                     Ok(found) => {
@@ -326,15 +326,15 @@ impl Feed {
             return true;
         }
         let restore = image.position().restore();
-        let mut ledger = self.ledger.lock();
-        ledger.note(events.iter().filter(|event| event.mod_revision > image.events_revision));
-        let Applied { image, facts } = apply(&self.context.keys, &image, events, progress);
-        ledger.revision = image.revision;
-        drop(ledger);
+        let mut revisions = self.revisions.lock();
+        revisions.note(events.iter().filter(|event| event.mod_revision > image.events_revision));
+        let Applied { image, anomalies } = apply(&self.context.keys, &image, events, progress);
+        revisions.revision = image.revision;
+        drop(revisions);
         if image.position().restore() != restore {
             return false;
         }
-        self.report(facts);
+        self.report(anomalies);
         self.publish(Arc::new(image));
         true
     }
@@ -354,15 +354,15 @@ impl Feed {
     }
 
     /// Counts the anomalies. Logs each unreadable entry once.
-    fn report(&mut self, facts: Vec<Anomaly>) {
-        for fact in facts {
-            match fact {
+    fn report(&mut self, anomalies: Vec<Anomaly>) {
+        for anomaly in anomalies {
+            match anomaly {
                 Anomaly::AlreadyApplied { events } => {
                     debug!(events, "events that are already applied are ignored")
                 }
                 Anomaly::StalePartition { topic, partition } => {
                     // The image does not have what etcd has.
-                    self.ledger.lock().take(&self.context.keys.bytes(&Key::Partition(topic, partition)));
+                    self.revisions.lock().take(&self.context.keys.bytes(&Key::Partition(topic, partition)));
                     debug!(%topic, partition, "older partition state ignored");
                 }
                 Anomaly::UnknownKey(error) => self.unreadable(&error.to_string()),

@@ -29,7 +29,7 @@ impl Feed {
         &mut self,
         known: &Arc<ClusterImage>,
         fresh: &ClusterImage,
-        evidence: RestoreSigns,
+        signs: RestoreSigns,
     ) -> Result<bool, String> {
         if fresh.restored_revision == UNFINISHED {
             return Err(self.suspect(MetadataError::BeingReplaced));
@@ -39,8 +39,8 @@ impl Feed {
             self.context.session.set_after_restore();
             return self.hold_safer_values(known, fresh).await.map_err(|error| error.to_string());
         }
-        let is_restored = self.is_restored(evidence.lead, fresh.raft_lead);
-        let lost = contradiction(known, fresh, is_restored.then_some(evidence.snapshot_end));
+        let is_restored = self.is_restored(signs.lead, fresh.raft_lead);
+        let lost = contradiction(known, fresh, is_restored.then_some(signs.snapshot_end));
         let accepts = self.options.accept_rollback;
         if let Some(error) = lost.clone().filter(|_| !accepts && !mutated(Mutation::E13Believes)) {
             return Err(self.suspect(error));
@@ -55,13 +55,12 @@ impl Feed {
         let next = |cluster: &ClusterValue| match is_older {
             // Another broker was first.
             _ if cluster.position(0).restore() != fresh.position().restore() => Some(cluster.clone()),
-            true => Some(evidence.accept(cluster, known.restore_generation, now)),
+            true => Some(signs.accept(cluster, known.restore_generation, now)),
             // The comparison has shown that the snapshot lacks nothing of `known`.
             false if known.position().restore() == fresh.position().restore() => {
-                RestoreSigns { snapshot_end: evidence.snapshot_end.max(known.revision), ..evidence }
-                    .next(cluster)
+                RestoreSigns { snapshot_end: signs.snapshot_end.max(known.revision), ..signs }.next(cluster)
             }
-            false => evidence.next(cluster),
+            false => signs.next(cluster),
         };
         self.context
             .connector

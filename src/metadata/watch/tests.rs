@@ -63,7 +63,7 @@ impl Fixture {
             cell: Arc::new(ImageCell::new()),
             session: Arc::new(Session::new(options.clock.clone(), options.registration.clone(), false)),
             counters: Arc::default(),
-            turns: Arc::default(),
+            key_locks: Arc::default(),
             clock: options.clock.clone(),
         };
         let registrar = Registrar::new(Arc::clone(&context.session), options.clone()).unwrap();

@@ -5,7 +5,7 @@ mod replication;
 mod topics;
 
 use crate::broker::Broker;
-use crate::broker::context::health::{ProblemKind, WarningKind};
+use crate::client::reports::{ProblemKind, WarningKind};
 use crate::telemetry::metrics::{Scrape, report};
 
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {

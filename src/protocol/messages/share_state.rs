@@ -112,20 +112,20 @@ pub trait PartitionRequest: Clone + Send + Sync + 'static {
     fn error(answer: &Self::Response) -> ErrorCode;
     fn request(group: Arc<str>, topics: ByTopic<Self>) -> Self::Request;
     fn response(topics: ByTopic<Self::Response>) -> <Self::Request as Request>::Response;
-    fn answers(response: <Self::Request as Request>::Response) -> ByTopic<Self::Response>;
+    fn responses(response: <Self::Request as Request>::Response) -> ByTopic<Self::Response>;
 }
 
 /// Declares the whole request and the response for each type of partition request.
-macro_rules! questions {
-    ($($key:literal: $request:ident($question:ident) -> $response:ident($answer:ident);)*) => {$(
+macro_rules! requests {
+    ($($key:literal: $request:ident($partition:ident) -> $response:ident($outcome:ident);)*) => {$(
         message! {
             pub struct $request {
                 pub group: Arc<str>,
-                pub topics: ByTopic<$question>,
+                pub topics: ByTopic<$partition>,
             }
 
             pub struct $response {
-                pub topics: ByTopic<$answer>,
+                pub topics: ByTopic<$outcome>,
                 /// Brokers are not throttled.
                 pub throttle_time_ms: i32 [none],
             }
@@ -133,19 +133,19 @@ macro_rules! questions {
 
         api!($key: $request -> $response);
 
-        impl PartitionRequest for $question {
+        impl PartitionRequest for $partition {
             type Request = $request;
-            type Response = $answer;
+            type Response = $outcome;
 
             fn index(&self) -> i32 {
                 self.index
             }
 
-            fn refused(&self, error: ErrorCode) -> $answer {
-                $answer { index: self.index, error, ..$answer::default() }
+            fn refused(&self, error: ErrorCode) -> $outcome {
+                $outcome { index: self.index, error, ..$outcome::default() }
             }
 
-            fn error(answer: &$answer) -> ErrorCode {
+            fn error(answer: &$outcome) -> ErrorCode {
                 answer.error
             }
 
@@ -153,18 +153,18 @@ macro_rules! questions {
                 $request { group, topics }
             }
 
-            fn response(topics: ByTopic<$answer>) -> $response {
+            fn response(topics: ByTopic<$outcome>) -> $response {
                 $response { topics, throttle_time_ms: 0 }
             }
 
-            fn answers(response: $response) -> ByTopic<$answer> {
+            fn responses(response: $response) -> ByTopic<$outcome> {
                 response.topics
             }
         }
     )*};
 }
 
-questions! {
+requests! {
     83: InitializeShareGroupState(InitializeState) -> InitializeShareGroupStateResponse(PartitionOutcome);
     84: ReadShareGroupState(ReadState) -> ReadShareGroupStateResponse(LoadedState);
     85: WriteShareGroupState(WriteState) -> WriteShareGroupStateResponse(PartitionOutcome);

@@ -43,7 +43,7 @@ pub struct Ballot {
     /// The change of the record that makes the broker the leader.
     pub change: PartitionChange,
     /// Why the broker may lead.
-    pub grounds: ElectionReason,
+    pub reason: ElectionReason,
     /// The number of candidates with a higher priority: they try first.
     pub rank: usize,
 }
@@ -73,13 +73,13 @@ pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> O
         return None;
     }
     let min_isr = members::min_isr_of(rules.min_insync_replicas, state);
-    let (grounds, rank) = grounds(image, state, me, rules.unclean)?;
+    let (reason, rank) = candidacy(image, state, me, rules.unclean)?;
     // A member whose broker is not registered leaves the ISR now, as Kafka's controller removes a fenced broker. It joins the ELR if
     // the remaining ISR is too small.
     let is_intact_and_registered = |entry: &&ReplicaEntry| {
         state.replicas.contains(&entry.id) && image.replica_data(**entry) == ReplicaData::Intact
     };
-    let isr: Vec<ReplicaEntry> = match grounds {
+    let isr: Vec<ReplicaEntry> = match reason {
         ElectionReason::InSync => state.isr.iter().filter(is_intact_and_registered).copied().collect(),
         ElectionReason::Eligible => {
             let mine = state.elr.iter().filter(|entry| entry.id == me.id);
@@ -87,17 +87,17 @@ pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> O
         }
         ElectionReason::LastKnownLeader | ElectionReason::Unclean => vec![me],
     };
-    let unclean = grounds >= ElectionReason::LastKnownLeader;
+    let unclean = reason >= ElectionReason::LastKnownLeader;
     let elr = if unclean { Vec::new() } else { members::next_elr(image, state, &isr, min_isr) };
     let mut preconditions = vec![Precondition::BrokerEpochCurrent(me)];
     preconditions.extend(state.leader.map(Precondition::BrokerEpochEnded));
-    if grounds == ElectionReason::LastKnownLeader {
+    if reason == ElectionReason::LastKnownLeader {
         // Every member may have lost data (rule U1), unless a test's mutation disables a guard.
         preconditions.extend(members::lost(image, state.isr.iter().chain(&state.elr)));
     } else if !unclean {
         preconditions.extend(members::intact(isr.iter().chain(&elr)));
     }
-    let why = format!("broker {} elected: {}", me.id, reason(grounds));
+    let why = format!("broker {} elected: {}", me.id, describe(reason));
     let change = at.change(preconditions, |value| {
         value.leader = Some(me);
         value.leader_epoch = state.leader_epoch.next();
@@ -108,11 +108,11 @@ pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> O
         value.recovering |= unclean;
         value.why = why;
     })?;
-    Some(Ballot { change, grounds, rank })
+    Some(Ballot { change, reason, rank })
 }
 
-const fn reason(grounds: ElectionReason) -> &'static str {
-    match grounds {
+const fn describe(reason: ElectionReason) -> &'static str {
+    match reason {
         ElectionReason::InSync => "in sync, the leader is gone",
         ElectionReason::Eligible => "eligible, the leader is gone",
         ElectionReason::LastKnownLeader => "the last known leader, all others lost data",
@@ -135,7 +135,7 @@ pub(super) fn accepts_leadership(image: &ClusterImage, id: BrokerId) -> bool {
 /// Why this broker may become leader, and how many candidates come before it (rule U1).
 ///
 /// A draining broker becomes leader only if no other member can: else the partition would be offline until the operator is done.
-fn grounds(
+fn candidacy(
     image: &ClusterImage,
     state: &PartitionImage,
     me: ReplicaEntry,

@@ -29,7 +29,7 @@ fn leader_that_registers_again_needs_a_ballot() {
     let me = world.restarts(1, true);
     assert!(is_leaderless(&world.image, world.state()));
     let ballot = world.ballot(1, 1).unwrap();
-    assert_eq!((ballot.grounds, ballot.rank), (ElectionReason::InSync, 0));
+    assert_eq!((ballot.reason, ballot.rank), (ElectionReason::InSync, 0));
     assert!(matches!(world.submit(&ballot.change), PartitionOutcome::Written(_)));
     assert_eq!((world.state().leader, world.state().leader_epoch.get()), (Some(me), 1));
     // Its old entry stays, because it lost no data.
@@ -44,8 +44,8 @@ fn single_replica_leads_without_ballot_after_every_restart() {
         assert_eq!(world.ballot(1, 1), None);
         // With a second replica another broker could lead.
         world.write(|state| state.replicas.push(id(2)));
-        let grounds = if intact { ElectionReason::InSync } else { ElectionReason::LastKnownLeader };
-        assert_eq!(world.ballot(1, 1).unwrap().grounds, grounds);
+        let reason = if intact { ElectionReason::InSync } else { ElectionReason::LastKnownLeader };
+        assert_eq!(world.ballot(1, 1).unwrap().reason, reason);
     }
 }
 
@@ -54,7 +54,7 @@ fn first_valid_ballot_wins_and_later_ones_are_rejected() {
     let mut world = without_leader(|_| {});
     let (second, third) = (world.ballot(2, 1).unwrap(), world.ballot(3, 1).unwrap());
     assert_eq!((second.rank, third.rank), (0, 1), "assignment order decides who tries first");
-    assert_eq!((second.grounds, members_of(&second)), (ElectionReason::InSync, (vec![2, 3], vec![])));
+    assert_eq!((second.reason, members_of(&second)), (ElectionReason::InSync, (vec![2, 3], vec![])));
     assert!(matches!(world.submit(&third.change), PartitionOutcome::Written(_)));
     assert_eq!(world.submit(&second.change), PartitionOutcome::Rejected);
     assert_eq!((world.state().leader, world.state().leader_epoch.get()), (Some(world.me(3)), 1));
@@ -140,7 +140,7 @@ fn elr_member_is_elected_if_no_isr_member_can_lead() {
         assert_eq!(world.ballot(1, 3), None, "the last known leader may have lost data, 3 has all records");
         assert_eq!(world.ballot(2, 3), None);
         let ballot = world.ballot(3, 3).unwrap();
-        assert_eq!((ballot.grounds, ballot.rank), (ElectionReason::Eligible, 0));
+        assert_eq!((ballot.reason, ballot.rank), (ElectionReason::Eligible, 0));
         assert_eq!(members_of(&ballot), (vec![3], vec![]));
         assert!(matches!(world.submit(&ballot.change), PartitionOutcome::Written(_)));
         assert!(!world.state().recovering);
@@ -154,7 +154,7 @@ fn elr_members_rank_after_isr_members() {
         state.isr.truncate(2);
     });
     world.leaves(4);
-    let rank = |broker| world.ballot(broker, 3).map(|ballot| (ballot.grounds, ballot.rank));
+    let rank = |broker| world.ballot(broker, 3).map(|ballot| (ballot.reason, ballot.rank));
     assert_eq!(rank(1), Some((ElectionReason::InSync, 0)));
     assert_eq!(rank(2), Some((ElectionReason::Eligible, 1)));
     assert_eq!(rank(3), Some((ElectionReason::Eligible, 2)));
@@ -181,7 +181,7 @@ fn isr_member_that_may_return_intact_blocks_last_known_leader() {
         let back = world.register(2, true);
         assert_eq!(world.ballot(1, 2), None);
         let ballot = world.ballot_of(back, 2, false).unwrap();
-        assert_eq!((ballot.grounds, members_of(&ballot)), (ElectionReason::InSync, (vec![2], vec![])));
+        assert_eq!((ballot.reason, members_of(&ballot)), (ElectionReason::InSync, (vec![2], vec![])));
     });
 }
 
@@ -204,7 +204,7 @@ fn last_known_leader_is_elected_if_all_members_may_have_lost_data() {
     }
     assert_eq!((world.ballot(2, 2), world.ballot(3, 2)), (None, None));
     let ballot = world.ballot(1, 2).unwrap();
-    assert_eq!((ballot.grounds, members_of(&ballot)), (ElectionReason::LastKnownLeader, (vec![1], vec![])));
+    assert_eq!((ballot.reason, members_of(&ballot)), (ElectionReason::LastKnownLeader, (vec![1], vec![])));
     // The transaction compares that every member may have lost data.
     let mut other = world.clone();
     other.image.intact.remove(&id(2));
@@ -222,7 +222,7 @@ fn last_known_leader_is_elected_although_a_restored_etcd_knows_no_loss_of_the_ot
     world.leaves(1);
     world.register(1, false);
     let ballot = world.ballot(1, 1).unwrap();
-    assert_eq!(ballot.grounds, ElectionReason::LastKnownLeader);
+    assert_eq!(ballot.reason, ElectionReason::LastKnownLeader);
     assert!(world.takes(&ballot.change));
 }
 
@@ -236,7 +236,7 @@ fn recorded_last_known_leader_is_elected_if_partition_has_no_leader() {
     world.restarts(2, false);
     assert_eq!(world.ballot(1, 1), None);
     let ballot = world.ballot(2, 1).unwrap();
-    assert_eq!(ballot.grounds, ElectionReason::LastKnownLeader);
+    assert_eq!(ballot.reason, ElectionReason::LastKnownLeader);
     assert_eq!(ballot.change.value.value.last_known_leader, None);
 }
 
@@ -248,7 +248,7 @@ fn clean_election_keeps_recovering_flag() {
     });
     world.restarts(1, true);
     let ballot = world.ballot(1, 1).unwrap();
-    assert_eq!((ballot.grounds, ballot.change.value.value.recovering), (ElectionReason::InSync, true));
+    assert_eq!((ballot.reason, ballot.change.value.value.recovering), (ElectionReason::InSync, true));
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn unclean_election_needs_permission_and_no_better_candidate() {
     world.leaves(1);
     assert_eq!(world.ballot(2, 1), None);
     let ballot = world.ballot_of(world.me(3), 1, true).unwrap();
-    assert_eq!((ballot.grounds, ballot.rank), (ElectionReason::Unclean, 1));
+    assert_eq!((ballot.reason, ballot.rank), (ElectionReason::Unclean, 1));
     assert_eq!((members_of(&ballot), ballot.change.value.value.recovering), ((vec![3], vec![]), true));
     // 1 is registered again with all its data: no unclean election, even if it drains or stops.
     world.register(1, true);
@@ -282,7 +282,7 @@ fn draining_broker_sends_ballot_only_if_no_other_member_can_lead() {
     assert_eq!(world.ballot(2, 1), None);
     assert_eq!(world.ballot(3, 1).unwrap().rank, 0, "the next candidate does not wait for it");
     world.leaves(3);
-    assert_eq!(world.ballot(2, 1).unwrap().grounds, ElectionReason::InSync);
+    assert_eq!(world.ballot(2, 1).unwrap().reason, ElectionReason::InSync);
 }
 
 #[test]
@@ -378,7 +378,7 @@ fn all_members_stay_candidates_after_every_broker_restarted() {
     assert_eq!(world.ballot(1, 3).unwrap().rank, 0);
     assert_eq!(world.ballot(2, 3).unwrap().rank, 1);
     let ballot = world.ballot(3, 3).unwrap();
-    assert_eq!((ballot.grounds, members_of(&ballot)), (ElectionReason::Eligible, (vec![1, 2, 3], vec![])));
+    assert_eq!((ballot.reason, members_of(&ballot)), (ElectionReason::Eligible, (vec![1, 2, 3], vec![])));
 }
 
 /// The only replica restarted without its last records when a second one was added.
@@ -390,7 +390,7 @@ fn last_known_leader_tries_before_other_candidates_of_an_unclean_election() {
         state.replicas.rotate_left(1);
     });
     let first = world.restarts(1, false);
-    let rank = |me| world.ballot_of(me, 1, true).map(|ballot| (ballot.grounds, ballot.rank));
+    let rank = |me| world.ballot_of(me, 1, true).map(|ballot| (ballot.reason, ballot.rank));
     assert_eq!(rank(first), Some((ElectionReason::LastKnownLeader, 0)));
     assert_eq!(rank(world.me(2)), Some((ElectionReason::Unclean, 1)));
     assert_eq!(rank(world.me(3)), Some((ElectionReason::Unclean, 2)));

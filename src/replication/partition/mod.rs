@@ -278,9 +278,9 @@ impl Partition {
     }
 
     /// Calls `look` with the leader's core, if this broker leads a replicated partition.
-    pub fn with_leader<T>(&self, look: impl FnOnce(&Leader) -> T) -> Option<T> {
+    pub fn with_leader<T>(&self, read: impl FnOnce(&Leader) -> T) -> Option<T> {
         match &*self.active.lock() {
-            ActiveRole::Leader(leader) => Some(look(leader)),
+            ActiveRole::Leader(leader) => Some(read(leader)),
             _ => None,
         }
     }

@@ -76,20 +76,20 @@ impl Partition {
         if let Err(hangs) = self.log.check_responsive() {
             return MaybeFuture::Ready(Err(PartitionError::from(hangs).into()));
         }
-        let mut turn = self.waiting_appends.join(producer_of(&batch));
+        let mut permit = self.waiting_appends.join(producer_of(&batch));
         let (this, arrived) = (Arc::clone(self), self.clock.elapsed());
         // A separate task, because later appends wait for this one even if the caller does not poll the result yet.
         let appended = tokio::spawn(async move {
-            turn.acquire().await;
+            permit.acquire().await;
             let appended = tokio::select! {
                 biased;
-                () = turn.cancelled() => Err(this.role_not_ready().into()),
+                () = permit.cancelled() => Err(this.role_not_ready().into()),
                 // The append may hang forever, but the new leader can take the records.
                 error = this.once(|| this.check_leader(None).err()) => Err(error.into()),
-                appended = this.append_now(&turn, arrived, batch, acks, confirm) => appended,
+                appended = this.append_now(&permit, arrived, batch, acks, confirm) => appended,
             };
-            let appended = appended.inspect_err(|_| turn.fail());
-            drop(turn);
+            let appended = appended.inspect_err(|_| permit.fail());
+            drop(permit);
             Ok(appended?.await?)
         });
         MaybeFuture::Pending(Box::pin(async move {
@@ -100,7 +100,7 @@ impl Partition {
 
     async fn append_now<E: From<PartitionError>>(
         self: &Arc<Self>,
-        turn: &AppendPermit,
+        permit: &AppendPermit,
         arrived: Duration,
         batch: ProducedBatch,
         acks: Acks,
@@ -110,7 +110,7 @@ impl Partition {
         loop {
             // After its time limit the client sends the batch again, so it must not be stored then.
             let left = acks.role_timeout.checked_sub(self.clock.elapsed().saturating_sub(arrived));
-            let left = left.filter(|_| !turn.follows_failure()).ok_or_else(|| self.role_not_ready())?;
+            let left = left.filter(|_| !permit.follows_failure()).ok_or_else(|| self.role_not_ready())?;
             self.ready_before(tokio::time::Instant::now() + left).await?;
             let options = confirm().await?;
             match self.append_in(None, batch.clone(), acks, options) {

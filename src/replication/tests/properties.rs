@@ -190,7 +190,7 @@ impl Run {
             }
             Step::Passes(seconds) => self.now += secs(seconds),
             Step::Proposes => self.propose()?,
-            Step::Answers(arrives) => self.answer(arrives)?,
+            Step::Answers(arrives) => self.respond(arrives)?,
             Step::Lands => {
                 if let Some(change) = self.lost.pop() {
                     self.submit(&change)?;
@@ -243,7 +243,7 @@ impl Run {
         Ok(())
     }
 
-    fn answer(&mut self, arrives: bool) -> Result<(), TestCaseError> {
+    fn respond(&mut self, arrives: bool) -> Result<(), TestCaseError> {
         let Some(change) = self.sent.take() else { return Ok(()) };
         let read = change.read;
         let outcome = if arrives {

@@ -35,7 +35,7 @@ pub fn all_entries<'a>(resources: impl Iterator<Item = (&'a String, &'a Configs)
     entries.chain([(COMPLETE.to_owned(), String::new())]).collect()
 }
 
-/// Changes the entries of an object that was deleted: whoever makes it again, it is another one.
+/// Changes the entries of an object that was deleted: if it is created again, it is another object.
 pub fn forget_owner(entries: &mut Configs) {
     let remaining = entries
         .iter()

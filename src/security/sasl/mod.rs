@@ -111,7 +111,7 @@ pub enum Step {
         /// Whether it is a token.
         is_token: bool,
         /// The last message.
-        answer: String,
+        reply: String,
     },
     /// Check this password.
     Check(String, Secret),
@@ -137,12 +137,12 @@ impl ServerExchange {
                 let verifier = verifier(hash, &first);
                 let verifier =
                     verifier.unwrap_or_else(|| Verifier::of_unknown_user(hash, &first.user, process_key));
-                let (exchange, answer) = scram::ServerExchange::begin(hash, &first, verifier, nonce);
+                let (exchange, reply) = scram::ServerExchange::begin(hash, &first, verifier, nonce);
                 let (ClientFirst { user, is_token, .. }, exchange) = (first, Box::new(exchange));
-                Ok(Step::Challenge(answer, Self::AwaitsProof { mechanism, user, is_token, exchange }))
+                Ok(Step::Challenge(reply, Self::AwaitsProof { mechanism, user, is_token, exchange }))
             }
             Self::AwaitsProof { user, is_token, exchange, .. } => {
-                exchange.finish(message).map(|answer| Step::Done { user, is_token, answer })
+                exchange.finish(message).map(|reply| Step::Done { user, is_token, reply })
             }
         }
     }

@@ -183,10 +183,10 @@ impl ServerExchange {
     /// Answers the client's first message. `nonce` is random.
     pub fn begin(hash: Hash, first: &ClientFirst, verifier: Verifier, nonce: &str) -> (Self, String) {
         let nonce = format!("{}{nonce}", first.nonce);
-        let answer = format!("r={nonce},s={},i={}", STANDARD.encode(&verifier.salt), verifier.iterations);
-        let messages = format!("{},{answer}", first.bare);
+        let reply = format!("r={nonce},s={},i={}", STANDARD.encode(&verifier.salt), verifier.iterations);
+        let messages = format!("{},{reply}", first.bare);
         let (client_nonce, binding) = (first.nonce.clone(), STANDARD.encode(&first.header));
-        (Self { hash, verifier, nonce, client_nonce, binding, messages }, answer)
+        (Self { hash, verifier, nonce, client_nonce, binding, messages }, reply)
     }
 
     /// Checks the client's last message. Returns the server's, which proves that the server knows the user.
@@ -232,7 +232,7 @@ impl ClientExchange {
     }
 
     /// Returns the last message, and the one that the server must answer.
-    pub fn answer(&self, message: &[u8]) -> Result<(String, String), &'static str> {
+    pub fn respond(&self, message: &[u8]) -> Result<(String, String), &'static str> {
         let text = std::str::from_utf8(message).map_err(|_| "the response is not UTF-8")?;
         let value = |name: &str| text.split(',').find_map(|part| part.strip_prefix(name));
         let nonce = value("r=").filter(|nonce| nonce.starts_with(&self.nonce)).ok_or("another nonce")?;
@@ -286,13 +286,13 @@ mod tests {
         let (client, first) = ClientExchange::begin(Hash::Sha256, "user", &"pencil".into(), nonce);
         assert_eq!(first, "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let parsed = ClientFirst::parse(first.as_bytes()).unwrap();
-        let (server, answer) =
+        let (server, reply) =
             ServerExchange::begin(Hash::Sha256, &parsed, verifier, "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
         assert_eq!(
-            answer,
+            reply,
             "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
         );
-        let (last, expected) = client.answer(answer.as_bytes()).unwrap();
+        let (last, expected) = client.respond(reply.as_bytes()).unwrap();
         assert!(last.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="), "{last}");
         assert_eq!(expected, "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
         assert_eq!(server.finish(last.as_bytes()), Ok(expected));
@@ -303,8 +303,8 @@ mod tests {
         let (client, first) = ClientExchange::begin(Hash::Sha512, "a,b=c", &password.into(), "abc");
         let first = ClientFirst::parse(first.as_bytes()).unwrap();
         assert_eq!(first.user, "a,b=c");
-        let (server, answer) = ServerExchange::begin(Hash::Sha512, &first, verifier, "def");
-        server.finish(change(client.answer(answer.as_bytes()).unwrap().0).as_bytes())
+        let (server, reply) = ServerExchange::begin(Hash::Sha512, &first, verifier, "def");
+        server.finish(change(client.respond(reply.as_bytes()).unwrap().0).as_bytes())
     }
 
     #[test]

@@ -204,13 +204,13 @@ impl ConnectionTask {
     }
 
     fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<CloseEvent> {
-        let mut turn = PollBudget {
+        let mut budget = PollBudget {
             requests: POLL_REQUESTS_MAX,
             received_bytes: POLL_BYTES_MAX,
             sent_bytes: WRITE_BYTES_MAX,
         };
         loop {
-            let stopped = self.start_requests(cx, &mut turn);
+            let stopped = self.start_requests(cx, &mut budget);
             if let NextRequest::Arriving(incoming) = &mut self.next {
                 incoming.is_paused = !matches!(stopped, Stopped::NeedsBytes | Stopped::Yielded);
             }
@@ -221,11 +221,11 @@ impl ConnectionTask {
             if let Some(reason) = self.pipeline.take_closing() {
                 self.drain(CloseEvent::asked_by_handler(&reason), HALF_CLOSED_GRACE);
             }
-            let written = match self.write(cx, &mut turn) {
+            let written = match self.write(cx, &mut budget) {
                 Ok(written) => written,
                 Err(_) => return Poll::Ready(CloseEvent::quiet(CloseLabel::Network)),
             };
-            if written == Written::Yielded || stopped == Stopped::Yielded || turn.received_bytes == 0 {
+            if written == Written::Yielded || stopped == Stopped::Yielded || budget.received_bytes == 0 {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
@@ -250,7 +250,7 @@ impl ConnectionTask {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Ok(0)) => self.drain(CloseEvent::quiet(CloseLabel::Client), HALF_CLOSED_GRACE),
                 Poll::Ready(Ok(bytes)) => {
-                    turn.received_bytes = turn.received_bytes.saturating_sub(bytes);
+                    budget.received_bytes = budget.received_bytes.saturating_sub(bytes);
                     metrics::count(Flow::ReceivedBytes, bytes as u64);
                     self.now = self.shared.options.clock.elapsed();
                     self.last_traffic = self.now;
@@ -286,12 +286,12 @@ impl ConnectionTask {
     }
 
     /// Starts the received requests in order.
-    fn start_requests(&mut self, cx: &mut Context<'_>, turn: &mut PollBudget) -> Stopped {
+    fn start_requests(&mut self, cx: &mut Context<'_>, budget: &mut PollBudget) -> Stopped {
         while matches!(self.phase, Phase::Open) {
             if self.is_full() {
                 return Stopped::Full;
             }
-            if turn.requests == 0 {
+            if budget.requests == 0 {
                 return Stopped::Yielded;
             }
             if !self.may_start() {
@@ -303,7 +303,7 @@ impl ConnectionTask {
             if matches!(self.next, NextRequest::Arrived(_))
                 && let NextRequest::Arrived(request) = std::mem::replace(&mut self.next, NextRequest::Unknown)
             {
-                turn.requests -= 1;
+                budget.requests -= 1;
                 self.start(request);
                 continue;
             }
@@ -372,13 +372,13 @@ impl ConnectionTask {
         self.frames_bytes += bytes;
         let (service, about) = (&self.shared.service, &self.about);
         match std::panic::catch_unwind(AssertUnwindSafe(|| service.call(about, frame))) {
-            Ok(Reply::Ready(Ok(answer))) => {
+            Ok(Reply::Ready(Ok(response))) => {
                 self.frame_done(bytes);
-                self.pipeline.push_ready(api_key, self.now, answer);
+                self.pipeline.push_ready(api_key, self.now, response);
             }
-            Ok(Reply::Pending(answer)) => {
+            Ok(Reply::Pending(response)) => {
                 let frame = RequestFrame { bytes, _memory: memory };
-                self.pipeline.push_pending(api_key, concurrency, self.now, frame, answer);
+                self.pipeline.push_pending(api_key, concurrency, self.now, frame, response);
             }
             Ok(Reply::Ready(Err(reason))) => {
                 self.frame_done(bytes);
@@ -397,21 +397,21 @@ impl ConnectionTask {
         self.frames_bytes = self.frames_bytes.saturating_sub(bytes);
     }
 
-    fn write(&mut self, cx: &mut Context<'_>, turn: &mut PollBudget) -> std::io::Result<Written> {
+    fn write(&mut self, cx: &mut Context<'_>, budget: &mut PollBudget) -> std::io::Result<Written> {
         if self.pipeline.is_empty() && !self.needs_flush {
             return Ok(Written::All);
         }
-        let before = turn.sent_bytes;
+        let before = budget.sent_bytes;
         let now = self.shared.options.clock.elapsed();
-        let mut written = self.pipeline.poll_write(cx, &mut self.stream, now, &mut turn.sent_bytes)?;
-        self.needs_flush |= turn.sent_bytes < before;
+        let mut written = self.pipeline.poll_write(cx, &mut self.stream, now, &mut budget.sent_bytes)?;
+        self.needs_flush |= budget.sent_bytes < before;
         if written == Written::All && self.needs_flush {
             match Pin::new(&mut self.stream).poll_flush(cx)? {
                 Poll::Ready(()) => self.needs_flush = false,
                 Poll::Pending => written = Written::Blocked,
             }
         }
-        if turn.sent_bytes < before {
+        if budget.sent_bytes < before {
             self.sent_anything = true;
             self.last_traffic = now;
             self.unread_since = None;

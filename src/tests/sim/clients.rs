@@ -69,17 +69,17 @@ impl Clients {
     }
 
     /// Takes an answer; returns what is wrong with it.
-    pub fn end(&mut self, op: u64, answer: ClientResponse, cuts: u64) -> Option<String> {
+    pub fn end(&mut self, op: u64, response: ClientResponse, cuts: u64) -> Option<String> {
         let done = self.ops.get_mut(&op)?;
         if done.state != State::Waiting {
             return None;
         }
-        done.state = State::Done(answer.clone());
+        done.state = State::Done(response.clone());
         let known = self.known.entry((done.client, done.partition)).or_default();
         if done.cuts != cuts {
             return None;
         }
-        match answer {
+        match response {
             ClientResponse::Latest { offset, epoch } => {
                 let floor = done.floor;
                 known.latest = known.latest.max(offset);

@@ -44,8 +44,8 @@ pub fn decide(
         changes.extend(change.ok().flatten().map(|change| (change, Purpose::Asked)));
     }
     let acts = process.held().is_some() && !process.is_fenced(context.now);
-    let Some(proof) = plan::proof(&image, me).filter(|_| acts) else { return changes };
-    let Precondition::ControllerCurrent { lease, epoch } = proof else { return changes };
+    let Some(precondition) = plan::precondition(&image, me).filter(|_| acts) else { return changes };
+    let Precondition::ControllerCurrent { lease, epoch } = precondition else { return changes };
     for task in plan::plan(&image, image.topics.values(), balance) {
         let partition = task.partition;
         if process.errands.get(&partition).is_some_and(|not_before| *not_before > context.now) {
@@ -53,10 +53,12 @@ pub fn decide(
         }
         let change = match task.kind {
             TaskKind::CompleteReassignment => {
-                reassignment::complete(image.at(topic_id(), partition), min, proof).ok().flatten()
+                reassignment::complete(image.at(topic_id(), partition), min, precondition).ok().flatten()
             }
-            TaskKind::PreferLeader => reassignment::prefer(image.at(topic_id(), partition), min, proof),
-            TaskKind::TidyElr => reassignment::tidy_elr(image.at(topic_id(), partition), min, proof),
+            TaskKind::PreferLeader => {
+                reassignment::prefer(image.at(topic_id(), partition), min, precondition)
+            }
+            TaskKind::TidyElr => reassignment::tidy_elr(image.at(topic_id(), partition), min, precondition),
         };
         if let Some(change) = change {
             process.errands.insert(partition, u64::MAX);

@@ -30,7 +30,7 @@ pub struct Disk {
     /// The clean-shutdown marker: the broker epoch in which it was written (rule B1).
     pub marker: Option<i64>,
     /// Boot ID and broker epoch of the last successful registration (rule B2).
-    pub proof: Option<(u64, i64)>,
+    pub precondition: Option<(u64, i64)>,
     /// The lease of the last registration attempt (rule B7).
     pub lease: i64,
     /// A write or a sync failed since the last registration.
@@ -88,7 +88,7 @@ impl Node {
     pub fn start(&mut self, life: u64, now: u64, accepts: bool) {
         let disk = &mut self.disk;
         let here = disk.home == self.host;
-        let intact = disk.proof.is_some_and(|(boot, epoch)| {
+        let intact = disk.precondition.is_some_and(|(boot, epoch)| {
             here && !disk.error && (boot == self.boot || disk.marker == Some(epoch))
         });
         let old_lease = if here { disk.lease } else { 0 };
@@ -97,9 +97,9 @@ impl Node {
             disk.highest = 0;
         }
         let seen = disk.highest;
-        let clean = disk.proof.is_some_and(|(_, epoch)| disk.marker == Some(epoch));
+        let clean = disk.precondition.is_some_and(|(_, epoch)| disk.marker == Some(epoch));
         disk.marker = None;
-        let data_may_be_lost = !intact && (disk.proof.is_none() || !mutated(Mutation::B2Ignored));
+        let data_may_be_lost = !intact && (disk.precondition.is_none() || !mutated(Mutation::B2Ignored));
         let logs = std::mem::take(&mut disk.logs);
         let (id, host, boot) = (self.id, self.host, self.boot);
         let begin =

@@ -311,7 +311,7 @@ impl Replica {
         let Role::Leader(leading) = role else { return };
         let leading = *leading;
         for (_, (fetch, _)) in leading.fetches {
-            answer(context, &fetch, Body::Error);
+            respond(context, &fetch, Body::Error);
         }
         if mutated(Mutation::L11LateAck) {
             self.late.extend(leading.produces);
@@ -368,7 +368,7 @@ impl Replica {
                 if let Some((fetch, _)) = leading.fetches.remove(&id) {
                     let base = fetch.position.offset;
                     let records = self.log.read(base, end, FETCH_MAX);
-                    answer(context, &fetch, Body::Records { base, records, high_watermark });
+                    respond(context, &fetch, Body::Records { base, records, high_watermark });
                 }
             }
         }
@@ -401,26 +401,26 @@ impl Replica {
         let end = self.log.end();
         let diverging = follower::divergence(&self.log, fetch.position);
         let Role::Leader(leading) = &mut self.role else {
-            return answer(context, &fetch, Body::Error);
+            return respond(context, &fetch, Body::Error);
         };
         if checked.is_err() {
-            return answer(context, &fetch, Body::Error);
+            return respond(context, &fetch, Body::Error);
         }
         // rule L10: the answer has no records, and the fetch position is ignored.
         if let Some((epoch, end)) = diverging {
-            return answer(context, &fetch, Body::Diverging { epoch, end });
+            return respond(context, &fetch, Body::Diverging { epoch, end });
         }
         if fetch.position.offset > end {
-            return answer(context, &fetch, Body::OutOfRange { start: Offset::ZERO, end });
+            return respond(context, &fetch, Body::OutOfRange { start: Offset::ZERO, end });
         }
         match leading.core.fetched(fetch.from, fetch.position.offset, duration(context.now)) {
             Ok(_) => {}
             // rule L9
-            Err(_) => return answer(context, &fetch, Body::Error),
+            Err(_) => return respond(context, &fetch, Body::Error),
         }
         let until = context.now + FETCH_WAIT;
         if let Some((older, _)) = leading.fetches.insert(fetch.from.id, (fetch, until)) {
-            answer(context, &older, Body::Error);
+            respond(context, &older, Body::Error);
         }
         self.advance(context);
     }
@@ -595,8 +595,8 @@ impl Replica {
         if let (Role::Follower(following), ClientKind::Read { from }) = (&self.role, request.kind) {
             return match checked {
                 Ok(()) => {
-                    let answer = self.read_as_follower(from, following.agrees);
-                    context.reply_in(following.epoch, request, answer);
+                    let response = self.read_as_follower(from, following.agrees);
+                    context.reply_in(following.epoch, request, response);
                 }
                 Err(refusal) => refuse(context, request, refusal),
             };
@@ -631,8 +631,8 @@ impl Replica {
             ClientKind::Read { from } => {
                 let beyond = from > self.high_watermark && mutated(Mutation::C3OutOfRange);
                 if from > end || beyond {
-                    let answer = ClientResponse::Failed(ApiError::OffsetOutOfRange);
-                    return context.reply_of(core, request, answer); // rule C3
+                    let response = ClientResponse::Failed(ApiError::OffsetOutOfRange);
+                    return context.reply_of(core, request, response); // rule C3
                 }
                 // rule C1
                 let records = self.log.read(from, self.high_watermark, FETCH_MAX);
@@ -644,8 +644,8 @@ impl Replica {
                     return refuse(context, request, ApiError::OffsetNotAvailable); // rule C2
                 }
                 let epoch = core.epoch;
-                let answer = ClientResponse::Latest { offset: self.high_watermark, epoch };
-                context.reply_of(core, request, answer);
+                let response = ClientResponse::Latest { offset: self.high_watermark, epoch };
+                context.reply_of(core, request, response);
             }
         }
     }
@@ -685,7 +685,7 @@ impl Replica {
     }
 }
 
-fn answer(context: &mut Context<'_>, fetch: &Fetch, body: Body) {
+fn respond(context: &mut Context<'_>, fetch: &Fetch, body: Body) {
     let fetched = FetchResponse { id: fetch.id, partition: fetch.partition, epoch: fetch.epoch, body };
     context.send(fetch.from.id, super::message::Message::FetchResponse(fetched));
 }

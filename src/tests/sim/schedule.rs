@@ -237,7 +237,7 @@ fn gets_through(world: &mut World, partition: i32) -> bool {
     world.client_sends(leader.id, ClientRequest { op, partition, epoch: None, kind });
     for _ in 0..20 {
         world.run(50);
-        if world.answer(op).is_some() {
+        if world.respond(op).is_some() {
             break;
         }
     }

@@ -304,19 +304,19 @@ impl World {
     }
 
     /// The answer to an operation, if it has arrived.
-    pub fn answer(&self, op: u64) -> Option<&ClientResponse> {
+    pub fn respond(&self, op: u64) -> Option<&ClientResponse> {
         match &self.clients.ops[&op].state {
             State::Waiting => None,
-            State::Done(answer) => Some(answer),
+            State::Done(response) => Some(response),
         }
     }
 
     pub fn is_acked(&self, op: u64) -> bool {
-        matches!(self.answer(op), Some(ClientResponse::Acked { .. }))
+        matches!(self.respond(op), Some(ClientResponse::Acked { .. }))
     }
 
     pub fn refusal(&self, op: u64) -> Option<ApiError> {
-        match self.answer(op) {
+        match self.respond(op) {
             Some(ClientResponse::Failed(why)) => Some(*why),
             _ => None,
         }

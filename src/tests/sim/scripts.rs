@@ -75,5 +75,5 @@ fn synced_records_survive_power_failure_of_all_brokers() {
     let read = world.read(leader, 0, None);
     world.run(50);
     let first = Offset::ZERO;
-    assert_eq!(world.answer(read), Some(&ClientResponse::Read { from: first, values: vec![op] }));
+    assert_eq!(world.respond(read), Some(&ClientResponse::Read { from: first, values: vec![op] }));
 }

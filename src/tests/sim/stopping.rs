@@ -118,7 +118,7 @@ impl Process {
             return; // nothing can be written any more
         }
         if marker {
-            disk.marker = disk.proof.map(|(_, epoch)| epoch);
+            disk.marker = disk.precondition.map(|(_, epoch)| epoch);
         } else {
             for replica in self.replicas.values_mut() {
                 while replica.written(context) {}

@@ -163,7 +163,7 @@ function partitionColumns(standstills) {
   return [
     { name: "Partition", value: nameOf, cell: (it) => h("a", { href: to("topics", it.topic, it.partition) }, nameOf(it)), wraps: true },
     { name: "Progress", value: (it) => -standstills.of(it), cell: progress },
-    { name: "Consumer", value: (it) => (it.client === null ? "nobody" : `${it.client} on ${it.host}`), wraps: true },
+    { name: "Consumer", value: (it) => (it.client === null ? "none" : `${it.client} on ${it.host}`), wraps: true },
     { name: "Lag", value: (it) => it.lag, cell: (it) => (it.lag === null ? "unknown" : number(it.lag)), unit: number },
     { name: "Behind", value: (it) => it.behind_ms, unit: duration },
     { name: "Committed", value: (it) => it.committed, unit: String },

@@ -23,9 +23,9 @@ use crate::broker::admin::elect_leaders::{Elect, ElectionKind};
 use crate::broker::admin::leaving::{DRAINING, LEAVING, has_left, is_leaving};
 use crate::broker::admin::reassignments::{Reassign, find_partition};
 use crate::broker::context::BrokerContext;
-use crate::broker::context::health::ProblemKind;
 use crate::broker::election::after_restore::AfterRestore;
 use crate::broker::peers::Peers;
+use crate::client::reports::ProblemKind;
 use crate::config::{Balancing, CORDONED_LOG_DIRS};
 use crate::controller::balance::{self, BrokerPolicy, Goal, Member, Move, PartitionAssignment, Plan};
 use crate::controller::kept_logs;
@@ -101,8 +101,8 @@ async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Op
     let image = balancer.cx.image();
     let keys = balancer.cx.config.balancing(&balancer.cx.dynamic(&image));
     let mut counts = with_replicas(&balancer.cx, &image);
-    let away = image.broker_meta.keys().chain(counts.keys()).filter(|id| !image.brokers.contains_key(*id));
-    memory.absences.observe(away.copied(), balancer.cx.clock.elapsed(), keys.replace_after);
+    let offline = image.broker_meta.keys().chain(counts.keys()).filter(|id| !image.brokers.contains_key(*id));
+    memory.absences.observe(offline.copied(), balancer.cx.clock.elapsed(), keys.replace_after);
     let gone = &memory.absences.gone;
     // A broker that was emptied counts as new if it is used again.
     memory.supplied.retain(|id| image.knows(*id) && !is_leaving(&image, *id) && !gone.contains(id));
@@ -194,24 +194,24 @@ async fn move_replicas(
         return Some(BUSY);
     }
     let mut plan = Plan::default();
-    for (aim, is_due) in [(Goal::Leave, !gone.is_empty()), (Goal::Back, is_back)] {
+    for (goal, is_due) in [(Goal::Leave, !gone.is_empty()), (Goal::Back, is_back)] {
         if is_due && plan.is_empty() {
             let (mut members, mut placed) = (members(image, gone, leaves), placed(image, leaves));
-            let space = measure(balancer, image, &members, aim, keys.disk_percent_max).await;
+            let space = measure(balancer, image, &members, goal, keys.disk_percent_max).await;
             space.limit(&mut members, &mut placed);
-            plan = balance::plan(&members, &placed, aim, free);
+            plan = balance::plan(&members, &placed, goal, free);
         }
     }
     if plan.is_empty() {
-        let aim = if keys.asked { Goal::Even } else { Goal::Leave };
-        plan = requested_plan(image, aim, free);
+        let goal = if keys.asked { Goal::Even } else { Goal::Leave };
+        plan = requested_plan(image, goal, free);
     }
     if !plan.moves.is_empty() {
-        Some(begin(balancer, image, gone, asks(image, &plan.moves)).await)
+        Some(begin(balancer, image, gone, requests(image, &plan.moves)).await)
     } else if moving > 0 {
         Some(BUSY)
     } else if !plan.leaders.is_empty() {
-        Some(begin(balancer, image, gone, asks(image, &plan.leaders)).await)
+        Some(begin(balancer, image, gone, requests(image, &plan.leaders)).await)
     } else {
         if keys.asked {
             finish(balancer, image).await;
@@ -226,11 +226,11 @@ async fn measure(
     balancer: &Balancer,
     image: &ClusterImage,
     members: &[Member],
-    aim: Goal,
+    goal: Goal,
     percent_max: usize,
 ) -> Space {
     let racks = Racks::new(members);
-    let may_move = |state: &PartitionImage| match aim {
+    let may_move = |state: &PartitionImage| match goal {
         Goal::Back => moves_back(&racks, state),
         Goal::Leave | Goal::Even => can_be_replaced(members, state),
     };
@@ -238,9 +238,9 @@ async fn measure(
 }
 
 /// The plan for what an operator has requested.
-pub(super) fn requested_plan(image: &ClusterImage, aim: Goal, most: usize) -> Plan {
+pub(super) fn requested_plan(image: &ClusterImage, goal: Goal, most: usize) -> Plan {
     let leaves = &|id| is_leaving(image, id);
-    balance::plan(&members(image, &BTreeSet::new(), leaves), &placed(image, leaves), aim, most)
+    balance::plan(&members(image, &BTreeSet::new(), leaves), &placed(image, leaves), goal, most)
 }
 
 /// Starts or cancels reassignments that were planned in the image `planned`. Returns the time until the next round.
@@ -248,30 +248,33 @@ async fn begin(
     balancer: &Balancer,
     planned: &ClusterImage,
     gone: &BTreeSet<BrokerId>,
-    asks: Vec<Reassign>,
+    requests: Vec<Reassign>,
 ) -> Duration {
-    let decide = |image: &ClusterImage, ask: &Reassign| {
-        let state = |image| find_partition(image, &ask.topic, ask.partition).map(|(_, state)| state);
+    let decide = |image: &ClusterImage, request: &Reassign| {
+        let state = |image| find_partition(image, &request.topic, request.partition).map(|(_, state)| state);
         let (before, now) = (state(planned)?, state(image)?);
         // What a client has requested since the plan was made must not be undone.
         if !has_same_assignment(before, now) {
             return Ok(None);
         }
         let is_unasked = |id| gone.contains(&id) && !is_leaving(image, id);
-        let mut change = balancer.admin.decide_reassignment(image, ask, false)?;
+        let mut change = balancer.admin.decide_reassignment(image, request, false)?;
         if let Some(change) = &mut change {
-            change.value.value.displaced = displaced(now, ask.target.as_deref(), is_unasked);
+            change.value.value.displaced = displaced(now, request.target.as_deref(), is_unasked);
         }
         Ok(change)
     };
-    let outcomes = balancer.admin.reassign_by(&asks, TIMEOUT, WHO, decide).await;
-    let refused: Vec<_> =
-        asks.iter().zip(outcomes).filter_map(|(ask, outcome)| Some((ask, outcome.err()?))).collect();
-    if let Some((ask, cause)) = refused.first() {
+    let outcomes = balancer.admin.reassign_by(&requests, TIMEOUT, WHO, decide).await;
+    let refused: Vec<_> = requests
+        .iter()
+        .zip(outcomes)
+        .filter_map(|(request, outcome)| Some((request, outcome.err()?)))
+        .collect();
+    if let Some((request, cause)) = refused.first() {
         let partitions = refused.len();
-        warn!(partitions, topic = %ask.topic, partition = ask.partition, %cause, "replicas do not move yet");
+        warn!(partitions, topic = %request.topic, partition = request.partition, %cause, "replicas do not move yet");
     }
-    if refused.len() < asks.len() { BUSY } else { REFUSED }
+    if refused.len() < requests.len() { BUSY } else { REFUSED }
 }
 
 fn has_same_assignment(a: &PartitionImage, b: &PartitionImage) -> bool {
@@ -365,10 +368,10 @@ fn unreachable_additions(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Reassi
                     live.takes_replicas() && !leaves(live.id) && !state.replicas.contains(&live.id)
                 })
             };
-            let is_away = |id: &&BrokerId| {
+            let is_offline = |id: &&BrokerId| {
                 !image.brokers.contains_key(*id) || (!takes_records(image, **id) && has_other_target())
             };
-            state.adding.iter().filter(is_away).any(|id| is_left || leaves(*id))
+            state.adding.iter().filter(is_offline).any(|id| is_left || leaves(*id))
         })
         .map(|(topic, partition, _)| Reassign { topic: topic.name.as_str().into(), partition, target: None })
         .collect()
@@ -409,10 +412,10 @@ fn placed(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<PartitionAssignment> 
     image.partitions().map(place).collect()
 }
 
-fn asks(image: &ClusterImage, moves: &[Move]) -> Vec<Reassign> {
-    let ask = |one: &Move| {
+fn requests(image: &ClusterImage, moves: &[Move]) -> Vec<Reassign> {
+    let request = |one: &Move| {
         let topic = image.topics.get(&one.topic)?.name.as_str().into();
         Some(Reassign { topic, partition: one.partition, target: Some(one.replicas.clone()) })
     };
-    moves.iter().filter_map(ask).collect()
+    moves.iter().filter_map(request).collect()
 }

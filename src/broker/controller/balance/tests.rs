@@ -1,7 +1,9 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::broker::controller::rebalance_preview::{Change, preview};
+use crate::broker::admin::leaving::check_leaving;
+use crate::broker::controller::rebalance_preview::preview;
+use crate::client::reports::PlannedMove;
 use crate::metadata::image::{BrokerImage, ReplicaEntry, TopicImage};
 use crate::metadata::keys::BrokerMetaValue;
 use crate::types::{BrokerEpoch, TopicId, TopicName};
@@ -11,12 +13,12 @@ fn ids(ids: &[i32]) -> Vec<BrokerId> {
 }
 
 /// Registered brokers, absent brokers, and one partition of a topic `t` with these replicas.
-fn image(live: &[i32], away: &[i32], leaving: &[i32], replicas: &[i32]) -> ClusterImage {
+fn image(live: &[i32], offline: &[i32], leaving: &[i32], replicas: &[i32]) -> ClusterImage {
     let mut image = ClusterImage::default();
     for id in ids(live) {
         image.brokers.insert(id, Arc::new(BrokerImage::of(id, BrokerEpoch(1))));
     }
-    for id in ids(live).into_iter().chain(ids(away)) {
+    for id in ids(live).into_iter().chain(ids(offline)) {
         image.broker_meta.insert(id, Arc::new(BrokerMetaValue::default()));
     }
     for id in ids(leaving) {
@@ -74,8 +76,8 @@ fn next_broker_with_the_id_of_one_that_left_takes_leaderships_and_replicas() {
 
 #[test]
 fn broker_has_left_if_marked_as_leaving_without_replicas_and_offline() {
-    let has_left = |live: &[i32], away: &[i32], leaving: &[i32], replicas: &[i32]| {
-        super::has_left(&image(live, away, leaving, replicas), BrokerId(3))
+    let has_left = |live: &[i32], offline: &[i32], leaving: &[i32], replicas: &[i32]| {
+        super::has_left(&image(live, offline, leaving, replicas), BrokerId(3))
     };
     assert!(has_left(&[1, 2], &[3], &[3], &[1, 2]));
     assert!(!has_left(&[1, 2, 3], &[], &[3], &[1, 2]), "it is registered");
@@ -171,7 +173,7 @@ fn long_outlook_lists_as_many_moves_as_fit_in_a_string() {
     let plan = Plan { moves: vec![one; 5_000], ..Plan::default() };
     let summary = preview(&image, &plan, true);
     assert_eq!((summary.asked, summary.partitions, summary.copies), (true, 5_000, 5_000));
-    assert_eq!(summary.moves[0], Change { topic: "t".into(), partition: 0, from: vec![1], to: vec![2] });
+    assert_eq!(summary.moves[0], PlannedMove { topic: "t".into(), partition: 0, from: vec![1], to: vec![2] });
     let length = serde_json::to_string(&summary).unwrap().len();
     assert!((20_000..32_767).contains(&length), "{length}");
 }

@@ -15,10 +15,10 @@ use tracing::{info, warn};
 
 use self::report::LogReports;
 use crate::broker::context::BrokerContext;
-use crate::broker::context::health::{Problem, ProblemKind};
 use crate::broker::context::image_updates::ImageUpdates;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::peers::Peers;
+use crate::client::reports::{Problem, ProblemKind};
 use crate::log::Stray;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::image::{ClusterImage, SelectedTopics, TopicImage};
@@ -273,10 +273,10 @@ impl Waiting {
     fn problem(&self, image: &ClusterImage) -> Option<(usize, String)> {
         let (id, index) = self.partitions.first()?;
         let (topic, count) = (image.topics.get(id)?, self.partitions.len());
-        let (running, away): (Vec<&BrokerId>, Vec<_>) =
+        let (running, offline): (Vec<&BrokerId>, Vec<_>) =
             self.brokers.iter().partition(|id| image.brokers.contains_key(*id));
         let list = |ids: &[&BrokerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let cause = match (away.as_slice(), running.as_slice()) {
+        let cause = match (offline.as_slice(), running.as_slice()) {
             ([], []) => "the broker with the most complete log is stopping".to_owned(),
             ([], running) => {
                 format!(
@@ -284,7 +284,7 @@ impl Waiting {
                     list(running)
                 )
             }
-            (away, _) => format!("start the missing brokers ({})", list(away)),
+            (offline, _) => format!("start the missing brokers ({})", list(offline)),
         };
         let without = if topic.partition(*index).is_some() {
             "`ketcd cluster elect --unclean` goes on without them"

@@ -3,45 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use tracing::debug;
 
 use super::AfterRestore;
 use crate::broker::context::partitions::PartitionId;
-use crate::broker::strays::StrayLog;
-use crate::client::reports::{RESTORED_LOGS_ENTRY, RESTORED_REPLICAS_ENTRY, STRAYS_ENTRY};
+use crate::client::reports::{
+    RESTORED_LOGS_ENTRY, RESTORED_REPLICAS_ENTRY, RestoredLog, RestoredLogs, STRAYS_ENTRY, StrayLog,
+};
 use crate::log::Extent;
 use crate::metadata::image::ClusterImage;
 use crate::replication::restored::{ComparedLog, ComparedLogs};
 use crate::replication::{OfflineReason, Partition, Role};
 use crate::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
-/// A log that may decide an election.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct HeldLog {
-    topic_id: TopicId,
-    partition: i32,
-    leader_epoch: LeaderEpoch,
-    end_offset: Offset,
-    may_lead: bool,
-}
-
-impl HeldLog {
+impl RestoredLog {
     const fn new((topic_id, partition): PartitionId, ComparedLog { extent, may_lead }: ComparedLog) -> Self {
         Self { topic_id, partition, leader_epoch: extent.leader_epoch, end_offset: extent.end, may_lead }
     }
-}
-
-/// A broker's logs of the partitions that wait for an election by logs, and of the partitions that etcd lacks.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Report {
-    /// The restore that it is about.
-    restore: (u32, i64),
-    logs: Vec<HeldLog>,
-    /// Partitions whose logs may still grow, or cannot be read.
-    unknown: BTreeSet<PartitionId>,
-    /// The broker has no other log of such a partition. False if one of its log directories cannot be read.
-    is_complete: bool,
 }
 
 /// The reports of the brokers that have responded.
@@ -55,8 +33,8 @@ pub struct LogReports {
 }
 
 impl LogReports {
-    fn add(&mut self, broker: BrokerId, report: Report) {
-        for HeldLog { topic_id, partition, leader_epoch, end_offset: end, may_lead } in report.logs {
+    fn add(&mut self, broker: BrokerId, report: RestoredLogs) {
+        for RestoredLog { topic_id, partition, leader_epoch, end_offset: end, may_lead } in report.logs {
             let log = ComparedLog { extent: Extent { leader_epoch, end }, may_lead };
             self.logs.entry((topic_id, partition)).or_default().insert(broker, log);
         }
@@ -97,13 +75,14 @@ impl AfterRestore {
     }
 
     /// This broker's report. Waits for the disks.
-    pub fn report_logs(&self) -> Option<Report> {
+    pub fn report_logs(&self) -> Option<RestoredLogs> {
         let image = self.cx.image();
         if self.cx.metadata.is_fenced() || !self.has_set_logs_aside(&image) {
             return None;
         }
         let is_complete = self.cx.log_dirs.directories().iter().all(|directory| directory.failed.is_none());
-        let mut report = Report { restore: image.position().restore(), is_complete, ..Report::default() };
+        let mut report =
+            RestoredLogs { restore: image.position().restore(), is_complete, ..RestoredLogs::default() };
         let mut logs = self.logs_of_replicas(&image);
         let strays = self.renamed_strays().into_iter();
         for (partition, stray) in strays.filter(|((id, _), _)| image.topic_by_id(*id).is_some()) {
@@ -119,7 +98,7 @@ impl AfterRestore {
         }
         for (partition, log) in logs {
             match log {
-                Some(log) => report.logs.push(HeldLog::new(partition, log)),
+                Some(log) => report.logs.push(RestoredLog::new(partition, log)),
                 None => report.unknown.extend([partition]),
             }
         }
@@ -127,10 +106,10 @@ impl AfterRestore {
     }
 
     /// The value of [`RESTORED_REPLICAS_ENTRY`].
-    pub fn report_replicas(&self) -> Vec<HeldLog> {
+    pub fn report_replicas(&self) -> Vec<RestoredLog> {
         let logs =
             self.logs_of_replicas(&self.cx.image()).into_iter().filter(|_| !self.cx.metadata.is_fenced());
-        logs.filter_map(|(partition, log)| Some(HeldLog::new(partition, log?))).collect()
+        logs.filter_map(|(partition, log)| Some(RestoredLog::new(partition, log?))).collect()
     }
 
     /// The logs of the partitions that restored records assign to this broker; `None` for those that cannot be compared now.
@@ -144,7 +123,7 @@ impl AfterRestore {
     pub(in crate::broker) async fn reports(self: &Arc<Self>, image: &Arc<ClusterImage>) -> LogReports {
         let here = Arc::clone(self);
         let own = self.cx.log_dirs.on_storage_thread(move || here.report_logs()).await;
-        let others = self.peers.lists_of_others::<Option<Report>>(RESTORED_LOGS_ENTRY).await;
+        let others = self.peers.lists_of_others::<Option<RestoredLogs>>(RESTORED_LOGS_ENTRY).await;
         let mut reports = LogReports::default();
         for (broker, list) in others.into_iter().chain([(self.cx.id(), Ok(vec![own]))]) {
             match list.map(|mut list| list.pop()) {
@@ -166,7 +145,7 @@ impl AfterRestore {
     async fn add_earlier_versions(&self, image: &Arc<ClusterImage>, reports: &mut LogReports) {
         let mut strays: BTreeMap<_, _> =
             self.peers.lists_of_others::<StrayLog>(STRAYS_ENTRY).await.into_iter().collect();
-        let mut replicas = self.peers.lists_of_others::<HeldLog>(RESTORED_REPLICAS_ENTRY).await;
+        let mut replicas = self.peers.lists_of_others::<RestoredLog>(RESTORED_REPLICAS_ENTRY).await;
         replicas.retain(|(broker, _)| reports.of_earlier_versions.contains(broker));
         for (broker, replicas) in replicas {
             let (Ok(replicas), Some(Ok(strays))) = (replicas, strays.remove(&broker)) else { continue };
@@ -174,13 +153,13 @@ impl AfterRestore {
             let strays = strays.iter().filter_map(|stray| {
                 let partition = (stray.topic_id?, stray.partition);
                 let log = ComparedLog { extent: stray.extent(), may_lead: true };
-                (!unknown.contains(&partition)).then(|| HeldLog::new(partition, log))
+                (!unknown.contains(&partition)).then(|| RestoredLog::new(partition, log))
             });
-            let logs: Vec<HeldLog> = strays.chain(replicas).collect();
+            let logs: Vec<RestoredLog> = strays.chain(replicas).collect();
             for log in &logs {
                 unknown.remove(&(log.topic_id, log.partition));
             }
-            reports.add(broker, Report { logs, unknown, is_complete: true, ..Report::default() });
+            reports.add(broker, RestoredLogs { logs, unknown, is_complete: true, ..RestoredLogs::default() });
         }
     }
 

@@ -95,9 +95,9 @@ impl FetchSessions {
         if request.epoch <= 0 {
             self.slots.lock().remove(request.id);
             let is_asked_for = request.epoch == 0 && !wanted.is_empty();
-            let turn = if is_asked_for { self.open(request, &wanted, now) } else { None };
+            let current = if is_asked_for { self.open(request, &wanted, now) } else { None };
             let sessionless = || SessionContext::Sessionless(wanted, FetchWaiter::new(request.readable()));
-            return Ok(turn.map_or_else(sessionless, SessionContext::Full));
+            return Ok(current.map_or_else(sessionless, SessionContext::Full));
         }
         self.next(request, wanted, forgotten, now).map(SessionContext::Incremental)
     }

@@ -216,14 +216,14 @@ pub enum SessionContext {
 impl SessionContext {
     /// Session id of the response.
     pub fn id(&self) -> i32 {
-        self.turn().map_or(0, |turn| turn.id)
+        self.current().map_or(0, |current| current.id)
     }
 
     /// The request's position in its session, if it has one.
-    pub const fn turn(&self) -> Option<&SessionFetch> {
+    pub const fn current(&self) -> Option<&SessionFetch> {
         match self {
             Self::Sessionless(..) => None,
-            Self::Full(turn) | Self::Incremental(turn) => Some(turn),
+            Self::Full(current) | Self::Incremental(current) => Some(current),
         }
     }
 
@@ -231,7 +231,7 @@ impl SessionContext {
     pub fn is_empty(&self) -> bool {
         match self {
             Self::Sessionless(partitions, _) => partitions.is_empty(),
-            Self::Full(turn) | Self::Incremental(turn) => turn.session().partitions.is_empty(),
+            Self::Full(current) | Self::Incremental(current) => current.session().partitions.is_empty(),
         }
     }
 
@@ -239,7 +239,7 @@ impl SessionContext {
     pub fn watch(&self) -> Arc<FetchWaiter> {
         match self {
             Self::Sessionless(_, watch) => Arc::clone(watch),
-            Self::Full(turn) | Self::Incremental(turn) => Arc::clone(&turn.session().watch),
+            Self::Full(current) | Self::Incremental(current) => Arc::clone(&current.session().watch),
         }
     }
 
@@ -254,15 +254,15 @@ impl SessionContext {
     ) -> Option<Vec<FetchPartition>> {
         match self {
             Self::Sessionless(partitions, _) => Some(partitions.clone()),
-            Self::Full(turn) | Self::Incremental(turn) => {
-                Some(turn.session_if_current()?.take_changed(reader, now, at_least_every))
+            Self::Full(current) | Self::Incremental(current) => {
+                Some(current.session_if_current()?.take_changed(reader, now, at_least_every))
             }
         }
     }
 
     /// Completes when the client has sent the next request of the session: the response to this one is then due immediately.
     pub fn superseded(&self) -> impl Future<Output = ()> + Send + use<> {
-        let next = self.turn().map(|turn| (turn.session().epoch.subscribe(), turn.epoch));
+        let next = self.current().map(|current| (current.session().epoch.subscribe(), current.epoch));
         async move {
             if let Some((mut next, expected)) = next
                 && next.wait_for(|epoch| *epoch != expected).await.is_ok()
@@ -295,7 +295,7 @@ impl SessionFetch {
 
     /// Stores the offsets that the response to this request contains for a partition, and where its read ended. Does nothing if the next
     /// request has arrived: the client may ignore this response, so the next one must contain the offsets again.
-    pub fn answered(&self, key: &PartitionKey, sent: Option<(Offset, Offset)>, cursor: Option<ResumeAt>) {
+    pub fn note_sent(&self, key: &PartitionKey, sent: Option<(Offset, Offset)>, cursor: Option<ResumeAt>) {
         let Some(mut session) = self.session_if_current() else { return };
         let Some(place) = session.places.get(key).copied() else { return };
         if let Some(held) = session.partitions.get_mut(place) {

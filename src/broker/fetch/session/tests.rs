@@ -33,7 +33,7 @@ fn indexes(partitions: &[FetchPartition]) -> Vec<i32> {
 }
 
 fn partitions(context: &SessionContext) -> Vec<FetchPartition> {
-    context.turn().unwrap().session().partitions().to_vec()
+    context.current().unwrap().session().partitions().to_vec()
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn incremental_fetch_includes_partitions_named_before() {
     let id = context.id();
     assert_ne!(id, 0);
     let context = sessions.begin(request(id, 1), vec![wanted(1, 9)], &[], Duration::ZERO).unwrap();
-    assert!(matches!(&context, SessionContext::Incremental(turn) if turn.id == id));
+    assert!(matches!(&context, SessionContext::Incremental(current) if current.id == id));
     let partitions = partitions(&context);
     assert_eq!(partitions.iter().map(|p| (p.key.1, p.fetch_offset)).collect::<Vec<_>>(), [(0, 5), (1, 9)]);
     let context = sessions.begin(request(id, 2), vec![], &[named(0)], Duration::ZERO).unwrap();
@@ -170,27 +170,27 @@ fn follower_reads_changed_and_named_partitions_and_periodically_all() {
         let named = named.iter().map(|index| by_id(*index)).collect();
         sessions.begin(request, named, &[], Duration::ZERO).unwrap()
     };
-    let look = |context: &SessionContext, epoch: i64, at: u64| {
+    let inspect = |context: &SessionContext, epoch: i64, at: u64| {
         let found = context.to_read(Some(follower(epoch)), Duration::from_millis(at), EVERY);
         found.map(|partitions| indexes(&partitions))
     };
     let context = asks(0, 0, &[0, 1, 2, 3]);
-    assert_eq!(look(&context, 9, 0), Some(vec![0, 1, 2, 3]), "the first time");
-    assert_eq!(look(&context, 9, 10), Some(vec![]));
+    assert_eq!(inspect(&context, 9, 0), Some(vec![0, 1, 2, 3]), "the first time");
+    assert_eq!(inspect(&context, 9, 10), Some(vec![]));
     let watch = context.watch();
     for index in [2, 1, 7] {
         watch.mark(&by_id(index).key);
     }
-    assert_eq!(look(&context, 9, 20), Some(vec![2, 1]), "partition 7 is not in the session");
-    assert_eq!(look(&context, 9, 30), Some(vec![]), "changes are returned once");
-    assert_eq!(look(&context, 9, 5_000), Some(vec![0, 1, 2, 3]), "time has passed");
-    assert_eq!(look(&context, 10, 5_010), Some(vec![0, 1, 2, 3]), "another broker epoch");
+    assert_eq!(inspect(&context, 9, 20), Some(vec![2, 1]), "partition 7 is not in the session");
+    assert_eq!(inspect(&context, 9, 30), Some(vec![]), "changes are returned once");
+    assert_eq!(inspect(&context, 9, 5_000), Some(vec![0, 1, 2, 3]), "time has passed");
+    assert_eq!(inspect(&context, 10, 5_010), Some(vec![0, 1, 2, 3]), "another broker epoch");
     watch.mark(&by_id(1).key);
     let second = asks(context.id(), 1, &[3]);
     let third = asks(context.id(), 2, &[4]);
-    assert_eq!([&context, &second].map(|earlier| look(earlier, 10, 5_020)), [None, None]);
+    assert_eq!([&context, &second].map(|earlier| inspect(earlier, 10, 5_020)), [None, None]);
     assert_eq!(
-        look(&third, 10, 5_020),
+        inspect(&third, 10, 5_020),
         Some(vec![1, 3, 4]),
         "with the partitions that earlier requests named"
     );
@@ -201,7 +201,7 @@ fn offsets_are_sent_again_after_leader_epoch_changes() {
     let sessions = FetchSessions::new(1, BYTES);
     let context = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Duration::ZERO).unwrap();
     let sent = Some((Offset::ZERO, Offset::ZERO));
-    context.turn().unwrap().answered(&named(0), sent, None);
+    context.current().unwrap().note_sent(&named(0), sent, None);
     for (number, epoch, still_sent) in [(1, None, sent), (2, Some(LeaderEpoch(1)), None)] {
         let named = vec![FetchPartition { current_leader_epoch: epoch, ..wanted(0, 0) }];
         let context = sessions.begin(request(context.id(), number), named, &[], Duration::ZERO).unwrap();
@@ -215,9 +215,9 @@ fn offsets_in_response_to_superseded_request_are_sent_again() {
     let context = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Duration::ZERO).unwrap();
     let later = sessions.begin(request(context.id(), 1), vec![], &[], Duration::ZERO).unwrap();
     let sent = Some((Offset::ZERO, Offset::ZERO));
-    context.turn().unwrap().answered(&named(0), sent, None);
+    context.current().unwrap().note_sent(&named(0), sent, None);
     assert_eq!(partitions(&later)[0].sent, None);
-    later.turn().unwrap().answered(&named(0), sent, None);
+    later.current().unwrap().note_sent(&named(0), sent, None);
     assert_eq!(partitions(&later)[0].sent, sent);
 }
 
@@ -227,7 +227,7 @@ fn unchanged_partitions_of_large_session_are_read_in_turns() {
     let most = i32::try_from(READ_AGAIN_MAX).unwrap();
     let named = (0..most + 10).map(by_id).collect();
     let context = FetchSessions::new(1, BYTES).begin(request, named, &[], Duration::ZERO).unwrap();
-    let read = |turn: u32| indexes(&context.to_read(Some(follower(9)), EVERY * turn, EVERY).unwrap());
+    let read = |current: u32| indexes(&context.to_read(Some(follower(9)), EVERY * current, EVERY).unwrap());
     assert_eq!(read(0), Vec::from_iter(0..most + 10));
     assert_eq!(read(1), Vec::from_iter(0..most));
     context.watch().mark(&by_id(3).key);

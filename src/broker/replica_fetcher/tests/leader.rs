@@ -52,7 +52,7 @@ pub struct Leader {
     pub failures: AtomicUsize,
     pub connections: AtomicUsize,
     /// Called for every requested position.
-    pub look: Mutex<Option<Look>>,
+    pub inspect: Mutex<Option<Look>>,
     sessions: FetchSessions,
     /// A follower still connects to a port that was closed, so no other test may get it.
     ports: Mutex<Vec<Ports>>,
@@ -84,7 +84,7 @@ impl Leader {
             divergences: AtomicUsize::new(0),
             failures: AtomicUsize::new(0),
             connections: AtomicUsize::new(0),
-            look: Mutex::default(),
+            inspect: Mutex::default(),
             sessions: FetchSessions::new(100, 64 << 20),
             ports: Mutex::default(),
         })
@@ -111,7 +111,7 @@ impl Leader {
     /// Starts requests and sends responses in the order of the requests, as the broker does.
     async fn serve_connection(self: Arc<Self>, socket: TcpStream) {
         let (mut read, mut write) = socket.into_split();
-        let (answers, mut to_send) = mpsc::channel::<JoinHandle<Bytes>>(16);
+        let (responses, mut to_send) = mpsc::channel::<JoinHandle<Bytes>>(16);
         let reading = async {
             loop {
                 let Ok(size) = read.read_u32().await else { return };
@@ -120,20 +120,20 @@ impl Leader {
                     return;
                 }
                 let (header, body) = header::parse(&Bytes::from(frame)).unwrap();
-                let answer = match header.api_key {
+                let response = match header.api_key {
                     18 => tokio::spawn(std::future::ready(versions(header.correlation_id))),
                     1 => self.fetch(header.api_version, header.correlation_id, &body),
                     other => panic!("a follower sent api {other}"),
                 };
-                if answers.send(answer).await.is_err() {
+                if responses.send(response).await.is_err() {
                     return;
                 }
             }
         };
         let writing = async {
-            while let Some(answer) = to_send.recv().await {
-                let Ok(answer) = answer.await else { return };
-                if write.write_all(&answer).await.is_err() {
+            while let Some(response) = to_send.recv().await {
+                let Ok(response) = response.await else { return };
+                if write.write_all(&response).await.is_err() {
                     return;
                 }
             }
@@ -177,7 +177,7 @@ impl Leader {
         };
         let (session, partitions) = match begun {
             Ok(session) => {
-                let partitions = session.turn().unwrap().session().partitions().to_vec();
+                let partitions = session.current().unwrap().session().partitions().to_vec();
                 (session, partitions)
             }
             Err(_) => {
@@ -193,8 +193,8 @@ impl Leader {
             let deadline = tokio::time::sleep(wait);
             tokio::pin!(deadline, superseded);
             loop {
-                let answers = leader.answer(from, &session, &partitions).await;
-                let mut is_over = !answers.is_empty();
+                let responses = leader.respond(from, &session, &partitions).await;
+                let mut is_over = !responses.is_empty();
                 if !is_over {
                     tokio::select! {
                         () = &mut deadline => is_over = true,
@@ -204,9 +204,9 @@ impl Leader {
                 }
                 if is_over {
                     let id = leader.partitions[0].topic_id().uuid();
-                    let topics = match answers.is_empty() {
+                    let topics = match responses.is_empty() {
                         true => Vec::new(),
-                        false => vec![FetchedTopic { id, partitions: answers, ..FetchedTopic::default() }],
+                        false => vec![FetchedTopic { id, partitions: responses, ..FetchedTopic::default() }],
                     };
                     return frame(&FetchResponse {
                         session_id: session.id(),
@@ -219,13 +219,13 @@ impl Leader {
     }
 
     /// Returns responses for the partitions that have something new.
-    async fn answer(
+    async fn respond(
         &self,
         from: ReplicaEntry,
         session: &SessionContext,
         partitions: &[FetchPartition],
     ) -> Vec<FetchedPartition> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for asked in partitions {
             let one = self.answer_one(from, asked).await;
             let offsets = Offset::new(one.high_watermark).zip(Offset::new(one.log_start_offset));
@@ -235,23 +235,23 @@ impl Leader {
             if is_new && self.faults.lock().contains_key(&asked.key.1) {
                 self.failures.fetch_add(1, Ordering::SeqCst);
             }
-            let turn = session.turn().unwrap();
-            let held = turn.session().partitions().to_vec();
+            let current = session.current().unwrap();
+            let held = current.session().partitions().to_vec();
             let before = held.iter().find(|it| it.key == asked.key).and_then(|it| it.sent);
-            turn.answered(&asked.key, offsets, None);
+            current.note_sent(&asked.key, offsets, None);
             if is_new || before != offsets {
-                answers.push(one);
+                responses.push(one);
             }
         }
-        answers
+        responses
     }
 
     async fn answer_one(&self, from: ReplicaEntry, asked: &FetchPartition) -> FetchedPartition {
         let index = asked.key.1;
         let last = asked.last_fetched_epoch.map_or(-1, LeaderEpoch::get);
         self.asked.lock().push((index, asked.fetch_offset, last));
-        if let Some(look) = self.look.lock().as_ref() {
-            look(index, asked.fetch_offset);
+        if let Some(inspect) = self.inspect.lock().as_ref() {
+            inspect(index, asked.fetch_offset);
         }
         let fault = self.faults.lock().get(&index).copied();
         if let Some(Fault::Error(error)) = fault {

@@ -383,7 +383,7 @@ async fn with_flush_ack_follower_reports_only_synced_offsets() {
     }
     let served = Leader::new(first.partitions.clone());
     let log = Arc::clone(follower.partitions[0].log());
-    *served.look.lock() = Some(Box::new(move |_, offset| {
+    *served.inspect.lock() = Some(Box::new(move |_, offset| {
         assert!(log.recovery_point() >= at(offset), "{offset} is reported before it is synced");
     }));
     let socket = served.serve().await;

@@ -261,16 +261,16 @@ impl Worker {
             let wake_at = [next_silent, next_pause].into_iter().flatten().fold(next_check, Instant::min);
             tokio::select! {
                 biased;
-                answer = connection.receive(), if connection.under_way() > 0 => {
+                response = connection.receive(), if connection.under_way() > 0 => {
                     silent_at.pop_front();
-                    match answer {
+                    match response {
                         Err(error) => return Ended::Lost(error),
-                        Ok(answer) if !answer.error.is_none() => return Ended::Session(answer.error),
-                        Ok(answer) => {
+                        Ok(response) if !response.error.is_none() => return Ended::Session(response.error),
+                        Ok(response) => {
                             if !self.session.is_answered() {
                                 self.inbox.failures.lock().forget_connection();
                             }
-                            self.apply_response(answer);
+                            self.apply_response(response);
                             self.wait_for_disks().await;
                         }
                     }
@@ -429,10 +429,10 @@ impl Worker {
     }
 
     /// Applies one response. Appends that wait for a disk finish later.
-    fn apply_response(&mut self, answer: FetchResponse) {
-        self.quiet = if answer.topics.is_empty() { self.quiet.saturating_add(1) } else { 0 };
-        self.session.answer(answer.session_id);
-        for topic in answer.topics {
+    fn apply_response(&mut self, response: FetchResponse) {
+        self.quiet = if response.topics.is_empty() { self.quiet.saturating_add(1) } else { 0 };
+        self.session.respond(response.session_id);
+        for topic in response.topics {
             let Some(id) = TopicId::new(topic.id) else { continue };
             for partition in topic.partitions {
                 self.apply_to_partition((id, partition.index), partition);
@@ -440,7 +440,7 @@ impl Worker {
         }
     }
 
-    fn apply_to_partition(&mut self, key: PartitionId, answer: FetchedPartition) {
+    fn apply_to_partition(&mut self, key: PartitionId, response: FetchedPartition) {
         // Ignore a response that belongs to an earlier position.
         let Some(asked) = self.session.asked(key) else { return };
         let Some(part) = self.parts.get(&key) else { return };
@@ -453,12 +453,12 @@ impl Worker {
             return;
         }
         if part.followed.is_throttled {
-            let bytes = answer.records.iter().map(Bytes::len).sum();
+            let bytes = response.records.iter().map(Bytes::len).sum();
             self.shared.throttle.add(bytes, None, self.shared.started.elapsed());
         }
         let follows = FollowerState { epoch: part.followed.epoch, in_sync: part.followed.in_sync };
         let followed = part.followed.clone();
-        match response::apply(&partition, follows, answer) {
+        match response::apply(&partition, follows, response) {
             MaybeFuture::Ready(done) => self.finish(key, &followed, done),
             step => self.begin_job(key, step),
         }

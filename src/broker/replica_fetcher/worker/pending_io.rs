@@ -47,11 +47,11 @@ impl Worker {
                     self.inbox.failures.lock().forget_partition(key);
                 }
             }
-            Err(trouble) => self.trouble(key, &trouble),
+            Err(failure) => self.failure(key, &failure),
         }
     }
 
-    fn trouble(&mut self, key: PartitionId, trouble: &FetchFailure) {
+    fn failure(&mut self, key: PartitionId, failure: &FetchFailure) {
         let Some(part) = self.parts.get_mut(&key) else { return };
         let role = Some((part.followed.leader, part.followed.epoch));
         let partition = part.followed.partition.upgrade().filter(|partition| partition.following() == role);
@@ -63,24 +63,24 @@ impl Worker {
         part.failures += 1;
         let (failures, epoch) = (part.failures, part.followed.epoch);
         let name = partition.name();
-        let is_final = matches!(trouble, FetchFailure::CommittedDataMissing { .. });
+        let is_final = matches!(failure, FetchFailure::CommittedDataMissing { .. });
         let repair = if is_final {
             "copy its directory to keep the records that the leader lacks, then restart this broker"
         } else {
             "it is tried again; see also the problems of that broker"
         };
-        let text = format!("the first is {name} of broker {} ({trouble}): {repair}", self.leader);
+        let text = format!("the first is {name} of broker {} ({failure}): {repair}", self.leader);
         self.inbox.failures.lock().partition_failed(key, text);
         if is_final {
-            error!(partition = %name, leader = %self.leader, error = %trouble, "replica is stopped");
+            error!(partition = %name, leader = %self.leader, error = %failure, "replica is stopped");
             part.state = FetchState::Stopped;
             self.shared.stopped.lock().insert(key);
             return;
         }
-        if failures == 1 && !trouble.is_expected() {
-            warn!(partition = %name, leader = %self.leader, %epoch, error = %trouble, "partition cannot be fetched: trying again");
+        if failures == 1 && !failure.is_expected() {
+            warn!(partition = %name, leader = %self.leader, %epoch, error = %failure, "partition cannot be fetched: trying again");
         } else {
-            debug!(partition = %name, leader = %self.leader, %epoch, failures, error = %trouble, "partition cannot be fetched");
+            debug!(partition = %name, leader = %self.leader, %epoch, failures, error = %failure, "partition cannot be fetched");
         }
         self.rest(key, tokio::time::Instant::now() + self.pause_after(failures));
     }

@@ -1,6 +1,6 @@
 //! Problems of log directories and logs that take no records.
 
-use crate::broker::context::health::{Problem, ProblemKind};
+use crate::client::reports::{Problem, ProblemKind};
 use crate::log::{DirectoryInfo, FailingLog, Hang, LogHealth};
 
 pub(super) fn of_directories(directories: &[DirectoryInfo]) -> Vec<Problem> {
@@ -24,7 +24,7 @@ fn of_directory(directory: &DirectoryInfo) -> Option<Problem> {
         DirectoryInfo { hang: Some(Hang::Probation(left)), .. } => (
             ProblemKind::LogDirectoryHangs,
             format!(
-                "did not answer, and comes back when it has answered in time for {} s more: if this repeats, use a faster disk, or raise \
+                "did not respond, and comes back when it has responded in time for {} s more: if this repeats, use a faster disk, or raise \
                  etcd.session.ttl",
                 left.as_secs() + 1
             ),

@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use super::Reports;
 use crate::broker::admin::leaving::is_leaving;
-use crate::broker::context::health::{Problem, ProblemKind};
 use crate::broker::election::after_restore;
+use crate::client::reports::{Problem, ProblemKind};
 use crate::controller::kept_logs;
 use crate::log::{DamagedLog, Stray};
 use crate::metadata::keys::Key;
@@ -60,7 +60,7 @@ impl Reports {
             ""
         };
         let text = format!(
-            "it is drained and takes no replicas: stop it for good{when}, or use it again: ketcd cluster drain {id} --undo; ketcd cluster rebalance"
+            "it is drained and takes no replicas: stop it permanently{when}, or use it again: ketcd cluster drain {id} --undo; ketcd cluster rebalance"
         );
         Some(Problem::new(ProblemKind::Drained, 1, text))
     }
@@ -272,6 +272,8 @@ fn full_database(database: &EtcdDatabase) -> Option<Problem> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::types::{BrokerEpoch, BrokerId};
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::broker::context::health::{LASTING, Problem, ProblemKind};
+use crate::broker::context::health::LASTING;
 use crate::broker::reports::Reports;
+use crate::client::reports::{Problem, ProblemKind};
 
 impl Reports {
     pub(super) fn of_replication(&self) -> impl Iterator<Item = Problem> {

@@ -93,7 +93,9 @@ impl Member {
         };
         if !self.id.is_empty() {
             // If the group does not know it, it has left.
-            cluster.call_coordinator(Kind::Group, &self.group, request, |answer| answer.error_code).await?;
+            cluster
+                .call_coordinator(Kind::Group, &self.group, request, |response| response.error_code)
+                .await?;
         }
         Ok(())
     }
@@ -105,9 +107,9 @@ impl Member {
         let mut new: BTreeMap<i32, i64> = new.map(|(partition, offset)| (*partition, *offset)).collect();
         let Some(generation) = self.generation.filter(|_| !new.is_empty()) else { return Ok(true) };
         let offsets = Offsets::from([(topic.to_owned(), new.clone())]);
-        let answer = commit_as(cluster, &self.group, (&self.id, generation), &offsets).await?;
+        let response = commit_as(cluster, &self.group, (&self.id, generation), &offsets).await?;
         let is_stored =
-            self.is_still_member(cluster, "the offsets were not committed", first_code(&answer))?;
+            self.is_still_member(cluster, "the offsets were not committed", first_code(&response))?;
         if is_stored {
             self.committed.append(&mut new);
         }
@@ -119,9 +121,10 @@ impl Member {
         let request =
             HeartbeatRequest::default().with_group_id(group_id(&self.group)).with_member_id(self.id.clone());
         let request = |_| request.clone().with_generation_id(generation);
-        let answer =
-            cluster.call_coordinator(Kind::Group, &self.group, request, |answer| answer.error_code).await?;
-        self.is_still_member(cluster, "heartbeat", answer.error_code)?;
+        let response = cluster
+            .call_coordinator(Kind::Group, &self.group, request, |response| response.error_code)
+            .await?;
+        self.is_still_member(cluster, "heartbeat", response.error_code)?;
         // Only the leader can hand out new partitions.
         if !self.assigned.is_empty()
             && partition_counts(cluster, self.assigned.keys()).await? != self.assigned
@@ -144,7 +147,7 @@ impl Member {
                 JoinGroupRequestProtocol::default().with_name(text(ASSIGNOR)).with_metadata(subscription),
             ]);
         let joined = cluster
-            .call_coordinator(Kind::Group, &self.group, |_| request.clone(), |answer| answer.error_code)
+            .call_coordinator(Kind::Group, &self.group, |_| request.clone(), |response| response.error_code)
             .await?;
         self.id = joined.member_id;
         if !self.is_still_member(cluster, "cannot join", joined.error_code)? {
@@ -159,7 +162,7 @@ impl Member {
             .with_protocol_name(Some(text(ASSIGNOR)))
             .with_assignments(assignments);
         let synced = cluster
-            .call_coordinator(Kind::Group, &self.group, |_| request.clone(), |answer| answer.error_code)
+            .call_coordinator(Kind::Group, &self.group, |_| request.clone(), |response| response.error_code)
             .await?;
         if !self.is_still_member(cluster, "no assignment", synced.error_code)? {
             return Ok(None);

@@ -88,9 +88,9 @@ impl<S: Sink> TopicReader<S> {
         }
         let mut is_stale = requests.is_empty();
         let mut lost = Ok(());
-        for (_, answer) in cluster.call_brokers(requests, version_max(&self.topic)).await {
-            match answer {
-                Ok(answer) => is_stale |= self.read(&answer)?,
+        for (_, response) in cluster.call_brokers(requests, version_max(&self.topic)).await {
+            match response {
+                Ok(response) => is_stale |= self.read(&response)?,
                 Err(error) if error.exit == Exit::Unreachable => lost = Err(error),
                 Err(error) => return Err(error),
             }
@@ -103,10 +103,10 @@ impl<S: Sink> TopicReader<S> {
     }
 
     /// Reads a response. Returns true if the metadata is stale.
-    fn read(&mut self, answer: &FetchResponse) -> Outcome<bool> {
-        check("fetch", answer.error_code, None)?;
+    fn read(&mut self, response: &FetchResponse) -> Outcome<bool> {
+        check("fetch", response.error_code, None)?;
         let mut is_stale = false;
-        for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+        for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
             let index = partition.partition_index;
             match ErrorCode::from_code(partition.error_code).unwrap_or(ErrorCode::UnknownServerError) {
                 ErrorCode::None => self.read_partition(partition)?,

@@ -107,15 +107,15 @@ impl Sender {
             }
         }
         let mut last = None;
-        for (_, answer) in self.cluster.call_brokers(requests, version_max(&self.topic)).await {
-            let answer = match answer {
+        for (_, response) in self.cluster.call_brokers(requests, version_max(&self.topic)).await {
+            let response = match response {
                 Err(error) if error.exit == Exit::Unreachable => {
                     last = Some(error);
                     continue;
                 }
-                answer => answer?,
+                response => response?,
             };
-            for result in answer.responses.iter().flat_map(|topic| &topic.partition_responses) {
+            for result in response.responses.iter().flat_map(|topic| &topic.partition_responses) {
                 match self.check(result) {
                     Ok(()) => self.note(result.index, left.remove(&result.index), Some(result.base_offset)),
                     Err(error)
@@ -173,9 +173,9 @@ async fn find_or_create(cluster: &mut Cluster, name: &str) -> Outcome<MetadataRe
 async fn producer_id(cluster: &mut Cluster) -> Outcome<(i64, i16)> {
     let request = producer_id_request(None, i32::MAX);
     retry(Some(cluster.timeout), async || {
-        let answer = cluster.ask(&request).await?;
-        cluster.check("no producer id", answer.error_code, &None)?;
-        Ok((answer.producer_id.0, answer.producer_epoch))
+        let response = cluster.ask(&request).await?;
+        cluster.check("no producer id", response.error_code, &None)?;
+        Ok((response.producer_id.0, response.producer_epoch))
     })
     .await
 }

@@ -71,9 +71,10 @@ pub async fn add_sizes(cluster: &mut Cluster, all: &mut [Reassignment]) -> Outco
         all.iter().flat_map(|one| one.adding.iter().copied().chain(leader_of(one))).collect();
     let requests = brokers.into_iter().map(|broker| (broker, request.clone())).collect();
     let mut sizes = BTreeMap::new();
-    for (broker, answer) in cluster.call_brokers(requests, i16::MAX).await {
+    for (broker, response) in cluster.call_brokers(requests, i16::MAX).await {
         // Without this broker's sizes, only the progress of its partitions is unknown.
-        for topic in answer.iter().flat_map(|answer| &answer.results).flat_map(|directory| &directory.topics)
+        for topic in
+            response.iter().flat_map(|response| &response.results).flat_map(|directory| &directory.topics)
         {
             sizes.extend(topic.partitions.iter().map(|one| {
                 let size = u64::try_from(one.partition_size).unwrap_or_default();

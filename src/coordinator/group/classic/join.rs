@@ -35,7 +35,7 @@ impl ClassicGroup {
     /// Kafka, unless the join is refused.
     pub fn join(&mut self, context: &mut Context<'_>, request: JoinGroup, ticket: Ticket) {
         if let Err((error, member)) = self.try_join(context, request, ticket) {
-            context.answer(ticket, Response::Join(JoinGroupResponse::refused(error, member)));
+            context.respond(ticket, Response::Join(JoinGroupResponse::refused(error, member)));
         }
     }
 
@@ -132,8 +132,8 @@ impl ClassicGroup {
             let key = TimerKey::PendingMember(self.group.clone(), fresh.clone());
             context.timers.set(key, context.now.elapsed_ms + i64::from(request.session_timeout_ms));
             self.extend_initial_delay(context);
-            let answer = JoinGroupResponse::refused(ErrorCode::MemberIdRequired, fresh);
-            context.answer(ticket, Response::Join(answer));
+            let response = JoinGroupResponse::refused(ErrorCode::MemberIdRequired, fresh);
+            context.respond(ticket, Response::Join(response));
         } else {
             self.join_as(context, fresh, request, ticket);
         }
@@ -172,8 +172,8 @@ impl ClassicGroup {
             self.rebalance(context, &Reason::by(what, &id, reason.as_deref()));
         } else {
             let with_members = self.is_leader(&id) && matches!(self.phase, Phase::Completing { .. });
-            let answer = self.joined(&id, with_members);
-            context.answer(ticket, Response::Join(answer));
+            let response = self.joined(&id, with_members);
+            context.respond(ticket, Response::Join(response));
         }
     }
 
@@ -227,12 +227,12 @@ impl ClassicGroup {
         match self.phase {
             Phase::Stable { .. } if self.select_protocol() == self.protocol => {
                 let is_leader = self.is_leader(&id);
-                let mut answer = self.joined(&id, is_leader && can_skip_assignment);
-                answer.skip_assignment = is_leader && can_skip_assignment;
+                let mut response = self.joined(&id, is_leader && can_skip_assignment);
+                response.skip_assignment = is_leader && can_skip_assignment;
                 if !can_skip_assignment {
                     // KIP-814: the member must not see itself as leader, or it would assign although no other member
                     // joins.
-                    answer.leader = old_leader.unwrap_or_default();
+                    response.leader = old_leader.unwrap_or_default();
                 }
                 if let Some(member) = self.members.get_mut(&id) {
                     member.waiting = Waiting::No;
@@ -240,7 +240,7 @@ impl ClassicGroup {
                 }
                 self.topics = self.read_topics();
                 self.write(context);
-                context.answer(ticket, Response::Join(answer));
+                context.respond(ticket, Response::Join(response));
             }
             // The leader may be assigning to the old member id, which would leave the new one without partitions.
             Phase::Stable { .. } | Phase::Completing { .. } | Phase::Empty => {

@@ -288,10 +288,10 @@ impl ClassicGroup {
                 // As in Kafka, the response contains no member id with UNKNOWN_MEMBER_ID.
                 let returned_id =
                     if error == ErrorCode::UnknownMemberId { Name::default() } else { member.clone() };
-                context.answer(ticket, Response::Join(JoinGroupResponse::refused(error, returned_id)));
+                context.respond(ticket, Response::Join(JoinGroupResponse::refused(error, returned_id)));
             }
             Waiting::Sync(ticket) => {
-                context.answer(ticket, Response::Sync(SyncGroupResponse::with_error(error)));
+                context.respond(ticket, Response::Sync(SyncGroupResponse::with_error(error)));
             }
         }
         true

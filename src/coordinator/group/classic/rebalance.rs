@@ -179,8 +179,8 @@ impl ClassicGroup {
             member.is_new = false;
             if let Waiting::Join(ticket) = std::mem::take(&mut member.waiting) {
                 self.awaiting_join -= 1;
-                let answer = self.joined(id, self.is_leader(id));
-                context.answer(ticket, Response::Join(answer));
+                let response = self.joined(id, self.is_leader(id));
+                context.respond(ticket, Response::Join(response));
             }
             self.arm_session(context, id);
         }

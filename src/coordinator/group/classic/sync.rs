@@ -17,7 +17,7 @@ impl ClassicGroup {
     /// unknown members are ignored.
     pub fn sync(&mut self, context: &mut Context<'_>, request: SyncGroup, ticket: Ticket) {
         if let Err(error) = self.check_sync(context, &request) {
-            context.answer(ticket, Response::Sync(SyncGroupResponse::with_error(error)));
+            context.respond(ticket, Response::Sync(SyncGroupResponse::with_error(error)));
             return;
         }
         let member = &request.member;
@@ -32,8 +32,8 @@ impl ClassicGroup {
                 self.assign(context, request.assignments);
             }
         } else {
-            let answer = self.assignment_of(member);
-            context.answer(ticket, Response::Sync(answer));
+            let response = self.assignment_of(member);
+            context.respond(ticket, Response::Sync(response));
         }
     }
 
@@ -96,8 +96,8 @@ impl ClassicGroup {
             let Some(member) = self.members.get_mut(id) else { continue };
             if let Waiting::Sync(ticket) = member.waiting {
                 member.waiting = Waiting::No;
-                let answer = self.assignment_of(id);
-                context.answer(ticket, Response::Sync(answer));
+                let response = self.assignment_of(id);
+                context.respond(ticket, Response::Sync(response));
                 // The session may have expired while the member waited for the leader.
                 self.arm_session(context, id);
             }

@@ -32,9 +32,9 @@ impl ConsumerGroup {
             return;
         }
         let member = request.member.clone();
-        let answer = self.try_join(context, request);
-        let answer = answer.unwrap_or_else(|error| JoinGroupResponse::refused(error, member));
-        context.answer(ticket, Response::Join(answer));
+        let response = self.try_join(context, request);
+        let response = response.unwrap_or_else(|error| JoinGroupResponse::refused(error, member));
+        context.respond(ticket, Response::Join(response));
     }
 
     fn join_empty(&mut self, context: &mut Context<'_>, request: JoinGroup, ticket: Ticket) {
@@ -49,7 +49,7 @@ impl ConsumerGroup {
             self.conversion = Some(PendingConversion::Replaced(Box::new(classic)));
             return;
         };
-        context.answer(ticket, Response::Join(JoinGroupResponse::refused(error, request.member)));
+        context.respond(ticket, Response::Join(JoinGroupResponse::refused(error, request.member)));
     }
 
     fn try_join(

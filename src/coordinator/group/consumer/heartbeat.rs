@@ -90,12 +90,12 @@ impl ConsumerGroup {
         self.maybe_assign(context);
         let assignment_changed = self.reconcile(context, &id, subscription_changed, request.owned.as_ref());
         self.arm_session(context, &id);
-        self.answer(context, request, &id, assignment_changed)
+        self.respond(context, request, &id, assignment_changed)
     }
 
     /// Contains the assignment if the member may not have it: it joins, sends its full state, or the assignment
     /// changed.
-    fn answer(
+    fn respond(
         &self,
         context: &Context<'_>,
         request: &ConsumerGroupHeartbeat,

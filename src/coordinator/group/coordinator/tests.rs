@@ -57,9 +57,9 @@ async fn committed(coordinator: &GroupCoordinator, group: &str) -> i64 {
 async fn commit_too_large_for_a_segment_is_refused_before_any_change() {
     let log = MemoryLog::new();
     let coordinator = coordinator(&log);
-    let answer = in_time(coordinator.ask("g", commit_of("g", 10_000, 1))).await.unwrap();
-    assert_eq!(answer[0].1.len(), 10_000);
-    assert!(answer[0].1.iter().all(|one| one.error == ErrorCode::InvalidCommitOffsetSize));
+    let response = in_time(coordinator.ask("g", commit_of("g", 10_000, 1))).await.unwrap();
+    assert_eq!(response[0].1.len(), 10_000);
+    assert!(response[0].1.iter().all(|one| one.error == ErrorCode::InvalidCommitOffsetSize));
     assert!(log.batches().is_empty());
     assert_eq!(committed(&coordinator, "g").await, -1);
 }
@@ -69,8 +69,8 @@ async fn groups_of_all_shards_are_listed_and_can_be_deleted() {
     let log = MemoryLog::new();
     let coordinator = coordinator(&log);
     for group in ["b", "a"] {
-        let answer = in_time(coordinator.ask(group, commit_of(group, 1, 1))).await.unwrap();
-        assert_eq!(answer[0].1, [(0, ErrorCode::None)]);
+        let response = in_time(coordinator.ask(group, commit_of(group, 1, 1))).await.unwrap();
+        assert_eq!(response[0].1, [(0, ErrorCode::None)]);
     }
     let listed = in_time(coordinator.ask_all(List)).await.unwrap().concat();
     assert_eq!(listed.iter().map(|group| &*group.group).collect::<Vec<_>>(), ["a", "b"]);
@@ -90,8 +90,8 @@ async fn end_of_a_transaction_is_answered_when_its_marker_is_committed() {
     let coordinator = coordinator(&log);
     let producer = Producer { id: ProducerId(7), epoch: ProducerEpoch(0) };
     let commit = TransactionOffsetCommit { commit: commit_of("g", 1, 5), producer, verification: None };
-    let answer = in_time(coordinator.ask("g", commit.clone())).await.unwrap();
-    let TransactionOffsetCommitResult::Unverified(number) = answer else { panic!("{answer:?}") };
+    let response = in_time(coordinator.ask("g", commit.clone())).await.unwrap();
+    let TransactionOffsetCommitResult::Unverified(number) = response else { panic!("{response:?}") };
     let commit = TransactionOffsetCommit { verification: Some(number), ..commit };
     in_time(coordinator.ask("g", commit)).await.unwrap();
     assert_eq!(committed(&coordinator, "g").await, -1);

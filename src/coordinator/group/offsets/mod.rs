@@ -99,11 +99,11 @@ impl Offsets {
         request: &OffsetCommit,
         check: impl Fn(TopicId, i32) -> ErrorCode,
     ) -> PartitionErrors {
-        let answer = self.write_all(context, request, None, check);
+        let response = self.write_all(context, request, None, check);
         for topic in &request.topics {
             self.table.saw_id_of(&topic.name, topic.id);
         }
-        answer
+        response
     }
 
     /// Returns `None` if the producer's transaction is known to be ongoing, else the number of the verification that is needed.
@@ -125,7 +125,7 @@ impl Offsets {
         request: &OffsetCommit,
         producer: Producer,
     ) -> PartitionErrors {
-        context.turn.transaction = Some(TransactionPart::Records(producer));
+        context.result.transaction = Some(TransactionPart::Records(producer));
         self.write_all(context, request, Some(producer), |_, _| ErrorCode::None)
     }
 
@@ -135,7 +135,7 @@ impl Offsets {
         let EndTransaction { producer, marker, has_new_epoch } = *request;
         match self.pending.check_marker(producer, marker, has_new_epoch) {
             Err(code) => return code,
-            Ok(true) => context.turn.transaction = Some(TransactionPart::Marker(producer, marker)),
+            Ok(true) => context.result.transaction = Some(TransactionPart::Marker(producer, marker)),
             Ok(false) => {}
         }
         // This applies even if no marker is written: a verification that began earlier is no longer valid.
@@ -157,7 +157,7 @@ impl Offsets {
             kept_ms => commit_timestamp.saturating_add(kept_ms).max(0),
         };
         let metadata_max = context.settings.offset_metadata_max_bytes;
-        let mut answers = Vec::with_capacity(request.topics.len());
+        let mut responses = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
             let mut errors = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
@@ -183,9 +183,9 @@ impl Offsets {
                 self.replay(&group, &topic, partition, Some(value.clone()), transaction);
                 context.write(Record::OffsetCommit { group, topic, partition, value: Some(value) });
             }
-            answers.push((topic.name.clone(), errors));
+            responses.push((topic.name.clone(), errors));
         }
-        answers
+        responses
     }
 
     /// The committed offsets; -1 if there is none, also if a deleted topic had the name. With [`OffsetFetch::require_stable`],
@@ -245,7 +245,7 @@ impl Offsets {
         request: &OffsetDelete,
         reads: impl Fn(&str) -> bool,
     ) -> PartitionErrors {
-        let mut answers = Vec::with_capacity(request.topics.len());
+        let mut responses = Vec::with_capacity(request.topics.len());
         for (topic, partitions) in &request.topics {
             let error = if reads(topic) { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
             if error == ErrorCode::None {
@@ -257,9 +257,9 @@ impl Offsets {
                 }
             }
             let errors = partitions.iter().map(|index| PartitionError { index: *index, error });
-            answers.push((topic.clone(), errors.collect()));
+            responses.push((topic.clone(), errors.collect()));
         }
-        answers
+        responses
     }
 
     /// Deletes all offsets of a group, also those of open transactions.
@@ -291,7 +291,7 @@ impl Offsets {
         if offset_expiration != OffsetExpiration::InUse {
             let mut topic_read: Option<(&Name, bool)> = None;
             let mut due = Vec::new();
-            let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.turn.records.len());
+            let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.result.records.len());
             for (key, topic, entry) in self.table.of_group(group) {
                 let is_read = match topic_read {
                     Some((last, is_read)) if last == topic => is_read,
@@ -333,7 +333,7 @@ impl Offsets {
         for topic in suspects {
             let Some(last_id) = self.table.id_of(&topic) else { continue };
             let gone = |id| is_gone(image, &topic, if id == TopicId::ZERO { last_id } else { id });
-            let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.turn.records.len());
+            let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.result.records.len());
             let stale = self.table.of_topic(&topic).filter(|(_, _, entry)| gone(entry.topic_id));
             // A tombstone would also delete a pending offset, which belongs to the present topic. And a deleted topic may come back.
             let mut are_kept = false;
@@ -380,7 +380,7 @@ impl Offsets {
 
     /// As [`Offsets::forget_deleted_topics`], for offsets of open transactions.
     fn forget_pending_of_deleted_topics(&mut self, context: &mut Context<'_>) -> bool {
-        let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.turn.records.len());
+        let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.result.records.len());
         let pending = self.pending.newest();
         let gone = pending.filter(|((_, topic, _), value)| is_gone(context.image, topic, value.topic_id));
         let gone: Vec<GroupPartition> = gone.map(|(key, _)| key.clone()).take(records_left + 1).collect();

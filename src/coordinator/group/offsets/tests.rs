@@ -26,7 +26,7 @@ struct World {
 
 impl World {
     fn step<T>(&mut self, act: impl FnOnce(&mut Offsets, &mut Context<'_>) -> T) -> T {
-        let (mut timers, mut turn) = (Timers::default(), CoordinatorResult::default());
+        let (mut timers, mut result) = (Timers::default(), CoordinatorResult::default());
         let mut context = Context {
             now: Now { wall_ms: self.wall_ms, elapsed_ms: 0 },
             epoch: LeaderEpoch(1),
@@ -34,11 +34,11 @@ impl World {
             settings: &self.settings,
             image: &self.image,
             timers: &mut timers,
-            turn: &mut turn,
+            result: &mut result,
         };
-        let answer = act(&mut self.offsets, &mut context);
-        self.log.append(&mut turn.records);
-        answer
+        let response = act(&mut self.offsets, &mut context);
+        self.log.append(&mut result.records);
+        response
     }
 
     fn commit(&mut self, group: &str, topic: &str, partitions: &[(i32, i64)]) -> Vec<PartitionError> {
@@ -182,10 +182,10 @@ fn too_large_metadata_fails_only_its_partition() {
     request.topics[0].partitions[0].metadata = Some("12345".into());
     // Four UTF-16 code units, twelve bytes: Kafka counts code units.
     request.topics[0].partitions[1].metadata = Some("✓✓✓✓".into());
-    let answer = world.step(|offsets, context| offsets.commit(context, &request, |_, _| ErrorCode::None));
+    let response = world.step(|offsets, context| offsets.commit(context, &request, |_, _| ErrorCode::None));
     let errors = [(0, ErrorCode::OffsetMetadataTooLarge), (1, ErrorCode::None), (2, ErrorCode::None)];
-    assert_eq!((answer.len(), &*answer[0].0), (1, "t"));
-    assert_eq!(answer[0].1, errors);
+    assert_eq!((response.len(), &*response[0].0), (1, "t"));
+    assert_eq!(response[0].1, errors);
     assert_eq!(everything(&world.offsets).len(), 2);
     assert_eq!(world.log.len(), 2);
 }
@@ -196,8 +196,8 @@ fn refused_commit_keeps_the_old_offset() {
     world.commit("g", "t", &[(0, 5), (1, 5)]);
     let request = commit("g", "t", TopicId::ZERO, &[(0, 9), (1, 9)]);
     let check = |_, partition| if partition == 0 { ErrorCode::StaleMemberEpoch } else { ErrorCode::None };
-    let answer = world.step(|offsets, context| offsets.commit(context, &request, check));
-    assert_eq!(answer[0].1, [(0, ErrorCode::StaleMemberEpoch), (1, ErrorCode::None)]);
+    let response = world.step(|offsets, context| offsets.commit(context, &request, check));
+    assert_eq!(response[0].1, [(0, ErrorCode::StaleMemberEpoch), (1, ErrorCode::None)]);
     assert_eq!((world.committed("g", "t", 0), world.committed("g", "t", 1)), (5, 9));
 }
 
@@ -218,15 +218,15 @@ fn delete_keeps_offsets_of_subscribed_topics() {
     let topics = vec![("read".into(), vec![0]), ("left".into(), vec![0, 7]), ("never".into(), vec![0])];
     let request = OffsetDelete { group: "g".into(), topics };
     let records = world.log.len();
-    let answer = world.step(|offsets, context| offsets.delete(context, &request, |topic| topic == "read"));
+    let response = world.step(|offsets, context| offsets.delete(context, &request, |topic| topic == "read"));
     let none = ErrorCode::None;
     let error = |index, error| PartitionError { index, error };
     assert_eq!(
-        (&*answer[0].0, &answer[0].1[..]),
+        (&*response[0].0, &response[0].1[..]),
         ("read", &[error(0, ErrorCode::GroupSubscribedToTopic)][..])
     );
-    assert_eq!((&*answer[1].0, &answer[1].1[..]), ("left", &[error(0, none), error(7, none)][..]));
-    assert_eq!((&*answer[2].0, &answer[2].1[..]), ("never", &[error(0, none)][..]));
+    assert_eq!((&*response[1].0, &response[1].1[..]), ("left", &[error(0, none), error(7, none)][..]));
+    assert_eq!((&*response[2].0, &response[2].1[..]), ("never", &[error(0, none)][..]));
     assert_eq!(world.log.len() - records, 1, "one tombstone, for the existing offset");
     assert_eq!(world.committed("g", "read", 0), 1);
     assert_eq!(world.committed("g", "left", 0), -1);
@@ -399,8 +399,8 @@ fn commit_fetch_and_expiry_of_many_offsets_take_linear_time() {
     let mut world = World::default();
     // In an unfavourable order.
     let many: Vec<(i32, i64)> = (0..200_000i64).map(|n| ((n * 7919 % 200_003) as i32, n)).collect();
-    let answer = world.commit("g", "t", &many);
-    assert_eq!(answer.len(), 200_000);
+    let response = world.commit("g", "t", &many);
+    assert_eq!(response.len(), 200_000);
     assert_eq!(world.log.len(), 200_000);
     assert_eq!(world.committed("g", "t", 7919), 1);
     let key = std::mem::size_of::<table::OffsetKey>();

@@ -42,7 +42,7 @@ impl GroupShard {
             }
             None => (ErrorCode::UnknownMemberId, request.member),
         };
-        context.answer(ticket, Response::Join(JoinGroupResponse::refused(error, member)));
+        context.respond(ticket, Response::Join(JoinGroupResponse::refused(error, member)));
     }
 
     pub(super) fn leave(&mut self, context: &mut Context<'_>, request: &LeaveGroup) -> LeaveGroupResponse {

@@ -169,7 +169,7 @@ impl Shard for GroupShard {
     }
 
     fn step(&mut self, context: &mut Context<'_>, ticket: Ticket, command: Command) {
-        let answer = match command {
+        let response = match command {
             Command::Join(request) => return self.join(context, request, ticket),
             Command::Sync(request) => match self.groups.get_mut(&request.group) {
                 Some(Group::Classic(group)) => return group.sync(context, request, ticket),
@@ -244,7 +244,7 @@ impl Shard for GroupShard {
             }
             Command::StatesChanged(name, done) => return self.states_changed(context, &name, done),
         };
-        context.answer(ticket, answer);
+        context.respond(ticket, response);
     }
 
     fn on_timer(&mut self, context: &mut Context<'_>, timer: TimerKey) {
@@ -339,7 +339,7 @@ impl GroupShard {
                 any_kind!(group, group => group.write_tombstones(context));
                 gone.push(name.clone());
             }
-            is_full = context.turn.records.len() >= STEP_TOMBSTONES_MAX;
+            is_full = context.result.records.len() >= STEP_TOMBSTONES_MAX;
             if is_full {
                 break;
             }

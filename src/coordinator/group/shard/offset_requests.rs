@@ -25,12 +25,12 @@ impl GroupShard {
             return refused(request, code);
         }
         let group = self.groups.get(&request.group);
-        let answer = self.offsets.commit(context, request, |topic, partition| match group {
+        let response = self.offsets.commit(context, request, |topic, partition| match group {
             Some(Group::Consumer(group)) => group.check_partition(request, topic, partition),
             _ => ErrorCode::None,
         });
         self.add_group_of_offsets(context, &request.group);
-        answer
+        response
     }
 
     /// As [`GroupShard::commit`], for offsets that count once a transaction is committed.
@@ -47,9 +47,9 @@ impl GroupShard {
         };
         TransactionOffsetCommitResult::Answered(match checked {
             Ok(()) => {
-                let answer = self.offsets.commit_in_transaction(context, commit, *producer);
+                let response = self.offsets.commit_in_transaction(context, commit, *producer);
                 self.add_group_of_offsets(context, &commit.group);
-                answer
+                response
             }
             Err(code) => refused(commit, code),
         })

@@ -115,14 +115,14 @@ impl ShareGroup {
         if is_deleted {
             self.write_tombstones(context);
         }
-        let answer = match (purpose, change) {
+        let response = match (purpose, change) {
             (Purpose::DeleteGroup, _) => Response::DeleteGroup(done.err().unwrap_or_default()),
             (_, StateChange::Delete(partitions)) => {
                 Response::DeleteStartOffsets(done.map(|()| partitions.into_keys().collect()))
             }
             (_, StateChange::Initialize { .. }) => Response::AlterStartOffsets(done),
         };
-        context.answer(ticket, answer);
+        context.respond(ticket, response);
         is_deleted
     }
 
@@ -211,7 +211,7 @@ impl ShareGroup {
     }
 
     fn start(&mut self, context: &mut Context<'_>, change: StateChange, waiting: Option<(Ticket, Purpose)>) {
-        context.turn.tasks.push((self.group.clone(), change.clone()));
+        context.result.tasks.push((self.group.clone(), change.clone()));
         self.running = Some(Running { change, waiting });
     }
 

@@ -129,25 +129,25 @@ impl Shard for Counters {
         match command {
             Command::Set(Set(counter)) => {
                 self.set(context, counter);
-                context.answer(ticket, Response::Set(()));
+                context.respond(ticket, Response::Set(()));
             }
-            Command::Get(Get(name)) => context.answer(ticket, Response::Get(self.get(&name))),
+            Command::Get(Get(name)) => context.respond(ticket, Response::Get(self.get(&name))),
             Command::Next(Next(name)) => {
                 context.timers.set(name.clone(), context.now.elapsed_ms + context.settings);
                 self.waiting.entry(name).or_default().push(ticket);
             }
             Command::Publish(Publish(counter)) => {
-                context.turn.tasks.push(Task { ticket, value: counter.value, epoch: context.epoch });
+                context.result.tasks.push(Task { ticket, value: counter.value, epoch: context.epoch });
                 self.set(context, counter);
             }
-            Command::Published(ticket) => context.answer(ticket, Response::Publish(())),
-            Command::Count(Count) => context.answer(ticket, Response::Count(self.values.len())),
+            Command::Published(ticket) => context.respond(ticket, Response::Publish(())),
+            Command::Count(Count) => context.respond(ticket, Response::Count(self.values.len())),
         }
     }
 
     fn on_timer(&mut self, context: &mut Context<'_, Self>, name: Arc<str>) {
         for ticket in self.waiting.remove(&name).unwrap_or_default() {
-            context.answer(ticket, Response::Next(self.get(&name)));
+            context.respond(ticket, Response::Next(self.get(&name)));
         }
     }
 

@@ -19,9 +19,9 @@ fn record(name: &str, value: i64) -> Counter {
 }
 
 fn encoded(records: &[Counter], codec: Codec) -> VecDeque<Bytes> {
-    let turn: CoordinatorResult<Counters> =
+    let result: CoordinatorResult<Counters> =
         CoordinatorResult { records: records.to_vec(), ..CoordinatorResult::default() };
-    batches::encode(&turn, 1, codec, 1 << 20).unwrap()
+    batches::encode(&result, 1, codec, 1 << 20).unwrap()
 }
 
 fn put(log: &MemoryLog, records: &[Counter], codec: Codec) {

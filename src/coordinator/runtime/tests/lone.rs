@@ -45,12 +45,12 @@ impl<S: Shard> LoneShard<S> {
     }
 
     /// The batches that the runtime appends for a turn.
-    pub fn encode(turn: &CoordinatorResult<S>, now: Now) -> Vec<Bytes> {
-        batches::encode(turn, now.wall_ms, Codec::None, usize::MAX).expect("any size fits").into()
+    pub fn encode(result: &CoordinatorResult<S>, now: Now) -> Vec<Bytes> {
+        batches::encode(result, now.wall_ms, Codec::None, usize::MAX).expect("any size fits").into()
     }
 
     pub fn loaded(&mut self, now: Now, settings: &S::Settings, image: &ClusterImage) -> CoordinatorResult<S> {
-        self.turn(now, settings, image, S::loaded)
+        self.result(now, settings, image, S::loaded)
     }
 
     pub fn step(
@@ -61,11 +61,11 @@ impl<S: Shard> LoneShard<S> {
         ticket: Ticket,
         command: S::Command,
     ) -> CoordinatorResult<S> {
-        self.turn(now, settings, image, |shard, context| shard.step(context, ticket, command))
+        self.result(now, settings, image, |shard, context| shard.step(context, ticket, command))
     }
 
     pub fn tick(&mut self, now: Now, settings: &S::Settings, image: &ClusterImage) -> CoordinatorResult<S> {
-        self.turn(now, settings, image, S::tick)
+        self.result(now, settings, image, S::tick)
     }
 
     pub fn image_changed(
@@ -74,7 +74,7 @@ impl<S: Shard> LoneShard<S> {
         settings: &S::Settings,
         image: &ClusterImage,
     ) -> CoordinatorResult<S> {
-        self.turn(now, settings, image, S::image_changed)
+        self.result(now, settings, image, S::image_changed)
     }
 
     pub fn next_deadline(&self) -> Option<Millis> {
@@ -85,18 +85,25 @@ impl<S: Shard> LoneShard<S> {
         &self.timers
     }
 
-    fn turn(
+    fn result(
         &mut self,
         now: Now,
         settings: &S::Settings,
         image: &ClusterImage,
         step: impl FnOnce(&mut S, &mut Context<'_, S>),
     ) -> CoordinatorResult<S> {
-        let mut turn = CoordinatorResult::default();
+        let mut result = CoordinatorResult::default();
         let (timers, batch_bytes_max) = (&mut self.timers, usize::MAX);
-        let mut context: Context<'_, S> =
-            Context { now, epoch: LeaderEpoch(1), batch_bytes_max, settings, image, timers, turn: &mut turn };
+        let mut context: Context<'_, S> = Context {
+            now,
+            epoch: LeaderEpoch(1),
+            batch_bytes_max,
+            settings,
+            image,
+            timers,
+            result: &mut result,
+        };
         step(&mut self.shard, &mut context);
-        turn
+        result
     }
 }

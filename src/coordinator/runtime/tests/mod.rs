@@ -1,10 +1,10 @@
 //! Tests of the runtime with a log in memory and a small coordinator ([`counter`]).
 
-mod answers;
 mod counter;
 mod loading;
 pub mod lone;
 pub mod memory;
+mod responses;
 pub mod stepped;
 mod tasks;
 mod timing;

@@ -50,7 +50,7 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
         let active = Active::new(shard, 0, end);
         let (replies, written) = (Vec::new(), Vec::new());
         let mut loaded = Self { active, log, epoch, committing: None, replies, tickets: 0, written };
-        loaded.turn(input, |shard, context| {
+        loaded.result(input, |shard, context| {
             shard.loaded(context);
             shard.image_changed(context);
         });
@@ -72,7 +72,7 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
         let (sender, receiver) = oneshot::channel();
         self.active.wait(ticket, sender);
         self.replies.push((ticket, receiver));
-        self.turn(input, |shard, context| shard.step(context, ticket, command));
+        self.result(input, |shard, context| shard.step(context, ticket, command));
         ticket
     }
 
@@ -80,15 +80,15 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
     pub fn tell(&mut self, input: Input<'_, S>, command: S::Command) {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
-        self.turn(input, |shard, context| shard.step(context, ticket, command));
+        self.result(input, |shard, context| shard.step(context, ticket, command));
     }
 
     pub fn tick(&mut self, input: Input<'_, S>) {
-        self.turn(input, S::tick);
+        self.result(input, S::tick);
     }
 
-    fn turn(&mut self, input: Input<'_, S>, step: impl FnOnce(&mut S, &mut Context<'_, S>)) {
-        let mut turn = CoordinatorResult::default();
+    fn result(&mut self, input: Input<'_, S>, step: impl FnOnce(&mut S, &mut Context<'_, S>)) {
+        let mut result = CoordinatorResult::default();
         let mut context: Context<'_, S> = Context {
             now: input.now,
             epoch: self.epoch,
@@ -96,12 +96,12 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
             settings: input.settings,
             image: input.image,
             timers: &mut self.active.timers,
-            turn: &mut turn,
+            result: &mut result,
         };
         step(&mut self.active.shard, &mut context);
-        self.written.extend(turn.records.iter().cloned());
+        self.written.extend(result.records.iter().cloned());
         let target = Target { log: &self.log, epoch: self.epoch, now: elapsed(input.now) };
-        let work = self.active.finish_step(turn, &target, Codec::None, input.now.wall_ms);
+        let work = self.active.finish_step(result, &target, Codec::None, input.now.wall_ms);
         self.wait_for(work.expect("the log accepts every batch"));
         self.pump(input.now);
     }
@@ -125,17 +125,17 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
     }
 
     /// The answers that were sent since the last call.
-    pub fn answers(&mut self) -> Vec<(Ticket, Result<S::Response, ErrorCode>)> {
-        let mut answers = Vec::new();
+    pub fn responses(&mut self) -> Vec<(Ticket, Result<S::Response, ErrorCode>)> {
+        let mut responses = Vec::new();
         self.replies.retain_mut(|(ticket, receiver)| match receiver.try_recv() {
-            Ok(answer) => {
-                answers.push((*ticket, answer));
+            Ok(response) => {
+                responses.push((*ticket, response));
                 false
             }
             Err(oneshot::error::TryRecvError::Empty) => true,
             Err(oneshot::error::TryRecvError::Closed) => false,
         });
-        answers
+        responses
     }
 
     /// The tasks that may start now.

@@ -43,7 +43,7 @@ impl Acknowledgements {
             };
             next = batch.first_offset;
             for same in batch.types.chunk_by(i8::eq) {
-                let verdict = match same.first() {
+                let kind = match same.first() {
                     Some(0) => AcknowledgeType::Gap,
                     Some(1) => AcknowledgeType::Accept,
                     Some(2) => AcknowledgeType::Release,
@@ -53,15 +53,15 @@ impl Acknowledgements {
                 };
                 let first = next;
                 next += each * i64::try_from(same.len()).unwrap_or_default();
-                all.push((first..next, verdict));
+                all.push((first..next, kind));
             }
         }
         Ok(Self(all))
     }
 
     /// The number of records with this type of acknowledgement.
-    pub fn count(&self, verdict: AcknowledgeType) -> i64 {
-        let with_it = self.0.iter().filter(|(_, of_these)| *of_these == verdict);
+    pub fn count(&self, kind: AcknowledgeType) -> i64 {
+        let with_it = self.0.iter().filter(|(_, of_these)| *of_these == kind);
         with_it.map(|(offsets, _)| offsets.end - offsets.start).sum()
     }
 }
@@ -71,10 +71,10 @@ impl SharePartition {
     pub fn acknowledge(&mut self, step: &Step, acknowledgements: &Acknowledgements) -> Result<(), Refused> {
         let start = self.progress.start();
         let open = acknowledgements.0.iter().filter(|(offsets, _)| offsets.end > start);
-        let open = open.map(|(offsets, verdict)| (offsets.start.max(start)..offsets.end, *verdict));
-        open.clone().try_for_each(|(offsets, verdict)| self.check(step, &offsets, verdict))?;
-        for (offsets, verdict) in open {
-            self.apply(step, offsets, verdict);
+        let open = open.map(|(offsets, kind)| (offsets.start.max(start)..offsets.end, *kind));
+        open.clone().try_for_each(|(offsets, kind)| self.check(step, &offsets, kind))?;
+        for (offsets, kind) in open {
+            self.apply(step, offsets, kind);
         }
         // The start offset that makes them succeed may not be stored yet.
         if acknowledgements.0.first().is_some_and(|(offsets, _)| offsets.start < start) {
@@ -83,7 +83,7 @@ impl SharePartition {
         Ok(())
     }
 
-    fn check(&self, step: &Step, offsets: &Range<i64>, verdict: AcknowledgeType) -> Result<(), Refused> {
+    fn check(&self, step: &Step, offsets: &Range<i64>, kind: AcknowledgeType) -> Result<(), Refused> {
         let wrong_state = |why| Err((ErrorCode::InvalidRecordState, why));
         // A new leader does not know what the previous one has delivered: there, the request is not at fault.
         if offsets.end > self.end() && !self.locks.is_empty() {
@@ -92,7 +92,7 @@ impl SharePartition {
             wrong_state("a record is not acquired: its lock may have expired")
         } else if self.locks.overlapping(offsets).any(|(_, lock)| lock.holder != step.holder) {
             wrong_state("another member has acquired a record")
-        } else if verdict == AcknowledgeType::Renew && !step.rules.may_renew {
+        } else if kind == AcknowledgeType::Renew && !step.rules.may_renew {
             wrong_state("share.renew.acknowledge.enable is false for this group")
         } else {
             Ok(())

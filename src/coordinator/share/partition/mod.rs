@@ -162,14 +162,14 @@ impl SharePartition {
     }
 
     /// Applies an acknowledgement to acquired records.
-    fn apply(&mut self, step: &Step, offsets: Range<i64>, verdict: AcknowledgeType) {
-        if verdict == AcknowledgeType::Renew {
+    fn apply(&mut self, step: &Step, offsets: Range<i64>, kind: AcknowledgeType) {
+        if kind == AcknowledgeType::Renew {
             return self.locks.insert(offsets, step.lock());
         }
         self.locks.remove(offsets.clone());
         for (offsets, before) in self.progress.states(offsets).collect::<Vec<_>>() {
             let count = before.count.saturating_add(1);
-            let after = match verdict {
+            let after = match kind {
                 AcknowledgeType::Accept | AcknowledgeType::Gap => Delivery::FINISHED,
                 AcknowledgeType::Release if count < step.rules.deliveries_max => {
                     if let pause_ms @ 1.. = step.rules.pause_ms(count) {
@@ -178,7 +178,7 @@ impl SharePartition {
                     Delivery { outcome: Outcome::Unfinished, count }
                 }
                 _ if step.rules.has_dead_letter_topic => {
-                    self.rejected.extend((verdict == AcknowledgeType::Reject).then(|| offsets.clone()));
+                    self.rejected.extend((kind == AcknowledgeType::Reject).then(|| offsets.clone()));
                     Delivery { outcome: Outcome::Archiving, count }
                 }
                 _ => {

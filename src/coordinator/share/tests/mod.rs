@@ -109,14 +109,14 @@ impl Store {
     where
         (ShareKey, Q): IntoCommand<ShareShard>,
     {
-        let mut turn =
+        let mut result =
             self.shard.step(Now::default(), &(), &self.image, Ticket(0), (key(), question).into_command());
-        self.append(&turn);
-        <(ShareKey, Q)>::from_response(turn.answers.remove(0).1).unwrap()
+        self.append(&result);
+        <(ShareKey, Q)>::from_response(result.responses.remove(0).1).unwrap()
     }
 
-    fn append(&mut self, turn: &CoordinatorResult<ShareShard>) {
-        self.log.extend(LoneShard::encode(turn, Now::default()));
+    fn append(&mut self, result: &CoordinatorResult<ShareShard>) {
+        self.log.extend(LoneShard::encode(result, Now::default()));
     }
 
     fn initialize(&mut self, state_epoch: i32, start_offset: i64) {
@@ -322,8 +322,8 @@ fn repeated_initialization_changes_nothing() {
 #[test]
 fn state_of_a_deleted_topic_is_deleted() {
     let mut store = Store::initialized();
-    let turn = store.shard.image_changed(Now::default(), &(), &ClusterImage::default());
-    assert_eq!(turn.records, [Record::Snapshot(key(), None)]);
+    let result = store.shard.image_changed(Now::default(), &(), &ClusterImage::default());
+    assert_eq!(result.records, [Record::Snapshot(key(), None)]);
 }
 
 /// A snapshot and an update that Apache Kafka's classes wrote.
@@ -340,8 +340,8 @@ fn updates_of_kafka_are_merged_and_replaced_by_a_snapshot() {
         assert_eq!(record.encode(), (key, Some(value)));
         store.shard.replay(record);
     }
-    let turn = store.shard.image_changed(Now::default(), &(), &store.image);
-    let [Record::Snapshot(_, Some(snapshot))] = &turn.records[..] else { panic!("{:?}", turn.records) };
+    let result = store.shard.image_changed(Now::default(), &(), &store.image);
+    let [Record::Snapshot(_, Some(snapshot))] = &result.records[..] else { panic!("{:?}", result.records) };
     let batches: Vec<_> =
         snapshot.batches.iter().map(|it| (it.first_offset, it.last_offset, it.state)).collect();
     assert_eq!((snapshot.state_epoch, snapshot.leader_epoch, snapshot.start_offset), (3, 5, 15));

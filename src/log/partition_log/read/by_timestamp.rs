@@ -77,12 +77,12 @@ impl Log {
     /// Runs `look` on a storage thread, and repeats it if a cleaned segment replaced one that it needed.
     fn search<T: Send + 'static>(
         self: &Arc<Self>,
-        look: impl Fn(&Arc<Self>, &[Arc<Segment>]) -> Result<T, ReadError> + Send + 'static,
+        read: impl Fn(&Arc<Self>, &[Arc<Segment>]) -> Result<T, ReadError> + Send + 'static,
     ) -> MaybeFuture<Result<T, ReadError>> {
         self.when_open(Work::LookUp, move |log| {
             loop {
                 let segments = log.segments().ok_or_else(|| log.why_closed())?;
-                let found = look(log, &segments);
+                let found = read(log, &segments);
                 if !segments.iter().any(|segment| segment.is_replaced()) {
                     return found;
                 }

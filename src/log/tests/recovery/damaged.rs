@@ -185,9 +185,9 @@ fn hole_above_recovery_point_after_power_failure_is_a_missing_end() {
     fixture.crash();
     flip(&fixture, ends[4] + 70);
     // Another boot id: pages that were not synced may be lost.
-    let proof = fixture.path().join("ketcd-run");
-    let text = fs::read_to_string(&proof).unwrap();
-    fs::write(&proof, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
+    let marker = fixture.path().join("ketcd-run");
+    let text = fs::read_to_string(&marker).unwrap();
+    fs::write(&marker, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
     fixture.open();
     // The broker registers and ends before it recovers this log.
     fixture.dirs().registered().unwrap();
@@ -202,8 +202,8 @@ fn hole_above_recovery_point_after_power_failure_is_a_missing_end() {
     fixture.dirs().finish_loading();
     fixture.storage.settle();
     fixture.dirs().housekeep();
-    let proof = fs::read_to_string(&proof).unwrap();
-    assert!(proof.contains(r#""lost":{"pages":false,"logs":false}"#), "{proof}");
+    let marker = fs::read_to_string(&marker).unwrap();
+    assert!(marker.contains(r#""lost":{"pages":false,"logs":false}"#), "{marker}");
 }
 
 #[test]

@@ -162,9 +162,9 @@ fn killed_process_loses_no_data_on_same_boot_but_invalid_proof_is_ignored() {
     fixture.open();
     assert!(!fixture.dirs().data_may_be_lost(), "same boot, same device, no error");
     fixture.crash();
-    let proof = fixture.path().join("ketcd-run");
-    let text = fs::read_to_string(&proof).unwrap();
-    fs::write(&proof, text.replace("none seen", "EIO")).unwrap();
+    let marker = fixture.path().join("ketcd-run");
+    let text = fs::read_to_string(&marker).unwrap();
+    fs::write(&marker, text.replace("none seen", "EIO")).unwrap();
     fixture.open();
     assert!(fixture.dirs().data_may_be_lost());
     fixture.crash();
@@ -302,9 +302,9 @@ fn clean_stop_still_counts_after_a_start_that_ended_before_its_registration() {
         fixture.open().close_unused();
         fixture.dirs = None;
         // The machine restarts.
-        let proof = fixture.path().join("ketcd-run");
-        let text = fs::read_to_string(&proof).unwrap();
-        fs::write(&proof, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
+        let marker = fixture.path().join("ketcd-run");
+        let text = fs::read_to_string(&marker).unwrap();
+        fs::write(&marker, text.replace("\"boot_id\":\"", "\"boot_id\":\"0")).unwrap();
     }
     fixture.open();
     assert!(fixture.dirs().was_clean() && !fixture.dirs().data_may_be_lost());

@@ -69,7 +69,7 @@ pub enum Anomaly {
 pub struct Applied {
     pub image: ClusterImage,
     /// The irregularities.
-    pub facts: Vec<Anomaly>,
+    pub anomalies: Vec<Anomaly>,
 }
 
 /// Builds the image of all keys at `revision`.
@@ -99,7 +99,7 @@ pub struct Loading<'k> {
 
 impl<'k> Loading<'k> {
     pub fn new(keys: &'k Keys, known: &'k ClusterImage) -> Self {
-        let builder = Builder { image: ClusterImage::default(), known: Some(known), facts: Vec::new() };
+        let builder = Builder { image: ClusterImage::default(), known: Some(known), anomalies: Vec::new() };
         Self { keys, builder, partitions: Vec::new() }
     }
 
@@ -108,7 +108,7 @@ impl<'k> Loading<'k> {
             match self.keys.parse(&key) {
                 Ok(key @ Key::Partition(..)) => self.partitions.push((key, mod_revision, change)),
                 Ok(key) => self.builder.change(key, mod_revision, &change),
-                Err(error) => self.builder.facts.push(Anomaly::UnknownKey(error)),
+                Err(error) => self.builder.anomalies.push(Anomaly::UnknownKey(error)),
             }
         }
     }
@@ -124,7 +124,7 @@ impl<'k> Loading<'k> {
 /// Applies `events`, which are in revision order, to `image`. Events up to `image.events_revision` are ignored. `progress` is the
 /// revision of etcd's progress notification, or 0.
 pub fn apply(keys: &Keys, image: &ClusterImage, events: &[KeyEvent], progress: i64) -> Applied {
-    let mut builder = Builder { image: image.clone(), known: None, facts: Vec::new() };
+    let mut builder = Builder { image: image.clone(), known: None, anomalies: Vec::new() };
     let mut parsed = builder.parse(keys, events, image.events_revision);
     // Within one revision a topic comes before its partitions, whatever the order of the operations.
     parsed.sort_by_key(|(key, event)| (event.mod_revision, rank(key)));
@@ -158,7 +158,7 @@ struct Builder<'k> {
     image: ClusterImage,
     /// The last image before a full read. Events need none: they change the last image itself.
     known: Option<&'k ClusterImage>,
-    facts: Vec<Anomaly>,
+    anomalies: Vec<Anomaly>,
 }
 
 impl Builder<'_> {
@@ -173,11 +173,11 @@ impl Builder<'_> {
             }
             match keys.parse(&event.key) {
                 Ok(key) => parsed.push((key, event)),
-                Err(error) => self.facts.push(Anomaly::UnknownKey(error)),
+                Err(error) => self.anomalies.push(Anomaly::UnknownKey(error)),
             }
         }
         if old > 0 {
-            self.facts.push(Anomaly::AlreadyApplied { events: old });
+            self.anomalies.push(Anomaly::AlreadyApplied { events: old });
         }
         parsed
     }
@@ -192,7 +192,7 @@ impl Builder<'_> {
             self.image.unreadable.insert(key.clone());
             self.keep_last_readable(&key, *create_revision);
             self.replace_unreadable(&key);
-            self.facts.push(Anomaly::UnreadableValue { key, mod_revision, error });
+            self.anomalies.push(Anomaly::UnreadableValue { key, mod_revision, error });
         }
     }
 
@@ -277,7 +277,7 @@ impl Builder<'_> {
             .values()
             .min_by_key(|candidate| candidate.epoch)
             .map(|candidate| (candidate.broker, candidate.epoch));
-        Applied { image: self.image, facts: self.facts }
+        Applied { image: self.image, anomalies: self.anomalies }
     }
 
     fn put(
@@ -412,7 +412,7 @@ impl Builder<'_> {
         mod_revision: i64,
     ) -> Result<(), ValueError> {
         let Some(present) = self.image.partition(topic, partition) else {
-            self.facts.push(Anomaly::OrphanPartition { topic, partition });
+            self.anomalies.push(Anomaly::OrphanPartition { topic, partition });
             return Ok(());
         };
         let partition_epoch = PartitionEpoch(mod_revision);
@@ -423,7 +423,7 @@ impl Builder<'_> {
         let has_record = present.partition_epoch.get() > 0;
         match Record::<PartitionImage>::decode(value) {
             Ok(record) if has_record && record.value.leader_epoch < present.leader_epoch => {
-                self.facts.push(Anomaly::StalePartition { topic, partition });
+                self.anomalies.push(Anomaly::StalePartition { topic, partition });
                 Ok(())
             }
             Ok(record) => {

@@ -53,7 +53,7 @@ fn created_topic(at: i64, partitions: usize) -> Vec<KeyEvent> {
 
 fn step(image: &ClusterImage, events: &[KeyEvent]) -> ClusterImage {
     let applied = apply(&keys(), image, events, 0);
-    assert_eq!(applied.facts, []);
+    assert_eq!(applied.anomalies, []);
     applied.image
 }
 
@@ -117,7 +117,7 @@ fn events_already_applied_are_ignored_and_counted() {
     let back_in_time = [delete("topics/name/t", 4), delete("topics/name/t", 5)];
     let applied = apply(&keys(), &image, &back_in_time, 0);
     assert_eq!(applied.image, image);
-    assert_eq!(applied.facts, [Anomaly::AlreadyApplied { events: 2 }]);
+    assert_eq!(applied.anomalies, [Anomaly::AlreadyApplied { events: 2 }]);
 }
 
 #[test]
@@ -157,8 +157,8 @@ fn a_full_read_gives_the_same_image_as_the_events() {
     let watched = step(&ClusterImage::default(), &events);
     let mut entries = events;
     entries.sort_by(|left, right| left.key.cmp(&right.key));
-    let Applied { image: read, facts } = from_snapshot(&keys(), &entries, 8);
-    assert_eq!(facts, []);
+    let Applied { image: read, anomalies } = from_snapshot(&keys(), &entries, 8);
+    assert_eq!(anomalies, []);
     assert_eq!(read, watched);
     assert_eq!(differences(&read, &watched), 0);
     assert_eq!(read.controller, Some((BrokerId(1), ControllerEpoch(4))));
@@ -206,10 +206,10 @@ fn unreadable_entries_are_isolated() {
         put(&format!("partitions/{TOPIC}/0000000009"), 6, 6, &partition_value(1)),
         put("brokers/live/2", 6, 6, &live(1)),
     ];
-    let Applied { image, facts } = apply(&keys(), &image, &events, 0);
-    assert_eq!(facts.len(), 5, "{facts:?}");
-    assert!(facts.iter().any(|fact| matches!(fact, Anomaly::UnknownKey(_))));
-    assert!(facts.contains(&Anomaly::OrphanPartition { topic: topic_id(), partition: 9 }));
+    let Applied { image, anomalies } = apply(&keys(), &image, &events, 0);
+    assert_eq!(anomalies.len(), 5, "{anomalies:?}");
+    assert!(anomalies.iter().any(|anomaly| matches!(anomaly, Anomaly::UnknownKey(_))));
+    assert!(anomalies.contains(&Anomaly::OrphanPartition { topic: topic_id(), partition: 9 }));
     assert_eq!(image.brokers.keys().collect::<Vec<_>>(), [&BrokerId(2)]);
     // A partition whose record cannot be read has no leader.
     let partition = &image.topic("t").unwrap().partitions[1];
@@ -278,7 +278,7 @@ fn an_older_leader_epoch_is_ignored_and_counted() {
     let record = format!("partitions/{TOPIC}/0000000000");
     let image = step(&image, &[put(&record, 6, 6, &partition_value(4))]);
     let applied = apply(&keys(), &image, &[put(&record, 6, 7, &partition_value(3))], 0);
-    assert_eq!(applied.facts, [Anomaly::StalePartition { topic: topic_id(), partition: 0 }]);
+    assert_eq!(applied.anomalies, [Anomaly::StalePartition { topic: topic_id(), partition: 0 }]);
     assert_eq!(applied.image.topic("t").unwrap().partitions[0].leader_epoch.get(), 4);
 }
 
@@ -338,7 +338,7 @@ fn the_keys_of_an_earlier_version_are_read() {
         KeyEvent { key: key.into(), mod_revision: revision, change }
     });
     let applied = from_snapshot(&Keys::of_cluster("dev"), &events.collect::<Vec<_>>(), 99);
-    assert_eq!(applied.facts, []);
+    assert_eq!(applied.anomalies, []);
     let image = applied.image;
     assert_eq!(*image.features, [(KETCD_VERSION.to_owned(), 1)].into());
     assert_eq!((image.brokers.len(), image.broker_meta.len(), image.intact.len()), (2, 3, 3));

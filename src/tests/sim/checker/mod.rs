@@ -297,7 +297,7 @@ impl Checker {
             return self
                 .say(format!("partition {partition}: a leader of epoch {epoch} answers a request of epoch {known} (rule L8)"));
         }
-        match (&reply.answer, request.kind) {
+        match (&reply.response, request.kind) {
             (ClientResponse::Acked { offset }, ClientKind::Produce { acks_all: true }) => {
                 let index = usize::try_from(offset.get()).unwrap();
                 self.counters.acked += 1;
@@ -459,16 +459,16 @@ impl Checker {
     }
 
     /// Checks an answer when it arrives at its client.
-    pub fn arrived(&mut self, clients: &mut Clients, op: u64, answer: ClientResponse) {
+    pub fn arrived(&mut self, clients: &mut Clients, op: u64, response: ClientResponse) {
         let Some(partition) = clients.ops.get(&op).map(|op| op.partition) else { return };
         // An answer of a deposed leader about a partition that has lost records proves nothing.
         let cut_in = self.truths.get(&partition).and_then(|truth| truth.cut_in);
-        if let ClientResponse::Latest { epoch, .. } = answer
+        if let ClientResponse::Latest { epoch, .. } = response
             && cut_in.is_some_and(|cut| epoch < cut)
         {
             return;
         }
-        if let Some(what) = clients.end(op, answer, self.cuts(partition)) {
+        if let Some(what) = clients.end(op, response, self.cuts(partition)) {
             self.say(format!("partition {partition}: {what}"));
         }
     }

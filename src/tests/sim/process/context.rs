@@ -41,7 +41,7 @@ pub struct Context<'a> {
 #[derive(Debug, Clone)]
 pub struct Reply {
     pub request: ClientRequest,
-    pub answer: ClientResponse,
+    pub response: ClientResponse,
     /// The leader epoch in which the sender leads or follows.
     pub in_epoch: Option<LeaderEpoch>,
     /// The size of the ISR, and the required size.
@@ -78,19 +78,19 @@ impl Context<'_> {
         self.sends.push((to, message));
     }
 
-    pub fn reply(&mut self, request: ClientRequest, answer: ClientResponse) {
-        self.replies.push(Reply { request, answer, in_epoch: None, isr: (0, 0) });
+    pub fn reply(&mut self, request: ClientRequest, response: ClientResponse) {
+        self.replies.push(Reply { request, response, in_epoch: None, isr: (0, 0) });
     }
 
     /// Sends the answer of a leader, with its epoch and ISR size.
-    pub fn reply_of(&mut self, core: &Leader, request: ClientRequest, answer: ClientResponse) {
+    pub fn reply_of(&mut self, core: &Leader, request: ClientRequest, response: ClientResponse) {
         let isr = (core.isr_size(), core.min_isr());
-        self.replies.push(Reply { request, answer, in_epoch: Some(core.epoch), isr });
+        self.replies.push(Reply { request, response, in_epoch: Some(core.epoch), isr });
     }
 
     /// Sends the answer of a follower in `epoch` to a consumer.
-    pub fn reply_in(&mut self, epoch: LeaderEpoch, request: ClientRequest, answer: ClientResponse) {
-        self.replies.push(Reply { request, answer, in_epoch: Some(epoch), isr: (0, 0) });
+    pub fn reply_in(&mut self, epoch: LeaderEpoch, request: ClientRequest, response: ClientResponse) {
+        self.replies.push(Reply { request, response, in_epoch: Some(epoch), isr: (0, 0) });
     }
 
     /// Passes a write to a storage thread, which finishes it later and in order.

@@ -138,11 +138,11 @@ impl Process {
         &mut self,
         partition: i32,
         epoch: PartitionEpoch,
-        answer: &EtcdResponse,
+        response: &EtcdResponse,
         context: &mut Context<'_>,
     ) {
         self.departing.remove(&partition);
-        let confirmed = matches!(answer, EtcdResponse::Outcome(Outcome::Applied { .. }));
+        let confirmed = matches!(response, EtcdResponse::Outcome(Outcome::Applied { .. }));
         let state = self.image.partition(topic_id(), partition);
         if confirmed
             && state.is_some_and(|state| state.partition_epoch == epoch)
@@ -225,10 +225,10 @@ impl Process {
     pub(super) fn changed(
         &mut self,
         mut pack: Vec<(PartitionChange, Purpose)>,
-        answer: EtcdResponse,
+        response: EtcdResponse,
         context: &mut Context<'_>,
     ) {
-        let outcome = match answer {
+        let outcome = match response {
             EtcdResponse::Outcome(Outcome::Applied { revision }) => {
                 PartitionOutcome::Written(PartitionEpoch(revision))
             }

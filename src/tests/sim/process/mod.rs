@@ -390,16 +390,16 @@ impl Process {
     pub fn answered(
         &mut self,
         request: u64,
-        answer: EtcdResponse,
+        response: EtcdResponse,
         after: usize,
         disk: &mut super::node::Disk,
         context: &mut Context<'_>,
     ) {
         let Some(pending) = self.pending.remove(&request) else { return };
         let now = context.now;
-        match (pending, answer) {
-            (Pending::Register { lease, sent }, answer) => {
-                self.registered(lease, sent, answer, disk, context)
+        match (pending, response) {
+            (Pending::Register { lease, sent }, response) => {
+                self.registered(lease, sent, response, disk, context)
             }
             (Pending::EndDoubt { lease }, _) => {
                 if matches!(self.session, Session::Doubt { lease: doubted, .. } if doubted == lease) {
@@ -434,10 +434,10 @@ impl Process {
             (Pending::EndSession(broker), _) => {
                 self.ending.remove(&broker);
             }
-            (Pending::Departure(partition, epoch), answer) => {
-                self.departs(partition, epoch, &answer, context);
+            (Pending::Departure(partition, epoch), response) => {
+                self.departs(partition, epoch, &response, context);
             }
-            (Pending::Changes(changes), answer) => self.changed(changes, answer, context),
+            (Pending::Changes(changes), response) => self.changed(changes, response, context),
             _ => {}
         }
         self.poll(context);

@@ -26,7 +26,7 @@ impl Process {
         // Write the lease to the disk first: the next process must be able to end this registration (rule B7).
         disk.lease = lease;
         if mutated(Mutation::B2ProofEarly) {
-            (disk.proof, disk.error) = (disk.proof.map(|(_, epoch)| (self.boot, epoch)), false);
+            (disk.precondition, disk.error) = (disk.precondition.map(|(_, epoch)| (self.boot, epoch)), false);
         }
         let stopping = self.stop.as_ref().is_some_and(Stop::is_stopping);
         let value = self.live_value(self.draining || self.stop.is_some(), stopping);
@@ -46,12 +46,12 @@ impl Process {
         &mut self,
         lease: i64,
         sent: u64,
-        answer: EtcdResponse,
+        response: EtcdResponse,
         disk: &mut Disk,
         context: &mut Context<'_>,
     ) {
         let now = context.now;
-        match answer {
+        match response {
             EtcdResponse::Outcome(Outcome::Applied { revision }) => {
                 let epoch = BrokerEpoch(revision);
                 self.deadline = sent + TTL - MARGIN;
@@ -64,7 +64,7 @@ impl Process {
                     candidate: false,
                 });
                 // ORDER: write the proof only after the registration (N45).
-                disk.proof = Some((self.boot, revision));
+                disk.precondition = Some((self.boot, revision));
                 disk.error = false;
                 self.data_may_be_lost = false;
             }

@@ -200,8 +200,8 @@ fn consumer_that_reads_on_after_failover_does_not_get_out_of_range() {
         let (follower, leader) = (world.read(2, 1, None), world.read(1, 1, None));
         world.run(20);
         let first = Offset::new(1).unwrap();
-        assert_eq!(world.answer(follower), Some(&ClientResponse::Read { from: first, values: vec![] }));
-        assert_eq!(world.answer(leader), Some(&ClientResponse::Read { from: first, values: vec![last] }));
+        assert_eq!(world.respond(follower), Some(&ClientResponse::Read { from: first, values: vec![] }));
+        assert_eq!(world.respond(leader), Some(&ClientResponse::Read { from: first, values: vec![last] }));
         world.kill(1, Loss::Nothing);
         world.hold(|event| fetch_of(event, 3).is_some());
         world.run(200);
@@ -210,7 +210,7 @@ fn consumer_that_reads_on_after_failover_does_not_get_out_of_range() {
         let on = world.read(2, 2, None);
         world.run(20);
         let next = Offset::new(2).unwrap();
-        assert_eq!(world.answer(on), Some(&ClientResponse::Read { from: next, values: vec![] }));
+        assert_eq!(world.respond(on), Some(&ClientResponse::Read { from: next, values: vec![] }));
         assert_eq!(world.breach(), None);
         world.ends_well();
     });
@@ -233,9 +233,9 @@ fn lagging_follower_sends_consumer_back_to_leader() {
         assert_eq!(world.refusal(beyond), Some(ApiError::OffsetNotAvailable));
         assert_eq!(world.refusal(at_the_end), Some(ApiError::OffsetNotAvailable));
         let read = ClientResponse::Read { from: Offset::ZERO, values: vec![first] };
-        assert_eq!(world.answer(below), Some(&read));
+        assert_eq!(world.respond(below), Some(&read));
         assert!(
-            matches!(world.answer(in_sync), Some(ClientResponse::Read { values, .. }) if values[0] == first)
+            matches!(world.respond(in_sync), Some(ClientResponse::Read { values, .. }) if values[0] == first)
         );
         assert_eq!(world.breach(), None);
         world.ends_well();
@@ -253,7 +253,7 @@ fn latest_offset_is_not_returned_before_it_is_known() {
         world.acked(1);
         let before = world.latest(1, None);
         world.run(20);
-        assert!(world.answer(before).is_some());
+        assert!(world.respond(before).is_some());
         world.kill(1, Loss::Nothing);
         world.hold(|event| fetch_of(event, 3).is_some());
         world.run(200);

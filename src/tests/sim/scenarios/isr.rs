@@ -188,7 +188,7 @@ fn follower_that_may_not_join_isr_does_not_hold_back_high_watermark() {
         world.cut(1, 3);
         let op = world.produce(1, true);
         world.run(60);
-        assert!(world.is_acked(op), "{:?}", world.answer(op));
+        assert!(world.is_acked(op), "{:?}", world.respond(op));
         assert_eq!(world.record().leader_epoch, epoch, "an ISR change is not a leader change (rule E1)");
         world.ends_well();
     });

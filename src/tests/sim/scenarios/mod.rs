@@ -110,7 +110,7 @@ impl World {
         let op = self.produce(broker, true);
         self.run(20);
         assert_eq!(self.breach(), None);
-        assert!(self.is_acked(op), "{:?}", self.answer(op));
+        assert!(self.is_acked(op), "{:?}", self.respond(op));
         op
     }
 

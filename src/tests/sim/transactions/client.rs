@@ -198,8 +198,8 @@ impl Client {
     }
 
     /// Handles the answer to the last attempt.
-    pub fn answered(&mut self, answer: &Response) -> NextAction {
-        let code = match answer {
+    pub fn answered(&mut self, response: &Response) -> NextAction {
+        let code = match response {
             Response::Continue(next) => {
                 if *next != self.producer {
                     self.sequences.clear();

@@ -52,8 +52,8 @@ impl<S: SimulatedShard> CoordinatorPartition<S> {
     /// A partition with these records.
     pub fn new(records: Vec<S::Record>) -> Self {
         let log = MemoryLog::new();
-        let turn = CoordinatorResult::<S> { records, ..CoordinatorResult::default() };
-        LoneShard::encode(&turn, time(0)).iter().for_each(|batch| log.put(batch));
+        let result = CoordinatorResult::<S> { records, ..CoordinatorResult::default() };
+        LoneShard::encode(&result, time(0)).iter().for_each(|batch| log.put(batch));
         log.hold_commits();
         let mut led = Self { leader: None, log, epoch: 1, callers: BTreeMap::new() };
         led.begin(0);
@@ -113,9 +113,12 @@ impl<S: SimulatedShard> CoordinatorPartition<S> {
         self.log.is_committed()
     }
 
-    pub fn answers(&mut self) -> Vec<(Caller, Result<S::Response, ErrorCode>)> {
-        let answers = self.leader.as_mut().map(Stepped::answers).unwrap_or_default();
+    pub fn responses(&mut self) -> Vec<(Caller, Result<S::Response, ErrorCode>)> {
+        let responses = self.leader.as_mut().map(Stepped::responses).unwrap_or_default();
         let callers = &mut self.callers;
-        answers.into_iter().filter_map(|(ticket, answer)| Some((callers.remove(&ticket)?, answer))).collect()
+        responses
+            .into_iter()
+            .filter_map(|(ticket, response)| Some((callers.remove(&ticket)?, response)))
+            .collect()
     }
 }

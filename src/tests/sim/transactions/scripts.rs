@@ -170,11 +170,11 @@ fn epochs_of_failed_writes_are_not_used_up() {
 fn markers_are_not_sent_any_more_after_a_success() {
     let mut world = one_producer(true);
     // The answers to the first markers are lost.
-    let mut answers = 0;
+    let mut responses = 0;
     world.catches = Some(Box::new(move |event| match event {
         Event::Response { caller: Caller::Marker { .. }, .. } => {
-            answers += 1;
-            if answers <= 2 { Interception::Hold } else { Interception::Pass }
+            responses += 1;
+            if responses <= 2 { Interception::Hold } else { Interception::Pass }
         }
         _ => Interception::Pass,
     }));
@@ -209,7 +209,7 @@ fn transaction_goes_on_after_a_failover_before_its_first_record() {
 fn batch_repeated_after_a_failover_is_found_in_the_log() {
     let mut world = one_producer(true);
     world.catches = holds(|event| {
-        matches!(event, Event::Response { caller: Caller::Client { .. }, answer: Response::Code(_) })
+        matches!(event, Event::Response { caller: Caller::Client { .. }, response: Response::Code(_) })
     });
     let first = transaction(&mut world, &[0], false, true);
     assert_eq!((world.data[0].log.batches.len(), world.caught.len()), (1, 1));

@@ -46,7 +46,7 @@ pub enum Event {
         node: BrokerId,
         life: u64,
         id: u64,
-        answer: EtcdResponse,
+        response: EtcdResponse,
         after: usize,
     },
     Timeout {
@@ -83,7 +83,7 @@ pub enum Event {
     /// An answer to a client.
     Reply {
         op: u64,
-        answer: ClientResponse,
+        response: ClientResponse,
     },
     /// The next random fault.
     Chaos,
@@ -262,9 +262,9 @@ impl World {
             Event::Tick { node, life } => self.tick(node, life),
             Event::Message { to, from, life, message } => self.message(to, from, life, message),
             Event::Request { node, life, id, request } => self.request(node, life, id, request),
-            Event::EtcdResponse { node, life, id, answer, after } => {
+            Event::EtcdResponse { node, life, id, response, after } => {
                 self.act(node, Some(life), |process, disk, context| {
-                    process.answered(id, answer, after, disk, context);
+                    process.answered(id, response, after, disk, context);
                 });
             }
             Event::Timeout { node, life, id } => {
@@ -283,7 +283,7 @@ impl World {
                 self.etcd_has_written(None);
                 self.at(now + 30, Event::Expire);
             }
-            Event::Reply { op, answer } => self.checker.arrived(&mut self.clients, op, answer),
+            Event::Reply { op, response } => self.checker.arrived(&mut self.clients, op, response),
             Event::PowerAtClose { node } => self.power_at_close(node),
             Event::Start { node } => self.start(node),
             Event::Chaos => self.next_fault(),
@@ -340,7 +340,7 @@ impl World {
         for reply in replies {
             let at = self.now + self.latency(self.rates.slow);
             if !self.random.chance(self.rates.lost) {
-                self.at(at, Event::Reply { op: reply.request.op, answer: reply.answer });
+                self.at(at, Event::Reply { op: reply.request.op, response: reply.response });
             }
         }
         for (request, what) in etcd {

@@ -61,8 +61,8 @@ impl World {
     pub fn client_sends(&mut self, to: BrokerId, request: ClientRequest) {
         let op = request.op;
         if self.nodes[&to].process.is_none() {
-            let answer = ClientResponse::Failed(ApiError::Lost);
-            return self.at(self.now + 1, Event::Reply { op, answer });
+            let response = ClientResponse::Failed(ApiError::Lost);
+            return self.at(self.now + 1, Event::Reply { op, response });
         }
         self.send(None, to, Message::Client(request));
     }
@@ -107,7 +107,7 @@ impl World {
             && !self.etcd.snapshots.is_empty()
             && self.rates.hostile_watch > 0
             && self.random.chance(30);
-        let answer = if stale {
+        let response = if stale {
             let older = usize::try_from(self.random.below(self.etcd.snapshots.len() as u64)).unwrap();
             etcd::read_all(&self.etcd.snapshots[older], self.etcd.generation)
         } else {
@@ -117,12 +117,12 @@ impl World {
         if self.net.no_answers.contains(&node) || self.random.chance(self.rates.etcd_lost) {
             return;
         }
-        let after = match &answer {
+        let after = match &response {
             EtcdResponse::All { revision, .. } => self.etcd.after(*revision),
             _ => 0,
         };
         let at = self.now + self.latency(self.rates.etcd_slow);
-        self.at(at, Event::EtcdResponse { node, life, id, answer, after });
+        self.at(at, Event::EtcdResponse { node, life, id, response, after });
     }
 
     /// Passes the new writes to the checker and to the watches.

@@ -136,8 +136,8 @@ impl Client {
     }
 
     /// Handles the answer to its last request. Answers to requests from before a restart must not be passed in.
-    pub(super) fn answered(&mut self, answer: &Response) {
-        let error = match answer {
+    pub(super) fn answered(&mut self, response: &Response) {
+        let error = match response {
             Response::Join(joined) if joined.error == ErrorCode::None => {
                 self.member = joined.member.clone();
                 self.generation = joined.generation;

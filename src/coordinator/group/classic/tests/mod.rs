@@ -40,8 +40,8 @@ impl Crowd {
     fn ask(&mut self, command: Command) -> Vec<Response> {
         self.tickets += 1;
         let image = ClusterImage::default();
-        let turn = self.shard.step(self.now, &self.settings, &image, Ticket(self.tickets), command);
-        turn.answers.into_iter().map(|(_, answer)| answer).collect()
+        let result = self.shard.step(self.now, &self.settings, &image, Ticket(self.tickets), command);
+        result.responses.into_iter().map(|(_, response)| response).collect()
     }
 
     fn at(&mut self, ms: i64) -> CoordinatorResult {
@@ -76,9 +76,9 @@ fn group_of_50000_members_forms_a_generation_and_leaves() {
     for number in 0..CROWD {
         assert!(crowd.joins(number, false).is_empty(), "the first wait is over");
     }
-    let mut answers = crowd.at(3_000).answers;
-    assert_eq!(answers.len() as u64, CROWD, "all members receive the generation");
-    let leaders: usize = answers
+    let mut responses = crowd.at(3_000).responses;
+    assert_eq!(responses.len() as u64, CROWD, "all members receive the generation");
+    let leaders: usize = responses
         .iter()
         .map(|(_, a)| matches!(a, Response::Join(j) if !j.members.is_empty()))
         .map(usize::from)
@@ -87,7 +87,7 @@ fn group_of_50000_members_forms_a_generation_and_leaves() {
 
     let members: Vec<Name> = crowd.group().members.keys().cloned().collect();
     let leader = crowd.group().leader.clone().unwrap();
-    answers.clear();
+    responses.clear();
     let mut synced = 0;
     for member in members.iter().filter(|member| **member != leader).chain([&leader]) {
         let assignments = members.iter().map(|member| (member.clone(), member.as_bytes().to_vec().into()));
@@ -105,12 +105,12 @@ fn group_of_50000_members_forms_a_generation_and_leaves() {
 
     for member in members {
         let leaver = MemberIdentity { member, ..MemberIdentity::default() };
-        let answer = crowd.ask(Command::Leave(LeaveGroup {
+        let response = crowd.ask(Command::Leave(LeaveGroup {
             group: "g".into(),
             members: vec![leaver],
             ..LeaveGroup::default()
         }));
-        assert!(matches!(&answer[..], [Response::Leave(left)] if left.members[0].error == ErrorCode::None));
+        assert!(matches!(&response[..], [Response::Leave(left)] if left.members[0].error == ErrorCode::None));
     }
     assert_eq!(crowd.group().phase, Phase::Empty);
     assert_eq!(crowd.shard.timers().iter().count(), 1, "only the deadline for expired offsets is left");
@@ -120,10 +120,10 @@ fn group_of_50000_members_forms_a_generation_and_leaves() {
 fn joins_refused_by_a_full_group_use_no_memory() {
     let settings = GroupConfig { max_size: 100, ..GroupConfig::default() };
     let mut crowd = Crowd::new(settings);
-    let refused = |answers: &[Response]| matches!(answers, [Response::Join(joined)] if joined.error == ErrorCode::GroupMaxSizeReached);
+    let refused = |responses: &[Response]| matches!(responses, [Response::Join(joined)] if joined.error == ErrorCode::GroupMaxSizeReached);
     for number in 0..CROWD {
-        let answers = crowd.joins(number, number.is_multiple_of(2));
-        assert_eq!(refused(&answers), number >= 200, "{number}");
+        let responses = crowd.joins(number, number.is_multiple_of(2));
+        assert_eq!(refused(&responses), number >= 200, "{number}");
     }
     let group = crowd.group();
     assert_eq!((group.members.len(), group.pending.len()), (100, 100));
@@ -143,7 +143,7 @@ fn group_that_changes_its_kind_leaves_no_deadlines() {
     for (key, at_ms) in crowd.shard.timers().iter() {
         timers.set(key.clone(), at_ms);
     }
-    let mut turn = CoordinatorResult::default();
+    let mut result = CoordinatorResult::default();
     let mut group = ClassicGroup::new("g".into(), Now::default());
     group.add("m-1".into(), super::Member { waiting: Waiting::Join(Ticket(1)), ..super::Member::default() });
     group.pending.insert("m-2".into());
@@ -154,12 +154,12 @@ fn group_that_changes_its_kind_leaves_no_deadlines() {
         settings: &GroupConfig::default(),
         image: &ClusterImage::default(),
         timers: &mut timers,
-        turn: &mut turn,
+        result: &mut result,
     };
     group.abandon(&mut context, ErrorCode::RebalanceInProgress);
     assert_eq!(timers.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>(), [TimerKey::Expiry]);
     assert!(matches!(
-        &turn.answers[..],
+        &result.responses[..],
         [(Ticket(1), Response::Join(joined))] if joined.error == ErrorCode::RebalanceInProgress
     ));
 }

@@ -179,8 +179,8 @@ impl Model {
     fn step(&mut self, ticket: Ticket, client: Option<usize>, command: Command) {
         self.open.insert(ticket, client);
         let world = &mut self.world;
-        let turn = world.shard.step(world.now, &world.settings, &world.image, ticket, command);
-        self.turn(turn);
+        let result = world.shard.step(world.now, &world.settings, &world.image, ticket, command);
+        self.result(result);
     }
 
     fn passes(&mut self, ms: i64) {
@@ -189,28 +189,28 @@ impl Model {
             let at_ms = at_ms.max(self.world.now.elapsed_ms);
             self.world.now = Now { wall_ms: at_ms, elapsed_ms: at_ms };
             let world = &mut self.world;
-            let turn = world.shard.tick(world.now, &world.settings, &world.image);
-            self.turn(turn);
+            let result = world.shard.tick(world.now, &world.settings, &world.image);
+            self.result(result);
             self.assert_laws();
         }
         self.world.now = Now { wall_ms: to_ms, elapsed_ms: to_ms };
     }
 
-    fn turn(&mut self, turn: CoordinatorResult) {
-        self.world.log.extend(turn.records);
-        for (ticket, answer) in turn.answers {
+    fn result(&mut self, result: CoordinatorResult) {
+        self.world.log.extend(result.records);
+        for (ticket, response) in result.responses {
             let sender = self.open.remove(&ticket).expect("an answer without a request, or a second one");
             let Some(client) = sender else { continue };
             let client = &mut self.clients[client];
-            if let Response::Sync(synced) = &answer
+            if let Response::Sync(synced) = &response
                 && synced.error == ErrorCode::None
             {
                 let place = (client.generation, client.member.clone());
                 let before = self.assignments.insert(place, synced.assignment.clone());
                 assert!(before.is_none_or(|before| before == synced.assignment), "a second assignment");
             }
-            if !matches!(answer, Response::Leave(_) | Response::CommitOffsets(_)) {
-                client.answered(&answer);
+            if !matches!(response, Response::Leave(_) | Response::CommitOffsets(_)) {
+                client.answered(&response);
             }
         }
     }
@@ -236,16 +236,16 @@ impl Model {
         });
         let (ticket, _) = self.fresh();
         let world = &mut self.world;
-        let turn = world.shard.step(world.now, &world.settings, &world.image, ticket, commit);
-        let Some((_, Response::CommitOffsets(topics))) = turn.answers.first() else {
-            panic!("{:?}", turn.answers)
+        let result = world.shard.step(world.now, &world.settings, &world.image, ticket, commit);
+        let Some((_, Response::CommitOffsets(topics))) = result.responses.first() else {
+            panic!("{:?}", result.responses)
         };
         if topics[0].1[0].error == ErrorCode::None {
             let group = self.group().expect("a commit to an unknown group");
             assert_eq!(group.generation, generation, "a commit of an old generation was accepted");
             assert!(group.members.contains_key(&member), "a commit of an unknown member was accepted");
         }
-        self.world.log.extend(turn.records);
+        self.world.log.extend(result.records);
     }
 
     fn disturbs(&mut self, what: Disturbance, whom: usize, off: i32) {

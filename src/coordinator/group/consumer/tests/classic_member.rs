@@ -38,8 +38,8 @@ fn joins(world: &mut World, member: &str, fresh: &str) -> JoinGroupResponse {
         must_know_member: true,
         can_skip_assignment: true,
     };
-    match world.ask(Command::Join(join)).1.answers.remove(0).1 {
-        Response::Join(answer) => answer,
+    match world.ask(Command::Join(join)).1.responses.remove(0).1 {
+        Response::Join(response) => response,
         other => panic!("{other:?}"),
     }
 }

@@ -215,14 +215,14 @@ impl Client {
         }
     }
 
-    pub(super) fn receive(&mut self, answer: Response) {
-        match answer {
-            Response::ConsumerHeartbeat(answer) if !self.is_classic => self.receive_heartbeat(answer),
-            Response::Join(answer) if self.is_classic => self.receive_join(answer),
-            Response::Sync(answer) if self.is_classic => match answer.error {
+    pub(super) fn receive(&mut self, response: Response) {
+        match response {
+            Response::ConsumerHeartbeat(response) if !self.is_classic => self.receive_heartbeat(response),
+            Response::Join(response) if self.is_classic => self.receive_join(response),
+            Response::Sync(response) if self.is_classic => match response.error {
                 ErrorCode::None => {
                     self.phase = Phase::In;
-                    let (assigned, _) = codec::assignment(&answer.assignment).unwrap_or_default();
+                    let (assigned, _) = codec::assignment(&response.assignment).unwrap_or_default();
                     let received = assigned
                         .into_iter()
                         .flat_map(|(topic, indexes)| indexes.into_iter().map(move |i| (topic_id(&topic), i)));
@@ -237,15 +237,15 @@ impl Client {
         }
     }
 
-    fn receive_heartbeat(&mut self, answer: ConsumerGroupHeartbeatResponse) {
-        match answer.error {
+    fn receive_heartbeat(&mut self, response: ConsumerGroupHeartbeatResponse) {
+        match response.error {
             ErrorCode::None => {
-                assert!(answer.epoch >= self.epoch, "the epoch of {} decreased", self.name);
+                assert!(response.epoch >= self.epoch, "the epoch of {} decreased", self.name);
                 self.phase = Phase::In;
-                self.epoch = answer.epoch;
+                self.epoch = response.epoch;
                 self.is_acknowledged = true;
                 self.is_subscribed = true;
-                if let Some(assignment) = answer.assignment {
+                if let Some(assignment) = response.assignment {
                     self.received = Some(
                         assignment
                             .partitions
@@ -259,20 +259,20 @@ impl Client {
             // As in the Java client: the consumer stops for good. It also does so on GROUP_ID_NOT_FOUND, but that is never
             // the answer to a member that is not leaving.
             ErrorCode::UnreleasedInstanceId => self.is_alive = false,
-            error => panic!("{} received {error:?} {:?}", self.name, answer.message),
+            error => panic!("{} received {error:?} {:?}", self.name, response.message),
         }
     }
 
-    fn receive_join(&mut self, answer: JoinGroupResponse) {
-        match answer.error {
+    fn receive_join(&mut self, response: JoinGroupResponse) {
+        match response.error {
             ErrorCode::None => {
-                assert!(answer.generation >= 0);
-                self.epoch = answer.generation;
-                self.member = answer.member;
-                self.phase = Phase::MustSync(answer.members);
+                assert!(response.generation >= 0);
+                self.epoch = response.generation;
+                self.member = response.member;
+                self.phase = Phase::MustSync(response.members);
             }
             ErrorCode::MemberIdRequired => {
-                self.member = answer.member;
+                self.member = response.member;
                 self.phase = Phase::Out;
             }
             error => self.refused(error),

@@ -122,8 +122,8 @@ impl Model {
                 if partitions != 0 && partitions < known {
                     return;
                 }
-                let turn = self.world.set_topic(TOPICS[topic], partitions);
-                self.deliver(turn, None);
+                let result = self.world.set_topic(TOPICS[topic], partitions);
+                self.deliver(result, None);
             }
             Op::Advance { by_ms } => self.advance(by_ms),
             Op::Round => self.round(),
@@ -134,8 +134,8 @@ impl Model {
                         client.lost();
                     }
                 }
-                let turn = self.world.reload();
-                self.deliver(turn, None);
+                let result = self.world.reload();
+                self.deliver(result, None);
             }
         }
         self.assert_laws();
@@ -150,9 +150,9 @@ impl Model {
     fn goodbye(&mut self, client: usize, for_a_while: bool) {
         let command = self.clients[client].as_ref().and_then(|known| known.goodbye(for_a_while));
         if let Some(command) = command {
-            let (ticket, turn) = self.world.ask(command);
+            let (ticket, result) = self.world.ask(command);
             self.parked.insert(ticket, usize::MAX);
-            self.deliver(turn, None);
+            self.deliver(result, None);
             self.assert_epoch_goes_on();
         }
     }
@@ -163,24 +163,24 @@ impl Model {
         let request = known.request(&self.world.image);
         self.assert_gained_were_free(client, &gained);
         if let Some(request) = request {
-            let (ticket, turn) = self.world.ask(request);
+            let (ticket, result) = self.world.ask(request);
             self.parked.insert(ticket, client);
-            self.deliver(turn, answer_is_lost.then_some(ticket));
+            self.deliver(result, answer_is_lost.then_some(ticket));
             self.assert_epoch_goes_on();
         }
     }
 
-    fn deliver(&mut self, turn: CoordinatorResult, lost: Option<Ticket>) {
-        for (ticket, answer) in turn.answers {
+    fn deliver(&mut self, result: CoordinatorResult, lost: Option<Ticket>) {
+        for (ticket, response) in result.responses {
             let of = self.parked.remove(&ticket).expect("an answer without a request, or a second one");
             let Some(Some(client)) = self.clients.get_mut(of) else { continue };
-            if lost == Some(ticket) { client.lost() } else { client.receive(answer) }
+            if lost == Some(ticket) { client.lost() } else { client.receive(response) }
         }
     }
 
     fn advance(&mut self, by_ms: Millis) {
-        for turn in self.world.advance(by_ms) {
-            self.deliver(turn, None);
+        for result in self.world.advance(by_ms) {
+            self.deliver(result, None);
         }
     }
 
@@ -417,9 +417,9 @@ fn errors_do_not_change_a_group() {
     let written = model.world.log.len();
     let mut stale = model.clients[0].clone().unwrap();
     stale.epoch += 5;
-    let (_, turn) = model.world.ask(stale.request(&model.world.image).unwrap());
+    let (_, result) = model.world.ask(stale.request(&model.world.image).unwrap());
     assert!(
-        matches!(&turn.answers[0].1, Response::ConsumerHeartbeat(a) if a.error == ErrorCode::FencedMemberEpoch)
+        matches!(&result.responses[0].1, Response::ConsumerHeartbeat(a) if a.error == ErrorCode::FencedMemberEpoch)
     );
     assert_eq!(model.world.log.len(), written);
 }

@@ -21,15 +21,15 @@ fn joined(world: &mut World, members: usize) -> Vec<Client> {
 
 fn beat(world: &mut World, client: &mut Client) -> usize {
     client.carry_out();
-    let (_, turn) = world.ask(client.request(&world.image).unwrap());
-    for (_, answer) in turn.answers {
+    let (_, result) = world.ask(client.request(&world.image).unwrap());
+    for (_, response) in result.responses {
         assert!(
-            matches!(&answer, Response::ConsumerHeartbeat(a) if a.error == ErrorCode::None),
-            "{answer:?}"
+            matches!(&response, Response::ConsumerHeartbeat(a) if a.error == ErrorCode::None),
+            "{response:?}"
         );
-        client.receive(answer);
+        client.receive(response);
     }
-    turn.records.len()
+    result.records.len()
 }
 
 fn settle(world: &mut World, clients: &mut [Client]) {
@@ -100,11 +100,11 @@ fn group_refuses_members_beyond_its_max_size() {
     let mut late = Client::new(9, 0, false, false, false);
     late.topics = vec!["t".into()];
     let Command::ConsumerHeartbeat(request) = late.request(&world.image).unwrap() else { panic!() };
-    let (_, turn) = world.ask(Command::ConsumerHeartbeat(request));
-    let Response::ConsumerHeartbeat(answer) = &turn.answers[0].1 else { panic!() };
-    assert_eq!(answer.error, ErrorCode::GroupMaxSizeReached);
+    let (_, result) = world.ask(Command::ConsumerHeartbeat(request));
+    let Response::ConsumerHeartbeat(response) = &result.responses[0].1 else { panic!() };
+    assert_eq!(response.error, ErrorCode::GroupMaxSizeReached);
     assert_eq!(
-        answer.message.as_deref(),
+        response.message.as_deref(),
         Some("The consumer group has reached its maximum capacity of 3 members.")
     );
     settle(&mut world, &mut clients);

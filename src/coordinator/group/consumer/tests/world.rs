@@ -80,20 +80,20 @@ impl World {
             self.image.topic_names.insert(name, id);
             self.image.topics.insert(id, Arc::new(topic));
         }
-        let turn = self.shard.image_changed(self.now, &self.settings, &self.image);
-        self.written(turn)
+        let result = self.shard.image_changed(self.now, &self.settings, &self.image);
+        self.written(result)
     }
 
-    fn written(&mut self, turn: CoordinatorResult) -> CoordinatorResult {
-        self.log.extend(turn.records.iter().cloned());
-        turn
+    fn written(&mut self, result: CoordinatorResult) -> CoordinatorResult {
+        self.log.extend(result.records.iter().cloned());
+        result
     }
 
     pub(super) fn ask(&mut self, command: Command) -> (Ticket, CoordinatorResult) {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
-        let turn = self.shard.step(self.now, &self.settings, &self.image, ticket, command);
-        (ticket, self.written(turn))
+        let result = self.shard.step(self.now, &self.settings, &self.image, ticket, command);
+        (ticket, self.written(result))
     }
 
     /// Advances the clock and handles the deadlines on the way.
@@ -102,8 +102,8 @@ impl World {
         let mut turns = Vec::new();
         while let Some(at) = self.shard.next_deadline().filter(|at| *at <= until) {
             self.go_to(at.max(self.now.elapsed_ms));
-            let turn = self.shard.tick(self.now, &self.settings, &self.image);
-            turns.push(self.written(turn));
+            let result = self.shard.tick(self.now, &self.settings, &self.image);
+            turns.push(self.written(result));
         }
         self.go_to(until);
         turns
@@ -126,8 +126,8 @@ impl World {
     /// Another broker becomes coordinator: state that is not in the log is lost.
     pub(super) fn reload(&mut self) -> CoordinatorResult {
         self.shard = self.replayed();
-        let turn = self.shard.loaded(self.now, &self.settings, &self.image);
-        self.written(turn)
+        let result = self.shard.loaded(self.now, &self.settings, &self.image);
+        self.written(result)
     }
 
     pub(super) fn described(&mut self) -> DescribedConsumerGroup {
@@ -138,14 +138,14 @@ impl World {
     }
 
     pub(super) fn described_classic(&mut self) -> DescribedGroup {
-        match self.ask(Command::DescribeClassic(GROUP.into())).1.answers.remove(0).1 {
+        match self.ask(Command::DescribeClassic(GROUP.into())).1.responses.remove(0).1 {
             Response::DescribeClassic(described) => described,
             other => panic!("{other:?}"),
         }
     }
 
     pub(super) fn listed(&mut self) -> Option<ListedGroup> {
-        match self.ask(Command::List(List)).1.answers.remove(0).1 {
+        match self.ask(Command::List(List)).1.responses.remove(0).1 {
             Response::List(mut listed) => listed.pop(),
             other => panic!("{other:?}"),
         }
@@ -162,9 +162,9 @@ impl World {
 
 fn described(shard: &mut LoneShard, world: &World) -> DescribedConsumerGroup {
     let command = Command::DescribeConsumer(Name::from(GROUP));
-    let mut turn = shard.step(world.now, &world.settings, &world.image, Ticket(0), command);
-    assert_eq!(turn.records, [], "a read request wrote records");
-    match turn.answers.remove(0).1 {
+    let mut result = shard.step(world.now, &world.settings, &world.image, Ticket(0), command);
+    assert_eq!(result.records, [], "a read request wrote records");
+    match result.responses.remove(0).1 {
         Response::DescribeConsumer(described) => described,
         other => panic!("{other:?}"),
     }

@@ -197,8 +197,8 @@ impl Model {
             Act::DeleteOffsets { group } => {
                 let group = GROUPS[group];
                 let delete = OffsetDelete { group: group.into(), topics: vec![("t".into(), vec![0])] };
-                let answer = world.ask(delete);
-                if answer.topics.first().is_some_and(|(_, errors)| errors[0].error == ErrorCode::None) {
+                let response = world.ask(delete);
+                if response.topics.first().is_some_and(|(_, errors)| errors[0].error == ErrorCode::None) {
                     self.deleted(group);
                 }
             }
@@ -251,21 +251,21 @@ impl Model {
     }
 
     fn send(&mut self, client: usize, command: Command) {
-        let (ticket, answer) = self.world.asks_as(command);
+        let (ticket, response) = self.world.asks_as(command);
         self.clients[client].waits = Some(ticket);
-        if let Some(answer) = answer {
-            self.world.answers.insert(ticket, answer);
+        if let Some(response) = response {
+            self.world.responses.insert(ticket, response);
         }
     }
 
     /// Clients handle the answers that they received.
     fn receive_answers(&mut self) {
         for client in &mut self.clients {
-            let Some(answer) = client.waits.and_then(|ticket| self.world.answers.remove(&ticket)) else {
+            let Some(response) = client.waits.and_then(|ticket| self.world.responses.remove(&ticket)) else {
                 continue;
             };
             client.waits = None;
-            match answer {
+            match response {
                 Response::Join(joined) => {
                     client.leads = joined.error == ErrorCode::None && joined.leader == joined.member;
                     client.members = joined.members.into_iter().map(|one| one.member).collect();
@@ -284,7 +284,7 @@ impl Model {
             }
         }
         // Drops answers whose clients have sent another request since.
-        self.world.answers.clear();
+        self.world.responses.clear();
     }
 
     fn commits(&mut self, client: usize, stale: bool, offset: i64) {
@@ -338,8 +338,8 @@ impl Model {
         }
         let describe = |shard: &mut LoneShard, world: &World, name: &Name| {
             let command = Command::DescribeConsumer(name.clone());
-            let turn = shard.step(world.now, &world.settings, &world.image, Ticket(0), command);
-            turn.answers
+            let result = shard.step(world.now, &world.settings, &world.image, Ticket(0), command);
+            result.responses
         };
         let names: Vec<Name> = replayed.groups().keys().cloned().collect();
         let mut lived = lived;

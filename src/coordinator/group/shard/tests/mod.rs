@@ -220,8 +220,8 @@ fn other_requests_run_between_the_turns_of_a_long_expiry() {
         .collect();
     world.commit(commit);
     world.jump(8 * DAY_MS);
-    let turn = world.tick();
-    assert_eq!(turn.records.len(), STEP_TOMBSTONES_MAX);
+    let result = world.tick();
+    assert_eq!(result.records.len(), STEP_TOMBSTONES_MAX);
     assert_eq!(world.shard.next_deadline(), Some(world.now.elapsed_ms + SOON_MS));
     world.advance(SOON_MS);
     assert_eq!(world.listed(), []);
@@ -262,14 +262,14 @@ fn group_refuses_members_before_its_record_gets_too_large() {
         assert_eq!(world.commit(commit), ErrorCode::None, "the limit holds per group");
     }
     assert_eq!(joined, 10, "members of 100 kB in 1 MiB");
-    while world.answers.is_empty() {
+    while world.responses.is_empty() {
         world.next_deadline();
     }
-    let leads = |answer: &Response| match answer {
+    let leads = |response: &Response| match response {
         Response::Join(joined) if joined.leader == joined.member => Some(joined.clone()),
         _ => None,
     };
-    let leader = world.answers.values().find_map(leads).unwrap();
+    let leader = world.responses.values().find_map(leads).unwrap();
     assert_eq!(leader.members.len(), 10);
     let sync = SyncGroup {
         group: "huge".into(),

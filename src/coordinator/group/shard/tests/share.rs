@@ -124,7 +124,7 @@ fn nobody_joins_while_offsets_are_altered_and_a_failure_keeps_the_partition() {
         Some(Response::AlterStartOffsets(Err(ErrorCode::CoordinatorLoadInProgress)))
     );
     world.end_task(FAILED);
-    assert_eq!(world.answers.remove(&ticket), Some(Response::AlterStartOffsets(FAILED)));
+    assert_eq!(world.responses.remove(&ticket), Some(Response::AlterStartOffsets(FAILED)));
     assert_eq!((world.shares("a"), &world.tasks), (vec![0, 1, 2, 3], &Vec::new()));
 }
 
@@ -138,7 +138,7 @@ fn group_is_deleted_only_after_its_state_also_if_the_coordinator_changes() {
     assert!(world.ask(InitializedPartitions("g".into())).is_empty(), "their state may be gone");
     let (ticket, _) = world.asks_as(Command::DeleteGroup("g".into()));
     assert_eq!((world.listed().len(), world.end_task(Ok(()))), (1, deletion));
-    assert_eq!(world.answers.remove(&ticket), Some(Response::DeleteGroup(ErrorCode::None)));
+    assert_eq!(world.responses.remove(&ticket), Some(Response::DeleteGroup(ErrorCode::None)));
     assert_eq!(world.listed(), []);
     world.reload();
     assert_eq!(world.listed(), []);

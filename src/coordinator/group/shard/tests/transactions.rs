@@ -68,9 +68,9 @@ fn fetch_of_all_offsets_marks_those_that_may_change() {
     other.topics[0].partitions.push(CommitPartition { index: 1, ..CommitPartition::default() });
     world.commit_in_transaction(producer(7, 0), other);
     let all = OffsetFetch { group: "g".into(), epoch: -1, require_stable: true, ..OffsetFetch::default() };
-    let answer = world.ask(all);
+    let response = world.ask(all);
     let fetched: Vec<_> =
-        answer.topics[0].partitions.iter().map(|one| (one.index, one.offset, one.error)).collect();
+        response.topics[0].partitions.iter().map(|one| (one.index, one.offset, one.error)).collect();
     assert_eq!(fetched, [(0, -1, ErrorCode::UnstableOffsetCommit)]);
 }
 

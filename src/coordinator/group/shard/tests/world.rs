@@ -32,7 +32,7 @@ pub(super) struct World {
     /// Tickets without an answer.
     pub(super) parked: BTreeSet<Ticket>,
     /// Answers of later turns that the test has not read yet.
-    pub(super) answers: BTreeMap<Ticket, Response>,
+    pub(super) responses: BTreeMap<Ticket, Response>,
     /// Tasks that the test has not ended yet.
     pub(super) tasks: Vec<(Name, StateChange)>,
     tickets: u64,
@@ -47,7 +47,7 @@ impl Default for World {
             now: Now::default(),
             log: Vec::new(),
             parked: BTreeSet::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             tasks: Vec::new(),
             tickets: 0,
         };
@@ -63,9 +63,9 @@ impl World {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         self.parked.insert(ticket);
-        let turn = self.shard.step(self.now, &self.settings, &self.image, ticket, command);
-        self.take(turn);
-        (ticket, self.answers.remove(&ticket))
+        let result = self.shard.step(self.now, &self.settings, &self.image, ticket, command);
+        self.take(result);
+        (ticket, self.responses.remove(&ticket))
     }
 
     pub(super) fn asks(&mut self, command: Command) -> Option<Response> {
@@ -81,16 +81,16 @@ impl World {
     }
 
     /// Checks that every command is answered once.
-    fn take(&mut self, turn: CoordinatorResult) {
-        self.log.extend(LoneShard::encode(&turn, self.now));
-        self.take_answers(turn.answers);
-        self.tasks.extend(turn.tasks);
+    fn take(&mut self, result: CoordinatorResult) {
+        self.log.extend(LoneShard::encode(&result, self.now));
+        self.take_answers(result.responses);
+        self.tasks.extend(result.tasks);
     }
 
-    fn take_answers(&mut self, answers: Vec<(Ticket, Response)>) {
-        for (ticket, answer) in answers {
-            assert!(self.parked.remove(&ticket), "{ticket:?} got a second answer: {answer:?}");
-            self.answers.insert(ticket, answer);
+    fn take_answers(&mut self, responses: Vec<(Ticket, Response)>) {
+        for (ticket, response) in responses {
+            assert!(self.parked.remove(&ticket), "{ticket:?} got a second answer: {response:?}");
+            self.responses.insert(ticket, response);
         }
     }
 
@@ -106,9 +106,9 @@ impl World {
     pub(super) fn next_deadline(&mut self) {
         let at_ms = self.shard.next_deadline().expect("a deadline");
         self.jump((at_ms - self.now.elapsed_ms).max(0));
-        let turn = self.tick();
-        self.take_answers(turn.answers);
-        self.tasks.extend(turn.tasks);
+        let result = self.tick();
+        self.take_answers(result.responses);
+        self.tasks.extend(result.tasks);
         let next = self.shard.next_deadline();
         assert!(next.is_none_or(|next| next > at_ms), "the deadline at {at_ms} is due again");
     }
@@ -120,9 +120,9 @@ impl World {
     }
 
     pub(super) fn tick(&mut self) -> CoordinatorResult {
-        let turn = self.shard.tick(self.now, &self.settings, &self.image);
-        self.log.extend(LoneShard::encode(&turn, self.now));
-        turn
+        let result = self.shard.tick(self.now, &self.settings, &self.image);
+        self.log.extend(LoneShard::encode(&result, self.now));
+        result
     }
 
     pub(super) fn make_topic(&mut self, name: &str, partitions: usize) {
@@ -150,18 +150,18 @@ impl World {
     }
 
     pub(super) fn image_changed(&mut self) {
-        let turn = self.shard.image_changed(self.now, &self.settings, &self.image);
-        self.take(turn);
+        let result = self.shard.image_changed(self.now, &self.settings, &self.image);
+        self.take(result);
     }
 
     /// Another broker becomes coordinator: parked requests get no answer.
     pub(super) fn reload(&mut self) {
         self.parked.clear();
-        self.answers.clear();
+        self.responses.clear();
         self.tasks.clear();
         self.shard = self.replayed();
-        let turn = self.shard.loaded(self.now, &self.settings, &self.image);
-        self.take(turn);
+        let result = self.shard.loaded(self.now, &self.settings, &self.image);
+        self.take(result);
         self.image_changed();
     }
 
@@ -196,12 +196,12 @@ impl World {
     /// Joins, and advances the clock until the join is answered.
     pub(super) fn joins_until_answered(&mut self, group: &str) -> JoinGroupResponse {
         let join = self.join(group, "");
-        let (ticket, answer) = self.asks_as(Command::Join(join));
-        if let Some(answer) = answer {
-            self.answers.insert(ticket, answer);
+        let (ticket, response) = self.asks_as(Command::Join(join));
+        if let Some(response) = response {
+            self.responses.insert(ticket, response);
         }
         loop {
-            match self.answers.remove(&ticket) {
+            match self.responses.remove(&ticket) {
                 Some(Response::Join(joined)) => return joined,
                 Some(other) => panic!("{other:?}"),
                 None => self.next_deadline(),
@@ -225,9 +225,9 @@ impl World {
 
     /// Joins a member of the new protocol. Returns its epoch.
     pub(super) fn consumer_joins(&mut self, group: &str, member: &str) -> i32 {
-        let answer = self.ask(ConsumerHeartbeat::from(heartbeat(group, member, 0)));
-        assert_eq!(answer.error, ErrorCode::None, "{:?}", answer.message);
-        answer.epoch
+        let response = self.ask(ConsumerHeartbeat::from(heartbeat(group, member, 0)));
+        assert_eq!(response.error, ErrorCode::None, "{:?}", response.message);
+        response.epoch
     }
 
     /// Commits offsets and returns the error of the first partition.
@@ -240,13 +240,13 @@ impl World {
     pub(super) fn commit_in_transaction(&mut self, producer: Producer, commit: OffsetCommit) -> ErrorCode {
         let commit = OffsetCommit { topics: self.with_ids(commit.topics), ..commit };
         let request = TransactionOffsetCommit { commit, producer, verification: None };
-        let answer = match self.ask(request.clone()) {
+        let response = match self.ask(request.clone()) {
             TransactionOffsetCommitResult::Unverified(number) => {
                 self.ask(TransactionOffsetCommit { verification: Some(number), ..request })
             }
-            answer => answer,
+            response => response,
         };
-        match answer {
+        match response {
             TransactionOffsetCommitResult::Answered(topics) => topics[0].1[0].error,
             TransactionOffsetCommitResult::Unverified(_) => panic!("verified but forgotten"),
         }
@@ -262,8 +262,8 @@ impl World {
     pub(super) fn stable(&mut self, group: &str) -> Result<i64, ErrorCode> {
         let topics = Some(vec![topic("t", 0)]);
         let fetch = OffsetFetch { group: group.into(), epoch: -1, topics, ..OffsetFetch::default() };
-        let answer = self.ask(OffsetFetch { require_stable: true, ..fetch });
-        let fetched = &answer.topics[0].partitions[0];
+        let response = self.ask(OffsetFetch { require_stable: true, ..fetch });
+        let fetched = &response.topics[0].partitions[0];
         match fetched.error {
             ErrorCode::None => Ok(fetched.offset),
             error => {
@@ -282,9 +282,9 @@ impl World {
     pub(super) fn committed(&mut self, group: &str) -> i64 {
         let topics = Some(vec![topic("t", 0)]);
         let fetch = OffsetFetch { group: group.into(), epoch: -1, topics, ..OffsetFetch::default() };
-        let answer = self.ask(fetch);
-        assert_eq!(answer.error, ErrorCode::None);
-        answer.topics[0].partitions[0].offset
+        let response = self.ask(fetch);
+        assert_eq!(response.error, ErrorCode::None);
+        response.topics[0].partitions[0].offset
     }
 
     pub(super) fn delete_group(&mut self, group: &str) -> ErrorCode {

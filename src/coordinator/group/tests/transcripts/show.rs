@@ -214,17 +214,17 @@ fn current(image: &ClusterImage, line: Line, value: &CurrentAssignmentValue) -> 
         .list("revoking", owned(&value.pending_revocation))
 }
 
-pub(super) fn answer(image: &ClusterImage, answer: &Response) -> String {
+pub(super) fn respond(image: &ClusterImage, response: &Response) -> String {
     let errors = |topics: &PartitionErrors| -> Vec<String> {
         let one = |topic: &Name, of: &PartitionError| format!("{topic}/{}:{}", of.index, of.error.name());
         topics.iter().flat_map(|(topic, of)| of.iter().map(move |partition| one(topic, partition))).collect()
     };
-    match answer {
+    match response {
         Response::ShareHeartbeat(_)
         | Response::DescribeShare(_)
         | Response::InitializedPartitions(_)
         | Response::AlterStartOffsets(_)
-        | Response::DeleteStartOffsets(_) => panic!("transcripts have no share groups: {answer:?}"),
+        | Response::DeleteStartOffsets(_) => panic!("transcripts have no share groups: {response:?}"),
         Response::Join(joined) => join(joined).0,
         Response::Sync(synced) => {
             Line::new("sync")
@@ -268,7 +268,7 @@ pub(super) fn answer(image: &ClusterImage, answer: &Response) -> String {
         Response::DescribeClassic(described) => described_classic(described).0,
         Response::DescribeConsumer(described) => described_consumer(described).0,
         // No transcript has them.
-        Response::CommitInTransaction(_) | Response::EndTransaction(_) => format!("{answer:?}"),
+        Response::CommitInTransaction(_) | Response::EndTransaction(_) => format!("{response:?}"),
         Response::DeleteGroup(error) => format!("delete {}", error.name()),
     }
 }

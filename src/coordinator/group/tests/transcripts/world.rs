@@ -62,8 +62,8 @@ impl World {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         self.waiting.insert(ticket, label.to_owned());
-        let turn = self.shard.step(self.now, &self.settings, &self.image, ticket, command);
-        self.effects(turn)
+        let result = self.shard.step(self.now, &self.settings, &self.image, ticket, command);
+        self.effects(result)
     }
 
     /// Advances the clock, handles the deadlines on the way and returns their effects.
@@ -71,8 +71,8 @@ impl World {
         let mut effects = Vec::new();
         while let Some(at_ms) = self.shard.next_deadline().filter(|at_ms| *at_ms <= to_ms) {
             self.set_time(at_ms.max(self.now.elapsed_ms));
-            let turn = self.shard.tick(self.now, &self.settings, &self.image);
-            let here = self.effects(turn);
+            let result = self.shard.tick(self.now, &self.settings, &self.image);
+            let here = self.effects(result);
             effects.extend(here.into_iter().map(|effect| format!("{at_ms}ms {effect}")));
         }
         self.set_time(to_ms);
@@ -107,16 +107,16 @@ impl World {
             };
             self.image.topics.insert(topic, Arc::new(topic_image));
         }
-        let turn = self.shard.image_changed(self.now, &self.settings, &self.image);
-        self.effects(turn)
+        let result = self.shard.image_changed(self.now, &self.settings, &self.image);
+        self.effects(result)
     }
 
     /// Another broker becomes coordinator: the log is replayed, and the connections of waiting requests end.
     pub fn reload(&mut self) -> Vec<String> {
         self.waiting.clear();
         self.shard = self.replayed();
-        let turn = self.shard.loaded(self.now, &self.settings, &self.image);
-        self.effects(turn)
+        let result = self.shard.loaded(self.now, &self.settings, &self.image);
+        self.effects(result)
     }
 
     fn replayed(&self) -> LoneShard {
@@ -127,13 +127,13 @@ impl World {
         shard
     }
 
-    fn effects(&mut self, turn: CoordinatorResult) -> Vec<String> {
+    fn effects(&mut self, result: CoordinatorResult) -> Vec<String> {
         let mut effects: Vec<String> =
-            turn.records.iter().map(|record| show::record(&self.image, record)).collect();
-        self.log.extend(turn.records);
-        for (ticket, answer) in turn.answers {
+            result.records.iter().map(|record| show::record(&self.image, record)).collect();
+        self.log.extend(result.records);
+        for (ticket, response) in result.responses {
             let label = self.waiting.remove(&ticket).expect("an answer without a request, or a second one");
-            effects.push(format!("{label}< {}", show::answer(&self.image, &answer)));
+            effects.push(format!("{label}< {}", show::respond(&self.image, &response)));
         }
         let timers: BTreeMap<TimerKey, Millis> =
             self.shard.timers().iter().map(|(key, at_ms)| (key.clone(), at_ms)).collect();
@@ -184,10 +184,10 @@ impl World {
     }
 
     fn quietly(&mut self, command: Command) -> Option<String> {
-        let turn = self.shard.step(self.now, &self.settings, &self.image, Ticket(0), command);
-        assert!(turn.records.is_empty(), "a read request wrote records");
-        let (_, answer): (Ticket, Response) = turn.answers.into_iter().next()?;
-        Some(show::answer(&self.image, &answer))
+        let result = self.shard.step(self.now, &self.settings, &self.image, Ticket(0), command);
+        assert!(result.records.is_empty(), "a read request wrote records");
+        let (_, response): (Ticket, Response) = result.responses.into_iter().next()?;
+        Some(show::respond(&self.image, &response))
     }
 }
 

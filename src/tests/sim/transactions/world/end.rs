@@ -59,8 +59,10 @@ impl World {
         if !leader || !self.transactions.ask(self.now, Command::List(List), Caller::Simulation) {
             return Err("no coordinator".to_owned());
         }
-        let answer = self.transactions.answers().pop();
-        let Some((_, Ok(Response::List(all)))) = answer else { return Err(format!("no list: {answer:?}")) };
+        let response = self.transactions.responses().pop();
+        let Some((_, Ok(Response::List(all)))) = response else {
+            return Err(format!("no list: {response:?}"));
+        };
         let ends = [State::Empty, State::CompleteCommit, State::CompleteAbort].map(State::name);
         if let Some(one) = all.iter().find(|one| !ends.contains(&&*one.state)) {
             return Err(format!("a transaction does not end: {one:?}"));

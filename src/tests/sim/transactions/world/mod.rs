@@ -43,7 +43,7 @@ pub enum Event {
     },
     Response {
         caller: Caller,
-        answer: Response,
+        response: Response,
     },
     /// The replicas of a partition have everything that its leader of this epoch has appended.
     Replicated {
@@ -184,9 +184,9 @@ impl World {
         self.events
     }
 
-    fn answer(&mut self, caller: Caller, answer: Response) {
+    fn respond(&mut self, caller: Caller, response: Response) {
         if !matches!(caller, Caller::Simulation) {
-            self.send(None, &Event::Response { caller, answer });
+            self.send(None, &Event::Response { caller, response });
         }
     }
 
@@ -228,7 +228,7 @@ impl World {
     fn handle(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Request { place, request, caller } => self.requested(place, request, caller),
-            Event::Response { caller, answer } => return self.answered(caller, answer),
+            Event::Response { caller, response } => return self.answered(caller, response),
             Event::Replicated { place, epoch } => return self.replicated(place, epoch),
             Event::Crash(place) => self.crash(place),
             Event::Begins { place, epoch } => match place {
@@ -295,7 +295,7 @@ impl World {
             (place, request) => panic!("{place:?} has no {request:?}"),
         };
         if !accepted {
-            self.answer(caller, Response::Code(ErrorCode::NotCoordinator));
+            self.respond(caller, Response::Code(ErrorCode::NotCoordinator));
         }
     }
 
@@ -308,7 +308,7 @@ impl World {
         let epoch = self.partition(index).epoch;
         for next in next {
             match next {
-                Next::Response(caller, code) => self.answer(caller, Response::Code(code)),
+                Next::Response(caller, code) => self.respond(caller, Response::Code(code)),
                 Next::Confirm(Produce { add, .. }, guard) => {
                     let producer = add.producer.id;
                     let call = self.call();
@@ -320,13 +320,13 @@ impl World {
         }
     }
 
-    fn answered(&mut self, caller: Caller, answer: Response) -> Result<(), String> {
-        let code = match &answer {
+    fn answered(&mut self, caller: Caller, response: Response) -> Result<(), String> {
+        let code = match &response {
             Response::Code(code) => *code,
             _ => ErrorCode::None,
         };
         match caller {
-            Caller::Client { client, attempt } => return self.client_answered(client, attempt, &answer),
+            Caller::Client { client, attempt } => return self.client_answered(client, attempt, &response),
             Caller::Confirm { partition, epoch, producer, guard, call } => {
                 if self.calls.remove(&call) && self.partition(partition).epoch == epoch {
                     let next = self.partition(partition).confirmed(producer, guard, code);
@@ -338,7 +338,7 @@ impl World {
                     return Ok(());
                 }
                 if !code.is_none() {
-                    self.answer(*client, Response::Code(code));
+                    self.respond(*client, Response::Code(code));
                 } else if self.groups.epoch == epoch {
                     let command = groups::Command::CommitInTransaction(offsets.commit.clone());
                     self.groups.ask(self.now, command, Caller::Offsets { offsets, epoch, client });
@@ -357,18 +357,18 @@ impl World {
 
     /// Sends what the coordinators have decided, and checks it.
     fn settle(&mut self) -> Result<(), String> {
-        for (caller, answer) in self.transactions.answers() {
-            let answer = match answer {
+        for (caller, response) in self.transactions.responses() {
+            let response = match response {
                 Ok(transactions::Response::Init(ended) | transactions::Response::End(ended)) => {
                     ended.map_or_else(|refusal| Response::Code(refusal.code()), Response::Continue)
                 }
                 Ok(transactions::Response::Add(code)) | Err(code) => Response::Code(code),
                 Ok(other) => return Err(format!("an answer that no request expects: {other:?}")),
             };
-            self.answer(caller, answer);
+            self.respond(caller, response);
         }
-        for (caller, answer) in self.groups.answers() {
-            self.answer_of_groups(caller, answer);
+        for (caller, response) in self.groups.responses() {
+            self.answer_of_groups(caller, response);
         }
         if let Some(leader) = &mut self.transactions.leader {
             for record in std::mem::take(&mut leader.written) {
@@ -394,19 +394,19 @@ impl World {
         Ok(())
     }
 
-    fn answer_of_groups(&mut self, caller: Caller, answer: Result<groups::Response, ErrorCode>) {
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(code) => return self.answer(caller, Response::Code(code)),
+    fn answer_of_groups(&mut self, caller: Caller, response: Result<groups::Response, ErrorCode>) {
+        let response = match response {
+            Ok(response) => response,
+            Err(code) => return self.respond(caller, Response::Code(code)),
         };
-        match (caller, answer) {
+        match (caller, response) {
             (
                 Caller::Offsets { mut offsets, epoch, client },
                 groups::Response::CommitInTransaction(TransactionOffsetCommitResult::Unverified(number)),
             ) => {
                 if offsets.commit.verification.is_some() {
                     // The transaction ended meanwhile.
-                    return self.answer(*client, Response::Code(ErrorCode::CoordinatorLoadInProgress));
+                    return self.respond(*client, Response::Code(ErrorCode::CoordinatorLoadInProgress));
                 }
                 offsets.commit.verification = Some(number);
                 let request = Request::Transaction(Command::Add(offsets.add.clone()));
@@ -416,9 +416,9 @@ impl World {
             (
                 Caller::Offsets { client, .. },
                 groups::Response::CommitInTransaction(TransactionOffsetCommitResult::Answered(topics)),
-            ) => self.answer(*client, Response::Code(topics[0].1[0].error)),
-            (caller, groups::Response::EndTransaction(code)) => self.answer(caller, Response::Code(code)),
-            (caller, answer) => panic!("{caller:?} got {answer:?}"),
+            ) => self.respond(*client, Response::Code(topics[0].1[0].error)),
+            (caller, groups::Response::EndTransaction(code)) => self.respond(caller, Response::Code(code)),
+            (caller, response) => panic!("{caller:?} got {response:?}"),
         }
     }
 
@@ -442,7 +442,7 @@ impl World {
             }
             PartitionId::Data(index) if self.partition(index).epoch == epoch => {
                 for caller in self.partition(index).commit() {
-                    self.answer(caller, Response::Code(ErrorCode::None));
+                    self.respond(caller, Response::Code(ErrorCode::None));
                 }
                 let read = self.partition(index).read()?;
                 self.checker.reads(&read)?;

@@ -37,7 +37,7 @@ impl World {
         &mut self,
         client: usize,
         attempt: u64,
-        answer: &Response,
+        response: &Response,
     ) -> Result<(), String> {
         let this = &mut self.clients[client];
         if this.attempt != attempt || this.is_dead {
@@ -45,14 +45,14 @@ impl World {
         }
         this.attempt += 1;
         let step = this.steps.front().copied();
-        let after = this.answered(answer);
+        let after = this.answered(response);
         let (slot, transaction, producer) = (this.slot, this.transaction, this.producer);
-        if let Response::Code(ErrorCode::ProducerFenced) = answer
+        if let Response::Code(ErrorCode::ProducerFenced) = response
             && let (Some(Step::Init { .. }), Some(first)) = (step, this.first)
         {
             self.checker.fenced(&transactional_id(slot), first)?;
         }
-        if matches!(answer, Response::Continue(_)) {
+        if matches!(response, Response::Continue(_)) {
             match step {
                 Some(Step::Init { .. }) => self.checker.started(slot, producer),
                 Some(Step::End) if this.commits => {

@@ -56,12 +56,12 @@ impl KeyRevisions {
 /// How many keys differ between the ledger and etcd. The watch must go on meanwhile.
 pub(super) async fn differences(
     context: &EtcdContext,
-    ledger: &Mutex<KeyRevisions>,
+    revisions: &Mutex<KeyRevisions>,
 ) -> Result<usize, MetadataError> {
     // The watch may have lost its last events: then only a progress notification takes the ledger beyond them.
     let (_, present) = context.connector.read(context.keys.bytes(&Key::Cluster)).await?;
     context.cell.wait_for_confirmed(present, CATCH_UP).await?;
-    let mut expected = ledger.lock().clone();
+    let mut expected = revisions.lock().clone();
     let mut pages = Pages::new(&context.connector, &context.keys, expected.revision).without_values();
     let mut found = 0;
     while let Some(page) = pages.next().await? {
@@ -89,9 +89,9 @@ mod tests {
             [put("old", 1), put("deleted", 2), put("changed", 3), put("changed", 4), put("new", 5), deleted];
         let stored = [put("changed", 4), put("new", 5), put("old", 1)];
         let differences = |lost: i64| {
-            let mut ledger = KeyRevisions::default();
-            ledger.note(events.iter().filter(|event| event.mod_revision != lost));
-            ledger.take_stored(&stored) + ledger.keys.len()
+            let mut revisions = KeyRevisions::default();
+            revisions.note(events.iter().filter(|event| event.mod_revision != lost));
+            revisions.take_stored(&stored) + revisions.keys.len()
         };
         assert_eq!([0, 2, 3].map(differences), [0; 3], "none, or one that a later event replaces");
         assert_eq!([1, 4, 5, 6].map(differences), [1; 4]);

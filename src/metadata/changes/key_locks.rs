@@ -16,12 +16,12 @@ pub(in crate::metadata) struct KeyLocks(Mutex<HashMap<Key, Queue>>);
 struct Queue {
     /// The number of changes that hold the lock or wait for it.
     changes: usize,
-    turn: Arc<tokio::sync::Mutex<()>>,
+    lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A place in the queue of a key. Dropping it lets the next change begin.
 pub(super) struct KeyGuard<'a> {
-    turns: &'a KeyLocks,
+    key_locks: &'a KeyLocks,
     key: &'a Key,
     held: Option<OwnedMutexGuard<()>>,
 }
@@ -29,22 +29,22 @@ pub(super) struct KeyGuard<'a> {
 impl KeyLocks {
     /// Waits for the end of all earlier changes of `key`.
     pub(super) async fn take<'a>(&'a self, key: &'a Key) -> KeyGuard<'a> {
-        let turn = {
+        let lock = {
             let mut queues = self.0.lock();
             let queue = queues.entry(key.clone()).or_default();
             queue.changes += 1;
-            Arc::clone(&queue.turn)
+            Arc::clone(&queue.lock)
         };
         // The guard is created before the wait, so that a caller who stops waiting leaves the queue.
-        let mut place = KeyGuard { turns: self, key, held: None };
-        place.held = Some(turn.lock_owned().await);
+        let mut place = KeyGuard { key_locks: self, key, held: None };
+        place.held = Some(lock.lock_owned().await);
         place
     }
 }
 
 impl Drop for KeyGuard<'_> {
     fn drop(&mut self) {
-        let mut queues = self.turns.0.lock();
+        let mut queues = self.key_locks.0.lock();
         let Some(queue) = queues.get_mut(self.key) else { return };
         queue.changes -= 1;
         if queue.changes == 0 {
@@ -61,12 +61,12 @@ mod tests {
 
     #[test]
     fn only_changes_of_the_same_key_wait_and_no_queue_is_left() {
-        let (turns, key, other) = (KeyLocks::default(), Key::Cluster, Key::ProducerIds);
-        let first = turns.take(&key).now_or_never().unwrap();
-        assert!(turns.take(&key).now_or_never().is_none());
-        assert!(turns.take(&other).now_or_never().is_some());
+        let (key_locks, key, other) = (KeyLocks::default(), Key::Cluster, Key::ProducerIds);
+        let first = key_locks.take(&key).now_or_never().unwrap();
+        assert!(key_locks.take(&key).now_or_never().is_none());
+        assert!(key_locks.take(&other).now_or_never().is_some());
         drop(first);
-        assert!(turns.take(&key).now_or_never().is_some());
-        assert!(turns.0.lock().is_empty());
+        assert!(key_locks.take(&key).now_or_never().is_some());
+        assert!(key_locks.0.lock().is_empty());
     }
 }
