@@ -15,6 +15,10 @@ const RECORD_BYTES: u32 = 1000;
 /// The field of `ketcd perf e2e` with the time from producer to consumer.
 const END_TO_END: &str = "end_to_end_us";
 
+/// Arguments of `ketcd perf` for the loads that also run over TLS.
+const LARGE: &str = "produce --topic large --record-size 1000";
+const REQUESTS: &str = "produce --topic requests -p 32 --record-size 100 --batch-bytes 1 --connections 32";
+
 /// A client that produces one load.
 #[derive(Debug, Clone)]
 enum Client {
@@ -79,8 +83,8 @@ impl Load {
     }
 
     /// The loads for three brokers: every partition has three replicas, and every acknowledgement waits for all in sync.
-    pub fn replicated(seconds: u32) -> Vec<Self> {
-        let perf = |name, title, output, arguments| Self::perf(seconds, name, title, output, arguments);
+    pub fn replicated(seconds: u32, sync: &str) -> Vec<Self> {
+        let perf = |name, title, output, arguments: &str| Self::perf(seconds, name, title, output, arguments);
         vec![
             perf(
                 "replicated",
@@ -94,6 +98,14 @@ impl Load {
                 Output::Latency("latency_us"),
                 "produce --topic replicated-latency -r 3 --acks all --rate 200 --record-size 100 --batch-bytes 1",
             ),
+            perf(
+                "replicated-durable",
+                "the same after their syncs",
+                Output::Latency("latency_us"),
+                &format!(
+                    "produce --topic replicated-durable -r 3 --acks all -c {sync} --rate 200 --record-size 100 --batch-bytes 1"
+                ),
+            ),
             Self::share(
                 seconds,
                 "replicated-share",
@@ -105,9 +117,30 @@ impl Load {
         ]
     }
 
-    /// All loads for one broker, in their order: some read what an earlier one wrote.
-    pub fn all(seconds: u32) -> Vec<Self> {
-        let perf = |name, title, output, arguments| Self::perf(seconds, name, title, output, arguments);
+    /// Loads of [`Load::all`] for a broker with TLS, and a client with the settings in this file.
+    pub fn over_tls(seconds: u32, client_file: &Path) -> Vec<Self> {
+        let perf = |name, title, output, arguments| {
+            let mut load = Self::perf(seconds, name, title, output, arguments);
+            if let Client::Perf(arguments) = &mut load.client {
+                arguments.push(format!("--command-config={}", client_file.display()));
+            }
+            load
+        };
+        vec![
+            perf("tls", "1 KB records, 256 KiB batches, over TLS", Output::Bytes, LARGE),
+            perf("tls-read", "the same read from memory over TLS", Output::Bytes, "consume --topic large"),
+            perf(
+                "tls-requests",
+                "100 B records, one a request, 32 connections, over TLS",
+                Output::Requests,
+                REQUESTS,
+            ),
+        ]
+    }
+
+    /// All loads for one broker, in their order: some read what an earlier one wrote. `sync` is the setting of a topic that waits for syncs.
+    pub fn all(seconds: u32, sync: &str) -> Vec<Self> {
+        let perf = |name, title, output, arguments: &str| Self::perf(seconds, name, title, output, arguments);
         let real = |name, title, client| Self { name, title, client, output: Output::Bytes, seconds };
         let beside = |name, title, other| Self {
             name,
@@ -117,12 +150,7 @@ impl Load {
             seconds,
         };
         vec![
-            perf(
-                "large",
-                "1 KB records, 256 KiB batches, one connection",
-                Output::Bytes,
-                "produce --topic large --record-size 1000",
-            ),
+            perf("large", "1 KB records, 256 KiB batches, one connection", Output::Bytes, LARGE),
             perf("read", "the same read from memory", Output::Bytes, "consume --topic large"),
             perf(
                 "small-records",
@@ -130,12 +158,7 @@ impl Load {
                 Output::Bytes,
                 "produce --topic small --record-size 100 --batch-bytes 16384",
             ),
-            perf(
-                "requests",
-                "100 B records, one a request, 32 connections",
-                Output::Requests,
-                "produce --topic requests -p 32 --record-size 100 --batch-bytes 1 --connections 32",
-            ),
+            perf("requests", "100 B records, one a request, 32 connections", Output::Requests, REQUESTS),
             perf(
                 "latency",
                 "acknowledgement at 1,000 requests a second",
@@ -156,15 +179,23 @@ impl Load {
             beside("beside-unlimited", "the same beside a producer without a limit", &[]),
             perf(
                 "durable",
-                "acknowledgement after a sync (flush.messages=1) at 1,000 requests a second",
+                "acknowledgement after a sync at 1,000 requests a second",
                 Output::Latency("latency_us"),
-                "produce --topic durable -c flush.messages=1 --rate 1000 --record-size 100 --batch-bytes 1",
+                &format!("produce --topic durable -c {sync} --rate 1000 --record-size 100 --batch-bytes 1"),
             ),
             perf(
                 "durable-32",
                 "the same on 32 partitions and connections",
                 Output::Latency("latency_us"),
-                "produce --topic durable-32 -p 32 --connections 32 -c flush.messages=1 --rate 1000 --record-size 100 --batch-bytes 1",
+                &format!(
+                    "produce --topic durable-32 -p 32 --connections 32 -c {sync} --rate 1000 --record-size 100 --batch-bytes 1"
+                ),
+            ),
+            perf(
+                "durable-large",
+                "1 KB records, 256 KiB batches, each after a sync",
+                Output::Bytes,
+                &format!("produce --topic durable-large -c {sync} --record-size 1000"),
             ),
             real("librdkafka", "librdkafka produces 1 KB records", Client::Librdkafka("produce")),
             real("librdkafka-read", "librdkafka reads them", Client::Librdkafka("consume")),

@@ -23,6 +23,7 @@ mod table;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use harness::certificates::Authority;
 use harness::measure::start_broker;
 use harness::{Broker, Ports};
 use loads::Load;
@@ -45,19 +46,25 @@ impl Subject {
         }
     }
 
-    fn start(self, data: &Path) -> Broker {
+    /// The setting of a topic with which every acknowledgement waits for a sync.
+    const fn sync_setting(self) -> &'static str {
         match self {
-            Self::Ketcd => start_broker(data, &[]),
-            Self::Kafka => Broker::kafka(
-                data,
-                &[
-                    "--set",
-                    "share.coordinator.state.topic.replication.factor=1",
-                    "--set",
-                    "share.coordinator.state.topic.min.isr=1",
-                ],
-            )
-            .started(),
+            Self::Ketcd => "ketcd.flush=ack",
+            Self::Kafka => "flush.messages=1",
+        }
+    }
+
+    fn start(self, data: &Path, settings: &[String]) -> Broker {
+        let arguments: Vec<&str> = settings.iter().flat_map(|setting| ["--set", setting]).collect();
+        let one_replica = [
+            "--set",
+            "share.coordinator.state.topic.replication.factor=1",
+            "--set",
+            "share.coordinator.state.topic.min.isr=1",
+        ];
+        match self {
+            Self::Ketcd => start_broker(data, &arguments),
+            Self::Kafka => Broker::kafka(data, &[&one_replica, &arguments[..]].concat()).started(),
         }
     }
 
@@ -86,13 +93,14 @@ fn main() {
     let asked: Vec<String> =
         std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
     let seconds = number("KETCD_BENCH_SECONDS", 3);
-    let [loads, replicated] = [Load::all(seconds), Load::replicated(seconds)].map(|mut loads| {
+    let chosen = |mut loads: Vec<Load>| {
         loads.retain(|load| asked.is_empty() || asked.iter().any(|name| name == load.name));
         loads
-    });
+    };
     let folder = PathBuf::from(ROOT).join("target/bench-peers");
     std::fs::create_dir_all(&folder).expect("a folder for the results");
     machine::fill_page_cache(&folder);
+    let (tls_settings, client_file) = tls_files(&folder);
     let mut table = Table::default();
     for round in 0..number("KETCD_BENCH_ROUNDS", 5) {
         let data = tempfile::tempdir_in(&folder).expect("a directory");
@@ -101,10 +109,24 @@ fn main() {
         let mut order = [Subject::Ketcd, Subject::Kafka];
         order.rotate_left((round % 2) as usize);
         for subject in order {
-            measure(subject, &loads, &folder, &mut table);
+            measure(subject, &chosen(Load::all(seconds, subject.sync_setting())), &folder, &mut table);
         }
         for subject in order {
-            measure_cluster(subject, &replicated, &folder, &mut table);
+            measure_tls(
+                subject,
+                &chosen(Load::over_tls(seconds, &client_file)),
+                &folder,
+                &tls_settings,
+                &mut table,
+            );
+        }
+        for subject in order {
+            measure_cluster(
+                subject,
+                &chosen(Load::replicated(seconds, subject.sync_setting())),
+                &folder,
+                &mut table,
+            );
         }
         // After every round, so that an interrupted run has results too.
         std::fs::write(folder.join("table.md"), table.markdown()).expect("the table is written");
@@ -119,11 +141,38 @@ fn measure(subject: Subject, loads: &[Load], folder: &Path, table: &mut Table) {
         return;
     }
     let data = tempfile::tempdir_in(folder).expect("a directory");
-    let mut broker = subject.start(data.path());
+    let mut broker = subject.start(data.path(), &[]);
     run(subject, loads, &broker, data.path(), table);
     // ketcd unmaps what consumers have read after at most ten seconds.
     std::thread::sleep(Duration::from_secs(11));
     table.add(subject.name(), cpu::resident_memory(broker.pid()));
+    broker.stop();
+}
+
+/// Writes certificates to `folder`. Returns the settings that switch a broker's listener to TLS, and the file with those of a client.
+fn tls_files(folder: &Path) -> (Vec<String>, PathBuf) {
+    let identity = Authority::new(folder, "ca").identity("broker");
+    let trusted = format!("ssl.truststore.location={}", folder.join("ca.pem").display());
+    let client_file = folder.join("client.properties");
+    std::fs::write(&client_file, format!("security.protocol=SSL\nssl.truststore.type=PEM\n{trusted}\n"))
+        .expect("a file");
+    let fixed = [
+        "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT",
+        "inter.broker.listener.name=PLAINTEXT",
+        "ssl.keystore.type=PEM",
+        "ssl.truststore.type=PEM",
+    ];
+    let files = [format!("ssl.keystore.location={}", identity.display()), trusted];
+    (fixed.map(str::to_owned).into_iter().chain(files).collect(), client_file)
+}
+
+fn measure_tls(subject: Subject, loads: &[Load], folder: &Path, settings: &[String], table: &mut Table) {
+    if loads.is_empty() {
+        return;
+    }
+    let data = tempfile::tempdir_in(folder).expect("a directory");
+    let mut broker = subject.start(data.path(), settings);
+    run(subject, loads, &broker, data.path(), table);
     broker.stop();
 }
 

@@ -47,7 +47,7 @@ impl Table {
         serde_json::to_string_pretty(self).expect("numbers and text")
     }
 
-    /// Medians, with the smallest and the largest value. The last column is ketcd's median divided by Kafka's.
+    /// Medians, with the smallest and the largest value. The last column has ketcd's value divided by Kafka's of the same round.
     pub fn markdown(&self) -> String {
         let mut text = "| this machine | |\n|---|---|\n".to_owned();
         for row in &self.rows {
@@ -58,14 +58,15 @@ impl Table {
         text += "\n| load | ketcd | Kafka | unit | ratio |\n|---|---|---|---|---|\n";
         for row in &self.rows {
             if let (Some(ketcd), Some(kafka)) = (row.runs.get("ketcd"), row.runs.get("Kafka")) {
-                let ratio = median(ketcd) / median(kafka);
+                let ratios: Vec<f64> = ketcd.iter().zip(kafka).map(|(ketcd, kafka)| ketcd / kafka).collect();
                 let _ = writeln!(
                     text,
-                    "| {} | {} | {} | {} | {ratio:.2} |",
+                    "| {} | {} | {} | {} | {} |",
                     row.name,
                     cell(ketcd),
                     cell(kafka),
-                    row.unit
+                    row.unit,
+                    cell(&ratios)
                 );
             }
         }
@@ -90,6 +91,7 @@ fn short(value: f64) -> String {
     match value {
         value if value >= 100.0 => format!("{value:.0}"),
         value if value >= 10.0 => format!("{value:.1}"),
-        value => format!("{value:.2}"),
+        value if value >= 0.1 => format!("{value:.2}"),
+        value => format!("{value:.3}"),
     }
 }
