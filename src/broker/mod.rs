@@ -89,22 +89,36 @@ impl Broker {
     /// image.
     pub fn new(cx: Arc<BrokerContext>, security: Arc<ClientSecurity>) -> Arc<Self> {
         Arc::new_cyclic(|broker| {
-            let peers = Peers::new(&cx, security);
-            let strays = StrayLogs::new(&cx, &peers);
-            let elections = Elections::new(&cx, &peers);
-            let restore = AfterRestore::new(&cx, &peers);
-            let admin = Admin::new(&cx, &strays, &restore);
+            let peers = Peers::new(cx.clone(), security);
+            let strays = StrayLogs::new(cx.clone(), peers.clone());
+            let elections = Elections::new(cx.clone(), peers.clone());
+            let restore = AfterRestore::new(cx.clone(), peers.clone());
+            let admin = Admin::new(cx.clone(), strays.clone(), restore.clone());
             let change_states = run_on(broker, |broker| &broker.share_groups, share::state::change);
             let write_markers =
                 run_on(broker, |broker| &broker.transactions, transactions::markers::write_all);
-            let coordinators = Coordinators::new(&cx, &peers, &admin, change_states, write_markers);
-            let share_groups = ShareGroups::new(&cx, &peers, &admin, &coordinators);
-            let replicas = Replicas::new(&cx, &peers, &elections, &coordinators, &share_groups);
+            let coordinators =
+                Coordinators::new(cx.clone(), peers.clone(), admin.clone(), change_states, write_markers);
+            let share_groups =
+                ShareGroups::new(cx.clone(), peers.clone(), admin.clone(), coordinators.clone());
+            let replicas = Replicas::new(
+                cx.clone(),
+                peers.clone(),
+                elections.clone(),
+                coordinators.clone(),
+                share_groups.clone(),
+            );
             Self {
-                auth: Auth::new(&cx),
-                fetches: Fetches::new(&cx),
-                transactions: Transactions::new(&cx, &peers, &coordinators),
-                reports: Reports::new(&cx, &strays, &restore, &share_groups, &replicas),
+                auth: Auth::new(cx.clone()),
+                fetches: Fetches::new(cx.clone()),
+                transactions: Transactions::new(cx.clone(), peers.clone(), coordinators.clone()),
+                reports: Reports::new(
+                    cx.clone(),
+                    strays.clone(),
+                    restore.clone(),
+                    share_groups.clone(),
+                    replicas.clone(),
+                ),
                 metadata_responses: MetadataResponseCache::default(),
                 cx,
                 peers,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -21,6 +20,7 @@ const CLIENT_ID: &str = "ketcd-broker";
 /// Time limit for opening a connection, and for each response.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Sends requests to other brokers, and keeps the idle connections.
 pub struct Peers {
     cx: Arc<BrokerContext>,
     /// How this broker connects to others.
@@ -29,8 +29,8 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub fn new(cx: &Arc<BrokerContext>, security: Arc<ClientSecurity>) -> Arc<Self> {
-        Arc::new(Self { cx: Arc::clone(cx), security, pool: ConnectionPool::default() })
+    pub fn new(cx: Arc<BrokerContext>, security: Arc<ClientSecurity>) -> Arc<Self> {
+        Arc::new(Self { cx, security, pool: ConnectionPool::default() })
     }
 
     /// Sends a request to another broker. If an idle connection turns out to be closed, sends it again on a new one.
@@ -165,8 +165,8 @@ impl<R: Request<Response: Send> + Sync> BrokerRequest for Newest<R> {
 }
 
 /// Returns the address at which other brokers reach `broker`.
-pub(super) fn address_of(peers: &BrokerImage, listener: Option<&str>) -> Option<String> {
-    let endpoint = peers.inter_broker_endpoint(listener)?;
+pub(super) fn address_of(broker: &BrokerImage, listener: Option<&str>) -> Option<String> {
+    let endpoint = broker.inter_broker_endpoint(listener)?;
     let (host, port) = (&endpoint.host, endpoint.port);
     Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }

@@ -1,7 +1,7 @@
 //! Applies each metadata image: opens the logs of partitions assigned to this broker, gives each partition its role from the image, and
-//! applies configuration. One task applies the images in order; it is the only writer of [`super::Partitions`].
+//! applies configuration. One task applies the images in order; it is the only writer of [`Partitions`](super::context::partitions::Partitions).
 //!
-//! Applying an image never waits. It returns operations that wait for a disk or for etcd as [`Work`](super::replicas::removal::Work), which runs
+//! Applying an image never waits. It returns operations that wait for a disk or for etcd as [`Work`], which runs
 //! in other tasks.
 
 use std::collections::BTreeSet;
@@ -13,9 +13,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
 use super::Broker;
+use super::context::BrokerContext;
 use super::context::partitions::{PartitionId, Topic};
 use super::replicas::removal::{ReplicaRemover, Work, WorkDone};
-use crate::config::{Dynamic, TopicConfig};
+use crate::config::Dynamic;
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, ReplicaEntry, TopicImage};
 use crate::replication::leader::Rules;
 use crate::replication::{Applied, OfflineReason, Partition};
@@ -70,6 +71,7 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
 
 struct Reconciler {
     broker: Arc<Broker>,
+    cx: Arc<BrokerContext>,
     seen: Arc<ClusterImage>,
     /// This broker's id and epoch when `seen` was applied.
     me: ReplicaEntry,
@@ -90,12 +92,13 @@ struct Reconciler {
 
 impl Reconciler {
     fn new(broker: &Arc<Broker>) -> Self {
-        configure_log_dirs(broker, &Dynamic::default());
+        configure_log_dirs(&broker.cx, &Dynamic::default());
         Self {
             broker: Arc::clone(broker),
+            cx: Arc::clone(&broker.cx),
             seen: Arc::default(),
             me: ReplicaEntry { id: BrokerId(-1), epoch: BrokerEpoch(0) },
-            remover: ReplicaRemover::new(&broker.cx, &broker.strays, &broker.restore),
+            remover: ReplicaRemover::new(broker.cx.clone(), broker.strays.clone(), broker.restore.clone()),
             roles_are_due: false,
             sweep: None,
             not_opened: BTreeSet::new(),
@@ -107,12 +110,12 @@ impl Reconciler {
 
     /// Brings this broker from the last image to `image`. Costs what has changed, unless the change affects every topic.
     fn carry_out(&mut self, image: &Arc<ClusterImage>) -> Vec<Work> {
-        let me = self.broker.cx.replica_entry();
+        let me = self.cx.replica_entry();
         let brokers_changed = !self.seen.has_same_brokers(image);
         let is_restore =
             self.seen.revision > 0 && self.seen.position().restore() != image.position().restore();
         if is_restore {
-            self.broker.cx.partitions.all().iter().for_each(|partition| partition.note_restore());
+            self.cx.partitions.all().iter().for_each(|partition| partition.note_restore());
             // Revisions may have begun again. No log that is opened from now on was missing at the start.
             self.began = BrokerEpoch(0);
         }
@@ -124,17 +127,7 @@ impl Reconciler {
         self.broker.replicas.fetchers.set_brokers(image, me);
         let defaults_changed = !self.seen.has_same_defaults(image, me.id);
         if defaults_changed {
-            let dynamic = self.broker.cx.dynamic(image);
-            self.broker.cx.log_dirs.configure_cleaner(self.broker.cx.config.cleaner(&dynamic));
-            configure_log_dirs(&self.broker, &dynamic);
-            self.broker.replicas.fetchers.set_copy_rate(self.broker.cx.config.copy_rate(&dynamic));
-            self.broker.fetches.leader_throttle.set_rate(self.broker.cx.config.send_rate(&dynamic));
-            self.broker
-                .auth
-                .connection_limits
-                .send_replace(self.broker.cx.config.connection_limits(&dynamic));
-            self.broker.coordinators.group.set_settings(self.broker.cx.config.groups(&dynamic));
-            self.broker.coordinators.transaction.set_settings(self.broker.cx.config.transactions(&dynamic));
+            configure(&self.broker, &self.cx.dynamic(image));
         }
         let changed = image.changed_topics(&self.seen);
         // Deletions come first, because a topic that was created since may have the name of a deleted one.
@@ -164,25 +157,25 @@ impl Reconciler {
             let entity = ConfigEntity::Topic(topic.name.clone());
             let config_changed = defaults_changed || !self.seen.has_same_config(image, &entity);
             if (before != Some(topic) || config_changed || all_changed)
-                && let Some(held) = self.broker.cx.partitions.topic_by_id(topic.id)
+                && let Some(held) = self.cx.partitions.topic_by_id(topic.id)
             {
                 if config_changed {
-                    held.set_config(&self.config_of(image, topic));
+                    held.set_config(&self.cx.topic_config(image, &topic.name));
                 }
                 self.apply(image, topic, &held, me);
             }
         }
-        self.broker.cx.partitions.change(put, &removed);
+        self.cx.partitions.change(put, &removed);
         if let partitions @ 1.. = std::mem::take(&mut self.missing_logs) {
             warn!(
                 partitions,
                 "logs of this broker are missing, as on a new disk: they are copied from other replicas"
             );
         }
-        self.broker.cx.broker_count.lock().observe(image.brokers.len(), self.broker.cx.clock.elapsed());
+        self.cx.broker_count.lock().observe(image.brokers.len(), self.cx.clock.elapsed());
         self.broker.coordinators.lead_coordinators(image);
         if image.revision > 0 {
-            self.broker.cx.log_dirs.finish_loading();
+            self.cx.log_dirs.finish_loading();
         }
         self.seen = Arc::clone(image);
         if brokers_changed && !all_changed {
@@ -193,7 +186,7 @@ impl Reconciler {
             work.extend(self.remover.keep(|_| true));
         }
         work.extend(self.remover.next(image));
-        self.broker.cx.applied.send_replace(image.revision);
+        self.cx.applied.send_replace(image.revision);
         work
     }
 
@@ -204,7 +197,7 @@ impl Reconciler {
         let (topics, next) = self.seen.topics_from(from, SWEEP_BATCH);
         let leads = |state: &Arc<PartitionImage>| state.leader.is_some_and(|leader| leader.id == self.me.id);
         for topic in topics.into_iter().filter(|topic| topic.partitions.iter().any(leads)) {
-            if let Some(held) = self.broker.cx.partitions.topic_by_id(topic.id) {
+            if let Some(held) = self.cx.partitions.topic_by_id(topic.id) {
                 self.apply(&self.seen, topic, &held, self.me);
             }
         }
@@ -213,11 +206,11 @@ impl Reconciler {
 
     /// Keeps the logs of topics that a restore has given another name as strays. They are taken back under that name.
     fn set_renamed_topics_aside(&mut self, image: &ClusterImage) -> Vec<Work> {
-        let mut renamed = self.broker.cx.partitions.topics();
+        let mut renamed = self.cx.partitions.topics();
         renamed.retain(|held| image.topic_by_id(held.id).is_some_and(|topic| topic.name != held.name));
         let ids: Vec<TopicId> = renamed.iter().map(|held| held.id).collect();
         renamed.iter().flat_map(|held| held.partitions()).for_each(|partition| self.remover.add(partition));
-        self.broker.cx.partitions.change(Vec::new(), &ids);
+        self.cx.partitions.change(Vec::new(), &ids);
         self.not_opened.extend(&ids);
         self.remover.keep(|id| ids.contains(&id))
     }
@@ -225,14 +218,10 @@ impl Reconciler {
     /// Topics that this broker holds and that are missing in `image`. They were not marked as deleted, so their logs stay.
     fn lost_topics(&mut self, image: &ClusterImage, changed: &BTreeSet<TopicId>) -> Vec<TopicId> {
         let lost: Vec<_> = changed.iter().filter(|id| !image.topics.contains_key(*id)).copied().collect();
-        for held in lost.iter().filter_map(|id| self.broker.cx.partitions.topic_by_id(*id)) {
+        for held in lost.iter().filter_map(|id| self.cx.partitions.topic_by_id(*id)) {
             held.partitions().for_each(|partition| self.remover.add(partition));
         }
         lost
-    }
-
-    fn config_of(&self, image: &ClusterImage, topic: &TopicImage) -> Arc<TopicConfig> {
-        self.broker.cx.topic_config(image, &topic.name)
     }
 
     /// Opens new partitions of the topic, keeps those already open, and applies roles.
@@ -244,8 +233,8 @@ impl Reconciler {
         me: ReplicaEntry,
         is_retry: bool,
     ) -> Option<Arc<Topic>> {
-        let held = self.broker.cx.partitions.topic_by_id(source.id);
-        let config = self.config_of(image, source);
+        let held = self.cx.partitions.topic_by_id(source.id);
+        let config = self.cx.topic_config(image, &source.name);
         let mut partitions = Vec::with_capacity(source.partitions.len());
         let mut not_opened = false;
         for (index, state) in (0..).zip(&source.partitions) {
@@ -266,7 +255,7 @@ impl Reconciler {
                 let is_older = source.mod_revision < self.began.get();
                 let existed = !state.adding.contains(&me.id)
                     && (is_older || self.in_offline_dir.contains(&(source.id, index)));
-                if existed && let Some(directory) = self.broker.cx.log_dirs.in_offline_dir(&name) {
+                if existed && let Some(directory) = self.cx.log_dirs.in_offline_dir(&name) {
                     // A new log in another directory would hide the old one.
                     if !is_retry {
                         error!(partition = %name, directory = %directory.display(), "the log of this partition may be in a directory that cannot be used: repair the directory, or remove it from log.dirs to give up its logs");
@@ -275,21 +264,21 @@ impl Reconciler {
                     not_opened = true;
                     return None;
                 }
-                match self.broker.cx.log_dirs.open_log(&name, source.id, Arc::clone(&config)) {
+                match self.cx.log_dirs.open_log(&name, source.id, Arc::clone(&config)) {
                     Ok(log) => {
-                        let clock = self.broker.cx.clock.clone();
+                        let clock = self.cx.clock.clone();
                         let isr_checks = Arc::clone(&self.broker.replicas.isr_checks);
                         let partition = Partition::new(name, source.id, log, clock, isr_checks);
-                        if self.seen.revision == 0 && self.broker.cx.metadata.is_after_restore() {
+                        if self.seen.revision == 0 && self.cx.metadata.is_after_restore() {
                             partition.note_restore();
                         }
                         // Whether the replica was assigned here before this process started.
                         let was_here = !state.adding.contains(&me.id) && is_older;
-                        if was_here && self.broker.cx.log_dirs.misses_files(partition.log()) {
+                        if was_here && self.cx.log_dirs.misses_files(partition.log()) {
                             drop(partition.take_offline(OfflineReason::Gone));
                             self.missing_logs += 1;
                         } else {
-                            self.broker.cx.log_dirs.create_directory_of(partition.log());
+                            self.cx.log_dirs.create_directory_of(partition.log());
                         }
                         Some(partition)
                     }
@@ -322,8 +311,8 @@ impl Reconciler {
     fn apply(&self, image: &Arc<ClusterImage>, topic: &TopicImage, held: &Topic, me: ReplicaEntry) {
         let rules = Rules {
             min_insync_replicas: usize::try_from(held.config().min_insync_replicas).unwrap_or(usize::MAX),
-            lag_max: self.broker.cx.broker_config().replication.lag_max,
-            followers_serve: self.broker.cx.broker_config().replication.followers_serve,
+            lag_max: self.cx.broker_config().replication.lag_max,
+            followers_serve: self.cx.broker_config().replication.followers_serve,
         };
         for (index, state) in (0..).zip(&topic.partitions) {
             let Some(partition) = held.partition(index) else { continue };
@@ -343,11 +332,23 @@ fn has_same_replicas(before: &TopicImage, topic: &TopicImage) -> bool {
         && before.partitions.iter().zip(&topic.partitions).all(same)
 }
 
+/// Gives the parts of the broker their dynamic configuration.
+fn configure(broker: &Broker, dynamic: &Dynamic<'_>) {
+    let config = &broker.cx.config;
+    broker.cx.log_dirs.configure_cleaner(config.cleaner(dynamic));
+    configure_log_dirs(&broker.cx, dynamic);
+    broker.replicas.fetchers.set_copy_rate(config.copy_rate(dynamic));
+    broker.fetches.leader_throttle.set_rate(config.send_rate(dynamic));
+    broker.auth.connection_limits.send_replace(config.connection_limits(dynamic));
+    broker.coordinators.group.set_settings(config.groups(dynamic));
+    broker.coordinators.transaction.set_settings(config.transactions(dynamic));
+}
+
 /// Applies the configuration of the log directories.
-fn configure_log_dirs(broker: &Broker, dynamic: &Dynamic<'_>) {
-    broker.cx.log_dirs.cordon(&broker.cx.config.cordoned_log_dirs(dynamic));
-    broker.cx.log_dirs.set_move_rate(broker.cx.config.move_rate(dynamic));
-    broker.cx.log_dirs.set_producer_id_expiration(broker.cx.config.producer_id_expiration_ms(dynamic));
+fn configure_log_dirs(cx: &BrokerContext, dynamic: &Dynamic<'_>) {
+    cx.log_dirs.cordon(&cx.config.cordoned_log_dirs(dynamic));
+    cx.log_dirs.set_move_rate(cx.config.move_rate(dynamic));
+    cx.log_dirs.set_producer_id_expiration(cx.config.producer_id_expiration_ms(dynamic));
 }
 
 /// Starts a role in the background if it cannot begin immediately, because a log needs recovery or operations of an earlier role are still

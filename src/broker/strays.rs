@@ -71,8 +71,7 @@ pub struct StrayLogs {
 }
 
 impl StrayLogs {
-    pub fn new(cx: &Arc<BrokerContext>, peers: &Arc<Peers>) -> Arc<Self> {
-        let (cx, peers) = (Arc::clone(cx), Arc::clone(peers));
+    pub fn new(cx: Arc<BrokerContext>, peers: Arc<Peers>) -> Arc<Self> {
         Arc::new(Self { cx, peers, unused_logs: Mutex::default(), search: tokio::sync::Mutex::default() })
     }
 

@@ -85,7 +85,7 @@ impl IdleBroker {
             near: None,
             permissions: None,
         };
-        let fetches = Fetches::new(&self.cx);
+        let fetches = Fetches::new(self.cx.clone());
         let read = read_one(&fetches, partition, &asked, params, (0, Instant::now() + NEVER));
         self.runtime.block_on(read).map_err(|error| error.code)
     }

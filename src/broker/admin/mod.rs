@@ -19,6 +19,7 @@ use super::context::BrokerContext;
 use super::election::after_restore::AfterRestore;
 use super::strays::StrayLogs;
 
+/// Carries out the changes of topics, partitions, configurations and brokers that clients request.
 pub struct Admin {
     cx: Arc<BrokerContext>,
     strays: Arc<StrayLogs>,
@@ -28,8 +29,7 @@ pub struct Admin {
 }
 
 impl Admin {
-    pub fn new(cx: &Arc<BrokerContext>, strays: &Arc<StrayLogs>, restore: &Arc<AfterRestore>) -> Arc<Self> {
-        let (cx, strays, restore) = (Arc::clone(cx), Arc::clone(strays), Arc::clone(restore));
+    pub fn new(cx: Arc<BrokerContext>, strays: Arc<StrayLogs>, restore: Arc<AfterRestore>) -> Arc<Self> {
         Arc::new(Self { cx, strays, restore, auto_creations: AutoCreations::default() })
     }
 }

@@ -20,6 +20,7 @@ use crate::resources::owners::stored;
 use crate::security::Principal;
 use crate::telemetry::line_limit::LineLimit;
 
+/// Decides who may do what, and how much.
 pub struct Auth {
     cx: Arc<BrokerContext>,
     quotas: Quotas,
@@ -30,14 +31,9 @@ pub struct Auth {
 }
 
 impl Auth {
-    pub fn new(cx: &Arc<BrokerContext>) -> Self {
+    pub fn new(cx: Arc<BrokerContext>) -> Self {
         let connection_limits = watch::Sender::new(cx.config.connection_limits(&Dynamic::default()));
-        Self {
-            cx: Arc::clone(cx),
-            quotas: Quotas::default(),
-            connection_limits,
-            denials: LineLimit::default(),
-        }
+        Self { cx, quotas: Quotas::default(), connection_limits, denials: LineLimit::default() }
     }
 
     /// Forgets the owner of a deleted user or ACL. It has no id, so `ketcd apply --prune` would claim a later one of the same name.

@@ -24,6 +24,7 @@ use crate::replication::election::ElectionRules;
 use crate::replication::{Partition, PartitionError};
 use crate::types::{BrokerId, Clock, TopicId, TopicName, TopicPartition};
 
+/// The configuration, metadata, logs and partitions that all parts of a broker use.
 pub struct BrokerContext {
     pub config: Arc<Config>,
     pub metadata: Metadata,

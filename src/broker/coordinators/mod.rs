@@ -20,6 +20,7 @@ use crate::coordinator::group::GroupCoordinator;
 use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::runtime::{AnyCoordinator, CoordinatorLog, OwnedPartition, RunTask, ShardLogError};
 use crate::coordinator::share::ShareCoordinator;
+use crate::coordinator::share::shard::ShareShard;
 use crate::coordinator::transaction::TransactionCoordinator;
 use crate::coordinator::transaction::shard::TransactionShard;
 use crate::log::{AppendError, ReadOptions};
@@ -28,6 +29,7 @@ use crate::protocol::error::ErrorCode;
 use crate::replication::{Partition, PartitionError, Role};
 use crate::types::{LeaderEpoch, MaybeFuture, Offset};
 
+/// Connects the coordinators of groups, transactions and share groups to their logs.
 pub struct Coordinators {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
@@ -43,9 +45,9 @@ pub struct Coordinators {
 impl Coordinators {
     /// The two functions run the tasks of the group coordinator and of the transaction coordinator.
     pub fn new(
-        cx: &Arc<BrokerContext>,
-        peers: &Arc<Peers>,
-        admin: &Arc<Admin>,
+        cx: Arc<BrokerContext>,
+        peers: Arc<Peers>,
+        admin: Arc<Admin>,
         change_states: RunTask<GroupShard>,
         write_markers: RunTask<TransactionShard>,
     ) -> Arc<Self> {
@@ -59,14 +61,8 @@ impl Coordinators {
             clock(),
             write_markers,
         );
-        let share = ShareCoordinator::new(
-            (&groups.share).into(),
-            (),
-            image(),
-            clock(),
-            Box::new(|task| match task {}),
-        );
-        let (cx, peers, admin) = (Arc::clone(cx), Arc::clone(peers), Arc::clone(admin));
+        let no_tasks: RunTask<ShareShard> = Box::new(|task| match task {});
+        let share = ShareCoordinator::new((&groups.share).into(), (), image(), clock(), no_tasks);
         let (creations, remote_ranges) = Default::default();
         Arc::new(Self { cx, peers, admin, group, transaction, share, creations, remote_ranges })
     }

@@ -37,7 +37,7 @@ const INACTIVE_RETRY: Duration = Duration::from_millis(200);
 /// Steps of the random part of a pause.
 const CHANCES: u32 = 1_000;
 
-/// State of elections that several tasks share.
+/// Takes leaderships for this broker, and hands them over.
 pub struct Elections {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
@@ -52,10 +52,10 @@ pub struct Elections {
 }
 
 impl Elections {
-    pub fn new(cx: &Arc<BrokerContext>, peers: &Arc<Peers>) -> Arc<Self> {
+    pub fn new(cx: Arc<BrokerContext>, peers: Arc<Peers>) -> Arc<Self> {
         Arc::new(Self {
-            cx: Arc::clone(cx),
-            peers: Arc::clone(peers),
+            cx,
+            peers,
             leaving: AtomicBool::new(false),
             flags: tokio::sync::Mutex::default(),
             campaign: tokio::sync::Mutex::default(),

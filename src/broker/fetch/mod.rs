@@ -47,13 +47,13 @@ pub struct Fetches {
 }
 
 impl Fetches {
-    pub fn new(cx: &Arc<BrokerContext>) -> Arc<Self> {
+    pub fn new(cx: Arc<BrokerContext>) -> Arc<Self> {
         let keys = cx.broker_config();
         let bytes_max = MemoryPool::FetchSessions.of(keys.memory_limit_bytes);
         let sessions = FetchSessions::new(keys.max_incremental_fetch_session_cache_slots, bytes_max);
         let leader_throttle = SharedThrottle::default();
         leader_throttle.set_rate(cx.config.send_rate(&Dynamic::default()));
-        Arc::new(Self { cx: Arc::clone(cx), sessions, leader_throttle })
+        Arc::new(Self { cx, sessions, leader_throttle })
     }
 }
 

@@ -17,6 +17,7 @@ use super::share::ShareGroups;
 use crate::config::Dynamic;
 use crate::replication::IsrCheckQueue;
 
+/// Keeps the replicas of this broker in sync, and their states in etcd current.
 pub struct Replicas {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
@@ -30,21 +31,21 @@ pub struct Replicas {
 
 impl Replicas {
     pub fn new(
-        cx: &Arc<BrokerContext>,
-        peers: &Arc<Peers>,
-        elections: &Arc<Elections>,
-        coordinators: &Arc<Coordinators>,
-        share_groups: &Arc<ShareGroups>,
+        cx: Arc<BrokerContext>,
+        peers: Arc<Peers>,
+        elections: Arc<Elections>,
+        coordinators: Arc<Coordinators>,
+        share_groups: Arc<ShareGroups>,
     ) -> Arc<Self> {
         let fetchers =
             Fetchers::new(cx.id(), cx.broker_config().replication.clone(), Arc::clone(&peers.security));
         fetchers.set_copy_rate(cx.config.copy_rate(&Dynamic::default()));
         Arc::new(Self {
-            cx: Arc::clone(cx),
-            peers: Arc::clone(peers),
-            elections: Arc::clone(elections),
-            coordinators: Arc::clone(coordinators),
-            share_groups: Arc::clone(share_groups),
+            cx,
+            peers,
+            elections,
+            coordinators,
+            share_groups,
             isr_checks: Arc::default(),
             fetchers,
         })

@@ -78,11 +78,11 @@ pub struct ReplicaRemover {
 }
 
 impl ReplicaRemover {
-    pub fn new(cx: &Arc<BrokerContext>, strays: &Arc<StrayLogs>, restore: &Arc<AfterRestore>) -> Self {
+    pub fn new(cx: Arc<BrokerContext>, strays: Arc<StrayLogs>, restore: Arc<AfterRestore>) -> Self {
         Self {
-            cx: Arc::clone(cx),
-            strays: Arc::clone(strays),
-            restore: Arc::clone(restore),
+            cx,
+            strays,
+            restore,
             replicas: BTreeMap::new(),
             deletions: BTreeMap::new(),
             being_kept: BTreeSet::new(),

@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 
 use self::status::Traffic;
 use super::context::BrokerContext;
-use super::controller::racks::Selection;
-use super::controller::racks::shares_rack;
+use super::controller::racks::{Selection, shares_rack};
 use super::election::after_restore::AfterRestore;
 use super::replicas::Replicas;
 use super::share::ShareGroups;
 use super::strays::StrayLogs;
 
+/// Collects the problems, the warnings and the status of this broker.
 pub struct Reports {
     cx: Arc<BrokerContext>,
     strays: Arc<StrayLogs>,
@@ -30,18 +30,18 @@ pub struct Reports {
 
 impl Reports {
     pub fn new(
-        cx: &Arc<BrokerContext>,
-        strays: &Arc<StrayLogs>,
-        restore: &Arc<AfterRestore>,
-        share_groups: &Arc<ShareGroups>,
-        replicas: &Arc<Replicas>,
+        cx: Arc<BrokerContext>,
+        strays: Arc<StrayLogs>,
+        restore: Arc<AfterRestore>,
+        share_groups: Arc<ShareGroups>,
+        replicas: Arc<Replicas>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            cx: Arc::clone(cx),
-            strays: Arc::clone(strays),
-            restore: Arc::clone(restore),
-            share_groups: Arc::clone(share_groups),
-            replicas: Arc::clone(replicas),
+            cx,
+            strays,
+            restore,
+            share_groups,
+            replicas,
             sharing_racks: Mutex::new(Selection::new(shares_rack)),
             traffic: Traffic::default(),
         })

@@ -72,9 +72,9 @@ impl ShareGroups {
         request: Q,
     ) -> Option<Q::Response> {
         let (id, (sender, response)) = ((channel, Q::Request::KEY, key.group.clone()), oneshot::channel());
-        let groups = self.me.upgrade()?;
+        let share_groups = self.me.upgrade()?;
         let start = |id: &QueueId| -> Box<dyn Any + Send> {
-            self.runtime.spawn(groups.send_queue::<Q>(id.clone()));
+            self.runtime.spawn(share_groups.send_queue::<Q>(id.clone()));
             Box::new(Queue::<Q>::new())
         };
         let queues = &self.channels.queues;
@@ -95,17 +95,15 @@ impl ShareGroups {
         while let Ok(_under_way) = requests.acquire().await
             && let Some(taken) = channels.take::<Q>(&id)
         {
-            let (partition_requests, senders): (Vec<_>, Vec<_>) = taken
-                .into_iter()
-                .map(|(topic, partition_request, sender)| ((topic, partition_request), sender))
-                .unzip();
-            let request = Newest(Q::request(group.clone(), by_topic(partition_requests)));
+            let (partitions, senders): (Vec<_>, Vec<_>) =
+                taken.into_iter().map(|(topic, request, sender)| ((topic, request), sender)).unzip();
+            let request = Newest(Q::request(group.clone(), by_topic(partitions)));
             if let Ok(Ok(response)) =
                 tokio::time::timeout(limit, self.peers.ask_broker(channel.to, &request)).await
             {
                 let responses = Q::responses(response).into_iter().flat_map(|(_, responses)| responses);
                 // The task that asked may have ended.
-                senders.into_iter().zip(responses).for_each(|(sender, reply)| drop(sender.send(reply)));
+                senders.into_iter().zip(responses).for_each(|(sender, response)| drop(sender.send(response)));
             }
         }
     }

@@ -23,6 +23,7 @@ use crate::coordinator::share::partition::{DeadLetter, LockOwner};
 use crate::log::{AppendOptions, ReadOptions};
 use crate::metadata::image::TopicImage;
 use crate::protocol::error::ErrorCode;
+use crate::protocol::records::batch::split;
 use crate::replication::{Acks, election};
 use crate::telemetry::events;
 use crate::types::Offset;
@@ -38,7 +39,7 @@ const ENABLES_TOPIC: &str = "errors.deadletterqueue.group.enable";
 
 impl ShareGroups {
     /// Writes the first dead letters of a share partition. Returns the pause before the next attempt, if that has failed.
-    pub(super) async fn write_dead_letters(self: &Arc<Self>, source: &LeaderPartition) -> Option<Duration> {
+    pub(super) async fn write_dead_letters(&self, source: &LeaderPartition) -> Option<Duration> {
         let (slot, image) = (&source.slot, self.cx.image());
         let rules = self.delivery_rules(&slot.key.group);
         let mut letters: Vec<_> =
@@ -59,9 +60,8 @@ impl ShareGroups {
                             "dead letters cannot be written, and wait"
                         );
                     }
-                    return Some(
-                        slot.letter_failures.add(self.cx.clock.elapsed(), format!("{}: {cause}", topic.name)),
-                    );
+                    let cause = format!("{}: {cause}", topic.name);
+                    return Some(slot.letter_failures.add(self.cx.clock.elapsed(), cause));
                 }
             }
             events::SHARE_RECORDS_DEAD_LETTERED.add(letters.len() as f64);
@@ -74,7 +74,7 @@ impl ShareGroups {
 
     /// Returns how many of the `letters` it has written.
     async fn write_batch(
-        self: &Arc<Self>,
+        &self,
         source: &LeaderPartition,
         topic: DeadLetterTopic<'_>,
         letters: &[DeadLetter],
@@ -114,7 +114,7 @@ impl ShareGroups {
     }
 
     /// The topic of this name, if the brokers' settings allow it. Creates it if they say so.
-    async fn usable_topic(self: &Arc<Self>, name: &str) -> Result<TopicImage, ApiError> {
+    async fn usable_topic(&self, name: &str) -> Result<TopicImage, ApiError> {
         let image = self.cx.image();
         let allowed = self.cx.config.dead_letters(&self.cx.dynamic(&image));
         if !name.starts_with(&allowed.name_prefix) || name.starts_with("__") {
@@ -154,18 +154,15 @@ impl ShareGroups {
                 role_timeout: TIMEOUT,
                 lease_over: self.cx.metadata.is_fenced(),
             };
-            self.cx
-                .replica(topic.name.as_str(), index)?
-                .append_as_leader(batch, acks, AppendOptions::default())
-                .await?;
+            let partition = self.cx.replica(topic.name.as_str(), index)?;
+            partition.append_as_leader(batch, acks, AppendOptions::default()).await?;
             return Ok(());
         }
+        let partition = PartitionProduceData::default().with_index(index).with_records(Some(batch));
         let data = TopicProduceData::default()
             .with_name(TopicName(StrBytes::from_string(topic.name.to_string())))
             .with_topic_id(topic.id.uuid())
-            .with_partition_data(vec![
-                PartitionProduceData::default().with_index(index).with_records(Some(batch)),
-            ]);
+            .with_partition_data(vec![partition]);
         let request = ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS.into());
         let response = self.peers.ask_broker(leader, &Newest(request.with_topic_data(vec![data]))).await.ok();
         let reply = response.and_then(|mut response| response.responses.pop()?.partition_responses.pop());
@@ -188,9 +185,7 @@ async fn read(source: &LeaderPartition, from: i64) -> Result<(Vec<Bytes>, i64), 
     let options =
         ReadOptions { max_bytes: READ_BYTES, min_one_batch: true, end: log.log_end_offset(), cursor: None };
     let chunks = log.read(from, options).await?.chunks.to_vec();
-    let last = chunks
-        .last()
-        .and_then(|chunk| crate::protocol::records::batch::split(chunk).map_while(Result::ok).last());
+    let last = chunks.last().and_then(|chunk| split(chunk).map_while(Result::ok).last());
     let end = last.map_or(i64::MAX, |(header, _)| header.next_offset());
     Ok((chunks, end))
 }

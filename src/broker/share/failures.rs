@@ -59,11 +59,8 @@ impl ShareGroups {
             let mut failing = slots.iter().filter_map(|slot| Some((&slot.key, of(slot).lasting_cause(now)?)));
             let (key, cause) = failing.next()?;
             let (count, first) = (failing.count() + 1, self.share_partition_name(key));
-            Some(Problem::new(
-                kind,
-                count,
-                format!("{count} share partitions {what}; the first is {first} ({cause}): {repair}"),
-            ))
+            let text = format!("{count} share partitions {what}; the first is {first} ({cause}): {repair}");
+            Some(Problem::new(kind, count, text))
         };
         let state = problem(
             ProblemKind::ShareStateUnavailable,

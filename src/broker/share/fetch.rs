@@ -17,7 +17,7 @@ use crate::protocol::messages::share_fetch::RECORD_LIMIT;
 use crate::telemetry::metrics::{self, Flow};
 
 pub(super) struct Fetch<'a> {
-    pub groups: &'a Arc<ShareGroups>,
+    pub share_groups: &'a ShareGroups,
     pub asked: &'a ShareRequest<'a>,
     pub session: &'a Session,
     pub limits: Limits,
@@ -38,8 +38,8 @@ impl Fetch<'_> {
     pub async fn run(self, responses: &mut PartitionResponses) {
         while !self.session.ended.is_cancelled() {
             let now = tokio::time::Instant::now();
-            let has_passed = |deadline| now >= deadline || self.groups.cx.stopping.is_cancelled();
-            let mut steps = self.groups.steps_of(self.session);
+            let has_passed = |deadline| now >= deadline || self.share_groups.cx.stopping.is_cancelled();
+            let mut steps = self.share_groups.steps_of(self.session);
             let all_due = self.session.mark_all_if_due(now);
             let is_due = has_passed(self.time.deadline) || self.has_min_bytes(&mut steps).await;
             let found = if is_due { self.acquire(&mut steps).await } else { Found::default() };
@@ -53,9 +53,10 @@ impl Fetch<'_> {
                 let not_ready = found.not_ready.into_iter().filter(|_| responses.records == 0);
                 let errors: Vec<_> =
                     not_ready.map(|held| (held, NO_STATE.into())).chain(found.errors).collect();
-                return errors
-                    .into_iter()
-                    .for_each(|(held, error)| responses.failed(held.id(), error).error = error.code);
+                for (held, error) in errors {
+                    responses.failed(held.id(), error).error = error.code;
+                }
+                return;
             }
             let wakes_at = if has_passed(self.time.deadline) { deadline } else { self.time.deadline };
             self.wait(wakes_at.min(all_due)).await;
@@ -64,14 +65,14 @@ impl Fetch<'_> {
 
     /// Whether a partition that is not ready has just joined the session, and nothing has failed yet.
     fn is_in_first_load(&self, held: &CachedPartition) -> bool {
-        self.groups.cx.clock.elapsed() < held.since + GRACE && !held.slot.load_has_failed()
+        self.share_groups.cx.clock.elapsed() < held.since + GRACE && !held.slot.load_has_failed()
     }
 
     /// The source of a partition, if it is ready. The session watches it from now on.
     fn source(&self, held: &CachedPartition) -> Result<Option<LeaderPartition>, FetchError> {
         let (watch, key) = (&self.session.watch, held.watch_key());
         held.slot.watches.add(watch, &key);
-        let source = self.groups.readable_source(self.asked, held)?;
+        let source = self.share_groups.readable_source(self.asked, held)?;
         Ok(source
             .filter(|source| !source.loaded.is_late())
             .inspect(|source| source.partition.watch(watch, &key)))
@@ -159,7 +160,7 @@ impl Fetch<'_> {
             () = self.session.watch.woken() => {}
             () = tokio::time::sleep_until(deadline) => {}
             () = self.session.ended.cancelled() => {}
-            () = self.groups.cx.stopping.cancelled() => {}
+            () = self.share_groups.cx.stopping.cancelled() => {}
         }
     }
 }

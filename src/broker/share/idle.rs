@@ -27,15 +27,15 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const REQUESTS_MAX: usize = 8;
 
 /// Finds the states of this broker's share coordinator that need a load.
-pub async fn run(groups: Arc<ShareGroups>, stop: CancellationToken) {
+pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
     let rounds = async {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let (image, mut keys) = (groups.cx.image(), Vec::new());
+            let (image, mut keys) = (share_groups.cx.image(), Vec::new());
             if image.has_share_groups() {
-                groups.coordinators.share.inspect(|shard| keys.extend(shard.to_load(&image).cloned()));
+                share_groups.coordinators.share.inspect(|shard| keys.extend(shard.to_load(&image).cloned()));
             }
-            groups.load_at_leaders(keys).await;
+            share_groups.load_at_leaders(keys).await;
         }
     };
     stop.run_until_cancelled(rounds).await;
@@ -43,35 +43,30 @@ pub async fn run(groups: Arc<ShareGroups>, stop: CancellationToken) {
 
 impl ShareGroups {
     /// Asks the leaders once to load these share partitions, and waits for a short time.
-    pub(super) async fn load_at_leaders(self: &Arc<Self>, keys: Vec<ShareKey>) {
+    pub(super) async fn load_at_leaders(&self, keys: Vec<ShareKey>) {
         let (image, mut requests) = (self.cx.image(), BTreeMap::<_, Vec<_>>::new());
         for ShareKey { group, topic, index } in keys {
-            if let Some(leader) =
-                image.partition(topic, index).and_then(|it| election::leader_now(&image, it))
-            {
+            let state = image.partition(topic, index);
+            if let Some(leader) = state.and_then(|state| election::leader_now(&image, state)) {
                 let partition = AcknowledgedPartition { index, batches: Vec::new() };
                 requests.entry((leader, group)).or_default().push((topic, partition));
             }
         }
         let send = |((leader, group), partitions)| {
-            self.fetch_nothing(
-                leader,
-                group,
-                ShareFetch { topics: by_topic(partitions), ..ShareFetch::default() },
-            )
+            let request = ShareFetch { topics: by_topic(partitions), ..ShareFetch::default() };
+            self.fetch_nothing(leader, group, request)
         };
         futures_util::stream::iter(requests).for_each_concurrent(REQUESTS_MAX, send).await;
     }
 
     /// A fetch of no records that opens a session loads its partitions.
-    async fn fetch_nothing(self: &Arc<Self>, leader: BrokerId, group: Name, mut request: ShareFetch) {
+    async fn fetch_nothing(&self, leader: BrokerId, group: Name, mut request: ShareFetch) {
         let member = Name::from(format!("broker-{}", self.cx.id()));
         if leader == self.cx.id() {
             let limits = Some(Limits { max_wait: Duration::ZERO, max_bytes: 0 });
             let (request, connection) = (&request, &ShareConnection::default());
-            let _ = self
-                .share(ShareRequest { id: (group, member), request, limits, permissions: None, connection })
-                .await;
+            let asked = ShareRequest { id: (group, member), request, limits, permissions: None, connection };
+            let _ = self.share(asked).await;
         } else {
             (request.group, request.member) = (Some(group), Some(member));
             let _ = self.peers.ask_broker(leader, &request).await;

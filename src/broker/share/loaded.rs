@@ -110,7 +110,7 @@ impl LeaderPartition {
 
 /// Steps of one session at one time.
 pub(super) struct PendingWrites<'a> {
-    groups: &'a Arc<ShareGroups>,
+    share_groups: &'a ShareGroups,
     pub step: Step,
     /// The share partitions that they have changed, and their versions afterwards.
     changed: BTreeMap<PartitionId, (LeaderPartition, u64)>,
@@ -123,7 +123,7 @@ impl PendingWrites<'_> {
         source: &LeaderPartition,
         take: impl FnOnce(&mut SharePartition, &Step) -> T,
     ) -> T {
-        let (taken, changed) = self.groups.change(source, &self.step, take);
+        let (taken, changed) = self.share_groups.change(source, &self.step, take);
         if let Some(version) = changed {
             self.changed.insert((source.slot.key.topic, source.slot.key.index), (source.clone(), version));
         }
@@ -160,17 +160,14 @@ impl ShareGroups {
     }
 
     /// Begins steps of a session, now.
-    pub(super) fn steps_of<'a>(self: &'a Arc<Self>, session: &Session) -> PendingWrites<'a> {
-        PendingWrites {
-            groups: self,
-            step: self.step(&session.group, session.holder),
-            changed: BTreeMap::new(),
-        }
+    pub(super) fn steps_of(&self, session: &Session) -> PendingWrites<'_> {
+        let step = self.step(&session.group, session.holder);
+        PendingWrites { share_groups: self, step, changed: BTreeMap::new() }
     }
 
     /// Lets the locks expire and takes a step. Also returns the version if it is new: that is then being stored.
     pub(super) fn change<T>(
-        self: &Arc<Self>,
+        &self,
         source: &LeaderPartition,
         step: &Step,
         take: impl FnOnce(&mut SharePartition, &Step) -> T,
@@ -216,12 +213,13 @@ impl ShareGroups {
     }
 
     /// Starts the tasks that have work and do not run.
-    pub(super) fn start_tasks(self: &Arc<Self>, source: &LeaderPartition) {
+    pub(super) fn start_tasks(&self, source: &LeaderPartition) {
+        let Some(share_groups) = self.me.upgrade() else { return };
         let mut running = source.loaded.running.lock();
         for task in [Task::Store, Task::WriteDeadLetters, Task::Expire] {
             if !running.contains(&task) && self.has_work(&source.loaded, task) {
                 running.push(task);
-                self.runtime.spawn(Arc::clone(self).run_task(source.clone(), task));
+                self.runtime.spawn(Arc::clone(&share_groups).run_task(source.clone(), task));
             }
         }
     }
@@ -260,7 +258,7 @@ impl ShareGroups {
     }
 
     /// Waits until a lock or a pause may have ended, and ends those that have.
-    async fn expire(self: &Arc<Self>, source: &LeaderPartition) -> Option<Duration> {
+    async fn expire(&self, source: &LeaderPartition) -> Option<Duration> {
         let loaded = &source.loaded;
         let left_ms = u64::try_from(loaded.expiry_ms.load(SeqCst) - self.cx.clock.elapsed_ms()).unwrap_or(0);
         let wait = Duration::from_millis(left_ms).min(CHECK_INTERVAL);

@@ -38,6 +38,7 @@ use crate::coordinator::share::ShareKey;
 use crate::telemetry::line_limit::LineLimit;
 use crate::types::memory::MemoryPool;
 
+/// Delivers the records of the partitions that this broker leads to share groups.
 pub struct ShareGroups {
     /// For the tasks that a request starts.
     me: Weak<Self>,
@@ -58,20 +59,21 @@ pub struct ShareGroups {
 impl ShareGroups {
     /// Must be called on the control runtime.
     pub fn new(
-        cx: &Arc<BrokerContext>,
-        peers: &Arc<Peers>,
-        admin: &Arc<Admin>,
-        coordinators: &Arc<Coordinators>,
+        cx: Arc<BrokerContext>,
+        peers: Arc<Peers>,
+        admin: Arc<Admin>,
+        coordinators: Arc<Coordinators>,
     ) -> Arc<Self> {
         let keys = cx.broker_config();
         let bytes_max = MemoryPool::ShareSessions.of(keys.memory_limit_bytes);
+        let sessions = ShareSessions::new(keys.groups.share.sessions_max, bytes_max);
         Arc::new_cyclic(|me| Self {
             me: Weak::clone(me),
-            cx: Arc::clone(cx),
-            peers: Arc::clone(peers),
-            admin: Arc::clone(admin),
-            coordinators: Arc::clone(coordinators),
-            sessions: ShareSessions::new(keys.groups.share.sessions_max, bytes_max),
+            cx,
+            peers,
+            admin,
+            coordinators,
+            sessions,
             lines: LineLimit::default(),
             channels: Channels::default(),
             lost: Mutex::default(),

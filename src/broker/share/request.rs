@@ -1,7 +1,6 @@
 //! One ShareFetch or ShareAcknowledge: it enters its session, applies its acknowledgements, and goes on to fetch.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -87,17 +86,15 @@ impl Time {
 
 impl ShareGroups {
     /// Errors: those of the session.
-    pub async fn share(self: &Arc<Self>, asked: ShareRequest<'_>) -> Result<PartitionResponses, ErrorCode> {
-        let (began, write_timeout) =
-            (tokio::time::Instant::now(), self.cx.broker_config().groups.share.write_timeout);
+    pub async fn share(&self, asked: ShareRequest<'_>) -> Result<PartitionResponses, ErrorCode> {
+        let began = tokio::time::Instant::now();
+        let write_timeout = self.cx.broker_config().groups.share.write_timeout;
         let max_wait = asked.limits.map_or(write_timeout, |limits| limits.max_wait);
         let for_writes = Time { began, deadline: began + max_wait.min(write_timeout) };
         let mut ended = Vec::new();
         let entered = self.enter_share_session(&asked, &mut ended);
-        let mut responses = PartitionResponses {
-            lock_ms: self.delivery_rules(&asked.id.0).lock_ms,
-            ..PartitionResponses::default()
-        };
+        let lock_ms = self.delivery_rules(&asked.id.0).lock_ms;
+        let mut responses = PartitionResponses { lock_ms, ..PartitionResponses::default() };
         if let Ok(session) = &entered {
             self.acknowledge(&asked, session, for_writes, &mut responses).await;
         }
@@ -110,7 +107,7 @@ impl ShareGroups {
         match (&entered, asked.limits) {
             (Ok(session), Some(limits)) if session_epoch != CLOSES && max_records > 0 && max_bytes > 0 => {
                 let time = Time { began, deadline: began + max_wait };
-                Fetch { groups: self, asked: &asked, session, limits, time }.run(&mut responses).await
+                Fetch { share_groups: self, asked: &asked, session, limits, time }.run(&mut responses).await
             }
             (Ok(session), Some(_)) if session_epoch == OPENS => {
                 join_all(session.marked().iter().map(|held| self.loaded_source(&asked, held, for_writes)))
@@ -127,14 +124,12 @@ impl ShareGroups {
 
     /// As [`ShareGroups::share_source`], if the client may read the topic.
     pub(super) fn readable_source(
-        self: &Arc<Self>,
+        &self,
         asked: &ShareRequest<'_>,
         held: &CachedPartition,
     ) -> Result<Option<LeaderPartition>, FetchError> {
-        if asked
-            .permissions
-            .is_some_and(|permissions| !permissions.topic_by_id(Operation::Read, held.slot.key.topic))
-        {
+        let topic = held.slot.key.topic;
+        if asked.permissions.is_some_and(|permissions| !permissions.topic_by_id(Operation::Read, topic)) {
             return Err(ErrorCode::TopicAuthorizationFailed.into());
         }
         self.share_source(held)
@@ -142,7 +137,7 @@ impl ShareGroups {
 
     /// As [`ShareGroups::readable_source`], and waits for the load.
     async fn loaded_source(
-        self: &Arc<Self>,
+        &self,
         asked: &ShareRequest<'_>,
         held: &CachedPartition,
         time: Time,
@@ -152,7 +147,7 @@ impl ShareGroups {
     }
 
     async fn acknowledge(
-        self: &Arc<Self>,
+        &self,
         asked: &ShareRequest<'_>,
         session: &Session,
         time: Time,

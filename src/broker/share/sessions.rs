@@ -141,10 +141,10 @@ pub struct ShareConnection(OnceLock<(Weak<ShareGroups>, u64)>);
 
 impl Drop for ShareConnection {
     fn drop(&mut self) {
-        let Some((groups, number)) = self.0.get() else { return };
-        let Some(groups) = groups.upgrade() else { return };
-        let ended = groups.sessions.table.lock().remove_where(|session| session.connection == *number);
-        ended.iter().for_each(|session| drop(groups.release_records(session)));
+        let Some((share_groups, number)) = self.0.get() else { return };
+        let Some(share_groups) = share_groups.upgrade() else { return };
+        let ended = share_groups.sessions.table.lock().remove_where(|session| session.connection == *number);
+        ended.iter().for_each(|session| drop(share_groups.release_records(session)));
     }
 }
 
@@ -228,7 +228,7 @@ impl ShareGroups {
     /// Enters a request into its session, and returns that. Sessions that end are added to `ended`: the caller releases their
     /// records.
     pub(super) fn enter_share_session(
-        self: &Arc<Self>,
+        &self,
         asked: &ShareRequest<'_>,
         ended: &mut Vec<Arc<Session>>,
     ) -> Result<Arc<Session>, ErrorCode> {
@@ -246,7 +246,7 @@ impl ShareGroups {
             Arc::new(Session {
                 group: id.0.clone(),
                 holder: LockOwner(sessions.next_number()),
-                connection: connection.0.get_or_init(|| (Arc::downgrade(self), sessions.next_number())).1,
+                connection: connection.0.get_or_init(|| (self.me.clone(), sessions.next_number())).1,
                 ..Session::default()
             })
         } else {
@@ -269,7 +269,7 @@ impl ShareGroups {
     }
 
     /// Releases the records of a session that has ended.
-    pub(super) fn release_records<'a>(self: &'a Arc<Self>, session: &Session) -> PendingWrites<'a> {
+    pub(super) fn release_records(&self, session: &Session) -> PendingWrites<'_> {
         session.ended.cancel();
         let mut steps = self.steps_of(session);
         let all: Vec<_> = session.state.lock().partitions.values().cloned().collect();
@@ -277,10 +277,8 @@ impl ShareGroups {
             if let (Some(loaded), Ok(partition)) =
                 (held.slot.loaded.load_full(), find(&self.cx, &held.watch_key()))
             {
-                steps.take(
-                    &LeaderPartition { partition, slot: Arc::clone(&held.slot), loaded },
-                    SharePartition::release_all,
-                );
+                let source = LeaderPartition { partition, slot: Arc::clone(&held.slot), loaded };
+                steps.take(&source, SharePartition::release_all);
             }
         }
         steps

@@ -98,10 +98,7 @@ impl Slot {
 
 impl ShareGroups {
     /// The partition, if this broker leads it, and its share partition. `None` until that is loaded, which this call starts.
-    pub(super) fn share_source(
-        self: &Arc<Self>,
-        held: &CachedPartition,
-    ) -> Result<Option<LeaderPartition>, FetchError> {
+    pub(super) fn share_source(&self, held: &CachedPartition) -> Result<Option<LeaderPartition>, FetchError> {
         let (slot, partition) = (&held.slot, find(&self.cx, &held.watch_key())?);
         let checked_at = *slot.checked_at.lock();
         let loaded = slot.usable(partition.check_leader(None)?).filter(|_| checked_at > held.since);
@@ -110,15 +107,13 @@ impl ShareGroups {
     }
 
     /// Starts to load a share partition that `is_missing`, or else to compare it with its stored state if that was not done recently.
-    pub(super) fn load_if_due(
-        self: &Arc<Self>,
-        slot: &Arc<Slot>,
-        partition: &Arc<Partition>,
-        is_missing: bool,
-    ) {
+    pub(super) fn load_if_due(&self, slot: &Arc<Slot>, partition: &Arc<Partition>, is_missing: bool) {
         let is_due = is_missing || self.cx.clock.elapsed() > *slot.checked_at.lock() + CHECK_INTERVAL / 2;
-        if is_due && !slot.is_loading.swap(true, Ordering::SeqCst) {
-            self.runtime.spawn(Arc::clone(self).try_to_load(Arc::clone(slot), Arc::clone(partition)));
+        if is_due
+            && let Some(share_groups) = self.me.upgrade()
+            && !slot.is_loading.swap(true, Ordering::SeqCst)
+        {
+            self.runtime.spawn(share_groups.try_to_load(Arc::clone(slot), Arc::clone(partition)));
         }
     }
 
@@ -156,7 +151,7 @@ impl ShareGroups {
     }
 
     /// Loads the share partition, unless the one in memory is current.
-    async fn load(self: &Arc<Self>, slot: &Arc<Slot>, partition: &Arc<Partition>) -> Result<(), ApiError> {
+    async fn load(&self, slot: &Arc<Slot>, partition: &Arc<Partition>) -> Result<(), ApiError> {
         partition.ready_before(tokio::time::Instant::now() + Acks::ROLE_TIMEOUT_MAX).await?;
         let (epoch, index) = (partition.check_leader(None)?, slot.key.index);
         let stored = self.ask_about(slot, SummarizeState { index, leader_epoch: 0 }).await?;
@@ -179,9 +174,8 @@ impl ShareGroups {
         let mut progress = Progress::of(state.start_offset, &state.batches);
         let begins = progress.start() == NO_START;
         if begins {
-            progress.skip_to(
-                self.first_offset(partition, self.delivery_rules(&slot.key.group).offset_reset).await?,
-            );
+            let reset = self.delivery_rules(&slot.key.group).offset_reset;
+            progress.skip_to(self.first_offset(partition, reset).await?);
         }
         let loaded = Arc::new(Loaded::new(epoch, state.state_epoch, progress));
         if begins {
@@ -190,11 +184,8 @@ impl ShareGroups {
         }
         slot.loaded.store(Some(Arc::clone(&loaded)));
         slot.state_failures.end();
-        self.start_tasks(&LeaderPartition {
-            partition: Arc::clone(partition),
-            slot: Arc::clone(slot),
-            loaded,
-        });
+        let source = LeaderPartition { partition: Arc::clone(partition), slot: Arc::clone(slot), loaded };
+        self.start_tasks(&source);
         Ok(())
     }
 
@@ -215,12 +206,8 @@ impl ShareGroups {
         if has_gone_back || stored.start_offset > end {
             // A leader that does not know of its successor would find the same.
             self.cx.metadata.catch_up().await?;
-            if self
-                .cx
-                .image()
-                .partition(slot.key.topic, slot.key.index)
-                .is_none_or(|now| now.leader_epoch != epoch)
-            {
+            let image = self.cx.image();
+            if image.partition(slot.key.topic, slot.key.index).is_none_or(|now| now.leader_epoch != epoch) {
                 return Err(ErrorCode::FencedLeaderEpoch.into());
             }
         }
@@ -244,11 +231,8 @@ impl ShareGroups {
             OffsetReset::Latest => latest?,
             OffsetReset::Age(age_ms) => {
                 let (since_ms, latest) = (self.cx.clock.now_ms().saturating_sub(age_ms).max(0), latest?);
-                partition
-                    .log()
-                    .offset_for_timestamp(since_ms, latest)
-                    .await?
-                    .map_or(latest, |found| found.offset)
+                let found = partition.log().offset_for_timestamp(since_ms, latest).await?;
+                found.map_or(latest, |found| found.offset)
             }
         };
         Ok(offset.get())

@@ -61,7 +61,7 @@ impl ShareGroups {
         &self,
         key: &ShareKey,
         request: Q,
-        is_retry: bool,
+        is_for_retries: bool,
     ) -> Q::Response {
         let coordinator: Arc<dyn AnyCoordinator> = self.coordinators.share.clone();
         let unanswered = request.refused(ErrorCode::CoordinatorNotAvailable);
@@ -69,10 +69,7 @@ impl ShareGroups {
             Ok(to) if to == self.cx.id() => {
                 request.ask(&self.coordinators.share, &key.group, key.topic).await
             }
-            Ok(to) => self
-                .ask_over(Channel { to, is_for_retries: is_retry }, key, request)
-                .await
-                .unwrap_or(unanswered),
+            Ok(to) => self.ask_over(Channel { to, is_for_retries }, key, request).await.unwrap_or(unanswered),
             Err(_) => unanswered,
         }
     }
@@ -133,7 +130,7 @@ impl ShareGroups {
         }
     }
 
-    async fn change_states(self: &Arc<Self>, group: &Name, change: StateChange) -> Result<(), ErrorCode> {
+    async fn change_states(&self, group: &Name, change: StateChange) -> Result<(), ErrorCode> {
         let outcomes = match change {
             StateChange::Initialize { state_epoch, offsets } => {
                 let coordinator: Arc<dyn AnyCoordinator> = self.coordinators.share.clone();
@@ -174,11 +171,11 @@ pub(super) fn checked<Q: PartitionRequest>(response: Q::Response) -> Result<Q::R
 
 /// Runs the task of a share group. Whatever fails, the client that waits for it may try again.
 pub(in crate::broker) async fn change(
-    groups: Weak<ShareGroups>,
+    share_groups: Weak<ShareGroups>,
     (group, change): (Name, StateChange),
 ) -> Command {
-    let Some(groups) = groups.upgrade() else { return std::future::pending().await };
-    let done = groups.change_states(&group, change).await.map_err(|error| {
+    let Some(share_groups) = share_groups.upgrade() else { return std::future::pending().await };
+    let done = share_groups.change_states(&group, change).await.map_err(|error| {
         warn!(%group, cause = error.message(), "the state of a share group was not changed");
         ErrorCode::CoordinatorNotAvailable
     });

@@ -14,6 +14,7 @@ use super::context::BrokerContext;
 use super::coordinators::Coordinators;
 use super::peers::Peers;
 
+/// Connects the transaction coordinators to the leaders of partitions.
 pub struct Transactions {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
@@ -21,11 +22,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    pub fn new(cx: &Arc<BrokerContext>, peers: &Arc<Peers>, coordinators: &Arc<Coordinators>) -> Arc<Self> {
-        Arc::new(Self {
-            cx: Arc::clone(cx),
-            peers: Arc::clone(peers),
-            coordinators: Arc::clone(coordinators),
-        })
+    pub fn new(cx: Arc<BrokerContext>, peers: Arc<Peers>, coordinators: Arc<Coordinators>) -> Arc<Self> {
+        Arc::new(Self { cx, peers, coordinators })
     }
 }

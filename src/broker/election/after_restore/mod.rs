@@ -57,6 +57,7 @@ struct Waiting {
     brokers: BTreeSet<BrokerId>,
 }
 
+/// Elects leaders by their logs after etcd was restored.
 pub struct AfterRestore {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
@@ -66,8 +67,7 @@ pub struct AfterRestore {
 }
 
 impl AfterRestore {
-    pub fn new(cx: &Arc<BrokerContext>, peers: &Arc<Peers>) -> Arc<Self> {
-        let (cx, peers) = (Arc::clone(cx), Arc::clone(peers));
+    pub fn new(cx: Arc<BrokerContext>, peers: Arc<Peers>) -> Arc<Self> {
         let restored_topics = Mutex::new(SelectedTopics::new(is_restored));
         Arc::new(Self { cx, peers, restored_topics, set_aside_after: Mutex::default() })
     }
