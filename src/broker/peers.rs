@@ -51,11 +51,9 @@ impl Peers {
 
     /// Connects to another broker; `None` if it is not registered.
     async fn connect(&self, to: BrokerId) -> Result<Option<BrokerConn>, ClientError> {
-        let listener = self.cx.broker_config().replication.inter_broker_listener.as_deref();
-        let Some(address) = self.cx.image().brokers.get(&to).and_then(|broker| address_of(broker, listener))
-        else {
-            return Ok(None);
-        };
+        let listener = self.cx.inter_broker_listener();
+        let address = self.cx.image().brokers.get(&to).and_then(|broker| address_of(broker, listener));
+        let Some(address) = address else { return Ok(None) };
         BrokerConn::connect_as(&self.security, &address, CLIENT_ID, RESPONSE_TIMEOUT).await.map(Some)
     }
 

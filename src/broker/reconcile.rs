@@ -1,8 +1,8 @@
 //! Applies each metadata image: opens the logs of partitions assigned to this broker, gives each partition its role from the image, and
-//! applies configuration. One task applies the images in order; it is the only writer of [`Partitions`](super::context::partitions::Partitions).
+//! applies configuration. One task applies the images in order; it is the only writer of
+//! [`Partitions`](super::context::partitions::Partitions).
 //!
-//! Applying an image never waits. It returns operations that wait for a disk or for etcd as [`Work`], which runs
-//! in other tasks.
+//! Applying an image never waits. It returns operations that wait for a disk or for etcd as [`Work`], which runs in other tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

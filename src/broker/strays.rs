@@ -118,11 +118,8 @@ impl StrayLogs {
         };
         let is_of_topic_in_use =
             |stray: &Stray| stray.topic_id.is_some_and(|id| image.topic_by_id(id).is_some());
-        self.including_deleted()
-            .into_iter()
-            .filter(|stray| !is_of_topic_in_use(stray))
-            .filter_map(describe)
-            .collect()
+        let strays = self.including_deleted().into_iter();
+        strays.filter(|stray| !is_of_topic_in_use(stray)).filter_map(describe).collect()
     }
 
     /// The stray logs of all registered brokers. Only one search runs at a time: every broker reads its directories for it.

@@ -55,7 +55,7 @@ pub async fn follow_files(broker: Arc<Broker>, listeners: Vec<BoundListener>, st
 }
 
 async fn update(
-    broker: &Arc<Broker>,
+    broker: &Broker,
     listeners: &[BoundListener],
     registered: &mut Vec<Endpoint>,
 ) -> anyhow::Result<()> {
@@ -65,21 +65,12 @@ async fn update(
     if now == *registered {
         return Ok(());
     }
-    broker
-        .cx
-        .metadata
-        .set_endpoints(now.clone())
-        .await
-        .context("the new addresses could not be written to etcd")?;
+    let metadata = &broker.cx.metadata;
+    metadata.set_endpoints(now.clone()).await.context("the new addresses could not be written to etcd")?;
     let text = now.iter().map(|one| format!("{}://{}:{}", one.listener, one.host, one.port));
     info!(advertised.listeners = text.collect::<Vec<_>>().join(","), "advertised.listeners changed");
     *registered = now;
-    broker
-        .cx
-        .metadata
-        .note_seen()
-        .await
-        .context("the new addresses are not stored beyond the registration yet")?;
+    metadata.note_seen().await.context("the new addresses are not stored beyond the registration yet")?;
     Ok(())
 }
 
@@ -94,10 +85,8 @@ pub async fn check(broker: Arc<Broker>, stop: CancellationToken) {
             let refused = failed.as_ref().filter(|(_, error)| matches!(error, ConnectError::Refused(_)));
             refusals = if refused.is_some() { refusals + 1 } else { 0 };
             let reported = refused.filter(|_| refusals >= REFUSALS_REPORTED);
-            broker.cx.health.set_problem(
-                ProblemKind::AddressRefused,
-                reported.map(|(endpoint, _)| (1, refusal(endpoint))),
-            );
+            let problem = reported.map(|(endpoint, _)| (1, refusal(endpoint)));
+            broker.cx.health.set_problem(ProblemKind::AddressRefused, problem);
             accepted = if failed.is_none() { endpoints.clone() } else { Vec::new() };
         }
         if stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
@@ -110,10 +99,8 @@ pub async fn check(broker: Arc<Broker>, stop: CancellationToken) {
 fn checked_endpoints(broker: &Broker) -> Vec<Endpoint> {
     let (image, checked) = (broker.image(), &broker.broker_config().checked_listeners);
     let endpoints = image.brokers.get(&broker.id()).into_iter().flat_map(|live| &live.endpoints);
-    endpoints
-        .filter(|endpoint| checked.iter().any(|name| name.eq_ignore_ascii_case(&endpoint.listener)))
-        .cloned()
-        .collect()
+    let is_checked = |listener: &str| checked.iter().any(|name| name.eq_ignore_ascii_case(listener));
+    endpoints.filter(|endpoint| is_checked(&endpoint.listener)).cloned().collect()
 }
 
 async fn first_failure(endpoints: &[Endpoint]) -> Option<(&Endpoint, ConnectError)> {

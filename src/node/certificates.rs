@@ -52,11 +52,8 @@ impl Security {
             self.listeners.iter().map(|(name, tls)| (format!("listener {name}"), tls.certificate()));
         let admin = self.admin_tls.iter().map(|tls| (ADMIN_PORT.to_owned(), tls.certificate()));
         let client = self.to_brokers.tls().map(|tls| (TO_BROKERS.to_owned(), tls.certificate()));
-        listeners
-            .chain(admin)
-            .chain(client)
-            .filter_map(|(user, certificate)| Some((user, certificate?)))
-            .collect()
+        let all = listeners.chain(admin).chain(client);
+        all.filter_map(|(user, certificate)| Some((user, certificate?))).collect()
     }
 
     /// Reads the files of each user of certificates again, whatever happens to the others. Returns the errors.
@@ -141,7 +138,7 @@ pub fn follow(
 
 /// Where other brokers connect to this one.
 fn own_endpoint(broker: &Broker) -> Option<Endpoint> {
-    let listener = broker.broker_config().replication.inter_broker_listener.as_deref();
+    let listener = broker.cx.inter_broker_listener();
     broker.image().brokers.get(&broker.id())?.inter_broker_endpoint(listener).cloned()
 }
 
@@ -175,10 +172,8 @@ fn report_state(security: &Security, broker: &Broker) {
 
 fn invalid(in_use: &[InUse], now_ms: Millis) -> Option<(usize, String)> {
     let found = in_use.iter().filter_map(|(user, certificate)| {
-        Some((
-            user.clone(),
-            format!("the certificate of {} {}", certificate.subject, certificate.why_invalid(now_ms)?),
-        ))
+        let why = certificate.why_invalid(now_ms)?;
+        Some((user.clone(), format!("the certificate of {} {why}", certificate.subject)))
     });
     sentence(found, "new connections fail until ssl.keystore.location has a valid one")
 }
@@ -187,23 +182,18 @@ fn expiring(in_use: &[InUse], now_ms: Millis) -> Option<(usize, String)> {
     let found = in_use.iter().filter_map(|(user, certificate)| {
         let days = Some(certificate.days_left(now_ms)).filter(|days| (0.0..DAYS_WARNED).contains(days))?;
         let (subject, expiry) = (&certificate.subject, certificate.expiry());
-        Some((
-            user.clone(),
-            format!(
-                "the certificate of {subject} expires in less than {:.0} days, at {expiry}",
-                days.floor() + 1.0
-            ),
-        ))
+        let days = days.floor() + 1.0;
+        let text = format!("the certificate of {subject} expires in less than {days:.0} days, at {expiry}");
+        Some((user.clone(), text))
     });
     sentence(found, "renew ssl.keystore.location; the broker reads a changed file without a restart")
 }
 
 fn not_reloaded(errors: Vec<(String, TlsError)>) -> Option<(usize, String)> {
     let found = errors.into_iter().map(|(user, error)| (user, error.to_string()));
-    sentence(
-        found,
-        "the changed certificates cannot be used and the old ones stay; correct the files before a restart",
-    )
+    let repair =
+        "the changed certificates cannot be used and the old ones stay; correct the files before a restart";
+    sentence(found, repair)
 }
 
 /// The number of different findings, and a sentence that has each once: listeners usually share their files.

@@ -120,14 +120,11 @@ impl Serving {
     fn directories(&self) -> Vec<Check> {
         let directories = self.broker.cx.log_dirs.directories();
         let usable = directories.iter().any(|directory| directory.failed.is_none());
-        directories
-            .into_iter()
-            .map(|directory| {
-                let detail =
-                    directory.failed.unwrap_or_else(|| format!("{} bytes free", directory.usable_bytes));
-                Check::new(format!("log directory {}", directory.path.display()), usable, detail)
-            })
-            .collect()
+        let checks = directories.into_iter().map(|directory| {
+            let detail = directory.failed.unwrap_or_else(|| format!("{} bytes free", directory.usable_bytes));
+            Check::new(format!("log directory {}", directory.path.display()), usable, detail)
+        });
+        checks.collect()
     }
 }
 
@@ -139,12 +136,8 @@ fn replicas_behind(image: &ClusterImage, me: BrokerId, is_lost: impl Fn(&TopicPa
         let mine = partition.replicas.contains(&me) && !partition.adding.contains(&me);
         others && mine && !partition.isr.iter().any(|entry| entry.id == me)
     };
-    let topics = image.topics.values().filter(|topic| !topic.deleting);
-    let behind = topics.flat_map(|topic| {
-        let partitions = (0_i32..).zip(&topic.partitions).filter(|(_, partition)| is_behind(partition));
-        partitions.map(|(index, _)| TopicPartition::new(topic.name.clone(), index))
-    });
-    behind.filter(|partition| !is_lost(partition)).count()
+    let behind = image.partitions().filter(|(.., state)| is_behind(state));
+    behind.filter(|(topic, index, _)| !is_lost(&TopicPartition::new(topic.name.clone(), *index))).count()
 }
 
 impl AdminSource for Health {

@@ -183,13 +183,13 @@ pub fn metadata(
     connection: ConnectionOptions,
     registration: BrokerImage,
 ) -> MetadataOptions {
+    let is_external = matches!(keys.etcd.endpoints, EtcdEndpoints::Servers(_));
     let mut options = MetadataOptions::new(connection, &keys.cluster_name, registration, state_dir(keys));
     options.prefix = Some(keys.etcd.prefix.clone());
     options.session_ttl = keys.etcd.session_ttl;
     options.start_timeout = keys.etcd.start_timeout;
-    options.waits_for_operator = matches!(keys.etcd.endpoints, EtcdEndpoints::Servers(_));
-    options.creates_login =
-        keys.etcd.creates_login && matches!(keys.etcd.endpoints, EtcdEndpoints::Servers(_));
+    options.waits_for_operator = is_external;
+    options.creates_login = keys.etcd.creates_login && is_external;
     options.accept_rollback = keys.etcd.accept_rollback;
     options.maintenance.is_dedicated = keys.etcd.dedicated;
     options.allow_kubernetes = keys.etcd.allow_kubernetes;

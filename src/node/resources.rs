@@ -92,11 +92,10 @@ impl Work {
         match self {
             Self::All => true,
             // A client may have created a topic whose creation has failed here.
-            Self::Again(left) => change
-                .key_of_creation()
-                .into_iter()
-                .chain([change.key()])
-                .any(|key| left.contains(&fingerprint(&key))),
+            Self::Again(left) => {
+                let mut keys = change.key_of_creation().into_iter().chain([change.key()]);
+                keys.any(|key| left.contains(&fingerprint(&key)))
+            }
             Self::OnlyClaims => false,
         }
     }
@@ -187,10 +186,8 @@ fn report(folder: &Path, files: &Files, plan: &Plan, work: &Work) -> Result<(), 
         plan.warnings.iter().for_each(|warning| warn!(%folder, "{warning}"));
     }
     if let Some(first) = plan.left().next() {
-        return Err((
-            plan.left().count(),
-            format!("{first}: {}", first.error.as_deref().unwrap_or_default()),
-        ));
+        let text = format!("{first}: {}", first.error.as_deref().unwrap_or_default());
+        return Err((plan.left().count(), text));
     }
     info!(%folder, changes = plan.changes.len(), "the files are applied");
     Ok(())

@@ -45,9 +45,8 @@ impl Admin {
                     unchanged => drop(outcome.insert(unchanged.map(|_| false))),
                 }
             }
-            for ((index, round), outcome) in
-                sent.into_iter().zip(self.cx.metadata.change_partitions(changes).await)
-            {
+            let outcomes = self.cx.metadata.change_partitions(changes).await;
+            for ((index, round), outcome) in sent.into_iter().zip(outcomes) {
                 let what = "change of a partition".to_owned();
                 let outcome = match outcome {
                     PartitionOutcome::Written(at) => {

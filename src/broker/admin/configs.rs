@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::Admin;
 use super::leaving::{LEAVING, check_leaving, is_leaving};
+use super::topics::not_found;
 use crate::broker::context::dynamic;
 use crate::broker::errors::ApiError;
 use crate::config::{
@@ -61,11 +62,8 @@ impl ConfigChange {
         let mut changes = self.keys.clone();
         if self.replace {
             let others = current.keys().filter(|name| self.keys.iter().all(|key| key.name != **name));
-            changes.extend(others.map(|name| Change {
-                name: name.clone(),
-                op: AlterOp::Delete,
-                value: None,
-            }));
+            let delete = |name: &String| Change { name: name.clone(), op: AlterOp::Delete, value: None };
+            changes.extend(others.map(delete));
         }
         let owner = match entity {
             ConfigEntity::Topic(_) => Owner::Topic,
@@ -179,9 +177,7 @@ impl Admin {
 
 fn check_entity(image: &ClusterImage, entity: &ConfigEntity) -> Result<(), ApiError> {
     match entity {
-        ConfigEntity::Topic(name) if image.topic(name.as_str()).is_none() => {
-            Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")))
-        }
+        ConfigEntity::Topic(name) if image.topic(name.as_str()).is_none() => Err(not_found(name)),
         // A broker that is offline can be marked as leaving: other brokers copy its replicas from the leaders.
         ConfigEntity::Broker(id) if !image.knows(*id) => {
             Err(ApiError::invalid(format!("broker {id} is not known")))

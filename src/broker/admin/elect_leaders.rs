@@ -17,6 +17,7 @@ use crate::replication::record::PartitionRef;
 use crate::replication::{members, reassignment, restored};
 use crate::telemetry::events;
 use crate::telemetry::labels::ElectionLabel;
+use crate::types::BrokerId;
 
 /// Kind of a requested election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,11 +68,8 @@ impl Admin {
                     }
                 }
             }
-            self.cx.audit(
-                who,
-                format!("elected {kind:?} leaders of {elected} partitions"),
-                self.cx.image().revision,
-            );
+            let what = format!("elected {kind:?} leaders of {elected} partitions");
+            self.cx.audit(who, what, self.cx.image().revision);
         }
         outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
     }
@@ -153,6 +151,6 @@ fn best(at: PartitionRef<'_>, state: &PartitionImage, rules: ElectionRules) -> O
     ballots.min_by_key(|ballot| (ballot.reason, ballot.rank)).map(|ballot| ballot.change)
 }
 
-fn registration(image: &ClusterImage, id: crate::types::BrokerId) -> Option<ReplicaEntry> {
+fn registration(image: &ClusterImage, id: BrokerId) -> Option<ReplicaEntry> {
     image.brokers.get(&id).map(|live| ReplicaEntry { id, epoch: live.epoch })
 }

@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::Admin;
 use super::topics::TopicSpec;
 use crate::broker::context::image_updates::ImageUpdates;
+use crate::broker::errors::ApiError;
 use crate::client::reports::ProblemKind;
 use crate::protocol::error::ErrorCode;
 
@@ -16,35 +17,26 @@ const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Creates the topics that do not exist. Returns whether all exist now.
-pub async fn create(admin: &Arc<Admin>) -> bool {
+pub async fn create(admin: &Admin) -> bool {
     let mut refused = Vec::new();
     for topic in &admin.cx.broker_config().initial_topics {
+        let policy = topic.cleanup_policy.iter();
         let spec = TopicSpec {
             name: topic.name.to_string(),
             partitions: topic.partitions,
             replication_factor: topic.replicas,
-            configs: topic
-                .cleanup_policy
-                .iter()
-                .map(|policy| ("cleanup.policy".to_owned(), policy.clone()))
-                .collect(),
+            configs: policy.map(|policy| ("cleanup.policy".to_owned(), policy.clone())).collect(),
             who: "create.topics".to_owned(),
             ..TopicSpec::default()
         };
-        match admin.create_topic(spec, false, APPLIED_WITHIN).await {
-            Err(error) if error.code != ErrorCode::TopicAlreadyExists => {
-                refused.push(format!(
-                    "topic {} of create.topics is not created yet: {}",
-                    topic.name, error.message
-                ));
-            }
-            _ => {}
+        if let Err(ApiError { code, message }) = admin.create_topic(spec, false, APPLIED_WITHIN).await
+            && code != ErrorCode::TopicAlreadyExists
+        {
+            refused.push(format!("topic {} of create.topics is not created yet: {message}", topic.name));
         }
     }
-    admin.cx.health.set_problem(
-        ProblemKind::TopicsNotCreated,
-        refused.first().map(|first| (refused.len(), first.clone())),
-    );
+    let problem = refused.first().map(|first| (refused.len(), first.clone()));
+    admin.cx.health.set_problem(ProblemKind::TopicsNotCreated, problem);
     refused.is_empty()
 }
 

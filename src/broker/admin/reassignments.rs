@@ -73,13 +73,11 @@ impl Admin {
         check_target(image, state, target)?;
         let now = state.replicas.iter().filter(|id| !state.adding.contains(id)).count();
         if !allow_factor_change && target.len() != now {
-            return Err(ApiError::new(
-                ErrorCode::InvalidReplicationFactor,
-                format!(
-                    "the replication factor is {now}, the assignment has {} replicas, and the request does not allow a change of it",
-                    target.len()
-                ),
-            ));
+            let message = format!(
+                "the replication factor is {now}, the assignment has {} replicas, and the request does not allow a change of it",
+                target.len()
+            );
+            return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
         }
         Ok(reassignment::begin(image.at(topic.id, request.partition), target, min)?)
     }

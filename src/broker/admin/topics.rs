@@ -175,15 +175,13 @@ impl Admin {
         for id in added.iter().flatten() {
             *counts.entry(*id).or_insert_with(|| present.get(id).copied().unwrap_or_default()) += 1;
         }
-        match counts.into_iter().find(|(_, count)| *count > most) {
-            Some((broker, partitions)) => Err(ApiError::new(
-                ErrorCode::PolicyViolation,
-                format!(
-                    "broker {broker} would hold {partitions} partitions, more than max.broker.partitions={most} allows"
-                ),
-            )),
-            None => Ok(()),
-        }
+        let Some((broker, partitions)) = counts.into_iter().find(|(_, count)| *count > most) else {
+            return Ok(());
+        };
+        let message = format!(
+            "broker {broker} would hold {partitions} partitions, more than max.broker.partitions={most} allows"
+        );
+        Err(ApiError::new(ErrorCode::PolicyViolation, message))
     }
 
     fn assignment_of(&self, image: &ClusterImage, spec: &TopicSpec) -> Result<Vec<Vec<BrokerId>>, ApiError> {
@@ -273,10 +271,8 @@ impl Admin {
     /// undeleted, deletes the logs of it that brokers still have.
     pub async fn delete_topic(&self, id: TopicId, request: &Deletions) -> Result<(), ApiError> {
         if !self.cx.broker_config().delete_topic_enable {
-            return Err(ApiError::new(
-                ErrorCode::TopicDeletionDisabled,
-                "topic deletion is disabled: set delete.topic.enable=true",
-            ));
+            let message = "topic deletion is disabled: set delete.topic.enable=true";
+            return Err(ApiError::new(ErrorCode::TopicDeletionDisabled, message));
         }
         let image = self.cx.image();
         let Some(topic) = image.topics.get(&id) else {
@@ -315,11 +311,8 @@ impl Admin {
         let (name, holders) = found.ok_or_else(|| not_found(id))?;
         let brokers = holders.len();
         let revision = self.cx.metadata.delete_unknown_topic(id, name, holders.into_iter().collect()).await?;
-        self.cx.audit(
-            who,
-            format!("deleted the logs of topic {id}, which was not in etcd, on {brokers} brokers"),
-            revision,
-        );
+        let what = format!("deleted the logs of topic {id}, which was not in etcd, on {brokers} brokers");
+        self.cx.audit(who, what, revision);
         Ok(self.cx.wait_until_applied(revision, *timeout).await?)
     }
 }
@@ -367,11 +360,8 @@ fn candidates(image: &ClusterImage, replicas: i32) -> Vec<Candidate> {
 /// A topic whose name differs only in `.` and `_`. The search tries only prefixes of existing names.
 fn colliding(image: &ClusterImage, name: &TopicName) -> Option<TopicName> {
     let first_from = |text: &str| {
-        image
-            .topic_names
-            .range::<_, str>((Bound::Included(text), Bound::Unbounded))
-            .next()
-            .map(|(name, _)| name)
+        let mut names = image.topic_names.range::<_, str>((Bound::Included(text), Bound::Unbounded));
+        names.next().map(|(name, _)| name)
     };
     let mut parts = name.as_str().split(['.', '_']);
     let mut spellings = vec![parts.next()?.to_owned()];
@@ -396,10 +386,8 @@ fn added_replicas(
     let factor = topic.partitions.first().map_or(1, |partition| kept(partition).max(1));
     if let Some(given) = given {
         if usize::try_from(added).ok() != Some(given.len()) {
-            return Err(invalid_assignment(format!(
-                "{added} partitions are added but {} are assigned",
-                given.len()
-            )));
+            let why = format!("{added} partitions are added but {} are assigned", given.len());
+            return Err(invalid_assignment(why));
         }
         check_assignment(image, &given)?;
         if given.iter().any(|replicas| replicas.len() != factor) {
@@ -424,11 +412,8 @@ fn check_assignment(image: &ClusterImage, assignment: &[Vec<BrokerId>]) -> Resul
             return invalid(format!("partition {index} names a broker twice"));
         }
         if replicas.len() != first.len() {
-            return invalid(format!(
-                "partition {index} has {} replicas, others {}",
-                replicas.len(),
-                first.len()
-            ));
+            let why = format!("partition {index} has {} replicas, others {}", replicas.len(), first.len());
+            return invalid(why);
         }
         if let Some(unknown) = replicas.iter().find(|id| !image.brokers.contains_key(*id)) {
             return invalid(format!("partition {index} names broker {unknown}, which is not alive"));

@@ -85,6 +85,15 @@ impl BrokerContext {
         session.is_controller() && session.reachable && !session.fenced
     }
 
+    pub fn is_etcd_reachable(&self) -> bool {
+        self.metadata.session().reachable
+    }
+
+    /// The listener on which brokers reach each other, if one is configured.
+    pub fn inter_broker_listener(&self) -> Option<&str> {
+        self.broker_config().replication.inter_broker_listener.as_deref()
+    }
+
     /// The dynamic values that `image` has for this broker.
     pub fn dynamic<'a>(&self, image: &'a ClusterImage) -> Dynamic<'a> {
         dynamic(image, self.id())
@@ -136,8 +145,7 @@ impl BrokerContext {
     ///
     /// Errors: NOT_LEADER_OR_FOLLOWER if only other brokers have replicas, UNKNOWN_TOPIC_OR_PARTITION if the partition does not exist.
     pub fn replica(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ApiError> {
-        let held = self.partitions.topic(topic).and_then(|topic| topic.partition(index).cloned());
-        held.ok_or_else(|| match self.not_leader_error(topic, index) {
+        self.partitions.partition(topic, index).ok_or_else(|| match self.not_leader_error(topic, index) {
             Some(error) => error.into(),
             None => ApiError::new(ErrorCode::UnknownTopicOrPartition, "the partition does not exist"),
         })

@@ -79,6 +79,10 @@ impl Partitions {
         self.0.load().by_id.get(&id).cloned()
     }
 
+    pub fn partition(&self, topic: &str, index: i32) -> Option<Arc<Partition>> {
+        self.topic(topic)?.partition(index).cloned()
+    }
+
     /// Every topic, in the order of the names.
     pub fn topics(&self) -> Vec<Arc<Topic>> {
         self.0.load().by_name.values().cloned().collect()

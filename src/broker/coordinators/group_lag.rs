@@ -103,11 +103,11 @@ impl Coordinators {
     pub async fn ask_for_ranges(&self) {
         let committed = self.group_metrics().committed;
         let wanted = committed.iter().map(|one| (one.topic.to_string(), one.partition)).collect();
-        let answered = self.ranges(&wanted).await;
+        let returned = self.ranges(&wanted).await;
         let mut ranges = self.remote_ranges.0.lock();
         // Keep the earlier ranges of leaders that did not respond: those leaders have at least these records.
         ranges.retain(|partition, _| wanted.contains(partition));
-        ranges.extend(answered);
+        ranges.extend(returned);
     }
 
     /// The ranges of those of these partitions whose leaders respond.
@@ -122,14 +122,12 @@ impl Coordinators {
             }
         }
         let responses = remote.iter().map(|(leader, partitions)| async {
-            let response =
-                tokio::time::timeout(RESPONSE_TIMEOUT, self.peers.ask_broker(*leader, partitions)).await;
-            response.ok()?.ok()
+            let response = self.peers.ask_broker(*leader, partitions);
+            tokio::time::timeout(RESPONSE_TIMEOUT, response).await.ok()?.ok()
         });
         let responses = join_all(responses).await.into_iter().flatten().flatten();
-        responses
-            .chain(partitions.iter().filter_map(|one| Some((one.clone(), self.own_range(one)?))))
-            .collect()
+        let own = partitions.iter().filter_map(|one| Some((one.clone(), self.own_range(one)?)));
+        responses.chain(own).collect()
     }
 
     /// `None` unless this broker leads the partition.

@@ -18,6 +18,7 @@ use crate::broker::admin::topics::TopicSpec;
 use crate::controller::placement::{Candidate, place};
 use crate::coordinator::runtime::{AnyCoordinator, InternalTopic};
 use crate::metadata::image::{ClusterImage, ConfigEntity, TopicImage};
+use crate::metadata::restore::held;
 use crate::protocol::error::ErrorCode;
 use crate::replication::reassignment;
 
@@ -75,21 +76,17 @@ impl Coordinators {
         }
     }
 
-    async fn create_internal_topic(
-        self: &Arc<Self>,
-        coordinator: &dyn AnyCoordinator,
-    ) -> Result<(), Arc<str>> {
+    async fn create_internal_topic(&self, coordinator: &dyn AnyCoordinator) -> Result<(), Arc<str>> {
         let options = coordinator.options();
         let topic = &options.topic;
         let image = self.wait_for_replicas(topic).await;
         if image.topic(topic.name).is_some() {
             return Ok(());
         }
-        if crate::metadata::restore::held::keeps_name_free(&image, topic.name) {
-            return Err(
-                "the restored metadata lacks it, and an operator must decide: see ketcd cluster health"
-                    .into(),
-            );
+        if held::keeps_name_free(&image, topic.name) {
+            let cause =
+                "the restored metadata lacks it, and an operator must decide: see ketcd cluster health";
+            return Err(cause.into());
         }
         if let Some(broker) = topic.feature.and_then(|feature| image.broker_without(feature)) {
             let cause = format!("broker {broker} runs an earlier version, which does not support it");
@@ -112,7 +109,7 @@ impl Coordinators {
                 Ok(())
             }
             // Another broker created it: the image will contain it soon.
-            Err(refusal) if refusal.code == ErrorCode::TopicAlreadyExists => Ok(()),
+            Err(error) if error.code == ErrorCode::TopicAlreadyExists => Ok(()),
             Err(cause) => {
                 error!(%cause, "{} cannot be created", topic.title);
                 Err(cause.to_string().into())
@@ -158,13 +155,8 @@ async fn grow(coordinators: &Coordinators, internal: &InternalTopic) {
     if reassigns.is_empty() {
         return;
     }
-    info!(
-        topic = internal.name,
-        replicas,
-        partitions = reassigns.len(),
-        "adding replicas to the {}",
-        internal.title
-    );
+    let partitions = reassigns.len();
+    info!(topic = internal.name, replicas, partitions, "adding replicas to the {}", internal.title);
     if let Some(min_isr) = min_isr(replicas) {
         // The effective value is at most a partition's number of replicas: it rises when the new replicas are added.
         let set = move |entries: &mut BTreeMap<String, String>| {
@@ -174,9 +166,8 @@ async fn grow(coordinators: &Coordinators, internal: &InternalTopic) {
             warn!(topic = internal.name, %cause, "min.insync.replicas is not set");
         }
     }
-    for (reassign, outcome) in
-        reassigns.iter().zip(coordinators.admin.reassign(&reassigns, true, TIMEOUT, AUDIT_USER).await)
-    {
+    let outcomes = coordinators.admin.reassign(&reassigns, true, TIMEOUT, AUDIT_USER).await;
+    for (reassign, outcome) in reassigns.iter().zip(outcomes) {
         if let Err(cause) = outcome {
             warn!(topic = internal.name, partition = reassign.partition, %cause, "replicas are not added");
         }

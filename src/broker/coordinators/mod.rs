@@ -113,14 +113,11 @@ impl Coordinators {
         let (image, name) = (self.cx.image(), coordinator.options().topic.name);
         let topic = image.topic(name).ok_or_else(|| no_topic(name, "it does not exist yet"))?;
         let index = coordinator.partition_of(key);
-        topic
-            .partition(index)
-            .and_then(|partition| partition.leader)
-            .and_then(|leader| image.brokers.get(&leader.id).cloned())
-            .ok_or_else(|| {
-                let message = format!("{name}-{index} has no leader now");
-                ApiError::new(ErrorCode::CoordinatorNotAvailable, message)
-            })
+        let leader = topic.partition(index).and_then(|partition| partition.leader);
+        let broker = leader.and_then(|leader| image.brokers.get(&leader.id).cloned());
+        broker.ok_or_else(|| {
+            ApiError::new(ErrorCode::CoordinatorNotAvailable, format!("{name}-{index} has no leader now"))
+        })
     }
 }
 
@@ -133,9 +130,7 @@ struct LeaderLog(Arc<Partition>);
 
 impl CoordinatorLog for LeaderLog {
     fn ready(&self) -> MaybeFuture<Result<(), ShardLogError>> {
-        self.0
-            .ready()
-            .map(|ready| ready.map_err(|unusable| ShardLogError::Unusable(unusable.to_string().into())))
+        self.0.ready().map(|ready| ready.map_err(unusable))
     }
 
     fn start_offset(&self) -> Offset {
@@ -168,15 +163,16 @@ impl CoordinatorLog for LeaderLog {
         max_bytes: usize,
     ) -> MaybeFuture<Result<Vec<Bytes>, ShardLogError>> {
         let options = ReadOptions { max_bytes, min_one_batch: true, end, cursor: None };
-        self.0.log().read(from, options).map(|read| match read {
-            Ok(read) => Ok(read.chunks.into_vec()),
-            Err(error) => Err(ShardLogError::Unusable(error.to_string().into())),
-        })
+        self.0.log().read(from, options).map(|read| read.map(|read| read.chunks.into_vec()).map_err(unusable))
     }
 
     fn committed(&self, end: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), ShardLogError>> {
         self.0.committed(end, epoch).map(move |committed| committed.map_err(|error| refused(&error, epoch)))
     }
+}
+
+fn unusable(error: impl ToString) -> ShardLogError {
+    ShardLogError::Unusable(error.to_string().into())
 }
 
 fn refused(error: &PartitionError, epoch: LeaderEpoch) -> ShardLogError {
@@ -191,7 +187,7 @@ fn refused(error: &PartitionError, epoch: LeaderEpoch) -> ShardLogError {
         PartitionError::NotEnoughReplicas { .. }
         | PartitionError::NotEnoughReplicasAfterAppend { .. }
         | PartitionError::TimedOut { .. } => ShardLogError::NotEnoughReplicas,
-        PartitionError::Append(error) => ShardLogError::Unusable(error.to_string().into()),
-        PartitionError::Read(error) => ShardLogError::Unusable(error.to_string().into()),
+        PartitionError::Append(error) => unusable(error),
+        PartitionError::Read(error) => unusable(error),
     }
 }

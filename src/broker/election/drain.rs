@@ -89,7 +89,7 @@ pub async fn leave(elections: &Elections, limit: Duration) {
     let image = elections.cx.image();
     let alone = !image.brokers.values().any(|other| other.id != me.id && !other.stopping);
     let enabled = elections.cx.broker_config().replication.controlled_shutdown;
-    let reachable = elections.cx.metadata.session().reachable;
+    let reachable = elections.cx.is_etcd_reachable();
     if alone || !enabled || !reachable || elections.cx.metadata.is_fenced() {
         debug!(alone, enabled, reachable, "leaderships are not handed over");
         return;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
@@ -26,7 +26,6 @@ use crate::metadata::image::{BrokerImage, ClusterImage, ReplicaEntry};
 use crate::security::client::ClientSecurity;
 use crate::telemetry::events;
 use crate::types::{BrokerId, TopicId};
-use tokio::sync::watch;
 
 /// Most brokers that one broker watches.
 const WATCHED_MAX: usize = 8;
@@ -77,10 +76,10 @@ impl FailureDetector {
 
     /// Checks whether a watched broker is alive. Returns when it responds, is suspected, or does not respond in time.
     async fn check_broker(&self, entry: ReplicaEntry) {
-        let (response, answered) = oneshot::channel();
-        let asked = self.checks.lock().get(&entry).is_some_and(|to| to.try_send(response).is_ok());
+        let (check, response) = oneshot::channel();
+        let asked = self.checks.lock().get(&entry).is_some_and(|to| to.try_send(check).is_ok());
         if asked {
-            let _ = tokio::time::timeout(CHECK_TIMEOUT, answered).await;
+            let _ = tokio::time::timeout(CHECK_TIMEOUT, response).await;
         }
     }
 }
@@ -98,7 +97,7 @@ pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
     let mut watches: BTreeMap<Watched, AbortOnDropHandle<()>> = BTreeMap::new();
     while let Some(image) = images.next(None).await {
         drop(elections.absent_brokers());
-        let wanted = neighbours(&image, elections.cx.id(), elections.inter_broker_listener());
+        let wanted = neighbours(&image, elections.cx.id(), elections.cx.inter_broker_listener());
         watches.retain(|watched, _| wanted.contains(watched));
         for watched in wanted {
             let begin = |watched: &Watched| {
@@ -111,39 +110,29 @@ pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
 
 /// Returns the brokers that `me` watches: the next ones in the ring of live ids.
 fn neighbours(image: &ClusterImage, me: BrokerId, listener: Option<&str>) -> Vec<Watched> {
-    let after = image.brokers.range(me..).map(|(_, broker)| broker);
-    let before = image.brokers.range(..me).map(|(_, broker)| broker);
-    let others = after.chain(before).filter(|broker| broker.id != me);
-    others
-        .take(WATCHED_MAX)
-        .filter_map(|broker| {
-            let entry = ReplicaEntry { id: broker.id, epoch: broker.epoch };
-            Some(Watched { entry, address: address_of(broker, listener)? })
-        })
-        .collect()
+    let ring = image.brokers.range(me..).chain(image.brokers.range(..me));
+    let others = ring.map(|(_, broker)| broker).filter(|broker| broker.id != me).take(WATCHED_MAX);
+    let watched = others.filter_map(|broker| {
+        let entry = ReplicaEntry { id: broker.id, epoch: broker.epoch };
+        Some(Watched { entry, address: address_of(broker, listener)? })
+    });
+    watched.collect()
 }
 
 /// Watches one broker registration for as long as the image contains it.
 async fn watch(elections: Arc<Elections>, watched: Watched) {
     let detector = &elections.detector;
+    let security = &elections.peers.security;
     let mut connected = None;
     loop {
         let peer = match connected.take() {
             Some(peer) => Ok(peer),
-            None => {
-                BrokerConn::connect_as(
-                    &elections.peers.security,
-                    &watched.address,
-                    CLIENT_ID,
-                    CONNECT_TIMEOUT,
-                )
-                .await
-            }
+            None => BrokerConn::connect_as(security, &watched.address, CLIENT_ID, CONNECT_TIMEOUT).await,
         };
         if let Ok(peer) = peer
             && let ClientError::Closed { .. } = watch_connection(detector, watched.entry, peer).await
         {
-            match probe(&elections.peers.security, &watched.address).await {
+            match probe(security, &watched.address).await {
                 Ok(peer) => {
                     connected = Some(peer);
                     continue;
@@ -281,7 +270,7 @@ impl Elections {
             images.mark_unchanged();
             changed.mark_unchanged();
             let waited = self.cx.clock.elapsed().saturating_sub(begun);
-            let reachable = self.cx.metadata.session().reachable;
+            let reachable = self.cx.is_etcd_reachable();
             if !self.absent_brokers().is_held(topics, waited, reachable) {
                 break;
             }
@@ -294,14 +283,9 @@ impl Elections {
         }
         if held {
             // If this broker is the new leader, it can then serve the client's next request.
-            let waited = self.cx.clock.elapsed().saturating_sub(begun);
-            let _ =
-                self.cx.wait_until_applied(self.cx.image().revision, HOLD_MAX.saturating_sub(waited)).await;
+            let left = HOLD_MAX.saturating_sub(self.cx.clock.elapsed().saturating_sub(begun));
+            let _ = self.cx.wait_until_applied(self.cx.image().revision, left).await;
         }
-    }
-
-    fn inter_broker_listener(&self) -> Option<&str> {
-        self.cx.broker_config().replication.inter_broker_listener.as_deref()
     }
 }
 

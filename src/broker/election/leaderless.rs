@@ -95,10 +95,8 @@ impl LeaderlessPartitions {
     ) {
         for (index, state) in (0..).zip(&topic.partitions) {
             let (id, epoch) = ((topic.id, index), state.leader_epoch);
-            if before
-                .and_then(|before| before.partition(index))
-                .is_some_and(|before| Arc::ptr_eq(before, state))
-            {
+            let before = before.and_then(|before| before.partition(index));
+            if before.is_some_and(|before| Arc::ptr_eq(before, state)) {
                 continue;
             }
             let is_leaderless = state.replicas.contains(&me.id) && election::is_leaderless(&self.seen, state);
@@ -156,11 +154,8 @@ impl LeaderlessPartitions {
                     self.check_at(id, Some(now + NOT_READY_RETRY));
                     continue;
                 }
-                let ballot = self.ballot(id, &rules);
-                match ballot
-                    .zip(self.partitions.get(&id))
-                    .map(|(it, partition)| (partition.since + rank_delay(it.rank), it))
-                {
+                let ballot = self.ballot(id, &rules).zip(self.partitions.get(&id));
+                match ballot.map(|(ballot, partition)| (partition.since + rank_delay(ballot.rank), ballot)) {
                     None => self.check_at(id, None),
                     // This holds even if the delay has passed: with thousands of partitions, the candidates ahead need more time.
                     Some((due_at, _)) if due_at > at => self.check_at(id, Some(due_at)),

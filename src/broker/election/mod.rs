@@ -109,7 +109,7 @@ async fn campaign(elections: &Elections, leaderless: &mut LeaderlessPartitions) 
         return Some(next - now);
     }
     // Rule E6: a fenced broker does not campaign, and no broker does during an outage of etcd.
-    let reachable = elections.cx.metadata.session().reachable;
+    let reachable = elections.cx.is_etcd_reachable();
     let held_back = elections.cx.metadata.is_fenced() || elections.is_leaving() || !reachable;
     if held_back || drain::is_to_be_announced(&elections.cx) {
         return Some(INACTIVE_RETRY);

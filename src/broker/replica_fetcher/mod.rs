@@ -82,11 +82,18 @@ struct Followed {
     is_throttled: bool,
 }
 
+impl Followed {
+    /// Whether both are the same replica in the same leader epoch.
+    fn has_same_role(&self, other: &Self) -> bool {
+        self.epoch == other.epoch && self.partition.ptr_eq(&other.partition)
+    }
+}
+
 impl PartialEq for Followed {
     fn eq(&self, other: &Self) -> bool {
-        self.partition.ptr_eq(&other.partition)
-            && (self.leader, self.epoch, self.in_sync, self.is_throttled)
-                == (other.leader, other.epoch, other.in_sync, other.is_throttled)
+        self.has_same_role(other)
+            && (self.leader, self.in_sync, self.is_throttled)
+                == (other.leader, other.in_sync, other.is_throttled)
     }
 }
 
@@ -174,15 +181,10 @@ impl Fetchers {
             && now.as_ref().is_none_or(|now| now.leader != before.leader)
             && let Some(inbox) = state.workers.get(&(before.leader, shard))
         {
-            inbox.update(|changes| {
-                changes.partitions.insert(key, None);
-            });
+            inbox.set_partition(key, None);
         }
         if let Some(now) = now {
-            let inbox = self.worker(&mut state, now.leader, shard);
-            inbox.update(|changes| {
-                changes.partitions.insert(key, Some(now));
-            });
+            self.worker(&mut state, now.leader, shard).set_partition(key, Some(now));
         }
     }
 
@@ -220,9 +222,7 @@ impl Fetchers {
         state.workers.clear();
         for (key, followed) in state.followed.clone() {
             let inbox = self.worker(&mut state, followed.leader, shard_of(key, self.shared.keys.fetchers));
-            inbox.update(|changes| {
-                changes.partitions.insert(key, Some(followed));
-            });
+            inbox.set_partition(key, Some(followed));
         }
     }
 
@@ -251,6 +251,11 @@ impl Inbox {
     fn update(&self, change: impl FnOnce(&mut Changes)) {
         change(&mut self.changes.lock());
         self.changed.notify_one();
+    }
+
+    /// `None`: the worker stops following the partition.
+    fn set_partition(&self, key: PartitionId, followed: Option<Followed>) {
+        self.update(|changes| drop(changes.partitions.insert(key, followed)));
     }
 
     fn take_partitions(&self) -> BTreeMap<PartitionId, Option<Followed>> {

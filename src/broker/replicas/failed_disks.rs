@@ -126,8 +126,7 @@ fn should_go_offline(
         LogHealth::Works => false,
         // Without etcd no other replica can take over, and clients could no longer read.
         LogHealth::NotWritten | LogHealth::Hangs => {
-            cx.metadata.session().reachable
-                && offline::is_served_by_another(image, state, me.id, reason_for(health))
+            cx.is_etcd_reachable() && offline::is_served_by_another(image, state, me.id, reason_for(health))
         }
         LogHealth::NotOpened | LogHealth::Offline => {
             let rules = cx.election_rules(image, topic);

@@ -99,15 +99,16 @@ async fn largest_committed(replicas: &Replicas, replica: &Partition) -> Offset {
     if topic == OFFSETS_TOPIC {
         return Offset::default();
     }
+    let coordinator = &replicas.coordinators.group;
     let loaded = async {
-        while replicas.coordinators.group.shard_counts().0 != replicas.coordinators.group.shard_counts().1 {
+        while coordinator.shard_counts().0 != coordinator.shard_counts().1 {
             tokio::time::sleep(RETRY_AFTER).await;
         }
     };
     let mut is_complete = tokio::time::timeout(GROUPS_TIMEOUT, loaded).await.is_ok();
     let (mut largest, mut share_groups) = (0, Vec::new());
     let image = replicas.cx.image();
-    replicas.coordinators.group.inspect(|shard| {
+    coordinator.inspect(|shard| {
         let all = shard.offsets().iter(&image);
         let of_this = all.filter(|(_, name, at, _)| ***name == *topic && *at == index);
         largest = of_this.map(|(.., offset)| offset).fold(largest, i64::max);

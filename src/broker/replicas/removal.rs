@@ -13,8 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use futures_util::stream;
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tracing::{error, info, warn};
 
 use crate::broker::context::BrokerContext;
@@ -193,9 +192,8 @@ impl ReplicaRemover {
             if is_kept {
                 kept.push((name.clone(), self.cx.log_dirs.keep_unopened(name, WENT_BACK)));
             } else {
-                self.replicas
-                    .entry((topic.id, name.partition))
-                    .or_insert(UnassignedReplica { partition: None, asked: None });
+                let replica = UnassignedReplica { partition: None, asked: None };
+                self.replicas.entry((topic.id, name.partition)).or_insert(replica);
             }
         }
         (!kept.is_empty()).then(|| self.delete(topic.id, kept))
@@ -220,9 +218,8 @@ impl ReplicaRemover {
     }
 
     fn take_topic(&mut self, id: TopicId) -> Vec<UnassignedReplica> {
-        let keys: Vec<_> =
-            self.replicas.range((id, i32::MIN)..=(id, i32::MAX)).map(|(key, _)| *key).collect();
-        keys.iter().filter_map(|key| self.replicas.remove(key)).collect()
+        let taken = self.replicas.extract_if((id, i32::MIN)..=(id, i32::MAX), |_, _| true);
+        taken.map(|(_, replica)| replica).collect()
     }
 
     /// Waits until the logs are deleted.
@@ -322,9 +319,7 @@ impl ReplicaRemover {
         is_current: bool,
         image: &ClusterImage,
     ) -> Vec<(TopicPartition, Option<Arc<Partition>>)> {
-        let Some(source) = image.topic_by_id(topic) else {
-            return Vec::new();
-        };
+        let Some(source) = image.topic_by_id(topic) else { return Vec::new() };
         let mut gone = Vec::new();
         for (index, epoch) in records {
             let key = (topic, *index);

@@ -29,10 +29,13 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
     let mut under_way: BTreeSet<TopicPartition> = BTreeSet::new();
     loop {
         for damaged in cx.log_dirs.damaged() {
-            let Some(partition) = find(&cx, &damaged) else { continue };
+            let name = &damaged.partition;
+            let Some(partition) = cx.partitions.partition(name.topic.as_str(), name.partition) else {
+                continue;
+            };
             let (topic, index) = (partition.topic_id(), partition.name().partition);
             let is_possible =
-                is_etcd_reachable(&cx) && offline::has_other_in_sync(cx.image().at(topic, index), cx.id());
+                cx.is_etcd_reachable() && offline::has_other_in_sync(cx.image().at(topic, index), cx.id());
             if is_possible && under_way.insert(damaged.partition.clone()) {
                 let cx = Arc::clone(&cx);
                 repairs.spawn(async move {
@@ -53,15 +56,6 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
     }
 }
 
-fn find(cx: &BrokerContext, damaged: &DamagedLog) -> Option<Arc<Partition>> {
-    let topic = cx.partitions.topic(damaged.partition.topic.as_str())?;
-    topic.partition(damaged.partition.partition).cloned()
-}
-
-fn is_etcd_reachable(cx: &BrokerContext) -> bool {
-    cx.metadata.session().reachable
-}
-
 /// Truncates the log only when the record no longer counts on this replica.
 pub(in crate::broker) async fn repair(cx: &BrokerContext, partition: &Partition, damaged: &DamagedLog) {
     let name = partition.name();
@@ -75,7 +69,7 @@ pub(in crate::broker) async fn repair(cx: &BrokerContext, partition: &Partition,
             Ok(reached) => break reached.map(|stage| *stage),
             // The topic was deleted.
             Err(_) if cx.partitions.topic_by_id(partition.topic_id()).is_none() => return,
-            Err(_) if is_etcd_reachable(cx) => {}
+            Err(_) if cx.is_etcd_reachable() => {}
             Err(_) => break Ok(Stage::Pending),
         }
     };

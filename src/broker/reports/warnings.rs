@@ -4,7 +4,7 @@
 //! broker's configuration, because earlier versions of that command count everything in the entry of the problems as one.
 //!
 //! To add a warning, add a [`WarningKind`] and a function that [`Reports::warnings`] calls. It must not use the network: what a task finds,
-//! it keeps with [`Health::set_warning`].
+//! it keeps with [`Health::set_warning`](crate::broker::context::health::Health::set_warning).
 
 use super::Reports;
 use crate::client::reports::{Warning, WarningKind};
@@ -14,11 +14,8 @@ impl Reports {
     /// Returns the warnings of this broker. Cost: the topics that have changed since the last call, and those with a warning.
     pub fn warnings(&self) -> Vec<Warning> {
         let found = self.cx.health.warnings.lock().clone();
-        self.shared_racks()
-            .into_iter()
-            .chain(of_etcd(&self.cx.metadata.etcd_database()))
-            .chain(found)
-            .collect()
+        let racks = self.shared_racks().into_iter();
+        racks.chain(of_etcd(&self.cx.metadata.etcd_database())).chain(found).collect()
     }
 
     fn shared_racks(&self) -> Option<Warning> {

@@ -265,11 +265,8 @@ async fn begin(
         Ok(change)
     };
     let outcomes = balancer.admin.reassign_by(&requests, TIMEOUT, WHO, decide).await;
-    let refused: Vec<_> = requests
-        .iter()
-        .zip(outcomes)
-        .filter_map(|(request, outcome)| Some((request, outcome.err()?)))
-        .collect();
+    let outcomes = requests.iter().zip(outcomes);
+    let refused: Vec<_> = outcomes.filter_map(|(request, outcome)| Some((request, outcome.err()?))).collect();
     if let Some((request, cause)) = refused.first() {
         let partitions = refused.len();
         warn!(partitions, topic = %request.topic, partition = request.partition, %cause, "replicas do not move yet");

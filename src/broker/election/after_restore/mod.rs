@@ -138,8 +138,7 @@ impl AfterRestore {
             // An unclean election would let whichever broker starts first lead, so only an operator can request one.
             let rules = ElectionRules { unclean: false, ..self.cx.election_rules(image, topic) };
             let logs = reports.of(image, (id, index));
-            let elected = restored::elect(image.at(id, index), rules, &logs);
-            match elected {
+            match restored::elect(image.at(id, index), rules, &logs) {
                 Some(change) if change.value.value.leader.is_some_and(|leader| is_sent_here(leader.id)) => {
                     changes.push(change)
                 }
@@ -176,19 +175,13 @@ impl AfterRestore {
             waiting.partitions.push((topic.id, from));
             return;
         };
-        let count = topic.partitions.len() + added.assignment.len();
-        match self
-            .cx
-            .metadata
-            .adopt_partitions(topic.id, topic.partitions.len(), added.assignment, added.leader_epoch)
-            .await
+        let before = topic.partitions.len();
+        let count = before + added.assignment.len();
+        match self.cx.metadata.adopt_partitions(topic.id, before, added.assignment, added.leader_epoch).await
         {
             Ok(revision) => {
-                self.cx.audit(
-                    "restore",
-                    format!("raised topic {} to {count} partitions, whose logs exist", topic.name),
-                    revision,
-                );
+                let what = format!("raised topic {} to {count} partitions, whose logs exist", topic.name);
+                self.cx.audit("restore", what, revision);
             }
             Err(error) => {
                 info!(topic = %topic.name, %error, "partitions that the restored metadata lacks are not added yet")
@@ -278,12 +271,10 @@ impl Waiting {
         let list = |ids: &[&BrokerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let cause = match (offline.as_slice(), running.as_slice()) {
             ([], []) => "the broker with the most complete log is stopping".to_owned(),
-            ([], running) => {
-                format!(
-                    "brokers cannot report their logs ({}): see their problems, or upgrade them",
-                    list(running)
-                )
-            }
+            ([], running) => format!(
+                "brokers cannot report their logs ({}): see their problems, or upgrade them",
+                list(running)
+            ),
             (offline, _) => format!("start the missing brokers ({})", list(offline)),
         };
         let without = if topic.partition(*index).is_some() {

@@ -46,11 +46,9 @@ impl LogReports {
         // An earlier version does not list every log that has moved to it. If no log is found, it may have the only one.
         let is_found = self.logs.get(&partition).is_some_and(|logs| logs.values().any(|log| log.exists()));
         let is_sure = |broker| is_found || !self.of_earlier_versions.contains(broker);
-        let answered = self
-            .complete
-            .iter()
-            .filter(|(broker, unknown)| is_sure(*broker) && !unknown.contains(&partition));
-        let mut logs: ComparedLogs = answered.map(|(broker, _)| (*broker, ComparedLog::NONE)).collect();
+        let sure = self.complete.iter().filter(|(broker, _)| is_sure(*broker));
+        let knowing = sure.filter(|(_, unknown)| !unknown.contains(&partition));
+        let mut logs: ComparedLogs = knowing.map(|(broker, _)| (*broker, ComparedLog::NONE)).collect();
         // A replica of the backup may be on a broker that has been removed since.
         let replicas =
             image.partition(partition.0, partition.1).into_iter().flat_map(|state| &state.replicas);
@@ -182,10 +180,8 @@ fn compared_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
         return Some(ComparedLog { may_lead: false, ..ComparedLog::NONE });
     }
     let log = partition.log();
-    if !(matches!(partition.role(), Role::NotLeader { leader: None, .. })
-        && log.is_ready()
-        && log.is_settled())
-    {
+    let has_no_leader = matches!(partition.role(), Role::NotLeader { leader: None, .. });
+    if !(has_no_leader && log.is_ready() && log.is_settled()) {
         return None;
     }
     let damaged = log.damaged_records().map(|damaged| damaged.from);

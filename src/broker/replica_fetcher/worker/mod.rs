@@ -329,15 +329,10 @@ impl Worker {
                     let state = match before {
                         _ if self.shared.stopped.lock().contains(&key) => FetchState::Stopped,
                         // The epoch is unchanged: pending disk accesses still belong to it.
-                        Some((before, state))
-                            if before.epoch == followed.epoch
-                                && before.partition.ptr_eq(&followed.partition) =>
-                        {
-                            match state {
-                                FetchState::Pausing(_) => FetchState::New,
-                                state => state,
-                            }
-                        }
+                        Some((before, state)) if before.has_same_role(&followed) => match state {
+                            FetchState::Pausing(_) => FetchState::New,
+                            state => state,
+                        },
                         _ => {
                             self.inbox.failures.lock().forget_partition(key);
                             FetchState::New
@@ -376,15 +371,13 @@ impl Worker {
     fn update_positions(&mut self) {
         for key in std::mem::take(&mut self.moved) {
             let Some(part) = self.parts.get_mut(&key) else { continue };
-            let Some(partition) = part.followed.partition.upgrade() else {
+            // A partition that is offline must not report a position to the leader.
+            let online =
+                part.followed.partition.upgrade().filter(|partition| partition.offline_state().is_none());
+            let Some(partition) = online else {
                 self.leave(key);
                 continue;
             };
-            // A partition that is offline must not report a position to the leader.
-            if partition.offline_state().is_some() {
-                self.leave(key);
-                continue;
-            }
             if part.state == FetchState::New {
                 match partition.ready() {
                     MaybeFuture::Ready(Ok(())) => part.state = FetchState::Ready,

@@ -34,9 +34,7 @@ impl Worker {
     /// Applies the result of a response or of a disk access.
     pub(super) fn finish(&mut self, key: PartitionId, followed: &Followed, done: Result<(), FetchFailure>) {
         let Some(part) = self.parts.get_mut(&key) else { return };
-        let same =
-            part.followed.epoch == followed.epoch && part.followed.partition.ptr_eq(&followed.partition);
-        if !same {
+        if !part.followed.has_same_role(followed) {
             return;
         }
         self.moved.insert(key);

@@ -4,7 +4,7 @@
 //! this broker's configuration (DescribeConfigs): `ketcd cluster health` reads it from every broker.
 //!
 //! To add a problem, add a [`ProblemKind`] and a function that [`Reports::problems`] calls. It may read a disk, but must not use the network:
-//! what a task finds there, it keeps with [`Health::set_problem`].
+//! what a task finds there, it keeps with [`Health::set_problem`](crate::broker::context::health::Health::set_problem).
 
 mod disks;
 mod replication;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use super::Reports;
 use crate::broker::admin::leaving::is_leaving;
-use crate::broker::election::after_restore;
+use crate::broker::election::after_restore::is_newer_than_etcd;
 use crate::client::reports::{Problem, ProblemKind};
 use crate::controller::kept_logs;
 use crate::log::{DamagedLog, Stray};
@@ -69,9 +69,8 @@ impl Reports {
     fn troubled(&self) -> Vec<Arc<Partition>> {
         let mut partitions = self.replicas.isr_checks.troubled.all();
         partitions.retain(|one| {
-            self.cx
-                .replica(one.name().topic.as_str(), one.name().partition)
-                .is_ok_and(|held| Arc::ptr_eq(&held, one))
+            let held = self.cx.partitions.partition(one.name().topic.as_str(), one.name().partition);
+            held.is_some_and(|held| Arc::ptr_eq(&held, one))
         });
         partitions
     }
@@ -148,10 +147,7 @@ impl Reports {
     /// Number of replicas on this broker that have newer leader epochs than etcd, and wait until an operator accepts that.
     pub fn rolled_back_replicas(&self) -> usize {
         let image = self.cx.image();
-        self.troubled()
-            .iter()
-            .filter(|partition| after_restore::is_newer_than_etcd(&image, partition))
-            .count()
+        self.troubled().iter().filter(|partition| is_newer_than_etcd(&image, partition)).count()
     }
 
     fn rolled_back(&self) -> Option<Problem> {
@@ -260,10 +256,8 @@ fn full_database(database: &EtcdDatabase) -> Option<Problem> {
         (ProblemKind::EtcdFull, text)
     } else if database.is_nearly_full() {
         let quota = database.quota_bytes.unwrap_or_default();
-        (
-            ProblemKind::EtcdNearlyFull,
-            format!("etcd's database has {size} of at most {quota} bytes: {REPAIR}"),
-        )
+        let text = format!("etcd's database has {size} of at most {quota} bytes: {REPAIR}");
+        (ProblemKind::EtcdNearlyFull, text)
     } else {
         return None;
     };
