@@ -37,7 +37,7 @@ const INACTIVE_RETRY: Duration = Duration::from_millis(200);
 /// Steps of the random part of a pause.
 const CHANCES: u32 = 1_000;
 
-/// State of elections that several tasks share.
+/// Takes leaderships for this broker, and hands them over.
 pub struct Elections {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
@@ -52,10 +52,10 @@ pub struct Elections {
 }
 
 impl Elections {
-    pub fn new(cx: &Arc<BrokerContext>, peers: &Arc<Peers>) -> Arc<Self> {
+    pub fn new(cx: Arc<BrokerContext>, peers: Arc<Peers>) -> Arc<Self> {
         Arc::new(Self {
-            cx: Arc::clone(cx),
-            peers: Arc::clone(peers),
+            cx,
+            peers,
             leaving: AtomicBool::new(false),
             flags: tokio::sync::Mutex::default(),
             campaign: tokio::sync::Mutex::default(),
@@ -109,7 +109,7 @@ async fn campaign(elections: &Elections, leaderless: &mut LeaderlessPartitions) 
         return Some(next - now);
     }
     // Rule E6: a fenced broker does not campaign, and no broker does during an outage of etcd.
-    let reachable = elections.cx.metadata.session().reachable;
+    let reachable = elections.cx.is_etcd_reachable();
     let held_back = elections.cx.metadata.is_fenced() || elections.is_leaving() || !reachable;
     if held_back || drain::is_to_be_announced(&elections.cx) {
         return Some(INACTIVE_RETRY);
