@@ -94,12 +94,10 @@ impl AsyncApi for DeleteAclsRequest {
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let mut results = Vec::new();
         for filter in &self.filters {
+            let result = DeleteAclsFilterResult::default();
             results.push(match delete(&context, &access, filter).await {
-                Ok(deleted) => DeleteAclsFilterResult::default()
-                    .with_matching_acls(deleted.iter().map(matching).collect()),
-                Err(error) => DeleteAclsFilterResult::default()
-                    .with_error_code(error.code.code())
-                    .with_error_message(error.text()),
+                Ok(deleted) => result.with_matching_acls(deleted.iter().map(matching).collect()),
+                Err(error) => result.with_error_code(error.code.code()).with_error_message(error.text()),
             });
         }
         DeleteAclsResponse::default().with_filter_results(results)
@@ -143,11 +141,10 @@ impl Api for DescribeAclsRequest {
         let codes =
             [self.resource_type_filter, self.pattern_type_filter, self.operation, self.permission_type];
         let allowed = check(&context, &access, Operation::Describe);
+        let response = DescribeAclsResponse::default();
         MaybeFuture::Ready(match allowed.and_then(|()| filter_of(names, codes)) {
-            Ok(filter) => DescribeAclsResponse::default().with_resources(described(&context, &filter)),
-            Err(error) => DescribeAclsResponse::default()
-                .with_error_code(error.code.code())
-                .with_error_message(error.text()),
+            Ok(filter) => response.with_resources(described(&context, &filter)),
+            Err(error) => response.with_error_code(error.code.code()).with_error_message(error.text()),
         })
     }
 }

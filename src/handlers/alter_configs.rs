@@ -9,7 +9,8 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, alter_configs_request, alter_configs_response,
-    incremental_alter_configs_request, incremental_alter_configs_response,
+    incremental_alter_configs_request as incremental_request,
+    incremental_alter_configs_response as incremental_response,
 };
 
 use super::dispatch::access::{Access, Operation};
@@ -65,20 +66,13 @@ impl AsyncApi for IncrementalAlterConfigsRequest {
     const VERSIONS: Versions = 0..=1;
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
-        let altered = altered!(
-            self,
-            context,
-            access,
-            operations,
-            incremental_alter_configs_response::AlterConfigsResourceResponse
-        );
+        let altered =
+            altered!(self, context, access, operations, incremental_response::AlterConfigsResourceResponse);
         IncrementalAlterConfigsResponse::default().with_responses(altered)
     }
 }
 
-fn operations(
-    resource: &incremental_alter_configs_request::AlterConfigsResource,
-) -> Result<ConfigChange, ApiError> {
+fn operations(resource: &incremental_request::AlterConfigsResource) -> Result<ConfigChange, ApiError> {
     let keys = resource.configs.iter().map(|config| {
         let name = config.name.to_string();
         let op = AlterOp::from_code(config.config_operation).ok_or_else(|| {

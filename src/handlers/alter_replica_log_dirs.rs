@@ -37,11 +37,8 @@ impl AsyncApi for AlterReplicaLogDirsRequest {
                         Err(code) => result.with_error_code(code.code()),
                     }
                 });
-                results.push(
-                    AlterReplicaLogDirTopicResult::default()
-                        .with_partitions(partitions.collect())
-                        .with_topic_name(topic.name.clone()),
-                );
+                let result = AlterReplicaLogDirTopicResult::default().with_topic_name(topic.name.clone());
+                results.push(result.with_partitions(partitions.collect()));
             }
         }
         for step in begun {
@@ -68,19 +65,13 @@ fn move_log(
         }
         let image = broker.image();
         let exists = image.topic(topic).is_some_and(|topic| topic.partition(index).is_some());
+        // The codes are those of `ReplicaManager.alterReplicaLogDirs`.
         match error {
-            MoveError::NoLog if !exists => ErrorCode::UnknownTopicOrPartition,
-            error => code_of(&error),
+            MoveError::UnknownDirectory(_) => ErrorCode::LogDirNotFound,
+            MoveError::Offline(_) => ErrorCode::KafkaStorageError,
+            MoveError::Cordoned(_) => ErrorCode::InvalidReplicaAssignment,
+            MoveError::NoLog if exists => ErrorCode::ReplicaNotAvailable,
+            MoveError::NoLog => ErrorCode::UnknownTopicOrPartition,
         }
     })
-}
-
-/// The code for a refused move to another log directory (`ReplicaManager.alterReplicaLogDirs`).
-const fn code_of(error: &MoveError) -> ErrorCode {
-    match error {
-        MoveError::UnknownDirectory(_) => ErrorCode::LogDirNotFound,
-        MoveError::Offline(_) => ErrorCode::KafkaStorageError,
-        MoveError::Cordoned(_) => ErrorCode::InvalidReplicaAssignment,
-        MoveError::NoLog => ErrorCode::ReplicaNotAvailable,
-    }
 }

@@ -23,9 +23,8 @@ impl Api for ApiVersions {
     const VERSIONS: Versions = 0..=5;
 
     fn handle(self, context: RequestContext, _: Access) -> MaybeFuture<Self::Response> {
-        MaybeFuture::Ready(
-            check(&context, &self).map_or_else(ApiVersionsResponse::with_error, |()| describe(&context)),
-        )
+        let described = check(&context, &self).map(|()| describe(&context));
+        MaybeFuture::Ready(described.unwrap_or_else(ApiVersionsResponse::with_error))
     }
 }
 
@@ -52,11 +51,9 @@ fn describe(context: &RequestContext) -> ApiVersionsResponse {
     let supported = FEATURES.iter().filter(|feature| context.version >= 4 || feature.supported.0 > 0);
     let finalized =
         FEATURES.iter().map(|feature| levels(feature, Levels(image.level(feature), image.level(feature))));
+    let apis = REGISTRY.iter().map(|it| ServedApi { key: it.key, min: it.advertised_min, max: it.max });
     ApiVersionsResponse {
-        apis: REGISTRY
-            .iter()
-            .map(|it| ServedApi { key: it.key, min: it.advertised_min, max: it.max })
-            .collect(),
+        apis: apis.collect(),
         supported_features: supported.map(|feature| levels(feature, feature.supported)).collect(),
         // Grows with every change of the cluster's metadata, like Kafka's metadata offset.
         finalized_features_epoch: image.revision,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use futures_util::future::join_all;
-use kafka_protocol::messages::alter_client_quotas_request::{EntryData, OpData};
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::alter_client_quotas_response::{
     EntityData as EntityResult, EntryData as EntryResult,
 };
@@ -16,7 +16,6 @@ use kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse,
 };
-use kafka_protocol::protocol::StrBytes;
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
@@ -55,7 +54,7 @@ async fn alter(
 ) -> EntryResult {
     let altered = async {
         access.cluster(Operation::AlterConfigs)?;
-        let entity = entity_of(entry.entity.iter().map(|part| (&part.entity_type, &part.entity_name)))?;
+        let entity = entity_of(&entry.entity)?;
         if validate_only {
             return changed(&entity, &BTreeMap::new(), &entry.ops).map(drop);
         }
@@ -148,13 +147,11 @@ fn described(entity: &QuotaEntity, quotas: &BTreeMap<String, String>) -> Describ
     DescribedEntry::default().with_entity(parts.collect()).with_values(values.collect())
 }
 
-/// The entity with these parts: Kafka's names with a name, or `None` for the default.
-fn entity_of<'a>(
-    parts: impl Iterator<Item = (&'a StrBytes, &'a Option<StrBytes>)>,
-) -> Result<QuotaEntity, ApiError> {
+/// The entity with these parts: each has one of Kafka's entity types, and a name or `None` for the default.
+fn entity_of(parts: &[EntityData]) -> Result<QuotaEntity, ApiError> {
     let invalid = |message: String| ApiError::invalid(message);
     let mut entity = QuotaEntity::default();
-    for (kind, name) in parts {
+    for EntityData { entity_type: kind, entity_name: name, .. } in parts {
         let part = match kind.as_str() {
             QuotaEntity::USER => &mut entity.user,
             QuotaEntity::CLIENT_ID => &mut entity.client_id,

@@ -108,17 +108,11 @@ async fn create(
 }
 
 fn spec_of(topic: CreatableTopic, who: String, is_one_of_many: bool) -> Result<TopicSpec, ApiError> {
-    let assignment = (!topic.assignments.is_empty()).then(|| {
-        let by_index: BTreeMap<i32, Vec<BrokerId>> = topic
-            .assignments
-            .iter()
-            .map(|one| (one.partition_index, one.broker_ids.iter().map(|id| BrokerId(id.0)).collect()))
-            .collect();
-        by_index
-    });
-    if let Some(by_index) = &assignment
-        && !by_index.keys().copied().eq(0..i32::try_from(topic.assignments.len()).unwrap_or(i32::MAX))
-    {
+    let mut by_index: BTreeMap<i32, Vec<BrokerId>> = BTreeMap::new();
+    for one in &topic.assignments {
+        by_index.insert(one.partition_index, one.broker_ids.iter().map(|id| BrokerId(id.0)).collect());
+    }
+    if !by_index.keys().copied().eq(0..i32::try_from(topic.assignments.len()).unwrap_or(i32::MAX)) {
         return Err(invalid_assignment("partitions must be 0, 1, 2 and so on, each once"));
     }
     let mut configs = BTreeMap::new();
@@ -134,7 +128,7 @@ fn spec_of(topic: CreatableTopic, who: String, is_one_of_many: bool) -> Result<T
         name: topic.name.as_str().to_owned(),
         partitions: (topic.num_partitions != -1).then_some(topic.num_partitions),
         replication_factor: (topic.replication_factor != -1).then(|| i32::from(topic.replication_factor)),
-        assignment: assignment.map(|by_index| by_index.into_values().collect()),
+        assignment: (!by_index.is_empty()).then(|| by_index.into_values().collect()),
         who,
         is_one_of_many,
         configs,
@@ -154,26 +148,19 @@ fn described(context: &RequestContext, access: &Access, created: &NewTopic) -> C
         return result.with_num_partitions(-1).with_replication_factor(-1);
     }
     let image = context.broker.image();
-    let rows =
-        context
-            .broker
-            .cx
-            .config
-            .describe_topic(&created.configs, &context.broker.cx.dynamic(&image), |_| true);
-    let configs = rows
-        .into_iter()
-        .map(|row| {
-            CreatableTopicConfigs::default()
-                .with_name(text(row.name))
-                .with_value(row.value.as_ref().map(text))
-                .with_read_only(row.read_only)
-                .with_config_source(row.source.code())
-                .with_is_sensitive(row.sensitive)
-        })
-        .collect();
+    let dynamic = context.broker.cx.dynamic(&image);
+    let rows = context.broker.cx.config.describe_topic(&created.configs, &dynamic, |_| true);
+    let configs = rows.into_iter().map(|row| {
+        CreatableTopicConfigs::default()
+            .with_name(text(row.name))
+            .with_value(row.value.as_ref().map(text))
+            .with_read_only(row.read_only)
+            .with_config_source(row.source.code())
+            .with_is_sensitive(row.sensitive)
+    });
     let replicas = created.assignment.first().map_or(0, Vec::len);
     result
         .with_num_partitions(i32::try_from(created.assignment.len()).unwrap_or(i32::MAX))
         .with_replication_factor(i16::try_from(replicas).unwrap_or(i16::MAX))
-        .with_configs(Some(configs))
+        .with_configs(Some(configs.collect()))
 }

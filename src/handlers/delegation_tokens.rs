@@ -54,11 +54,8 @@ impl RequestContext {
         }
         let expires_ms = now_ms.saturating_add(period_ms).min(token.ends_ms);
         let changed = self.broker.auth.set_token_expiry(&token.id, expires_ms, &self.who()).await;
-        if changed.map_err(|error| of_metadata(&error))? {
-            Ok(expires_ms)
-        } else {
-            Err(ErrorCode::DelegationTokenExpired)
-        }
+        let is_changed = changed.map_err(|error| of_metadata(&error))?;
+        if is_changed { Ok(expires_ms) } else { Err(ErrorCode::DelegationTokenExpired) }
     }
 }
 
@@ -75,9 +72,8 @@ impl AsyncApi for CreateDelegationTokenRequest {
     const VERSIONS: Versions = 1..=3;
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
-        create(&context, &access, &self)
-            .await
-            .unwrap_or_else(|code| CreateDelegationTokenResponse::default().with_error_code(code.code()))
+        let created = create(&context, &access, &self).await;
+        created.unwrap_or_else(|code| CreateDelegationTokenResponse::default().with_error_code(code.code()))
     }
 }
 
@@ -185,12 +181,9 @@ fn sees(permissions: &Permissions, token: &DelegationToken) -> bool {
     let user = permissions.principal().name();
     let uses =
         token.owner == *user || token.requester == *user || token.renewers.iter().any(|one| one == user);
+    let owner = || Principal::user(&token.owner);
     uses || permissions.allows(Operation::Describe, ResourceType::DelegationToken, &token.id)
-        || permissions.allows(
-            Operation::DescribeTokens,
-            ResourceType::User,
-            Principal::user(&token.owner).as_str(),
-        )
+        || permissions.allows(Operation::DescribeTokens, ResourceType::User, owner().as_str())
 }
 
 fn tokens(
@@ -208,12 +201,10 @@ fn tokens(
     let tokens = context.broker.auth.tokens().into_iter();
     let tokens = tokens.filter(|token| token.expires_ms > now_ms && is_asked(token));
     let tokens = tokens.filter(|token| access.quietly(|permissions| sees(permissions, token)));
-    Ok(tokens
-        .map(|token| described(&token, DelegationToken::hmac(&token.id, key), context.version))
-        .collect())
+    Ok(tokens.map(|token| described(&token, key, context.version)).collect())
 }
 
-fn described(token: &DelegationToken, hmac: Vec<u8>, version: i16) -> DescribedDelegationToken {
+fn described(token: &DelegationToken, key: &Secret, version: i16) -> DescribedDelegationToken {
     let renewers = token.renewers.iter().map(|renewer| {
         let renewer = DescribedDelegationTokenRenewer::default().with_principal_name(text(renewer));
         renewer.with_principal_type(text(USER))
@@ -225,7 +216,7 @@ fn described(token: &DelegationToken, hmac: Vec<u8>, version: i16) -> DescribedD
         .with_expiry_timestamp(token.expires_ms)
         .with_max_timestamp(token.ends_ms)
         .with_token_id(text(&token.id))
-        .with_hmac(hmac.into())
+        .with_hmac(DelegationToken::hmac(&token.id, key).into())
         .with_renewers(renewers.collect());
     if version < 3 {
         return described;

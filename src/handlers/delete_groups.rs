@@ -14,19 +14,17 @@ impl Api for DeleteGroups {
     const VERSIONS: Versions = 0..=3;
 
     fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
-        let broker = context.broker.clone();
         keep_first(&mut self.groups, Clone::clone);
-        let results = each(self.groups, move |group| {
-            let (broker, access) = (broker.clone(), access.clone());
-            async move {
+        poll_in_order(async move {
+            let results = each(self.groups, |group| async {
                 let deleted = async {
                     access.group(Operation::Delete, &group)?;
-                    broker.coordinators.group.ask(&group, DeleteGroup(group.clone())).await
+                    context.broker.coordinators.group.ask(&group, DeleteGroup(group.clone())).await
                 };
                 let error = deleted.await.unwrap_or_else(|code| code);
                 DeletedGroup { group, error, message: (!error.is_none()).then(|| error.message().to_owned()) }
-            }
-        });
-        poll_in_order(async move { DeleteGroupsResponse { results: results.await, throttle_time_ms: 0 } })
+            });
+            DeleteGroupsResponse { results: results.await, throttle_time_ms: 0 }
+        })
     }
 }

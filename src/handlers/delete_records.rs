@@ -28,28 +28,19 @@ impl AsyncApi for DeleteRecordsRequest {
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let timeout = timeout(self.timeout_ms);
         let topics = self.topics.iter().map(|topic| async {
-            let partitions = topic.partitions.iter();
-            let deleted = partitions
-                .map(|partition| respond(&context.broker, &access, &topic.name, partition, timeout));
+            let deleted = topic.partitions.iter().map(|asked| async {
+                let result =
+                    DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
+                match delete(&context.broker, &access, &topic.name, asked, timeout).await {
+                    Ok(low_watermark) => result.with_low_watermark(low_watermark.get()),
+                    Err(error) => result.with_low_watermark(-1).with_error_code(error.code.code()),
+                }
+            });
             DeleteRecordsTopicResult::default()
                 .with_partitions(join_all(deleted).await)
                 .with_name(topic.name.clone())
         });
         DeleteRecordsResponse::default().with_topics(join_all(topics).await)
-    }
-}
-
-async fn respond(
-    broker: &Broker,
-    access: &Access,
-    topic: &str,
-    asked: &DeleteRecordsPartition,
-    timeout: Duration,
-) -> DeleteRecordsPartitionResult {
-    let result = DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
-    match delete(broker, access, topic, asked, timeout).await {
-        Ok(low_watermark) => result.with_low_watermark(low_watermark.get()),
-        Err(error) => result.with_low_watermark(-1).with_error_code(error.code.code()),
     }
 }
 
@@ -69,10 +60,8 @@ async fn delete(
     partition.check_leader(None)?;
     let log = partition.log();
     if !log.config().cleanup_delete {
-        return Err(ApiError::new(
-            ErrorCode::PolicyViolation,
-            "records of a topic can be deleted only if its cleanup.policy has \"delete\"",
-        ));
+        let message = "records of a topic can be deleted only if its cleanup.policy has \"delete\"";
+        return Err(ApiError::new(ErrorCode::PolicyViolation, message));
     }
     partition.ready_before(tokio::time::Instant::now() + ROLE_TIMEOUT).await?;
     let high_watermark = log.high_watermark();

@@ -20,14 +20,11 @@ impl Api for DescribeClusterRequest {
     const VERSIONS: Versions = 0..=2;
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
+        let response = DescribeClusterResponse::default();
         if context.version >= 1 && self.endpoint_type != ENDPOINT_BROKERS {
-            return MaybeFuture::Ready(
-                DescribeClusterResponse::default()
-                    .with_error_code(ErrorCode::MismatchedEndpointType.code())
-                    .with_error_message(Some(text(
-                        "this is a broker endpoint: there are no controller endpoints",
-                    ))),
-            );
+            let message = text("this is a broker endpoint: there are no controller endpoints");
+            let refused = response.with_error_code(ErrorCode::MismatchedEndpointType.code());
+            return MaybeFuture::Ready(refused.with_error_message(Some(message)));
         }
         let image = context.broker.image();
         let listener = &context.connection.listener;
@@ -46,16 +43,13 @@ impl Api for DescribeClusterRequest {
         } else {
             OPERATIONS_OMITTED
         };
-        MaybeFuture::Ready(
-            DescribeClusterResponse::default()
-                .with_endpoint_type(ENDPOINT_BROKERS)
-                .with_cluster_id(text(&image.cluster_id))
-                .with_controller_id(kafka_protocol::messages::BrokerId(
-                    image.controller.map_or(NONE, |(controller, _)| controller.get()),
-                ))
-                .with_brokers(brokers)
-                .with_cluster_authorized_operations(operations),
-        )
+        let controller = image.controller.map_or(NONE, |(controller, _)| controller.get());
+        let response = response
+            .with_endpoint_type(ENDPOINT_BROKERS)
+            .with_cluster_id(text(&image.cluster_id))
+            .with_controller_id(kafka_protocol::messages::BrokerId(controller))
+            .with_cluster_authorized_operations(operations);
+        MaybeFuture::Ready(response.with_brokers(brokers))
     }
 }
 
@@ -67,11 +61,6 @@ fn broker(
     listener: &str,
 ) -> Option<DescribeClusterBroker> {
     let endpoint = endpoint_of(endpoints, listener)?;
-    Some(
-        DescribeClusterBroker::default()
-            .with_broker_id(broker_id(id))
-            .with_host(text(&endpoint.host))
-            .with_port(i32::from(endpoint.port))
-            .with_rack(rack.map(text)),
-    )
+    let broker = DescribeClusterBroker::default().with_broker_id(broker_id(id)).with_rack(rack.map(text));
+    Some(broker.with_host(text(&endpoint.host)).with_port(i32::from(endpoint.port)))
 }

@@ -25,27 +25,24 @@ impl Api for DescribeGroups {
 
     fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         keep_first(&mut self.groups, Clone::clone);
-        let groups = each(self.groups, move |group| {
-            let (context, access) = (context.clone(), access.clone());
-            async move {
+        let is_asked = self.include_authorized_operations;
+        poll_in_order(async move {
+            let groups = each(self.groups, |group| async {
                 let described = async {
                     access.group(Operation::Describe, &group)?;
                     context.broker.coordinators.group.ask(&group, DescribeClassic(group.clone())).await
                 };
                 let described = described.await;
-                let refused = |error| DescribedGroup { error, group, ..DescribedGroup::default() };
+                let refused = |error| DescribedGroup { error, group, ..Default::default() };
                 let mut described = described.unwrap_or_else(refused);
                 if context.version < 6 && described.error == ErrorCode::GroupIdNotFound {
                     described.error = ErrorCode::None;
                 }
-                let is_asked = self.include_authorized_operations;
                 described.authorized_operations =
                     operations(&access, &described.group, is_asked, described.error);
                 described
-            }
-        });
-        poll_in_order(async move {
-            DescribeGroupsResponse { groups: groups.await, ..DescribeGroupsResponse::default() }
+            });
+            DescribeGroupsResponse { groups: groups.await, ..Default::default() }
         })
     }
 }
@@ -55,20 +52,17 @@ impl Api for ConsumerGroupDescribe {
 
     fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         keep_first(&mut self.groups, Clone::clone);
-        let groups = each(self.groups, move |group| {
-            let (context, access) = (context.clone(), access.clone());
-            async move {
+        let is_asked = self.include_authorized_operations;
+        poll_in_order(async move {
+            let groups = each(self.groups, |group| async {
                 let described = describe_consumer(&context, &access, &group).await;
                 let refused = |error| DescribedConsumerGroup { error, group, ..Default::default() };
                 let mut described = described.unwrap_or_else(refused);
-                let is_asked = self.include_authorized_operations;
                 described.authorized_operations =
                     operations(&access, &described.group, is_asked, described.error);
                 described
-            }
-        });
-        poll_in_order(async move {
-            ConsumerGroupDescribeResponse { groups: groups.await, ..ConsumerGroupDescribeResponse::default() }
+            });
+            ConsumerGroupDescribeResponse { groups: groups.await, ..Default::default() }
         })
     }
 }
@@ -78,22 +72,18 @@ impl Api for ShareGroupDescribe {
 
     fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         keep_first(&mut self.groups, Clone::clone);
-        let groups = each(self.groups, move |group| {
-            let (context, access) = (context.clone(), access.clone());
-            async move {
+        let is_asked = self.include_authorized_operations;
+        poll_in_order(async move {
+            let groups = each(self.groups, |group| async {
                 let described = describe_share(&context, &access, &group).await;
-                let mut described = described.unwrap_or_else(|error| DescribedShareGroup {
-                    error,
-                    group,
-                    ..Default::default()
-                });
-                let is_asked = self.include_authorized_operations;
+                let refused = |error| DescribedShareGroup { error, group, ..Default::default() };
+                let mut described = described.unwrap_or_else(refused);
                 described.authorized_operations =
                     operations(&access, &described.group, is_asked, described.error);
                 described
-            }
-        });
-        poll_in_order(async move { ShareGroupDescribeResponse { groups: groups.await, throttle_time_ms: 0 } })
+            });
+            ShareGroupDescribeResponse { groups: groups.await, ..Default::default() }
+        })
     }
 }
 

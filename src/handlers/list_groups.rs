@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use kafka_protocol::messages::list_groups_response::ListedGroup as WireGroup;
-use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
+use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::dispatch::access::{Access, Operation, ResourceType};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::text;
-use super::dispatch::wire_groups::{group_id, poll_in_order};
+use super::dispatch::wire_groups::poll_in_order;
 use crate::coordinator::group::command::{List, ListedGroup};
 use crate::types::MaybeFuture;
 
@@ -50,7 +50,7 @@ impl Names {
 
 fn line(group: &ListedGroup) -> WireGroup {
     WireGroup::default()
-        .with_group_id(group_id(&group.group))
+        .with_group_id(GroupId(text(&group.group)))
         .with_protocol_type(text(&group.protocol_type))
         .with_group_state(text(group.state.name()))
         .with_group_type(text(group.kind.name()))

@@ -90,24 +90,16 @@ async fn look_up(
         MAX_TIMESTAMP if version >= 7 => by_time(log.max_timestamp_offset(end)).await?,
         timestamp if timestamp >= 0 => by_time(log.offset_for_timestamp(timestamp, end)).await?,
         unknown => {
-            return Err(ApiError::new(
-                ErrorCode::UnsupportedVersion,
-                format!("timestamp {unknown} has no meaning in v{version}"),
-            ));
+            let message = format!("timestamp {unknown} has no meaning in v{version}");
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
         }
     };
     if found.is_none() && is_early {
-        return Err(ApiError::new(
-            not_available(version),
-            "the high watermark is behind the leader epoch's start",
-        ));
+        // Clients before v5 do not support OFFSET_NOT_AVAILABLE (`ListOffsetsHandler`).
+        let code = if version >= 5 { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable };
+        return Err(ApiError::new(code, "the high watermark is behind the leader epoch's start"));
     }
     Ok(found.unwrap_or_default())
-}
-
-/// Clients before v5 do not support OFFSET_NOT_AVAILABLE (`ListOffsetsHandler`).
-const fn not_available(version: i16) -> ErrorCode {
-    if version >= 5 { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable }
 }
 
 fn start_of(partition: &Partition) -> ListedOffset {

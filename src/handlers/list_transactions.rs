@@ -11,7 +11,6 @@ use kafka_protocol::messages::{
     ListTransactionsRequest, ListTransactionsResponse, ProducerId as WireProducerId,
     TransactionalId as WireTransactionalId,
 };
-use kafka_protocol::protocol::StrBytes;
 
 use super::dispatch::access::{Access, Operation, ResourceType};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
@@ -52,7 +51,7 @@ impl Api for ListTransactionsRequest {
             });
             let unknown = self.state_filters.iter().filter(|name| State::named(name).is_none());
             ListTransactionsResponse::default()
-                .with_unknown_state_filters(unknown.cloned().collect::<Vec<StrBytes>>())
+                .with_unknown_state_filters(unknown.cloned().collect())
                 .with_transaction_states(wanted.map(line).collect())
         })
     }
@@ -70,25 +69,20 @@ impl Api for DescribeTransactions {
 
     fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         keep_first(&mut self.ids, Clone::clone);
-        let coordinator = context.broker.coordinators.transaction.clone();
-        let described = self.ids.into_iter().map(move |id| {
-            let (coordinator, access) = (coordinator.clone(), access.clone());
-            async move {
+        poll_in_order(async move {
+            let described = self.ids.into_iter().map(|id| async {
                 let described = async {
                     access.transactional_id(Operation::Describe, &id)?;
-                    let known = coordinator.ask(&id, Describe(id.clone())).await?;
+                    let known =
+                        context.broker.coordinators.transaction.ask(&id, Describe(id.clone())).await?;
                     let mut known = known.ok_or(ErrorCode::TransactionalIdNotFound)?;
                     known.partitions.0.retain(|topic, _| access.sees_topic(topic));
                     Ok(known)
                 };
                 let described = described.await;
                 described.unwrap_or_else(|error| DescribedTransaction { error, id, ..Default::default() })
-            }
-        });
-        let described = join_all(described);
-        poll_in_order(async move {
-            let transactions = described.await;
-            DescribeTransactionsResponse { transactions, ..DescribeTransactionsResponse::default() }
+            });
+            DescribeTransactionsResponse { transactions: join_all(described).await, throttle_time_ms: 0 }
         })
     }
 }

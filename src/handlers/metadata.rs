@@ -201,13 +201,9 @@ impl Query<'_> {
         let died = died.iter().filter(|broker| !image.brokers.contains_key(&broker.id));
         let brokers = image.brokers.values().chain(died).filter_map(|broker| {
             let endpoint = endpoint_of(&broker.endpoints, &context.connection.listener)?;
-            Some(
-                MetadataResponseBroker::default()
-                    .with_node_id(broker_id(broker.id))
-                    .with_host(text(&endpoint.host))
-                    .with_port(i32::from(endpoint.port))
-                    .with_rack(broker.rack.as_ref().map(text)),
-            )
+            let listed = MetadataResponseBroker::default().with_node_id(broker_id(broker.id));
+            let listed = listed.with_host(text(&endpoint.host)).with_port(i32::from(endpoint.port));
+            Some(listed.with_rack(broker.rack.as_ref().map(text)))
         });
         let mut topics: Vec<MetadataResponseTopic> = if self.is_about_all() {
             let topics = image.topics.values().filter(|topic| !topic.deleting);

@@ -29,12 +29,9 @@ impl Api for OffsetFetchRequest {
             groups = vec![Fetch { group, topics, ..Fetch::default() }];
         }
         keep_first(&mut groups, |fetch| fetch.group.clone());
-        let groups = each(groups, move |fetch| {
-            let (broker, access) = (broker.clone(), access.clone());
-            async move { ask(&broker, &access, version, Fetch { require_stable, ..fetch }).await }
-        });
         poll_in_order(async move {
-            let mut groups = groups.await;
+            let ask_group = |fetch: Fetch| ask(&broker, &access, version, Fetch { require_stable, ..fetch });
+            let mut groups = each(groups, ask_group).await;
             if version >= OFFSETS_OF_GROUPS {
                 return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
             }

@@ -20,27 +20,21 @@ impl AsyncApi for OffsetForLeaderEpochRequest {
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let topics = self.topics.iter().map(|topic| async {
-            let partitions = topic.partitions.iter();
-            let asked = partitions.map(|one| respond(&context.broker, &access, &topic.topic, one));
+            let asked = topic.partitions.iter().map(|one| async {
+                let result = EpochEndOffset::default().with_partition(one.partition);
+                let result = result.with_leader_epoch(NONE).with_end_offset(-1);
+                match end_of(&context.broker, &access, &topic.topic, one).await {
+                    Ok(None) => result,
+                    Ok(Some((epoch, end))) => {
+                        result.with_leader_epoch(epoch.get()).with_end_offset(end.get())
+                    }
+                    Err(error) => result.with_error_code(error.code.code()),
+                }
+            });
             let result = OffsetForLeaderTopicResult::default().with_partitions(join_all(asked).await);
             result.with_topic(topic.topic.clone())
         });
         OffsetForLeaderEpochResponse::default().with_topics(join_all(topics).await)
-    }
-}
-
-async fn respond(
-    broker: &Broker,
-    access: &Access,
-    topic: &str,
-    asked: &OffsetForLeaderPartition,
-) -> EpochEndOffset {
-    let result =
-        EpochEndOffset::default().with_partition(asked.partition).with_leader_epoch(NONE).with_end_offset(-1);
-    match end_of(broker, access, topic, asked).await {
-        Ok(None) => result,
-        Ok(Some((epoch, end))) => result.with_leader_epoch(epoch.get()).with_end_offset(end.get()),
-        Err(error) => result.with_error_code(error.code.code()),
     }
 }
 

@@ -217,36 +217,32 @@ fn append_topic(
         if allowed { Ok(topic) } else { Err(internal(&topic)) }
     });
     let refused_batches = &context.connection.refused_batches;
-    let partitions = data
-        .partitions
-        .into_iter()
-        .map(|partition| {
-            let index = partition.index;
-            let batch = partition.records.map(ProducedBatch::from);
-            let sequenced = batch.as_ref().and_then(|batch| SequencedBatch::of(batch.header.as_ref().ok()?));
-            let to = Destination { name: &data.name, id: data.id, index };
-            let outcome = match (error, &topic) {
-                (Some(failure), _) => MaybeFuture::Ready(Err(refused(failure))),
-                (None, Err(failure)) => {
-                    let unknown = failure.code != ErrorCode::InvalidTopicException;
-                    let elsewhere = unknown
-                        .then(|| elsewhere(&context.broker, context.version, &data.name, data.id, index))
-                        .flatten();
-                    MaybeFuture::Ready(Err(elsewhere.map_or_else(|| refused(failure), refused_by_partition)))
-                }
-                (None, Ok(topic)) => {
-                    let begins_at = sequenced.and_then(|batch| refused_batches.comes_before(to, &batch));
-                    let options = AppendOptions { begins_at, ..AppendOptions::default() };
-                    append(context, topic, index, batch, transactional_id, (acks, options))
-                }
-            };
-            if let (Some(batch), MaybeFuture::Ready(outcome)) = (&sequenced, &outcome) {
-                refused_batches.note(to, batch, outcome.is_ok());
+    let partitions = data.partitions.into_iter().map(|partition| {
+        let index = partition.index;
+        let batch = partition.records.map(ProducedBatch::from);
+        let sequenced = batch.as_ref().and_then(|batch| SequencedBatch::of(batch.header.as_ref().ok()?));
+        let to = Destination { name: &data.name, id: data.id, index };
+        let outcome = match (error, &topic) {
+            (Some(failure), _) => MaybeFuture::Ready(Err(refused(failure))),
+            (None, Err(failure)) => {
+                let unknown = failure.code != ErrorCode::InvalidTopicException;
+                let elsewhere = unknown
+                    .then(|| elsewhere(&context.broker, context.version, &data.name, data.id, index))
+                    .flatten();
+                MaybeFuture::Ready(Err(elsewhere.map_or_else(|| refused(failure), refused_by_partition)))
             }
-            PartitionAppend { index, batch: sequenced, outcome }
-        })
-        .collect();
-    TopicAppend { name: data.name, id: data.id, partitions }
+            (None, Ok(topic)) => {
+                let begins_at = sequenced.and_then(|batch| refused_batches.comes_before(to, &batch));
+                let options = AppendOptions { begins_at, ..AppendOptions::default() };
+                append(context, topic, index, batch, transactional_id, (acks, options))
+            }
+        };
+        if let (Some(batch), MaybeFuture::Ready(outcome)) = (&sequenced, &outcome) {
+            refused_batches.note(to, batch, outcome.is_ok());
+        }
+        PartitionAppend { index, batch: sequenced, outcome }
+    });
+    TopicAppend { partitions: partitions.collect(), name: data.name, id: data.id }
 }
 
 fn internal(topic: &Topic) -> ApiError {
@@ -411,20 +407,17 @@ pub fn node_endpoints(context: &RequestContext, leaders: &[BrokerId]) -> Vec<Nod
         return Vec::new();
     }
     let image = context.broker.image();
-    image
-        .brokers
-        .values()
-        .filter(|broker| leaders.contains(&broker.id))
-        .filter_map(|broker| {
-            let endpoint = endpoint_of(&broker.endpoints, &context.connection.listener)?;
-            Some(NodeEndpoint {
-                node_id: broker.id.get(),
-                host: text(&endpoint.host),
-                port: i32::from(endpoint.port),
-                rack: broker.rack.as_ref().map(text),
-            })
+    let named = image.brokers.values().filter(|broker| leaders.contains(&broker.id));
+    let endpoints = named.filter_map(|broker| {
+        let endpoint = endpoint_of(&broker.endpoints, &context.connection.listener)?;
+        Some(NodeEndpoint {
+            node_id: broker.id.get(),
+            host: text(&endpoint.host),
+            port: i32::from(endpoint.port),
+            rack: broker.rack.as_ref().map(text),
         })
-        .collect()
+    });
+    endpoints.collect()
 }
 
 #[cfg(test)]

@@ -96,16 +96,14 @@ fn moving(topic: &TopicImage, wanted: impl Fn(i32) -> bool) -> Option<OngoingTop
     if topic.deleting {
         return None;
     }
-    let partitions: Vec<_> = ongoing(topic)
-        .filter(|(index, _)| wanted(*index))
-        .map(|(index, state)| {
-            OngoingPartitionReassignment::default()
-                .with_partition_index(index)
-                .with_replicas(broker_ids(state.replicas.iter().copied()))
-                .with_adding_replicas(broker_ids(state.adding.iter().copied()))
-                .with_removing_replicas(broker_ids(state.removing.iter().copied()))
-        })
-        .collect();
+    let partitions = ongoing(topic).filter(|(index, _)| wanted(*index)).map(|(index, state)| {
+        OngoingPartitionReassignment::default()
+            .with_partition_index(index)
+            .with_replicas(broker_ids(state.replicas.iter().copied()))
+            .with_adding_replicas(broker_ids(state.adding.iter().copied()))
+            .with_removing_replicas(broker_ids(state.removing.iter().copied()))
+    });
+    let partitions: Vec<_> = partitions.collect();
     (!partitions.is_empty()).then(|| {
         OngoingTopicReassignment::default().with_name(topic_name(&topic.name)).with_partitions(partitions)
     })

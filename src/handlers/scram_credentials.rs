@@ -1,7 +1,7 @@
 //! AlterUserScramCredentials (key 51) and DescribeUserScramCredentials (key 50), both v0 (KIP-554). The client sends the salted password, of
 //! which only a verifier is stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
@@ -110,9 +110,7 @@ impl Api for DescribeUserScramCredentialsRequest {
             all.iter().map(|(user, credentials)| described(user, credentials)).collect()
         } else {
             let twice = repeated(named.iter().map(|user| user.name.as_str()));
-            let mut names: Vec<&str> = named.iter().map(|user| user.name.as_str()).collect();
-            names.sort_unstable();
-            names.dedup();
+            let names: BTreeSet<&str> = named.iter().map(|user| user.name.as_str()).collect();
             let one = |name: &str| {
                 let refused = |code: ErrorCode, why: &str| {
                     let result = DescribeUserScramCredentialsResult::default().with_user(text(name));

@@ -44,9 +44,8 @@ impl RawApi for ShareFetch {
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
         };
         let fetch = |context, access| {
-            MaybeFuture::Pending(Box::pin(
-                async move { share(&context, &access, &request, Some(limits)).await },
-            ))
+            let fetched = async move { share(&context, &access, &request, Some(limits)).await };
+            MaybeFuture::Pending(Box::pin(fetched))
         };
         Ok(handled(context, <Self as Request>::KEY, fetch, |context, responses, pause| {
             Ok(respond(context, responses, pause))
@@ -63,10 +62,8 @@ impl AsyncApi for ShareAcknowledge {
         let responses = match share(&context, &access, &request, None).await {
             Ok(responses) => responses,
             Err(ApiError { code, message }) => {
-                return ShareAcknowledgeResponse {
-                    message: Some(message),
-                    ..ShareAcknowledgeResponse::with_error(code)
-                };
+                let refused = ShareAcknowledgeResponse::with_error(code);
+                return ShareAcknowledgeResponse { message: Some(message), ..refused };
             }
         };
         let node_endpoints = leaders(&context, &responses);
@@ -75,12 +72,8 @@ impl AsyncApi for ShareAcknowledge {
                 (one.acknowledge_error, one.acknowledge_message, one.current_leader);
             (topic, Acknowledged { index, error, message, current_leader })
         });
-        ShareAcknowledgeResponse {
-            lock_ms: responses.lock_ms,
-            topics: by_topic(partitions),
-            node_endpoints,
-            ..Default::default()
-        }
+        let topics = by_topic(partitions);
+        ShareAcknowledgeResponse { lock_ms: responses.lock_ms, topics, node_endpoints, ..Default::default() }
     }
 }
 
@@ -101,17 +94,9 @@ async fn share(
     check(request, limits.is_some())?;
     let permissions = context.permissions();
     let connection = &context.connection.share_sessions;
-    let responses = context
-        .broker
-        .share_groups
-        .share(ShareRequest {
-            id: (group, member),
-            request,
-            limits,
-            permissions: permissions.as_ref(),
-            connection,
-        })
-        .await;
+    let id = (group, member);
+    let checked = ShareRequest { id, request, limits, permissions: permissions.as_ref(), connection };
+    let responses = context.broker.share_groups.share(checked).await;
     let api = if limits.is_some() { "ShareFetch" } else { "ShareAcknowledge" };
     permissions.iter().for_each(|permissions| context.log_denied(api, permissions));
     Ok(responses?)
@@ -146,14 +131,9 @@ fn respond(
     let mut body = match responses {
         Ok(responses) => {
             pause = pause.max(context.count_bytes(Quota::ConsumerBytes, responses.size_bytes));
-            ShareFetchResponse {
-                lock_ms: responses.lock_ms,
-                node_endpoints: leaders(context, &responses),
-                topics: by_topic(
-                    responses.partitions.into_iter().map(|((topic, _), partition)| (topic, partition)),
-                ),
-                ..ShareFetchResponse::default()
-            }
+            let node_endpoints = leaders(context, &responses);
+            let topics = by_topic(responses.partitions.into_iter().map(|((topic, _), one)| (topic, one)));
+            ShareFetchResponse { lock_ms: responses.lock_ms, node_endpoints, topics, ..Default::default() }
         }
         Err(ApiError { code, message }) => {
             ShareFetchResponse { message: Some(message), ..ShareFetchResponse::with_error(code) }

@@ -12,11 +12,9 @@ impl Api for ShareGroupHeartbeat {
 
     fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         if let Err(error) = check_share_groups(&context) {
-            let refused = Self::Response::with_error(error.code);
-            return MaybeFuture::Ready(ConsumerGroupHeartbeatResponse {
-                message: Some(error.message),
-                ..refused
-            });
+            let mut refused = ConsumerGroupHeartbeatResponse::with_error(error.code);
+            refused.message = Some(error.message);
+            return MaybeFuture::Ready(refused);
         }
         let mut topics = self.topic_names.iter().flatten();
         let sees_topics = topics.try_for_each(|topic| access.topic(Operation::Describe, topic));

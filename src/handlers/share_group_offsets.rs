@@ -31,15 +31,12 @@ impl AsyncApi for DescribeShareGroupOffsets {
 
     async fn handle(mut self, context: RequestContext, access: Access) -> Self::Response {
         keep_first(&mut self.groups, |asked| asked.group.clone());
-        let groups = each(self.groups, |asked| {
-            let (context, access) = (context.clone(), access.clone());
-            async move {
-                let of_group = OffsetsOfGroup { group: asked.group.clone(), ..OffsetsOfGroup::default() };
-                match describe(&context, &access, asked).await {
-                    Ok(topics) => OffsetsOfGroup { topics, ..of_group },
-                    Err(ApiError { code, message }) => {
-                        OffsetsOfGroup { error: code, message: Some(message), ..of_group }
-                    }
+        let groups = each(self.groups, |asked| async {
+            let of_group = OffsetsOfGroup { group: asked.group.clone(), ..OffsetsOfGroup::default() };
+            match describe(&context, &access, asked).await {
+                Ok(topics) => OffsetsOfGroup { topics, ..of_group },
+                Err(ApiError { code, message }) => {
+                    OffsetsOfGroup { error: code, message: Some(message), ..of_group }
                 }
             }
         });
@@ -171,12 +168,8 @@ async fn alter(
         });
         topics.push(AlteredTopic { name, id: id.unwrap_or(TopicId::ZERO), partitions: partitions.collect() });
     }
-    context
-        .broker
-        .coordinators
-        .group
-        .ask(&request.group, AlterStartOffsets { group: request.group.clone(), offsets })
-        .await??;
+    let alteration = AlterStartOffsets { group: request.group.clone(), offsets };
+    context.broker.coordinators.group.ask(&request.group, alteration).await??;
     Ok(topics)
 }
 
@@ -194,12 +187,10 @@ async fn delete(
     let topics = request.topics.into_iter().zip(ids).map(|(topic, id)| {
         let (error, message) = match id {
             Ok(id) if deleted.contains(&id) => (ErrorCode::None, None),
-            Ok(_) => (
-                ErrorCode::UnknownTopicOrPartition,
-                Some("the group has no offsets in this topic".to_owned()),
-            ),
+            Ok(_) => (ErrorCode::UnknownTopicOrPartition, Some("the group has no offsets in this topic")),
             Err(error) => (error, None),
         };
+        let message = message.map(str::to_owned);
         DeletedTopic { name: topic.name, id: id.unwrap_or(TopicId::ZERO), error, message }
     });
     Ok(topics.collect())

@@ -74,10 +74,9 @@ fn respond<Q: StateRequest>(context: RequestContext, group: Arc<str>, mut topics
             keep_first(&mut requests, Q::index);
             let replies = match allowed {
                 Ok(()) => {
-                    let asked: Vec<_> = requests
-                        .iter()
-                        .map(|one| one.ask(&context.broker.coordinators.share, &group, topic))
-                        .collect();
+                    let coordinator = &context.broker.coordinators.share;
+                    let asked: Vec<_> =
+                        requests.iter().map(|one| one.ask(coordinator, &group, topic)).collect();
                     join_all(asked).await
                 }
                 Err(error) => requests.iter().map(|one| one.refused(error)).collect(),

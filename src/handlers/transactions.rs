@@ -45,14 +45,12 @@ impl Api for InitProducerId {
     const VERSIONS: Versions = 0..=5;
 
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
+        let may_write =
+            || access.may(|permissions| permissions.allows_some(Operation::Write, ResourceType::Topic));
         let allowed = match &self.id {
             Some(id) => access.transactional_id(Operation::Write, id),
             // Whoever may write to a topic may also do it with an idempotent producer.
-            None if access
-                .may(|permissions| permissions.allows_some(Operation::Write, ResourceType::Topic)) =>
-            {
-                Ok(())
-            }
+            None if may_write() => Ok(()),
             None => access.cluster(Operation::IdempotentWrite),
         };
         if let Err(code) = allowed {
@@ -171,8 +169,7 @@ impl Api for AddOffsetsToTxn {
         let added = context.broker.coordinators.transaction.ask(&id, add);
         poll_in_order(async move {
             let code = added.await.unwrap_or_else(|code| code);
-            let error = known_error(code, version, KNOWS_FENCED);
-            AddOffsetsToTxnResponse::with_error(error)
+            AddOffsetsToTxnResponse::with_error(known_error(code, version, KNOWS_FENCED))
         })
     }
 }
@@ -190,10 +187,7 @@ impl Api for EndTxn {
             let ask = |fresh| broker.coordinators.transaction.ask(&self.id, EndTxn { fresh, ..self.clone() });
             match ended(&broker, ask).await {
                 Ok(producer) => EndTxnResponse { producer, ..EndTxnResponse::default() },
-                Err(code) => {
-                    let error = known_error(code, version, KNOWS_FENCED);
-                    EndTxnResponse::with_error(error)
-                }
+                Err(code) => EndTxnResponse::with_error(known_error(code, version, KNOWS_FENCED)),
             }
         })
     }

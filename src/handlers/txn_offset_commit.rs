@@ -112,9 +112,7 @@ fn ordinary(request: TxnOffsetCommit) -> OffsetCommit {
 }
 
 fn transactional(response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
-    let topics = response
-        .topics
-        .into_iter()
-        .map(|CommittedTopic { name, id, partitions }| TxnCommittedTopic { name, id, partitions });
-    TxnOffsetCommitResponse { topics: topics.collect(), ..TxnOffsetCommitResponse::default() }
+    let convert = |CommittedTopic { name, id, partitions }| TxnCommittedTopic { name, id, partitions };
+    let topics = response.topics.into_iter().map(convert).collect();
+    TxnOffsetCommitResponse { topics, ..TxnOffsetCommitResponse::default() }
 }

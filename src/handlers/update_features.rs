@@ -25,9 +25,8 @@ impl AsyncApi for UpdateFeaturesRequest {
             Ok(()) if context.version >= 2 => response,
             Ok(()) => {
                 let names = self.feature_updates.into_iter().map(|update| update.feature);
-                response.with_results(
-                    names.map(|name| UpdatableFeatureResult::default().with_feature(name)).collect(),
-                )
+                let results = names.map(|name| UpdatableFeatureResult::default().with_feature(name));
+                response.with_results(results.collect())
             }
             Err(error) => response.with_error_code(error.code.code()).with_error_message(error.text()),
         }

@@ -42,17 +42,13 @@ async fn write(broker: &Broker, marker: &TxnMarker, is_allowed: bool) -> (i64, P
     let end = EndTransaction::from(marker);
     let topics = marker.partitions.topics().map(|(topic, indexes)| async move {
         let written = indexes.iter().map(|index| async move {
-            let error = if is_allowed {
-                let written = broker.transactions.write_marker(topic, *index, end).await;
-                written.map_or_else(
-                    |cause| {
-                        debug!(%topic, index, error = %cause, "a marker is refused");
-                        cause.code
-                    },
-                    |()| ErrorCode::None,
-                )
-            } else {
+            let error = if !is_allowed {
                 ErrorCode::ClusterAuthorizationFailed
+            } else if let Err(cause) = broker.transactions.write_marker(topic, *index, end).await {
+                debug!(%topic, index, error = %cause, "a marker is refused");
+                cause.code
+            } else {
+                ErrorCode::None
             };
             PartitionError { index: *index, error }
         });

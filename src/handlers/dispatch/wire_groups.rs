@@ -1,17 +1,14 @@
 //! Conversions between the protocol's types and the coordinator's, shared by the handlers of groups.
 
-use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::Arc;
 
 use futures_util::future::FutureExt;
 use futures_util::stream::{self, StreamExt};
-use kafka_protocol::messages::GroupId;
 use kafka_protocol::protocol::StrBytes;
 
 use super::access::{Access, ResourceType};
 use super::endpoint::RequestContext;
-use super::wire::{GROUP_OPERATIONS, OPERATIONS_OMITTED, text};
+use super::wire::{GROUP_OPERATIONS, OPERATIONS_OMITTED};
 use crate::broker::errors::ApiError;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::group::shard::GroupShard;
@@ -22,15 +19,6 @@ use crate::types::{MaybeFuture, TopicId, random};
 
 /// Groups of one request that are handled at a time. Limits the memory of a request that names a million.
 const CONCURRENT_GROUPS: usize = 64;
-
-fn name(text: &str) -> Name {
-    Arc::from(text)
-}
-
-/// Converts a group id to the codec's type.
-pub fn group_id(name: &str) -> GroupId {
-    GroupId(text(name))
-}
 
 /// First version of OffsetCommit and OffsetFetch with topic ids instead of names.
 pub const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
@@ -47,30 +35,26 @@ pub fn identify<'i>(image: &'i ClusterImage, name: &mut Name, id: &mut TopicId) 
 
 /// `client.id` of the request; empty if the client sent none.
 pub fn client_id(context: &RequestContext) -> Name {
-    name(context.client_id.as_ref().map_or("", StrBytes::as_str))
+    Name::from(context.client_id.as_ref().map_or("", StrBytes::as_str))
 }
 
 /// Address of the client in Java's format: `/127.0.0.1`, `/0:0:0:0:0:0:0:1`.
 pub fn client_host(context: &RequestContext) -> Name {
     match context.connection.peer.ip().to_canonical() {
-        IpAddr::V4(ip) => name(&format!("/{ip}")),
-        IpAddr::V6(ip) => name(&java_form(ip)),
+        IpAddr::V4(ip) => format!("/{ip}").into(),
+        IpAddr::V6(ip) => java_form(ip).into(),
     }
 }
 
 fn java_form(ip: Ipv6Addr) -> String {
-    let mut form = String::from("/");
-    for (place, part) in ip.segments().into_iter().enumerate() {
-        let colon = if place == 0 { "" } else { ":" };
-        write!(form, "{colon}{part:x}").expect("a String takes all that is written");
-    }
-    form
+    let parts = ip.segments().map(|part| format!("{part:x}"));
+    format!("/{}", parts.join(":"))
 }
 
 /// Generates the id of a member that has none: `<group.instance.id or client.id>-<uuid>` (`ClassicGroup.generateMemberId`).
 pub fn fresh_member(context: &RequestContext, instance: Option<&str>) -> Name {
     let stem = instance.or(context.client_id.as_deref()).unwrap_or_default();
-    name(&format!("{stem}-{}", random::uuid()))
+    format!("{stem}-{}", random::uuid()).into()
 }
 
 /// Returns the authorized operations of a group, if they are requested and the group has no error.
@@ -107,7 +91,7 @@ pub fn ask_coordinator<Q: IntoCommand<GroupShard, Response: Send>>(
     poll_in_order(async move { asked.await.unwrap_or_else(refused) })
 }
 
-/// Polls `answer` once now, so that the coordinator gets the requests of a connection in order. If it must wait, the response follows
+/// Polls `response` once now, so that the coordinator gets the requests of a connection in order. If it must wait, the response follows
 /// later.
 pub fn poll_in_order<R: Send + 'static>(
     response: impl Future<Output = R> + Send + 'static,
