@@ -1,6 +1,5 @@
 //! Starts the metadata module: registers the broker, and runs the two threads.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,7 +22,6 @@ use super::session::Session;
 use super::session::register::Registrar;
 use super::session::supervisor::Supervisor;
 use super::watch::Feed;
-use super::watch::cell::ImageCell;
 use crate::types::BrokerId;
 
 /// The minimum timeout for loading the first image. A longer start timeout applies to it too.
@@ -40,7 +38,7 @@ impl Metadata {
         let context = EtcdContext {
             connector: Connector::new(options.connection.clone())?,
             keys: options.keys(),
-            cell: Arc::new(ImageCell::new()),
+            cell: Arc::default(),
             session: Arc::new(session),
             counters: Arc::default(),
             key_locks: Arc::default(),

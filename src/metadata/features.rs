@@ -115,16 +115,7 @@ pub fn newest() -> BTreeMap<String, i16> {
 impl ClusterValue {
     /// A new cluster, with the newest level of every feature.
     pub fn new(cluster_id: String, created_ms: i64) -> Self {
-        let mut value = Self {
-            cluster_id,
-            layout: 0,
-            features: BTreeMap::new(),
-            created_ms,
-            restore_generation: 0,
-            restored_revision: 0,
-            raft_lead: None,
-            history: Vec::new(),
-        };
+        let mut value = Self { cluster_id, created_ms, ..Self::default() };
         value.finalize(newest());
         value
     }
@@ -152,17 +143,14 @@ impl ClusterValue {
 
 /// Checks that this version can run in a cluster with these finalized levels.
 pub fn check_finalized(levels: &BTreeMap<String, i16>) -> Result<(), MetadataError> {
-    let unsupported = levels.iter().find_map(|(name, level)| {
+    for (name, &finalized) in levels {
         // Level 0 is a cluster without the feature.
         let supported = find(name).map_or(Levels(0, 0), |feature| feature.supported);
-        (!supported.contains(*level)).then_some((name, *level, supported))
-    });
-    match unsupported {
-        Some((name, finalized, supported)) => {
-            Err(MetadataError::UnsupportedFeature { feature: name.clone(), finalized, supported })
+        if !supported.contains(finalized) {
+            return Err(MetadataError::UnsupportedFeature { feature: name.clone(), finalized, supported });
         }
-        None => Ok(()),
     }
+    Ok(())
 }
 
 /// Finds a topic whose partitions begin with a leader epoch that versions without [`STRAY_LOGS`] do not read.

@@ -1,6 +1,5 @@
 //! The broker's access to the cluster's metadata.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -106,15 +106,8 @@ impl StoredCluster {
 
     /// Changes from `revision` on.
     pub async fn watch(&self, revision: i64) -> Result<EntryStream, MetadataError> {
-        let from = self.keys.prefix().as_bytes().to_vec();
-        let to = prefix_end(&from);
-        let stream = self.connector.watch(from, to, revision).await?;
-        let (requests, responses) = stream.split();
-        Ok(EntryStream {
-            _requests: requests,
-            responses: Responses::new(responses, 0),
-            keys: self.keys.clone(),
-        })
+        let (requests, stream) = self.connector.watch(&self.keys, revision).await?.split();
+        Ok(EntryStream { _requests: requests, responses: Responses::new(stream, 0), keys: self.keys.clone() })
     }
 }
 

@@ -8,7 +8,7 @@ use std::fmt::Display;
 
 use crate::metadata::features::FEATURES;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
-use crate::metadata::keys::{Key, Setting};
+use crate::metadata::keys::{Key, Setting, Undo};
 use crate::security::authorizer::{AclEntry, Permission, ResourcePattern};
 use crate::types::{TopicId, TopicName};
 
@@ -137,6 +137,7 @@ impl States<'_> {
     fn of_topic(&self, id: TopicId) -> Option<Difference> {
         let (was, is) = (self.before.topic_by_id(id), self.after.topic_by_id(id));
         let name = &self.before.topics.get(&id).or(self.after.topics.get(&id))?.name;
+        let undo_ends_earlier = |was: &Undo| self.after.undo(id).is_none_or(|is| is.until_ms < was.until_ms);
         let (what, harm) = match (was, is) {
             (Some(was), None) => (
                 format!("vanishes (partitions: {}); its logs are kept as strays", was.partitions.len()),
@@ -151,12 +152,7 @@ impl States<'_> {
             (None, None) if self.before.undo(id).is_some() && !self.after.topics.contains_key(&id) => {
                 ("is no longer listed as deleted; its logs are kept as strays".to_owned(), None)
             }
-            (None, None)
-                if self
-                    .before
-                    .undo(id)
-                    .is_some_and(|was| self.after.undo(id).is_none_or(|is| is.until_ms < was.until_ms)) =>
-            {
+            (None, None) if self.before.undo(id).is_some_and(undo_ends_earlier) => {
                 ("was deleted again since; it keeps its later time for an undelete".to_owned(), None)
             }
             _ => return None,

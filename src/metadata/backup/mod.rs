@@ -22,9 +22,9 @@ use super::error::MetadataError;
 use super::features;
 use super::image::apply::{self, Change, KeyEvent};
 use super::image::{ClusterImage, ConfigEntity};
-use super::keys::first_after_rollback;
 use super::keys::{
     BrokerLastValue, ClusterValue, ConfigValue, Key, Keys, Position, ProducerIdsValue, Record,
+    first_after_rollback,
 };
 use crate::types::{BrokerId, LeaderEpoch, Millis, checksum};
 
@@ -93,15 +93,10 @@ impl Backup {
         let mut backup = Self::empty(image.cluster_id.to_string(), revision, taken_ms);
         for event in entries {
             let key = keys.parse(&event.key).ok();
-            let name = event
-                .key
-                .strip_prefix(keys.prefix().as_bytes())
-                .and_then(|name| std::str::from_utf8(name).ok());
+            let name = event.key.strip_prefix(keys.prefix().as_bytes());
+            let name = name.and_then(|name| std::str::from_utf8(name).ok());
             let (Change::Put { value, .. }, Some(name)) = (&event.change, name) else { continue };
-            if matches!(
-                key,
-                Some(Key::BrokerLive(_) | Key::Candidate(_) | Key::BrokerIntact(_) | Key::Held(_))
-            ) {
+            if let Some(Key::BrokerLive(_) | Key::Candidate(_) | Key::BrokerIntact(_) | Key::Held(_)) = key {
                 continue;
             }
             let value = serde_json::from_slice(value).map_err(|error| MetadataError::Unreadable {
@@ -189,10 +184,8 @@ impl Backup {
                 self.put(&Key::TopicById(topic.id), value);
             }
         }
-        self.put(
-            &Key::ProducerIds,
-            ProducerIdsValue { next: image.producer_ids_next.max(first_after_rollback(now)) },
-        );
+        let next = image.producer_ids_next.max(first_after_rollback(now));
+        self.put(&Key::ProducerIds, ProducerIdsValue { next });
     }
 
     /// Replaces broker epochs, which are revisions of another etcd: a replica has lost data since its epoch (0), or it has not (1).
@@ -270,15 +263,12 @@ impl Backup {
     pub fn image(&self) -> ClusterImage {
         // A key without a revision may be as new as the backup. A partition's revision is its epoch, which must not seem newer than it was.
         let unknown = |name: &str| if name.starts_with("partitions/") { 1 } else { self.revision.max(1) };
-        let entries: Vec<KeyEvent> = self
-            .entries
-            .iter()
-            .map(|(name, value)| KeyEvent {
-                key: format!("/{name}").into_bytes(),
-                mod_revision: self.revisions.get(name).copied().unwrap_or_else(|| unknown(name)),
-                change: Change::Put { value: value.get().as_bytes().to_vec(), create_revision: 1 },
-            })
-            .collect();
+        let entries = self.entries.iter().map(|(name, value)| KeyEvent {
+            key: format!("/{name}").into_bytes(),
+            mod_revision: self.revisions.get(name).copied().unwrap_or_else(|| unknown(name)),
+            change: Change::Put { value: value.get().as_bytes().to_vec(), create_revision: 1 },
+        });
+        let entries: Vec<KeyEvent> = entries.collect();
         apply::from_snapshot(&relative(), &entries, self.revision.max(1)).image
     }
 
@@ -306,11 +296,8 @@ impl Backup {
         self.entries.retain(|name, _| newer.contains(name));
         let mut above = self.image();
         // These are not known to be newer.
-        above.revisions = above
-            .revisions
-            .into_iter()
-            .filter(|(key, _)| self.revisions.contains_key(&name_of(key)))
-            .collect();
+        let known = above.revisions.into_iter().filter(|(key, _)| self.revisions.contains_key(&name_of(key)));
+        above.revisions = known.collect();
         above
     }
 
@@ -319,9 +306,8 @@ impl Backup {
         let Key::Partition(topic, index) = key else { return false };
         let stored =
             self.entries.get(name).and_then(|stored| serde_json::from_str::<Epoch>(stored.get()).ok());
-        stored
-            .zip(image.partition(*topic, *index))
-            .is_some_and(|(stored, now)| stored.leader_epoch > now.leader_epoch)
+        let now = image.partition(*topic, *index);
+        stored.zip(now).is_some_and(|(stored, now)| stored.leader_epoch > now.leader_epoch)
     }
 
     /// Encodes the file.

@@ -102,10 +102,6 @@ where
         return Ok(Decision::Unchanged);
     }
     let is_empty = wanted == T::default() && record.unknown.is_empty();
-    let (txn, bytes) = (GuardedTxn::new(key.to_string()), now.bytes(key));
-    Ok(Decision::Write(if is_empty {
-        txn.delete(bytes)
-    } else {
-        txn.put(bytes, record.with(wanted).encode())
-    }))
+    let value = (!is_empty).then(|| record.with(wanted).encode());
+    Ok(Decision::Write(GuardedTxn::new(key.to_string()).set(now.bytes(key), value)))
 }

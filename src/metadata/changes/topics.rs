@@ -92,11 +92,9 @@ impl Metadata {
     pub async fn note_topic_kept(&self, topic: TopicId) -> Result<i64, MetadataError> {
         let me = self.broker_id();
         self.edit_deletion(topic, move |value| {
-            value
-                .undo
-                .iter_mut()
-                .filter(|undo| !undo.kept_by.contains(&me))
-                .for_each(|undo| undo.kept_by.push(me));
+            if let Some(undo) = value.undo.as_mut().filter(|undo| !undo.kept_by.contains(&me)) {
+                undo.kept_by.push(me);
+            }
         })
         .await
     }
@@ -209,10 +207,8 @@ impl NewTopic {
         }
         let revision = now.image.topics.get(&self.id).map(|deleted| deleted.mod_revision);
         if self.replaces_revision > 0 && revision != Some(self.replaces_revision) {
-            return Err(MetadataError::Invalid {
-                what,
-                why: "it was permanently deleted or undeleted meanwhile".to_owned(),
-            });
+            let why = "it was permanently deleted or undeleted meanwhile".to_owned();
+            return Err(MetadataError::Invalid { what, why });
         }
         if self.adopts_logs_from.is_some() {
             now.image.check_level(STRAY_LOGS, &what)?;
@@ -293,17 +289,11 @@ pub(super) fn delete(
     record.value.deleting = true;
     record.value.remaining = holders(&now.image, topic, &record.value);
     if let Some(kept) = kept {
-        let Some(last) = now
-            .image
-            .topics
-            .get(&topic)
-            .filter(|last| last.partitions.len() == record.value.assignment.len())
-        else {
+        let last = now.image.topics.get(&topic);
+        let Some(last) = last.filter(|last| last.partitions.len() == record.value.assignment.len()) else {
             // This image lacks new partitions.
-            return Ok(Decision::Wait(MetadataError::Conflict {
-                what: format!("topic {name}"),
-                attempts: 1,
-            }));
+            let what = format!("topic {name}");
+            return Ok(Decision::Wait(MetadataError::Conflict { what, attempts: 1 }));
         };
         record.value.assignment =
             last.partitions.iter().map(|partition| partition.replicas.clone()).collect();
@@ -321,19 +311,13 @@ pub(super) fn delete(
 }
 
 fn undo(image: &ClusterImage, topic: &TopicImage, kept: Range<Millis>) -> Undo {
+    let configs = image.config(&ConfigEntity::Topic(topic.name.clone()));
+    let leader_epochs = topic.partitions.iter().map(|partition| partition.leader_epoch);
     Undo {
         deleted_ms: kept.start,
         until_ms: kept.end,
-        configs: image
-            .config(&ConfigEntity::Topic(topic.name.clone()))
-            .map(|own| own.as_ref().clone())
-            .unwrap_or_default(),
-        leader_epoch: topic
-            .partitions
-            .iter()
-            .map(|partition| partition.leader_epoch)
-            .max()
-            .unwrap_or_default(),
+        configs: configs.map(|own| own.as_ref().clone()).unwrap_or_default(),
+        leader_epoch: leader_epochs.max().unwrap_or_default(),
         kept_by: Vec::new(),
         isrs: isrs(image, topic),
     }

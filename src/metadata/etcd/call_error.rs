@@ -1,5 +1,6 @@
 //! Classifies failed calls to etcd: the error is transient, an operator must act, or the request is invalid.
 
+use std::io;
 use std::time::Duration;
 
 use etcd_client::Error;
@@ -116,31 +117,22 @@ impl From<CallError> for MetadataError {
     }
 }
 
+/// The causes of a status, the innermost one last.
+fn causes(status: &Status) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(std::error::Error::source(status), |&error| error.source())
+}
+
 /// Whether no connection was established, so that the request was not sent.
 fn connect_failed(status: &Status) -> bool {
-    let mut source = std::error::Error::source(status);
-    while let Some(error) = source {
-        if error.is::<tonic::ConnectError>()
-            || error
-                .downcast_ref::<std::io::Error>()
-                .is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
-        {
-            return true;
-        }
-        source = error.source();
-    }
-    false
+    let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+    causes(status).any(|error| {
+        error.is::<tonic::ConnectError>() || error.downcast_ref::<io::Error>().is_some_and(is_refused)
+    })
 }
 
 /// The status with its innermost cause, e.g. `connection refused`, which the message of the status omits.
 fn explain(status: &Status) -> String {
-    let mut innermost = None;
-    let mut source = std::error::Error::source(status);
-    while let Some(error) = source {
-        innermost = Some(error.to_string());
-        source = error.source();
-    }
-    match innermost {
+    match causes(status).last().map(|cause| cause.to_string()) {
         Some(cause) if !status.message().contains(&cause) => format!("{}: {cause}", status.message()),
         _ => status.message().to_owned(),
     }

@@ -3,7 +3,6 @@
 //! The defaults of the client crate are unsuitable: without keep-alive and timeouts a frozen server is never detected,
 //! and responses above 4 MiB are refused.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use parking_lot::Mutex;
 use super::call_error::{AUTH_DISABLED, AUTH_REQUIRED, CallError};
 use super::{channel, tls};
 use crate::metadata::error::MetadataError;
-use crate::metadata::keys::prefix_end;
+use crate::metadata::keys::{Keys, prefix_end};
 use crate::metadata::options::ConnectionOptions;
 use crate::metadata::txn::{GuardedTxn, Outcome, Stored};
 use crate::net;
@@ -266,28 +265,23 @@ impl Connector {
         txn.check()?;
         let what = txn.what.clone();
         let request = txn.into_request();
-        let answer = self
-            .call(|client: Client| {
-                let request = request.clone();
-                let mut client = client.kv_client().max_decoding_message_size(DECODED_BYTES_MAX);
-                async move { client.txn(request).await }
-            })
-            .await;
-        match answer {
+        let answer = self.call(|client: Client| {
+            let request = request.clone();
+            let mut client = client.kv_client().max_decoding_message_size(DECODED_BYTES_MAX);
+            async move { client.txn(request).await }
+        });
+        match answer.await {
             Ok(answer) => {
                 let revision = answer.header().map_or(0, etcd_client::ResponseHeader::revision);
                 if answer.succeeded() {
                     return Ok(Outcome::Applied { revision });
                 }
-                let found = answer
-                    .op_responses()
-                    .iter()
-                    .filter_map(|response| match response {
-                        etcd_client::TxnOpResponse::Get(get) => Some(get.kvs().iter().map(Stored::from)),
-                        _ => None,
-                    })
-                    .flatten()
-                    .collect();
+                let mut found = Vec::new();
+                for response in answer.op_responses() {
+                    if let etcd_client::TxnOpResponse::Get(get) = response {
+                        found.extend(get.kvs().iter().map(Stored::from));
+                    }
+                }
                 Ok(Outcome::Rejected { revision, found })
             }
             Err(CallError::Transient { why, changed_nothing: false }) => Ok(Outcome::Unknown { why }),
@@ -330,10 +324,11 @@ impl Connector {
         .await
     }
 
-    /// Opens a watch on all keys in `[from, to)`, starting with the events of `revision`.
-    pub async fn watch(&self, from: Vec<u8>, to: Vec<u8>, revision: i64) -> Result<WatchStream, CallError> {
+    /// Opens a watch on all keys of a cluster, starting with the events of `revision`.
+    pub async fn watch(&self, keys: &Keys, revision: i64) -> Result<WatchStream, CallError> {
+        let from = keys.prefix().as_bytes().to_vec();
         let options = WatchOptions::new()
-            .with_range(to)
+            .with_range(prefix_end(&from))
             .with_start_revision(revision)
             .with_progress_notify()
             .with_fragment();

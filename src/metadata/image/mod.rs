@@ -168,6 +168,10 @@ impl ClusterImage {
         self.topics.get(&topic)?.partition(index)
     }
 
+    fn partition_mut(&mut self, topic: TopicId, index: i32) -> Option<&mut Arc<PartitionImage>> {
+        Arc::make_mut(self.topics.get_mut(&topic)?).partitions.get_mut(usize::try_from(index).ok()?)
+    }
+
     /// Every partition with its topic and its index, except those of topics that are being deleted.
     pub fn partitions(&self) -> impl Iterator<Item = (&TopicImage, i32, &PartitionImage)> {
         let topics = self.topics.values().filter(|topic| !topic.deleting);
@@ -238,10 +242,7 @@ impl ClusterImage {
         for (topic, index, state) in
             restored.partitions().filter(|(topic, _, state)| is_led(&restored, topic, state))
         {
-            let partitions = self.topics.get_mut(&topic.id).map(|topic| &mut Arc::make_mut(topic).partitions);
-            if let Some(slot) =
-                partitions.and_then(|partitions| partitions.get_mut(usize::try_from(index).ok()?))
-            {
+            if let Some(slot) = self.partition_mut(topic.id, index) {
                 *slot = Arc::new(PartitionImage { leader: None, ..state.clone() });
             }
         }

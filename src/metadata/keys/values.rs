@@ -87,7 +87,7 @@ impl fmt::Display for Levels {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterValue {
     /// The cluster's id in Kafka's base64 form.
     pub cluster_id: String,

@@ -74,11 +74,8 @@ fn held_values(
                 };
                 if is_reserved(&topic.name) && !fresh.topic_names.contains_key(&topic.name) {
                     let what = vec![format!("{what}, and it begins again, empty")];
-                    let value = HeldValue {
-                        what,
-                        keeps_name_free: true,
-                        ..unchanged(Setting::Config(BTreeMap::new()))
-                    };
+                    let empty = unchanged(Setting::Config(BTreeMap::new()));
+                    let value = HeldValue { what, keeps_name_free: true, ..empty };
                     held.insert(Key::Config(ConfigEntity::Topic(topic.name.clone())), value);
                 }
             }

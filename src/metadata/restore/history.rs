@@ -100,10 +100,8 @@ pub fn contradiction(
         let lost = "lacks the last `ketcd meta restore`, which this node has seen".to_owned();
         return Some(MetadataError::ChangeRolledBack { lost });
     }
-    let lost = match snapshot_end
-        .map(|end| Fork::of_snapshot(end, known))
-        .or_else(|| Fork::in_history(known, fresh))
-    {
+    let of_snapshot = snapshot_end.map(|end| Fork::of_snapshot(end, known));
+    let lost = match of_snapshot.or_else(|| Fork::in_history(known, fresh)) {
         Some(fork) => fork.lost(known, fresh, &TopicDefaults::new()),
         None => with_older_revisions(known, fresh),
     };

@@ -59,6 +59,7 @@ pub struct Directories {
 }
 
 /// The state that the supervisor maintains, readable from every thread.
+#[derive(Default)]
 pub(super) struct Session {
     clock: Clock,
     broker: OnceLock<BrokerId>,
@@ -101,25 +102,10 @@ impl Session {
     pub fn new(clock: Clock, registration: BrokerImage, data_may_be_lost: bool) -> Self {
         Self {
             clock,
-            broker: OnceLock::new(),
-            epoch: AtomicI64::new(0),
-            lease: AtomicI64::new(0),
-            candidacy: AtomicI64::new(0),
-            deadline_ms: AtomicU64::new(0),
             lost_epoch: AtomicI64::new(-1),
-            outage: Mutex::new(None),
-            outage_total_ms: AtomicU64::new(0),
-            refusal: Mutex::new(None),
-            refused: AtomicBool::new(false),
-            refusals: Notify::new(),
             data_may_be_lost: AtomicBool::new(data_may_be_lost),
-            after_restore: AtomicBool::new(false),
-            graceful: AtomicBool::new(false),
             registration: Mutex::new(registration),
-            last_registration: AtomicBool::new(false),
-            registrations: watch::Sender::new(BrokerEpoch(0)),
-            newest_image: Mutex::default(),
-            wake: Notify::new(),
+            ..Self::default()
         }
     }
 

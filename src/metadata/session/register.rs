@@ -244,10 +244,8 @@ impl Registrar {
     ) -> Result<Option<MetadataError>, MetadataError> {
         let all = load(&self.connector, &self.keys).await?;
         let copy = detection::copy_in(&self.options.state_dir);
-        let (revisions, seen) = (
-            all.entries.iter().map(|entry| entry.mod_revision),
-            copy.as_ref().map_or(0, |copy| copy.revision),
-        );
+        let revisions = all.entries.iter().map(|entry| entry.mod_revision);
+        let seen = copy.as_ref().map_or(0, |copy| copy.revision);
         signs.snapshot_end = signs.lead.map_or(0, |lead| lead.snapshot_end(revisions, seen));
         let fresh = from_snapshot(&self.keys, &all.entries, all.revision).image;
         Ok(copy.and_then(|copy| {
@@ -267,11 +265,8 @@ impl Registrar {
         if let Some(id) = self.node_id {
             return Ok(id);
         }
-        let registration = &self.options.registration;
-        let value = Record::new(AutoIdValue {
-            incarnation: registration.incarnation,
-            host: registration.host.clone(),
-        });
+        let BrokerImage { incarnation, host, .. } = &self.options.registration;
+        let value = Record::new(AutoIdValue { incarnation: *incarnation, host: host.clone() });
         let id = |number| BrokerId(i32::try_from(number).unwrap_or(i32::MAX));
         let take = |number| shapes::take_node_id(&self.keys, id(number), &value);
         let family = self.keys.family(&Key::BrokerAutoId(BrokerId(0)));

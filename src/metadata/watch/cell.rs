@@ -14,6 +14,7 @@ use crate::metadata::image::ClusterImage;
 /// How long a reader waits for a revision before the feed requests the server's progress.
 const NUDGE_AFTER: Duration = Duration::from_millis(100);
 
+#[derive(Default)]
 pub struct ImageCell {
     current: ArcSwap<ClusterImage>,
     sender: watch::Sender<Arc<ClusterImage>>,
@@ -26,17 +27,6 @@ pub struct ImageCell {
 }
 
 impl ImageCell {
-    pub fn new() -> Self {
-        let empty = Arc::new(ClusterImage::default());
-        Self {
-            current: ArcSwap::new(Arc::clone(&empty)),
-            sender: watch::Sender::new(empty),
-            nudge: Notify::new(),
-            confirmed: AtomicI64::new(0),
-            last_error: Mutex::new(None),
-        }
-    }
-
     pub fn image(&self) -> Arc<ClusterImage> {
         self.current.load_full()
     }

@@ -34,7 +34,7 @@ use super::context::EtcdContext;
 use super::etcd::call_error::CallError;
 use super::image::ClusterImage;
 use super::image::apply::{Anomaly, Applied, KeyEvent, Loading, apply};
-use super::keys::{Key, prefix_end};
+use super::keys::Key;
 use super::options::MetadataOptions;
 use super::restore::detection::{self, RestoreSigns};
 use super::restore::history;
@@ -159,10 +159,8 @@ impl Feed {
             };
             // This broker may have written to the restored etcd already, at a revision that it has seen before.
             let snapshot_end = lead.map_or(0, |lead| lead.snapshot_end(revisions.revisions(), 0));
-            if self
-                .follow_restore(&known, &image, RestoreSigns { revision: image.revision, lead, snapshot_end })
-                .await?
-            {
+            let signs = RestoreSigns { revision: image.revision, lead, snapshot_end };
+            if self.follow_restore(&known, &image, signs).await? {
                 continue;
             }
             if self.context.session.is_refused() {
@@ -221,10 +219,8 @@ impl Feed {
 
     /// Watches from the revision of the image until the stream ends.
     async fn follow(&mut self) -> End {
-        let from = self.context.keys.prefix().as_bytes().to_vec();
-        let to = prefix_end(&from);
         let start = self.context.cell.image().events_revision + 1;
-        match self.context.connector.watch(from, to, start).await {
+        match self.context.connector.watch(&self.context.keys, start).await {
             // The stream may have ended because etcd was restored, and the changes that it lacks now are no events.
             Ok(stream) => match self.has_been_restored().await {
                 Ok(true) => End::Reload("etcd was restored from a backup"),
@@ -370,9 +366,8 @@ impl Feed {
                     self.unreadable(&format!("{key} at revision {mod_revision}: {error}"));
                 }
                 Anomaly::OrphanPartition { topic, partition } => {
-                    self.unreadable(&format!(
-                        "record of partition {partition} of topic {topic}, which has none"
-                    ));
+                    let what = format!("record of partition {partition} of topic {topic}, which has none");
+                    self.unreadable(&what);
                 }
             }
         }

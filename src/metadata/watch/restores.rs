@@ -11,8 +11,7 @@ use crate::metadata::etcd::call_error::CallError;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::image::apply::from_later_snapshot;
 use crate::metadata::image::compare::differences;
-use crate::metadata::keys::UNFINISHED;
-use crate::metadata::keys::{ClusterValue, Key};
+use crate::metadata::keys::{ClusterValue, Key, UNFINISHED};
 use crate::metadata::restore::detection::{RaftLead, RestoreSigns, STALE_READS_MAX};
 use crate::metadata::restore::held;
 use crate::metadata::restore::history::{Fork, contradiction};
@@ -62,11 +61,8 @@ impl Feed {
             }
             false => signs.next(cluster),
         };
-        self.context
-            .connector
-            .change_cluster(&self.context.keys, next)
-            .await
-            .map_err(|error| error.to_string())
+        let changed = self.context.connector.change_cluster(&self.context.keys, next).await;
+        changed.map_err(|error| error.to_string())
     }
 
     /// Whether etcd was restored from a backup since the last full read, or since its cluster's record got the lead `stored`. After an earlier
@@ -135,11 +131,9 @@ impl Feed {
             return Ok(());
         }
         let (connector, keys) = (&self.context.connector, &self.context.keys);
-        let why = match load::load_at(connector, keys, known.revision).await {
-            Ok(then) => match differences(
-                &from_later_snapshot(keys, known, &then.entries, known.revision).image,
-                known,
-            ) {
+        let then = load::load_at(connector, keys, known.revision).await;
+        let why = match then.map(|then| from_later_snapshot(keys, known, &then.entries, known.revision)) {
+            Ok(then) => match differences(&then.image, known) {
                 0 => return Ok(()),
                 found => format!("its history differs in {found} entries"),
             },

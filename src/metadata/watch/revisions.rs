@@ -53,12 +53,12 @@ impl KeyRevisions {
     }
 }
 
-/// How many keys differ between the ledger and etcd. The watch must go on meanwhile.
+/// How many keys differ between `revisions` and etcd. The watch must go on meanwhile.
 pub(super) async fn differences(
     context: &EtcdContext,
     revisions: &Mutex<KeyRevisions>,
 ) -> Result<usize, MetadataError> {
-    // The watch may have lost its last events: then only a progress notification takes the ledger beyond them.
+    // The watch may have lost its last events: then only a progress notification takes `revisions` beyond them.
     let (_, present) = context.connector.read(context.keys.bytes(&Key::Cluster)).await?;
     context.cell.wait_for_confirmed(present, CATCH_UP).await?;
     let mut expected = revisions.lock().clone();

@@ -11,7 +11,6 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use super::Feed;
-use super::cell::ImageCell;
 use super::responses::End;
 use crate::embedded_etcd::{EmbeddedEtcd, EmbeddedOptions};
 use crate::metadata::context::EtcdContext;
@@ -60,7 +59,7 @@ impl Fixture {
         let context = EtcdContext {
             connector: Connector::new(options.connection.clone()).unwrap(),
             keys: options.keys(),
-            cell: Arc::new(ImageCell::new()),
+            cell: Arc::default(),
             session: Arc::new(Session::new(options.clock.clone(), options.registration.clone(), false)),
             counters: Arc::default(),
             key_locks: Arc::default(),

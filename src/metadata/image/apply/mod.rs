@@ -1,6 +1,6 @@
 //! Applies etcd events to a cluster image. Pure: the same events on the same image give the same image.
 //!
-//! An unreadable value does not stop the application: it becomes a [`Anomaly`], which the caller counts and logs. It must not delete records or
+//! An unreadable value does not stop the application: it becomes an [`Anomaly`], which the caller counts and logs. It must not delete records or
 //! grant access: the last readable value stays, and where ACLs never were readable, everything is denied.
 
 #[cfg(test)]
@@ -131,11 +131,8 @@ pub fn apply(keys: &Keys, image: &ClusterImage, events: &[KeyEvent], progress: i
     let last = events.iter().map(|event| event.mod_revision).max().unwrap_or(0);
     parsed.into_iter().for_each(|(key, event)| builder.change(key, event.mod_revision, &event.change));
     let events_revision = image.events_revision.max(last);
-    builder.finish(
-        events_revision,
-        image.revision.max(events_revision).max(progress),
-        image.restored_revision,
-    )
+    let revision = image.revision.max(events_revision).max(progress);
+    builder.finish(events_revision, revision, image.restored_revision)
 }
 
 /// Sort order within one revision: topics before partitions.
@@ -271,12 +268,8 @@ impl Builder<'_> {
         }
         self.image.revision = revision;
         self.image.events_revision = events_revision;
-        self.image.controller = self
-            .image
-            .candidates
-            .values()
-            .min_by_key(|candidate| candidate.epoch)
-            .map(|candidate| (candidate.broker, candidate.epoch));
+        let first = self.image.candidates.values().min_by_key(|candidate| candidate.epoch);
+        self.image.controller = first.map(|candidate| (candidate.broker, candidate.epoch));
         Applied { image: self.image, anomalies: self.anomalies }
     }
 
@@ -439,20 +432,16 @@ impl Builder<'_> {
             Err(error) => {
                 // The last readable state is outdated and the new one is unreadable: the partition has no leader.
                 let last = self.known.and_then(|known| known.partition(topic, partition)).unwrap_or(present);
-                let last = last.as_ref().clone();
-                self.set_partition(
-                    topic,
-                    partition,
-                    PartitionImage {
-                        leader: None,
-                        isr: Vec::new(),
-                        elr: Vec::new(),
-                        last_known_leader: None,
-                        why: format!("unreadable record: {error}"),
-                        partition_epoch,
-                        ..last
-                    },
-                );
+                let without_leader = PartitionImage {
+                    leader: None,
+                    isr: Vec::new(),
+                    elr: Vec::new(),
+                    last_known_leader: None,
+                    why: format!("unreadable record: {error}"),
+                    partition_epoch,
+                    ..last.as_ref().clone()
+                };
+                self.set_partition(topic, partition, without_leader);
                 Err(error)
             }
         }
@@ -468,10 +457,7 @@ impl Builder<'_> {
 
     fn set_partition(&mut self, topic: TopicId, partition: i32, state: PartitionImage) {
         let state = self.shared(topic, state);
-        let partitions = self.image.topics.get_mut(&topic).map(|topic| &mut Arc::make_mut(topic).partitions);
-        if let Some(slot) =
-            partitions.and_then(|partitions| partitions.get_mut(usize::try_from(partition).ok()?))
-        {
+        if let Some(slot) = self.image.partition_mut(topic, partition) {
             *slot = state;
         }
     }
