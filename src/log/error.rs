@@ -5,11 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::protocol::records::batch::BatchError;
-use crate::types::LeaderEpoch;
-use crate::types::Millis;
-use crate::types::Offset;
-use crate::types::ProducerEpoch;
-use crate::types::ProducerId;
+use crate::types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId};
 
 /// Why a log cannot be used. Cheap to clone, because every waiting request gets a copy.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -60,7 +56,7 @@ impl Unusable {
     }
 }
 
-/// An I/O error of a log's files before [`LogDir::classify`](super::dirs::log_dir::Home::classify) has decided what it means, or the decision.
+/// An I/O error of a log's files before [`LogDir::classify`](super::log_dir::LogDir::classify) has decided what it means, or the decision.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FileError {
     #[error(transparent)]

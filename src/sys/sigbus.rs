@@ -26,13 +26,13 @@ thread_local! {
 pub fn install() -> io::Result<()> {
     let handler: extern "C" fn(libc::c_int, *mut libc::siginfo_t, *mut libc::c_void) = handle;
     // SAFETY: the structure is plain data for which zero is valid; the handler only makes system calls that are async-signal-safe.
-    let answer = unsafe {
+    let status = unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = handler as libc::sighandler_t;
         action.sa_flags = libc::SA_ONSTACK | libc::SA_SIGINFO;
         libc::sigaction(libc::SIGBUS, &raw const action, std::ptr::null_mut())
     };
-    if answer == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Copies `bytes` to `at` in a shared map of a file, which begins at `start` and has `length` bytes. Returns `false` if the file cannot take

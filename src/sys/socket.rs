@@ -11,9 +11,9 @@ pub fn limit_unsent(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
     let length = libc::socklen_t::try_from(size_of::<u32>()).unwrap_or_default();
     let (option, value) = (libc::TCP_NOTSENT_LOWAT, std::ptr::from_ref(&bytes).cast());
     // SAFETY: the descriptor is borrowed and open; the value is a u32 that lives during the call, and `length` is its size.
-    let answer =
+    let status =
         unsafe { libc::setsockopt(socket.as_fd().as_raw_fd(), libc::IPPROTO_TCP, option, value, length) };
-    if answer == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Shuts down all connections that this process has accepted at one of the addresses `listening`, also those whose threads are blocked.

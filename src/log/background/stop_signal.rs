@@ -1,11 +1,9 @@
 //! How the background threads of the logs pause, and learn that they must end.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::Condvar;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 #[derive(Debug, Default)]
 pub(in crate::log) struct Stop {

@@ -4,17 +4,15 @@
 
 use std::collections::HashMap;
 
+use super::offset_map::OffsetMap;
+use super::transactions::CleanedTransactions;
 use crate::protocol::codec::varint;
 use crate::protocol::records;
-use crate::protocol::records::RecordView;
 use crate::protocol::records::batch::BatchHeader;
-use crate::protocol::records::compression;
 use crate::protocol::records::compression::Codec;
 use crate::protocol::records::marker::Marker;
+use crate::protocol::records::{RecordView, compression};
 use crate::types::Millis;
-
-use crate::log::cleaner::offset_map::OffsetMap;
-use crate::log::cleaner::transactions::CleanedTransactions;
 
 const ATTRIBUTE_CODEC: i16 = 0x07;
 const ATTRIBUTE_DELETE_HORIZON: i16 = 0x40;

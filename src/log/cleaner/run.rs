@@ -21,7 +21,7 @@ use crate::log::format::names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
-use crate::log::partition_log::recovery::swap::{self, DeleteWhen};
+use crate::log::partition_log::recovery::swap;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::segment::Segment;
 use crate::protocol::records;
@@ -45,7 +45,7 @@ pub struct Cleaned {
     pub elapsed: Duration,
 }
 
-/// Cleans `log` as `verdict` describes. Waits for the disk, and for the log's writer.
+/// Cleans `log` as `plan` describes. Waits for the disk, and for the log's writer.
 pub fn clean(
     log: &Arc<Log>,
     plan: &CleaningPlan,
@@ -79,6 +79,15 @@ struct Run<'a> {
     control: &'a Control,
     topic: Arc<TopicConfig>,
     pace: &'a IoThrottle<'a>,
+}
+
+/// When the files of replaced segments are removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DeleteWhen {
+    /// After `file.delete.delay.ms`.
+    Later,
+    /// After the swap, because the disk is short of space.
+    Now,
 }
 
 /// What was done with one map of keys.
@@ -165,8 +174,7 @@ impl Run<'_> {
             transactions: CleanedTransactions::new(&aborted),
             has_left_records: from > dirty.start || self.aborts_after(dirty.end)?,
         };
-        let replaced =
-            if self.log.log_dir().is_full() { DeleteWhen::RemovedNow } else { DeleteWhen::RemovedLater };
+        let replaced = if self.log.log_dir().is_full() { DeleteWhen::Now } else { DeleteWhen::Later };
         // The loop owns the segments: the disk gets the space of a replaced one back only when its map is dropped.
         for group in self.groups(sources) {
             let bytes = group.iter().map(|segment| u64::from(segment.size_bytes())).sum();
@@ -191,7 +199,7 @@ impl Run<'_> {
         let mut from_its_start = filter.clone();
         let Some(kept_bytes) = self.kept_bytes(&segment, filter)? else { return Ok(()) };
         if space::has_room(&self.log.log_dir(), kept_bytes)? {
-            return self.clean_group(&[segment], newest, &mut from_its_start, DeleteWhen::RemovedNow);
+            return self.clean_group(&[segment], newest, &mut from_its_start, DeleteWhen::Now);
         }
         filter.has_left_records = true;
         Ok(())
@@ -333,7 +341,7 @@ impl Run<'_> {
                         return Err(Stopped::Aborted);
                     }
                     swap::swap(log, state, &sources, &finished)?;
-                    if replaced == DeleteWhen::RemovedNow {
+                    if replaced == DeleteWhen::Now {
                         swap::remove_replaced(log, &sources);
                     }
                     Ok(())

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Stopped;
 use super::threads::Control;
+use crate::log::error::Unusable;
 use crate::log::format::names::SegmentFile;
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
@@ -128,7 +129,7 @@ impl Source {
         pace: &IoThrottle<'_>,
         mut each: impl FnMut(u32, &BatchHeader, &[u8]) -> Result<bool, Stopped>,
     ) -> Result<(), Stopped> {
-        let io = |error| Stopped::Unusable(crate::log::error::Unusable::Io(Arc::new(error)));
+        let io = |error| Stopped::Unusable(Unusable::Io(Arc::new(error)));
         let (mut position, mut present) = (0u32, 0usize);
         let size = self.end_position as usize;
         while position < self.end_position {

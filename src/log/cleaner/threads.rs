@@ -49,11 +49,11 @@ pub struct Control {
     /// When to try logs again whose cleaning failed, e.g. because the disk was full, on [`crate::types::Clock::elapsed_ms`]. Bound: logs that
     /// exist.
     postponed: Mutex<HashMap<TopicPartition, (Weak<Log>, Millis)>>,
-    /// Verdicts about logs that were closed since. Bound: logs that exist.
+    /// Plans for logs that were closed since. Bound: logs that exist.
     last_checks: Mutex<HashMap<TopicPartition, LastCheck>>,
 }
 
-/// The inputs of a verdict about a closed log: while they are the same, opening the log would give the same verdict.
+/// The inputs of the plan for a closed log: while they are the same, opening the log would give the same plan.
 #[derive(Debug, Clone)]
 struct LastCheck {
     topic: Arc<TopicConfig>,
@@ -291,7 +291,7 @@ impl Control {
         self.uncleanable.lock().insert((log.partition().clone(), log.topic_id()), Arc::downgrade(bad));
     }
 
-    /// Decides whether a log needs cleaning. Opens a closed log only if the verdict may have changed.
+    /// Decides whether a log needs cleaning. Opens a closed log only if the plan may have changed.
     fn plan(&self, log: &Arc<Log>, is_disk_full: bool, now: Millis) -> Option<CleaningPlan> {
         let topic = log.config();
         let (log_start, log_end) = (log.log_start_offset().get(), log.log_end_offset().get());

@@ -1,8 +1,6 @@
 //! Aborted transactions and their markers during compaction (Kafka's `CleanedTransactionMetadata`).
 
-use std::collections::BTreeMap;
-use std::collections::HashSet;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use crate::log::AbortedTransaction;
 use crate::protocol::records::batch::BatchHeader;

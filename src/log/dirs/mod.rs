@@ -113,7 +113,7 @@ pub struct DirectoryInfo {
 }
 
 impl LogDirs {
-    /// Locks and reads the directories, and starts the housekeeping thread. A directory with an I/O error is skipped if
+    /// Locks and reads the directories, and starts the housekeeping threads. A directory with an I/O error is skipped if
     /// another one works. A directory that is in use or belongs to another broker is an error.
     ///
     /// After a clean stop this reads one file per directory, not one per log. Blocks on the disk.
@@ -381,8 +381,8 @@ impl LogDirs {
         }
     }
 
-    /// Marks the log of a partition that existed before the start as [`Unusable::EndMissing`], if its files were in a directory that was
-    /// replaced or removed. Returns whether they were.
+    /// Marks the log of a partition that existed before the start as [`EndMissing`](super::Unusable::EndMissing), if its files were in a
+    /// directory that was replaced or removed. Returns whether they were.
     pub fn misses_files(&self, log: &Log) -> bool {
         (log.log_dir().lost.logs || self.shared.lacks_directory) && log.misses_files()
     }

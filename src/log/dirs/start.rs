@@ -1,4 +1,4 @@
-//! Reads the log directories at the start of a broker.
+//! Reads the log directories at the start of a broker, and gives the logs found there to their topics.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;

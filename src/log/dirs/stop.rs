@@ -1,4 +1,4 @@
-//! Clean shutdown of the log directories (rule B1), and recording of I/O errors (rule B2).
+//! Clean shutdown of the log directories (rule B1), and the run markers, which record I/O errors and possible losses (rule B2).
 
 use std::io;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::log::format::clean_shutdown::{LogEnd, LogEnds};
 use crate::log::log_dir::LogDir;
 use crate::log::log_dir::identity::{self, NO_IO_ERRORS, PossibleLoss, RunMarker, newest_incarnations};
 use crate::log::partition_log::Log;
-use crate::types::BrokerEpoch;
 use crate::types::mutation::{Mutation, mutated};
+use crate::types::{BrokerEpoch, ids};
 
 impl LogDirs {
     /// To be called if a start ends before the broker has registered: the clean stop before it counts again. Otherwise a start without etcd
@@ -181,7 +181,7 @@ impl LogDirsInner {
                 .filter(|log| Arc::ptr_eq(&log.log_dir, log_dir))
                 .filter_map(|log| log.end.clone());
             let ends = LogEnds {
-                directory_id: crate::types::ids::encode_uuid(log_dir.directory_id),
+                directory_id: ids::encode_uuid(log_dir.directory_id),
                 broker_epoch,
                 logs: mine()
                     .filter_map(|(_, end)| end.as_ref().ok().cloned().flatten())

@@ -7,9 +7,7 @@ use std::fmt::Write;
 
 use uuid::Uuid;
 
-use crate::types::TopicId;
-use crate::types::TopicPartition;
-use crate::types::ids;
+use crate::types::{TopicId, TopicPartition, ids};
 
 /// Version line of Kafka's checkpoint files (`CheckpointFile`).
 const VERSION: &str = "0";

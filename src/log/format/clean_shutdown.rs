@@ -5,13 +5,9 @@
 //!
 //! Format: a line `ketcd-log-ends 1 <crc-32c of the rest, 8 hex digits>`, then JSON.
 
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::types::TopicId;
-use crate::types::TopicPartition;
-use crate::types::checksum;
-use crate::types::ids;
+use crate::types::{TopicId, TopicPartition, checksum, ids};
 
 const TITLE: &str = "ketcd-log-ends 1";
 

@@ -4,9 +4,7 @@
 //! that batch. Time index: 12 bytes per entry: a timestamp, and the relative offset of the last record of the batch that raised the
 //! segment's largest timestamp to it. The active segment keeps both in memory; they are written when it is rolled or closed.
 
-use bytes::Buf as _;
-use bytes::BufMut as _;
-use bytes::Bytes;
+use bytes::{Buf as _, BufMut as _, Bytes};
 
 use crate::log::format::names::SegmentFile;
 use crate::sys::Volume;

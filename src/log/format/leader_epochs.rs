@@ -1,7 +1,6 @@
 //! The start offsets of leader epochs in a log (`LeaderEpochFileCache`), needed for truncation by epoch (rule F2).
 
-use crate::types::LeaderEpoch;
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 
 /// The epochs with records in the log, and those that its leader began, ascending in epoch and start offset. Usually a few entries.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]

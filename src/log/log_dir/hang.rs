@@ -103,7 +103,7 @@ impl Detector {
     }
 }
 
-/// Updates the state of a directory.
+/// Updates the state of a directory by one tick. Returns whether its disk has just begun to hang.
 pub(in crate::log) fn begins_to_hang(log_dir: &LogDir, detector: &mut Detector) -> bool {
     let (call, ticks) = log_dir.volume.pending().tick().map_or(("", 0), |call| (call.name, call.ticks));
     let hang = detector.tick(ticks).map(|left| match ticks >= detector.limit {

@@ -1,4 +1,4 @@
-//! One open log directory: its volume, its health, and the state that its logs share.
+//! One open log directory: its volume, its health, and the state that its logs share. Also the options of directories and logs.
 
 pub(super) mod hang;
 pub(super) mod identity;

@@ -1,4 +1,4 @@
-//! The logs that exist on the disk, and their topic ids.
+//! The logs that exist on the disk, and the files with their topic ids and leader epochs.
 
 use std::io;
 use std::sync::Arc;
@@ -53,7 +53,8 @@ pub(in crate::log) fn read_epochs(volume: &Volume, directory: &str) -> io::Resul
     Ok(bytes.and_then(|bytes| checkpoint::decode_epochs(&bytes)))
 }
 
-pub(in crate::log) fn write_topic_id(volume: &Volume, directory: &str, id: TopicId) -> std::io::Result<()> {
+/// Writes the topic id to a partition's directory. Waits for the disk.
+pub(in crate::log) fn write_topic_id(volume: &Volume, directory: &str, id: TopicId) -> io::Result<()> {
     let path = format!("{directory}/{PARTITION_METADATA}");
     volume.write_atomically(&path, checkpoint::encode_partition_metadata(id).as_bytes())
 }

@@ -197,8 +197,8 @@ impl Moves {
                         (copy, done)
                     };
                     // This runs as `Work::Check` because it waits long for the disk, and other logs must not wait for it.
-                    let answer = one.log.run_and_wait(Work::Check, work, &self.stop);
-                    let Some((same, done)) = answer else { return Err(Stopped::Cancelled) };
+                    let switched = one.log.run_and_wait(Work::Check, work, &self.stop);
+                    let Some((same, done)) = switched else { return Err(Stopped::Cancelled) };
                     copy = same;
                     done
                 }

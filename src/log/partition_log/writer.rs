@@ -300,7 +300,7 @@ impl Writer {
 pub(super) fn write_indexes(log: &Log, segment: &Segment) -> std::io::Result<()> {
     let directory = log.directory();
     let volume = &log.log_dir().volume;
-    if let Some(bytes) = segment.with_index(crate::log::format::index::OffsetIndex::encode) {
+    if let Some(bytes) = segment.with_index(index::OffsetIndex::encode) {
         volume.write_unless_full(&SegmentFile::Index.path(&directory, segment.base_offset()), &bytes)?;
     }
     let times = index::encode_times(&segment.times());

@@ -61,7 +61,7 @@ pub(in crate::log) struct WriterQueue {
 
 impl std::fmt::Debug for WriterQueue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Slot").field("waiting", &self.waiting.len()).finish_non_exhaustive()
+        f.debug_struct("WriterQueue").field("waiting", &self.waiting.len()).finish_non_exhaustive()
     }
 }
 
@@ -221,7 +221,7 @@ impl Log {
         self.enqueue(kind, move |log, state| drop(sender.send(work(log, state))));
         loop {
             match receiver.recv_timeout(POLL_INTERVAL) {
-                Ok(answer) => return Some(answer),
+                Ok(result) => return Some(result),
                 Err(RecvTimeoutError::Timeout) if !stop.is_set() => {}
                 Err(_) => return None,
             }

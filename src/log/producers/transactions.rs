@@ -5,8 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Buf as _;
-use bytes::BufMut as _;
+use bytes::{Buf as _, BufMut as _};
 
 /// How a batch changes the transaction of its producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

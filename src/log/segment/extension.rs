@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::log::segment::Segment;
+use super::Segment;
 
 /// The smallest extension, in bytes: an idle partition gets no more.
 const STEP_MIN: u32 = 16 << 10;

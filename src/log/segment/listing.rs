@@ -2,11 +2,11 @@
 
 use std::io;
 
-use crate::log::format::names::{DELETED_SUFFIX, SegmentFile};
+use crate::log::format::names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
 use crate::sys::Volume;
 
 /// Suffixes of files that an interrupted operation left behind.
-const LEFT_BEHIND: [&str; 4] = [DELETED_SUFFIX, ".cleaned", ".swap", ".tmp"];
+const LEFT_BEHIND: [&str; 4] = [DELETED_SUFFIX, CLEANED_SUFFIX, SWAP_SUFFIX, ".tmp"];
 
 /// The files of a partition's directory.
 #[derive(Debug, Clone, Default)]

@@ -5,6 +5,7 @@ pub(super) mod listing;
 pub(super) mod scan;
 pub(super) mod verified_ranges;
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -75,9 +76,9 @@ pub(super) enum BlockingIo {
     /// The segment must be opened.
     Segment(Arc<Segment>),
     /// These bytes of the map must be read into memory.
-    Pages(Arc<Segment>, std::ops::Range<u32>),
+    Pages(Arc<Segment>, Range<u32>),
     /// These batches must be checked, because this process did not write them recently.
-    Check(Arc<Segment>, std::ops::Range<u32>),
+    Check(Arc<Segment>, Range<u32>),
     Failed(ReadError),
 }
 
@@ -178,13 +179,13 @@ impl Segment {
     }
 
     /// Whether the batches in `range` may be read: appended by this process to the active segment, or checked.
-    pub fn is_checked(&self, range: &std::ops::Range<u32>) -> bool {
+    pub fn is_checked(&self, range: &Range<u32>) -> bool {
         let end = range.end.min(self.written_from.load(Ordering::Relaxed));
         range.start >= end || self.checked.lock().contains(&(range.start..end))
     }
 
     /// Marks the batches in `range` as checked.
-    pub fn note_checked(&self, range: std::ops::Range<u32>) {
+    pub fn note_checked(&self, range: Range<u32>) {
         self.checked.lock().add(range);
     }
 
@@ -232,7 +233,7 @@ impl Segment {
         *self.sealed.lock()
     }
 
-    /// Calls `look` with the index, if it is loaded.
+    /// Calls `read` with the index, if it is loaded.
     pub fn with_index<T>(&self, read: impl FnOnce(&OffsetIndex) -> T) -> Option<T> {
         self.index.read().as_ref().map(read)
     }
@@ -252,7 +253,7 @@ impl Segment {
         *self.aborted.lock() = transactions;
     }
 
-    /// Calls `look` with the aborted transactions, if they are loaded.
+    /// Calls `read` with the aborted transactions, if they are loaded.
     pub fn with_aborted<T>(&self, read: impl FnOnce(&[AbortedTransaction]) -> T) -> Option<T> {
         self.aborted.lock().as_deref().map(read)
     }
@@ -315,7 +316,7 @@ impl Segment {
     }
 
     /// Returns [`BlockingIo::Pages`] if `range` is not in memory.
-    pub fn probe(self: &Arc<Self>, map: &Map, range: std::ops::Range<u32>) -> Result<(), BlockingIo> {
+    pub fn probe(self: &Arc<Self>, map: &Map, range: Range<u32>) -> Result<(), BlockingIo> {
         if self.is_hot(range.start) || map.is_resident(range.start as usize..range.end as usize) {
             return Ok(());
         }

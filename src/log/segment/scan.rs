@@ -2,15 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::protocol::records::batch::BatchHeader;
-use crate::sys::Map;
-use crate::sys::Volume;
-use crate::types::LeaderEpoch;
-use crate::types::Millis;
-
-use crate::log::format::index::OffsetEntry;
-use crate::log::format::index::TimeEntry;
+use crate::log::format::index::{OffsetEntry, TimeEntry};
 use crate::log::format::names::SegmentFile;
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use crate::sys::{Map, Volume};
+use crate::types::{LeaderEpoch, Millis};
 
 /// Bytes read ahead at a time.
 const STRIDE_BYTES: usize = 4 << 20;
@@ -132,6 +128,32 @@ pub(in crate::log) struct Scan {
     pub stopped_by: Option<String>,
 }
 
+impl Scan {
+    pub const fn of_empty(base_offset: i64) -> Self {
+        Self {
+            end: SegmentEnd::of_empty(base_offset),
+            epoch: LeaderEpoch(-1),
+            index: Vec::new(),
+            times: Vec::new(),
+            stopped_by: None,
+        }
+    }
+
+    /// Adds the next batch to the indexes and moves the end.
+    pub fn add(&mut self, header: &BatchHeader, interval_bytes: u32) {
+        if let Some((entry, time)) = self.end.add(header, interval_bytes) {
+            self.index.push(entry);
+            self.times.extend(time);
+        }
+        self.epoch = LeaderEpoch(header.partition_leader_epoch);
+    }
+
+    /// Adds the time index entry for the largest timestamp.
+    pub fn finish_times(&mut self) {
+        self.times.extend(self.end.next_time_entry());
+    }
+}
+
 /// Scans the file in `map` while its batches are valid, and calls `each` for every batch, with its bytes. Those of a control batch are in
 /// memory.
 pub(in crate::log) fn scan(
@@ -155,8 +177,8 @@ pub(in crate::log) fn scan_from(
     loop {
         let start = found.end.position as usize;
         let rest = map.len().saturating_sub(start);
-        present = read_ahead(map, present, start + rest.min(61))?;
-        let head = map.get(start..start + rest.min(61)).unwrap_or_default();
+        present = read_ahead(map, present, start + rest.min(BATCH_HEADER_BYTES))?;
+        let head = map.get(start..start + rest.min(BATCH_HEADER_BYTES)).unwrap_or_default();
         // Zeros are space for later records: the log ends here (rule S7).
         if head.iter().all(|byte| *byte == 0) {
             return Ok(found);
@@ -213,32 +235,6 @@ pub(in crate::log) fn index_of(
             tracing::warn!(%error, "a segment cannot be scanned for its index");
             (Vec::new(), Vec::new())
         }
-    }
-}
-
-impl Scan {
-    pub const fn of_empty(base_offset: i64) -> Self {
-        Self {
-            end: SegmentEnd::of_empty(base_offset),
-            epoch: LeaderEpoch(-1),
-            index: Vec::new(),
-            times: Vec::new(),
-            stopped_by: None,
-        }
-    }
-
-    /// Adds the next batch to the indexes and moves the end.
-    pub fn add(&mut self, header: &BatchHeader, interval_bytes: u32) {
-        if let Some((entry, time)) = self.end.add(header, interval_bytes) {
-            self.index.push(entry);
-            self.times.extend(time);
-        }
-        self.epoch = LeaderEpoch(header.partition_leader_epoch);
-    }
-
-    /// Adds the time index entry for the largest timestamp.
-    pub fn finish_times(&mut self) {
-        self.times.extend(self.end.next_time_entry());
     }
 }
 

@@ -3,6 +3,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::Segment;
+use crate::log::error::ReadError;
+use crate::log::format::offset;
+
 /// The most ranges per segment. With more readers at different positions, some ranges are checked again.
 const RANGES_MAX: usize = 16;
 
@@ -14,6 +18,14 @@ pub(in crate::log) struct Damage {
     /// The first offset that cannot be read.
     pub offset: i64,
     pub reason: Arc<str>,
+}
+
+impl Damage {
+    /// The error of a read that reaches this damage of `segment`.
+    pub fn error(&self, segment: &Segment) -> ReadError {
+        let segment = offset(segment.base_offset());
+        ReadError::Damaged { segment, position: self.position, reason: Arc::clone(&self.reason) }
+    }
 }
 
 /// Disjoint ranges of positions, the newest one last.

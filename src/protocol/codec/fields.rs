@@ -1,6 +1,6 @@
 //! Describes the fields of messages, in the notation of Kafka's message definitions: `[3+]` means version 3 and later.
 //!
-//! The table of requests ([`super::apis`]) uses it for messages of the crate `kafka-protocol`, [`super::message`] for
+//! The table of requests ([`crate::protocol::apis`]) uses it for messages of the crate `kafka-protocol`, [`super::message`] for
 //! those that this module reads and writes itself. The guard validates requests with it.
 
 use super::message::Wire;

@@ -72,11 +72,11 @@ impl Map {
             let step = (end - at).min(PROBE_PAGES * PAGE_BYTES);
             let pages = step.div_ceil(PAGE_BYTES);
             // SAFETY: at..at+step lies in the map and begins at a page; `seen` has a byte per page.
-            let answer = unsafe {
+            let status = unsafe {
                 libc::mincore(self.bytes.as_ptr().add(at).cast_mut().cast(), step, seen.as_mut_ptr().cast())
             };
             // An error (an old kernel, an unsupported file system) counts as resident: a retry would not help.
-            if answer == 0 && seen.iter().take(pages).any(|page| page & 1 == 0) {
+            if status == 0 && seen.iter().take(pages).any(|page| page & 1 == 0) {
                 return false;
             }
             at += step;
@@ -93,14 +93,14 @@ impl Map {
             return Ok(());
         }
         // SAFETY: start..end lies in the map and begins at a page; the advice changes no contents.
-        let answer = unsafe {
+        let status = unsafe {
             libc::madvise(
                 self.bytes.as_ptr().add(start).cast_mut().cast(),
                 end - start,
                 libc::MADV_POPULATE_READ,
             )
         };
-        if answer == 0 {
+        if status == 0 {
             return Ok(());
         }
         let error = io::Error::last_os_error();

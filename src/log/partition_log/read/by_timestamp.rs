@@ -10,9 +10,9 @@ use crate::log::partition_log::Log;
 use crate::log::partition_log::write::validate::plain_bytes_max;
 use crate::log::segment::Segment;
 use crate::log::segment::scan::next_position;
+use crate::protocol::records;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::protocol::records::compression::{self, CompressionError};
-use crate::protocol::records::{self};
 use crate::sys::Map;
 use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
 
@@ -74,7 +74,7 @@ impl Log {
         })
     }
 
-    /// Runs `look` on a storage thread, and repeats it if a cleaned segment replaced one that it needed.
+    /// Runs `read` on a storage thread, and repeats it if a cleaned segment replaced one that it needed.
     fn search<T: Send + 'static>(
         self: &Arc<Self>,
         read: impl Fn(&Arc<Self>, &[Arc<Segment>]) -> Result<T, ReadError> + Send + 'static,

@@ -13,12 +13,12 @@ use super::Log;
 use super::recovery::replay::load_aborted;
 use crate::log::background::io_threads::Work;
 use crate::log::error::{ReadError, Unusable};
-use crate::log::format::index::encode_times;
-use crate::log::format::index::{OFFSET_ENTRY_BYTES, OffsetEntry, OffsetIndex, TimeEntry, decode_times};
+use crate::log::format::index::{
+    OFFSET_ENTRY_BYTES, OffsetEntry, OffsetIndex, TimeEntry, decode_times, encode_times,
+};
 use crate::log::format::names::SegmentFile;
 use crate::log::format::offset;
-use crate::log::segment::scan::index_of;
-use crate::log::segment::scan::next_position;
+use crate::log::segment::scan::{index_of, next_position};
 use crate::log::segment::verified_ranges::Damage;
 use crate::log::segment::{BlockingIo, Segment};
 use crate::types::{MaybeFuture, Offset};

@@ -12,7 +12,7 @@ use crate::protocol::records::batch::BatchHeader;
 use crate::sys::Volume;
 
 /// The first `count` of the segments at `bases`, closed. Each ends where the next begins.
-pub(super) fn sealed_before(log: &Log, bases: &[i64], count: usize) -> std::io::Result<Vec<Arc<Segment>>> {
+pub(super) fn sealed_before(log: &Log, bases: &[i64], count: usize) -> io::Result<Vec<Arc<Segment>>> {
     let (directory, volume) = (log.directory(), &log.log_dir().volume);
     let ends = bases.iter().skip(1);
     let mut segments = Vec::with_capacity(count + 1);

@@ -44,15 +44,6 @@ pub struct CleanedSegment {
     pub keeps_txn_index: bool,
 }
 
-/// When the files of replaced segments are removed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DeleteWhen {
-    /// After `file.delete.delay.ms`.
-    RemovedLater,
-    /// After the swap, because the disk is short of space.
-    RemovedNow,
-}
-
 /// Replaces `sources`, which are adjacent in the log, by `cleaned`. The caller holds the log's writer.
 ///
 /// Errors: [`Unusable::Closed`] if the log no longer has `sources`.

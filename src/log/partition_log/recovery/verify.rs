@@ -1,7 +1,7 @@
 //! Damage in segments (rules C6, S8, S9): detected before a reader gets damaged bytes, recorded, and truncated.
 //!
 //! Batches that this process appended to an active segment are trusted. All other batches are checked at their first read, and by the
-//! [scrub](super::scrub): checksums, continuous offsets, epochs that do not decrease, and an end at the start of the next segment. A
+//! scrub (`dirs/scrub.rs`): checksums, continuous offsets, epochs that do not decrease, and an end at the start of the next segment. A
 //! damaged segment is served up to its first bad batch.
 
 use std::io;
@@ -33,16 +33,6 @@ pub struct DamagedLog {
     pub until: Offset,
     /// What is wrong.
     pub reason: Arc<str>,
-}
-
-impl Damage {
-    pub fn error(&self, segment: &Segment) -> ReadError {
-        ReadError::Damaged {
-            segment: offset(segment.base_offset()),
-            position: self.position,
-            reason: Arc::clone(&self.reason),
-        }
-    }
 }
 
 impl Log {

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::log::error::{FileError, Unusable};
 use crate::log::format::leader_epochs::Epochs;
@@ -135,7 +136,7 @@ impl Log {
             let _no_sync = self.syncs.running.lock();
             // ORDER: first the recovery point: the new segment ends before the old one.
             self.log_dir().store_offset(Checkpoint::RecoveryPoint, self.partition(), offset(base))?;
-            self.recovery_point.fetch_min(base, std::sync::atomic::Ordering::AcqRel);
+            self.recovery_point.fetch_min(base, Ordering::AcqRel);
             self.replace_segments(writer, base)
         })
     }
@@ -189,7 +190,7 @@ impl Log {
     }
 
     /// Truncates the segments. Returns the end offset of the last remaining batch.
-    fn cut(self: &Arc<Self>, writer: &mut Writer, cut: &TruncationPoint) -> std::io::Result<i64> {
+    fn cut(self: &Arc<Self>, writer: &mut Writer, cut: &TruncationPoint) -> io::Result<i64> {
         let Some(segments) = self.segments() else { return Ok(cut.end_offset) };
         let TruncationPoint { at, ref target, position, .. } = *cut;
         // ORDER: an extension may be queued for the old segment. It must not change the file of the new one.
@@ -229,7 +230,7 @@ impl Log {
     }
 
     /// Finds where the batch with offset `end` begins; `None` if the log has no segments.
-    fn find_cut(&self, end: i64) -> std::io::Result<Option<TruncationPoint>> {
+    fn find_cut(&self, end: i64) -> io::Result<Option<TruncationPoint>> {
         let Some(segments) = self.segments() else { return Ok(None) };
         // The future active segment: the last one that begins before the cut, or the first.
         let at = segments.partition_point(|segment| segment.base_offset() < end).saturating_sub(1);
@@ -250,7 +251,7 @@ impl Log {
 
     fn recount(&self) {
         let size = self.segments().iter().flat_map(|all| all.iter()).map(|s| u64::from(s.size_bytes())).sum();
-        self.size_bytes.store(size, std::sync::atomic::Ordering::Relaxed);
+        self.size_bytes.store(size, Ordering::Relaxed);
     }
 }
 

@@ -13,8 +13,8 @@ fn read(log: &Arc<Log>, from: i64, cursor: Option<crate::log::ReadCursor>) -> cr
 /// Closes the log's files, as for an idle log.
 fn close(log: &Arc<Log>) {
     log.close_files().wait_blocking().unwrap();
-    // The result arrives shortly before the log's slot is free again.
-    eventually_blocking("the slot is free", || log.active_base().is_some());
+    // The result arrives shortly before the log's writer is free again.
+    eventually_blocking("the writer is free", || log.active_base().is_some());
 }
 
 #[test]

@@ -433,8 +433,8 @@ fn log_with_a_lost_segment_does_not_keep_others_from_being_cleaned() {
         roll(&bad);
     }
     bad.close_files().wait_blocking().unwrap();
-    // The result arrives shortly before the log's slot is free again.
-    eventually_blocking("the slot is free", || bad.active_base().is_some() && !bad.is_open());
+    // The result arrives shortly before the log's writer is free again.
+    eventually_blocking("the writer is free", || bad.active_base().is_some() && !bad.is_open());
     std::fs::remove_file(fixture.file("00000000000000000000.log")).unwrap();
     let error = fixture.dirs().clean_dirtiest().unwrap_err();
     assert!(error.contains("missing"), "{error}");
