@@ -312,11 +312,10 @@ impl Reader<'_> {
     fn size(&self, bases: &[i64], torn: Option<(i64, u32)>) -> io::Result<u64> {
         let mut total = 0;
         for base in bases {
+            let path = SegmentFile::Log.path(self.directory, *base);
             total += match torn {
                 Some((torn, position)) if torn == *base => u64::from(position),
-                _ => {
-                    self.volume.file_size(&SegmentFile::Log.path(self.directory, *base))?.unwrap_or_default()
-                }
+                _ => self.volume.file_size(&path)?.unwrap_or_default(),
             };
         }
         Ok(total)

@@ -104,12 +104,7 @@ impl Target {
         let ends =
             LogEnds { directory_id: ids::encode_uuid(directory_id), broker_epoch: -1, logs: self.ends };
         identity::leave_clean_ends(&self.volume, &ends)?;
-        let meta = MetaProperties {
-            node_id: self.node_id.get(),
-            cluster_id: self.cluster_id,
-            directory_id,
-            pod: None,
-        };
+        let meta = MetaProperties::new(self.node_id, self.cluster_id, directory_id);
         self.volume.write_atomically(META_PROPERTIES, meta.encode().as_bytes())
     }
 }

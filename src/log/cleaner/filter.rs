@@ -7,11 +7,10 @@ use std::collections::HashMap;
 use super::offset_map::OffsetMap;
 use super::transactions::CleanedTransactions;
 use crate::protocol::codec::varint;
-use crate::protocol::records;
 use crate::protocol::records::batch::BatchHeader;
 use crate::protocol::records::compression::Codec;
 use crate::protocol::records::marker::Marker;
-use crate::protocol::records::{RecordView, compression};
+use crate::protocol::records::{self, RecordView, compression};
 use crate::types::Millis;
 
 const ATTRIBUTE_CODEC: i16 = 0x07;

@@ -53,6 +53,12 @@ pub(in crate::log) enum Stopped {
     Unusable(Unusable),
 }
 
+impl Stopped {
+    fn bad(segment: i64, position: u32, reason: &str) -> Self {
+        Self::Bad { segment, position, reason: reason.to_owned() }
+    }
+}
+
 impl From<Unusable> for Stopped {
     fn from(unusable: Unusable) -> Self {
         match unusable {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::choose::CleaningPlan;
 use super::filter::{self, BatchRetention, Filter, LastRecord};
 use super::offset_map::OffsetMap;
-use super::source::{IoThrottle, Source, has_segment};
+use super::source::{IoThrottle, Source};
 use super::target::Target;
 use super::threads::Control;
 use super::transactions::CleanedTransactions;
@@ -221,7 +221,7 @@ impl Run<'_> {
         let mut aborted = found.map_err(|error| match error {
             ReadError::Unusable(error) => error.into(),
             ReadError::Damaged { segment, position, reason } => {
-                Stopped::Bad { segment: segment.get(), position, reason: reason.as_ref().to_owned() }
+                Stopped::bad(segment.get(), position, &reason)
             }
             // The log was truncated or deleted meanwhile.
             ReadError::OffsetOutOfRange { .. } => Stopped::Aborted,
@@ -335,7 +335,7 @@ impl Run<'_> {
                 // Such a pass cleans each segment alone and keeps every marker.
                 finished.keeps_txn_index = filter.has_left_records;
                 self.with_log(move |log, state| {
-                    if !has_segment(log, &newest) {
+                    if !log.has_segment(&newest) {
                         // The log was truncated: the older records are the newest ones again.
                         swap::discard(log, base);
                         return Err(Stopped::Aborted);
@@ -364,8 +364,8 @@ impl Run<'_> {
     ) -> Result<Option<swap::CleanedSegment>, Stopped> {
         let mut is_same = group.len() == 1;
         for segment in group {
-            is_same &= self
-                .each_kept(segment, filter, |header, bytes| target.add(self.log, self.pace, header, bytes))?;
+            let add = |header: &BatchHeader, bytes: &[u8]| target.add(self.log, self.pace, header, bytes);
+            is_same &= self.each_kept(segment, filter, add)?;
         }
         if is_same { Ok(None) } else { target.finish(self.log, self.pace).map(Some) }
     }
@@ -407,20 +407,17 @@ impl Run<'_> {
         Ok(producers)
     }
 
-    /// Stores on disk that everything below `offset` is clean. With `if_absent`, keeps an existing checkpoint.
-    fn store_checkpoint(&self, offset: i64, if_absent: bool) -> Result<(), Stopped> {
+    /// Stores on disk that everything below `end` is clean. With `if_absent`, keeps an existing checkpoint.
+    fn store_checkpoint(&self, end: i64, if_absent: bool) -> Result<(), Stopped> {
         self.with_log(move |log, state| {
             // Fails if the log was deleted: another log may have its name now.
             log.writer(state)?;
-            let is_there =
-                log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()).is_some();
+            let is_there = log.cleaned_offset().is_some();
             if if_absent && is_there {
                 // A full disk may have no room for the file.
                 return Ok(());
             }
-            log.log_dir().store(Checkpoint::Cleaner, |offsets| {
-                offsets.insert(log.partition().clone(), offset);
-            })
+            log.store_offset(Checkpoint::Cleaner, offset(end))
         })??;
         Ok(())
     }

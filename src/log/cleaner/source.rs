@@ -73,17 +73,10 @@ impl<'a> IoThrottle<'a> {
         // Keeps the log open: it would be closed as idle.
         self.log.touch();
         let needed = self.needed.take();
-        let is_there = needed.as_ref().is_none_or(|segment| has_segment(self.log, segment));
+        let is_there = needed.as_ref().is_none_or(|segment| self.log.has_segment(segment));
         self.needed.set(needed);
         if self.control.is_stopped() || !is_there { Err(Stopped::Aborted) } else { Ok(()) }
     }
-}
-
-pub fn has_segment(log: &Log, segment: &Arc<Segment>) -> bool {
-    log.segments_ref().as_ref().is_some_and(|all| {
-        let at = all.partition_point(|other| other.base_offset() < segment.base_offset());
-        all.get(at).is_some_and(|other| Arc::ptr_eq(other, segment))
-    })
 }
 
 /// One segment, mapped.
@@ -103,11 +96,7 @@ impl Source {
         }
         let end_position = segment.size_bytes();
         let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
-        let bad = |position, reason: &str| Stopped::Bad {
-            segment: segment.base_offset(),
-            position,
-            reason: reason.to_owned(),
-        };
+        let bad = |position, reason: &str| Stopped::bad(segment.base_offset(), position, reason);
         let failed = |error: std::io::Error| match error.kind() {
             std::io::ErrorKind::NotFound => bad(0, "the file of the segment is missing"),
             _ => Stopped::Unusable(log.log_dir().write_error("cleaning", error)),

@@ -15,7 +15,6 @@ use crate::sys::DataFile;
 
 /// The segment that a cleaning writes. Only the cleaner uses it before the swap.
 pub struct Target {
-    base_offset: i64,
     file: DataFile,
     /// Bytes that are not written to the file yet.
     buffer: Vec<u8>,
@@ -38,15 +37,8 @@ impl Target {
         };
         let file = open().map_err(|error| log.log_dir().write_error("cleaning", error))?;
         let interval_bytes = log.config_ref().index_interval_bytes;
-        Ok(Self {
-            base_offset,
-            file,
-            buffer: Vec::new(),
-            buffer_bytes,
-            written: 0,
-            scan: Scan::of_empty(base_offset),
-            interval_bytes,
-        })
+        let scan = Scan::of_empty(base_offset);
+        Ok(Self { file, buffer: Vec::new(), buffer_bytes, written: 0, scan, interval_bytes })
     }
 
     /// Adds a batch.
@@ -59,11 +51,8 @@ impl Target {
     ) -> Result<(), Stopped> {
         if u64::from(self.scan.end.position) + bytes.len() as u64 > u64::from(u32::MAX) {
             // Possible only if recompression makes the records larger by gigabytes.
-            return Err(Stopped::Bad {
-                segment: self.base_offset,
-                position: self.scan.end.position,
-                reason: "the cleaned segment is larger than 4 GiB".to_owned(),
-            });
+            let reason = "the cleaned segment is larger than 4 GiB";
+            return Err(Stopped::bad(self.scan.end.base_offset, self.scan.end.position, reason));
         }
         self.buffer.extend_from_slice(bytes);
         self.scan.add(header, self.interval_bytes);
@@ -89,7 +78,7 @@ impl Target {
         self.file.sync().map_err(|error| log.log_dir().fail("cleaning", &error))?;
         self.scan.finish_times();
         Ok(CleanedSegment {
-            base_offset: self.base_offset,
+            base_offset: self.scan.end.base_offset,
             size_bytes: self.scan.end.position,
             largest_timestamp: self.scan.end.largest.0,
             index: OffsetIndex::Memory(self.scan.index).encode(),

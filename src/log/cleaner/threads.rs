@@ -17,6 +17,7 @@ use crate::config::{CleanerConfig, TopicConfig};
 use crate::log::background::io_threads::{Work, join};
 use crate::log::background::stop_signal::Stop;
 use crate::log::format::names::SegmentFile;
+use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::partition_log::{Log, LogTable};
@@ -66,10 +67,8 @@ struct LastCheck {
 impl Cleaner {
     /// A cleaner that does nothing yet.
     pub fn new(config: CleanerConfig, logs: Arc<LogTable>) -> Self {
-        Self {
-            control: Arc::new(Control { config: ArcSwap::from_pointee(config), logs, ..Control::default() }),
-            threads: Mutex::new(Vec::new()),
-        }
+        let control = Control { config: ArcSwap::from_pointee(config), logs, ..Control::default() };
+        Self { control: Arc::new(control), threads: Mutex::default() }
     }
 
     /// Applies `config` and starts missing threads.
@@ -132,10 +131,7 @@ impl Cleaner {
 
     /// See [`crate::log::LogDirs::clean_dirtiest`].
     pub fn clean_dirtiest(&self) -> Result<Option<Cleaned>, String> {
-        match self.control.next() {
-            Some(job) => self.control.clean(&job).map(Some),
-            None => Ok(None),
-        }
+        self.control.next().map(|job| self.control.clean(&job)).transpose()
     }
 }
 
@@ -179,15 +175,12 @@ impl Control {
 
     fn serve(self: Arc<Self>, number: usize) {
         while !self.is_stopped() && number < self.config.load().running_threads() {
-            match self.next() {
-                Some(job) => {
-                    // `clean` handled the error.
-                    drop(self.clean(&job));
-                }
-                None => {
-                    let backoff = self.config.load().backoff_ms;
-                    self.stop.wait(Duration::from_millis(u64::try_from(backoff).unwrap_or_default().max(1)));
-                }
+            if let Some(job) = self.next() {
+                // `clean` handled the error.
+                drop(self.clean(&job));
+            } else {
+                let backoff = self.config.load().backoff_ms;
+                self.stop.wait(Duration::from_millis(u64::try_from(backoff).unwrap_or_default().max(1)));
             }
         }
     }
@@ -296,7 +289,7 @@ impl Control {
         let topic = log.config();
         let (log_start, log_end) = (log.log_start_offset().get(), log.log_end_offset().get());
         let stable_end = log.last_stable_offset().get();
-        let checkpoint = log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition());
+        let checkpoint = log.cleaned_offset();
         let (first_dirty, _) = choose::first_dirty(checkpoint, log_start, log_end);
         let active_base = log.active_base()?;
         if active_base <= first_dirty || stable_end <= first_dirty {
@@ -315,7 +308,7 @@ impl Control {
             if let Some(last) = holds {
                 return Some(last.plan);
             }
-            self.with_log(log, |log, state| log.writer(state).map(drop)).ok()?.ok()?;
+            log.open_and_wait(&self.stop)?.ok()?;
         }
         let segments: Vec<SegmentInfo> =
             log.segments()?.iter().map(|segment| segment_info(log, segment, first_dirty, &topic)).collect();
@@ -325,10 +318,7 @@ impl Control {
             if !topic.cleanup_delete || checkpoint > Some(log_end) {
                 tracing::warn!(partition = %log.partition(), checkpoint, first_dirty, "cleaner checkpoint is outside the log and is reset");
             }
-            let stored = log.log_dir().store(Checkpoint::Cleaner, |offsets| {
-                offsets.insert(log.partition().clone(), first_dirty);
-            });
-            stored.ok()?;
+            log.store_offset(Checkpoint::Cleaner, offset(first_dirty)).ok()?;
         }
         let last = LastCheck { topic, first_dirty, active_base, stable_end, plan };
         self.last_checks.lock().insert(log.partition().clone(), last);
@@ -351,7 +341,7 @@ impl Control {
                 return Ok(cleaned);
             }
             Ok(Err(stopped)) => stopped,
-            Err(_) => Stopped::Bad { segment: 0, position: 0, reason: "the cleaner panicked".to_owned() },
+            Err(_) => Stopped::bad(0, 0, "the cleaner panicked"),
         };
         match &stopped {
             Stopped::Aborted => {

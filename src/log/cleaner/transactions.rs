@@ -7,7 +7,7 @@ use crate::protocol::records::batch::BatchHeader;
 use crate::protocol::records::marker::Marker;
 
 /// The state of transactions during a scan of whole batches from the start.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct CleanedTransactions {
     /// Aborted transactions that begin later in the scan.
     aborted: VecDeque<AbortedTransaction>,
@@ -20,11 +20,7 @@ pub struct CleanedTransactions {
 impl CleanedTransactions {
     /// `aborted` is sorted by first offset.
     pub fn new(aborted: &[AbortedTransaction]) -> Self {
-        Self {
-            aborted: aborted.iter().copied().collect(),
-            aborting: BTreeMap::new(),
-            committing: HashSet::new(),
-        }
+        Self { aborted: aborted.iter().copied().collect(), ..Self::default() }
     }
 
     /// Adds a data batch. Returns true if it belongs to an aborted transaction, so that its records can be removed.
@@ -33,16 +29,12 @@ impl CleanedTransactions {
         if !header.is_transactional() {
             return false;
         }
-        match self.aborting.get_mut(&header.producer_id) {
-            Some(seen) => {
-                *seen = true;
-                true
-            }
-            None => {
-                self.committing.insert(header.producer_id);
-                false
-            }
+        if let Some(seen) = self.aborting.get_mut(&header.producer_id) {
+            *seen = true;
+            return true;
         }
+        self.committing.insert(header.producer_id);
+        false
     }
 
     /// Adds a control batch; `marker` is `None` if its record was removed. Returns true if no batch of its transaction is left: the

@@ -150,13 +150,10 @@ impl HousekeepingState {
     /// Returns the checkpoints that may lag and are due now.
     fn take_due(&mut self, log_dir: &LogDir) -> Vec<Checkpoint> {
         let (now, mut due) = (log_dir.clock.elapsed(), Vec::new());
+        let high_watermark_interval = log_dir.options.high_watermark_checkpoint_interval;
         for (kind, next, interval) in [
             (Checkpoint::RecoveryPoint, &mut self.next_recovery_points, Duration::ZERO),
-            (
-                Checkpoint::HighWatermark,
-                &mut self.next_high_watermarks,
-                log_dir.options.high_watermark_checkpoint_interval,
-            ),
+            (Checkpoint::HighWatermark, &mut self.next_high_watermarks, high_watermark_interval),
         ] {
             if now >= *next {
                 let lines = log_dir.checkpoints.lock().lines(kind);

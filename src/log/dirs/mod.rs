@@ -249,12 +249,9 @@ impl LogDirs {
 
     /// Ids of the directories that take no records: they failed, hang or are about to, are full, or cannot be written.
     pub fn offline(&self) -> Vec<Uuid> {
-        let offline = self
-            .shared
-            .log_dirs
-            .iter()
-            .filter(|log_dir| !log_dir.takes_records() || log_dir.responsiveness.is_near_limit());
-        offline.map(|log_dir| log_dir.directory_id).collect()
+        let is_offline =
+            |log_dir: &&Arc<LogDir>| !log_dir.takes_records() || log_dir.responsiveness.is_near_limit();
+        self.shared.log_dirs.iter().filter(is_offline).map(|log_dir| log_dir.directory_id).collect()
     }
 
     /// Sets the paths of the directories that get no new logs; `*` alone means all (`cordoned.log.dirs`, KIP-1066).
@@ -291,16 +288,13 @@ impl LogDirs {
     /// The directories and their space. Blocks on the disks, except those that are known to be slow.
     pub fn directories(&self) -> Vec<DirectoryInfo> {
         let open = self.shared.log_dirs.iter().map(|log_dir| {
-            let space = if log_dir.responsiveness.is_slow() {
-                Some(log_dir.space())
-            } else {
-                log_dir.volume.space().ok()
-            };
+            let is_slow = log_dir.responsiveness.is_slow();
+            let space = if is_slow { log_dir.space() } else { log_dir.volume.space().unwrap_or_default() };
             DirectoryInfo {
                 id: Some(log_dir.directory_id),
                 path: log_dir.path(),
-                total_bytes: space.map_or(0, |space| space.total_bytes),
-                usable_bytes: space.map_or(0, |space| space.usable_bytes),
+                total_bytes: space.total_bytes,
+                usable_bytes: space.usable_bytes,
                 failed: log_dir.failure(),
                 full: log_dir.is_full(),
                 unwritable: log_dir.unwritable(),
@@ -331,11 +325,10 @@ impl LogDirs {
             Some(open) if open.topic_id() == topic_id => {
                 return Err(OpenError::AlreadyOpen { partition: partition.to_string() });
             }
-            Some(other) => drop(self.close_and_remove(
-                &mut logs,
-                &other,
-                Disposal::Stray(other.log_start_offset(), NAME_IS_TAKEN),
-            )),
+            Some(other) => {
+                let disposal = Disposal::Stray(other.log_start_offset(), NAME_IS_TAKEN);
+                drop(self.close_and_remove(&mut logs, &other, disposal));
+            }
             None => {}
         }
         let found = self.shared.found.lock().remove(partition);

@@ -21,11 +21,8 @@ impl LogDirs {
     /// Deletes a partition's log: its directory is renamed and removed after `file.delete.delay.ms`; readers keep their data. A
     /// new log can be opened under the same name immediately. Completes when the removal is on the disk.
     pub fn delete_log(&self, log: &Arc<Log>) -> MaybeFuture<Result<(), Unusable>> {
-        self.close_and_remove(
-            &mut self.shared.logs.lock(),
-            log,
-            Disposal::Deleted(log.config().file_delete_delay_ms),
-        )
+        let mut logs = self.shared.logs.lock();
+        self.close_and_remove(&mut logs, log, Disposal::Deleted(log.config().file_delete_delay_ms))
     }
 
     /// Closes a log and removes its files.
@@ -74,9 +71,8 @@ impl LogDirs {
         // Held until the name is reserved: another thread may open the partition at the same time.
         let _logs = self.shared.logs.lock();
         let found = self.shared.found.lock().remove(partition);
-        found.map_or(MaybeFuture::Ready(Ok(())), |found| {
-            self.remove_found(partition, &found, disposal(&found))
-        })
+        let Some(found) = found else { return MaybeFuture::Ready(Ok(())) };
+        self.remove_found(partition, &found, disposal(&found))
     }
 
     /// Removes the files of a log that was found on the disk.

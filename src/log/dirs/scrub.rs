@@ -85,12 +85,10 @@ pub(in crate::log) fn serve(shared: &Weak<LogDirsInner>, stop: &Stop) {
 /// The logs with records after the one called `after`, in the reverse order of their names.
 fn logs_after(shared: &LogDirsInner, after: Option<&str>) -> Vec<Weak<Log>> {
     let logs = shared.logs.lock();
-    let recovered = logs
-        .values()
-        .filter(|log| log.is_recovered() && log.size_bytes() > 0)
-        .map(|log| (log.directory(), log));
+    let recovered = logs.values().filter(|log| log.is_recovered() && log.size_bytes() > 0);
+    let named = recovered.map(|log| (log.directory(), log));
     let mut later: Vec<_> =
-        recovered.filter(|(name, _)| after.is_none_or(|after| name.as_str() > after)).collect();
+        named.filter(|(name, _)| after.is_none_or(|after| name.as_str() > after)).collect();
     later.sort_unstable_by(|(a, _), (b, _)| b.cmp(a));
     later.into_iter().map(|(_, log)| Arc::downgrade(log)).collect()
 }

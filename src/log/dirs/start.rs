@@ -160,11 +160,8 @@ impl Opened {
         for (partition, end) in missing.chain(committed.into_iter().map(|partition| (partition, None))) {
             if !self.found.contains_key(&partition) {
                 let topic_id = end.as_ref().map(|end| end.topic_id);
-                self.missing.entry(partition).or_insert_with(|| Found {
-                    log_dir: Arc::clone(&log_dir),
-                    topic_id,
-                    end,
-                });
+                let found = Found { log_dir: Arc::clone(&log_dir), topic_id, end };
+                self.missing.entry(partition).or_insert(found);
             }
         }
         self.log_dirs.push(log_dir);
@@ -195,10 +192,8 @@ fn is_outdated_export(volume: &Volume, name: &str) -> io::Result<bool> {
     }
     tracing::warn!(directory = %volume.root().display(), "the metadata for Apache Kafka in this directory is outdated: run `ketcd export-kraft` again before you start Kafka");
     volume.remove_directory(name)?;
-    volume.write_unless_full(
-        name,
-        b"Outdated, because ketcd ran again: stop it, and run `ketcd export-kraft`.\n",
-    )?;
+    let note = b"Outdated, because ketcd ran again: stop it, and run `ketcd export-kraft`.\n";
+    volume.write_unless_full(name, note)?;
     Ok(true)
 }
 

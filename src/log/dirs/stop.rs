@@ -176,18 +176,11 @@ impl LogDirsInner {
         }
         for log_dir in &self.log_dirs {
             let mine = || logs.iter().zip(ends).filter(|(log, _)| log.is_in(log_dir));
-            let untouched = found
-                .values()
-                .filter(|log| Arc::ptr_eq(&log.log_dir, log_dir))
-                .filter_map(|log| log.end.clone());
-            let ends = LogEnds {
-                directory_id: ids::encode_uuid(log_dir.directory_id),
-                broker_epoch,
-                logs: mine()
-                    .filter_map(|(_, end)| end.as_ref().ok().cloned().flatten())
-                    .chain(untouched)
-                    .collect(),
-            };
+            let closed = mine().filter_map(|(_, end)| end.as_ref().ok().cloned().flatten());
+            let untouched = found.values().filter(|log| Arc::ptr_eq(&log.log_dir, log_dir));
+            let all = closed.chain(untouched.filter_map(|log| log.end.clone())).collect();
+            let directory_id = ids::encode_uuid(log_dir.directory_id);
+            let ends = LogEnds { directory_id, broker_epoch, logs: all };
             let is_clean = mine().all(|(_, end)| end.is_ok()) && log_dir.check().is_ok();
             if checkpoint(log_dir, mine().map(|(log, _)| log), &WRITTEN) {
                 log_dir.delete_due_files(i64::MAX);

@@ -4,6 +4,7 @@
 //! `<topic>-<partition>.<unique>-stray`, as in Apache Kafka. When the topic id is in etcd again, the log is opened unchanged, under the
 //! topic's current name.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +15,7 @@ use crate::log::error::{OpenError, Unusable};
 use crate::log::format::checkpoint;
 use crate::log::format::names::{LOG_START_CHECKPOINT, index_of_stray, partition_of_stray};
 use crate::log::log_dir::LogDir;
-use crate::log::log_dir::offset_checkpoints::Checkpoint;
+use crate::log::log_dir::offset_checkpoints::{Checkpoint, Offsets};
 use crate::log::log_dir::on_disk::{Found, read_topic_id, write_topic_id};
 use crate::log::log_dir::strays::{Extent, NAME_IS_TAKEN, RenamedStray, extent_on_disk, keep};
 use crate::log::partition_log::Log;
@@ -91,19 +92,15 @@ impl LogDirs {
     }
 
     /// The extent of a stray. Reads the headers of its last segment. Waits for the disk.
-    pub fn extent(&self, stray: &Stray) -> std::io::Result<Extent> {
+    pub fn extent(&self, stray: &Stray) -> io::Result<Extent> {
         if let Some(log) = self.open_stray(stray) {
             let leader_epoch = log.latest_epoch().unwrap_or(LeaderEpoch(-1));
             return Ok(Extent { leader_epoch, end: log.log_end_offset() });
         }
         let name = stray.directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let log_dir = self
-            .shared
-            .log_dirs
-            .iter()
-            .find(|log_dir| stray.directory.parent() == Some(log_dir.path().as_path()));
-        log_dir
-            .map_or(Err(std::io::ErrorKind::NotFound.into()), |log_dir| extent_on_disk(&log_dir.volume, name))
+        let is_parent = |log_dir: &&Arc<LogDir>| stray.directory.parent() == Some(log_dir.volume.root());
+        let log_dir = self.shared.log_dirs.iter().find(is_parent).ok_or(io::ErrorKind::NotFound)?;
+        extent_on_disk(&log_dir.volume, name)
     }
 
     /// Renames the stray with this topic id and partition number to `partition`. Waits for the disk.
@@ -127,13 +124,8 @@ impl LogDirs {
             let start = start.and_then(|bytes| checkpoint::decode_offsets(&bytes)?.into_values().next());
             // ORDER: store the start offset before the rename: a crash must not restore deleted records.
             log_dir.forget([partition].into_iter()).map_err(failed)?;
-            log_dir
-                .checkpoints
-                .lock()
-                .change(Checkpoint::LogStart, &log_dir.volume, |offsets| {
-                    offsets.extend(start.map(|start| (partition.clone(), start)));
-                })
-                .map_err(failed)?;
+            let add = |offsets: &mut Offsets| offsets.extend(start.map(|start| (partition.clone(), start)));
+            log_dir.checkpoints.lock().change(Checkpoint::LogStart, &log_dir.volume, add).map_err(failed)?;
             log_dir.volume.rename(&name, &partition.to_string()).map_err(failed)?;
             log_dir.renamed_strays.lock().retain(|other| other.name != name);
             log_dir.root_dirty.store(true, Ordering::Release);
@@ -162,13 +154,12 @@ impl LogDirs {
     }
 
     /// Gives a renamed stray the id of its topic's strays, so that it is never taken back. Waits for the disk.
-    pub fn separate_from_topic(&self, stray: &Stray) -> std::io::Result<()> {
+    pub fn separate_from_topic(&self, stray: &Stray) -> io::Result<()> {
         let Some(id) = stray.topic_id.map(TopicId::of_strays) else { return Ok(()) };
         for log_dir in &self.shared.log_dirs {
             let mut strays = log_dir.renamed_strays.lock();
-            if let Some(renamed) =
-                strays.iter_mut().find(|one| log_dir.path().join(&one.name) == stray.directory)
-            {
+            let is_it = |one: &&mut RenamedStray| log_dir.path().join(&one.name) == stray.directory;
+            if let Some(renamed) = strays.iter_mut().find(is_it) {
                 write_topic_id(&log_dir.volume, &renamed.name, id)?;
                 renamed.topic_id = Some(id);
             }

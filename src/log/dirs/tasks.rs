@@ -41,8 +41,7 @@ impl LogDirs {
         partition: &TopicPartition,
         directory: &Path,
     ) -> Result<MaybeFuture<()>, MoveError> {
-        let to = self.shared.log_dirs.iter().find(|log_dir| log_dir.is_at(directory));
-        let Some(to) = to else {
+        let Some(to) = self.shared.log_dirs.iter().find(|log_dir| log_dir.is_at(directory)) else {
             let path = directory.to_owned();
             let is_broken = self.has_directory(directory);
             return Err(if is_broken { MoveError::Offline(path) } else { MoveError::UnknownDirectory(path) });

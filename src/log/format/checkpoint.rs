@@ -7,7 +7,7 @@ use std::fmt::Write;
 
 use uuid::Uuid;
 
-use crate::types::{TopicId, TopicPartition, ids};
+use crate::types::{BrokerId, TopicId, TopicName, TopicPartition, ids};
 
 /// Version line of Kafka's checkpoint files (`CheckpointFile`).
 const VERSION: &str = "0";
@@ -29,7 +29,7 @@ pub fn decode_offsets(bytes: &[u8]) -> Option<BTreeMap<TopicPartition, i64>> {
         let topic = words.next()?;
         let partition: i32 = words.next()?.parse().ok().filter(|partition| *partition >= 0)?;
         let offset: i64 = words.next()?.parse().ok().filter(|offset| *offset >= 0)?;
-        let topic = crate::types::TopicName::new(topic).ok()?;
+        let topic = TopicName::new(topic).ok()?;
         words.next().is_none().then(|| (TopicPartition::new(topic, partition), offset))
     })
     .map(|entries| entries.into_iter().collect())
@@ -105,6 +105,11 @@ pub struct MetaProperties {
 }
 
 impl MetaProperties {
+    /// The identity of a new directory, which belongs to no pod yet.
+    pub fn new(node_id: BrokerId, cluster_id: Option<String>, directory_id: Uuid) -> Self {
+        Self { node_id: node_id.get(), cluster_id, directory_id, pod: None }
+    }
+
     /// Encodes the file.
     pub fn encode(&self) -> String {
         let line = |key, value: &Option<String>| {

@@ -16,7 +16,7 @@ use crate::types::{BrokerId, TopicPartition, random};
 
 /// Written during a run. It proves to the next run that the page cache still has all writes, if the machine did not reboot, the device
 /// and the directory are the same (not a copy), and there was no I/O error.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::log) struct RunMarker {
     pub node_id: i32,
     pub boot_id: String,
@@ -90,12 +90,7 @@ pub(in crate::log) fn identify(
     let path = volume.root().join(META_PROPERTIES);
     let failed = |source| OpenError::Io { path: path.clone(), source };
     let Some(bytes) = volume.read(META_PROPERTIES).map_err(failed)? else {
-        let meta = MetaProperties {
-            node_id: node_id.get(),
-            cluster_id: cluster_id.map(str::to_owned),
-            directory_id: random::uuid(),
-            pod: None,
-        };
+        let meta = MetaProperties::new(node_id, cluster_id.map(str::to_owned), random::uuid());
         return Ok(Identity { meta, is_new: true, is_stored: false });
     };
     let mut meta = MetaProperties::decode(&bytes)
@@ -160,10 +155,8 @@ impl RunMarker {
             device_id: volume.device_id()?,
             directory_inode: volume.directory_inode()?,
             io_errors: NO_IO_ERRORS.to_owned(),
-            incarnations: Vec::new(),
-            directories: Vec::new(),
-            lost: PossibleLoss::default(),
             form: LAYOUT_VERSION,
+            ..Self::default()
         })
     }
 

@@ -31,7 +31,7 @@ use super::segment::Segment;
 use crate::config::CleanerConfig;
 use crate::sys::volume::is_full;
 use crate::sys::{DirectoryLock, Space, Volume};
-use crate::types::{BrokerId, Clock, Millis, Offset, TopicPartition};
+use crate::types::{BrokerId, Clock, Millis, TopicPartition};
 
 /// A disk with less free space than this counts as full: the default of `max.message.bytes`.
 const LARGE_BATCH_BYTES: u64 = 1 << 20;
@@ -397,18 +397,12 @@ impl LogDir {
 
     /// Removes the scheduled files that are due at `now`, on [`Clock::elapsed_ms`].
     pub fn delete_due_files(&self, now: Millis) {
-        let due: Vec<PendingDelete> = {
-            let mut pending = self.pending_deletes.lock();
-            let (due, later) = pending.drain(..).partition(|delete| delete.due <= now);
-            *pending = later;
-            due
-        };
+        let due: Vec<_> = self.pending_deletes.lock().extract_if(.., |delete| delete.due <= now).collect();
         for mut delete in due {
             delete.paths.retain(|path| {
-                let removed = self.volume.remove(path);
-                removed
-                    .inspect_err(|error| tracing::warn!(%path, %error, "a deleted log cannot be removed"))
-                    .is_err()
+                let warn =
+                    |error: &io::Error| tracing::warn!(%path, %error, "a deleted log cannot be removed");
+                self.volume.remove(path).inspect_err(warn).is_err()
             });
             if !delete.paths.is_empty() {
                 // For example, the process has too many open files.
@@ -432,18 +426,6 @@ impl LogDir {
                 open.push_back(oldest);
             }
         }
-    }
-
-    /// Writes an offset of a partition to its checkpoint.
-    pub fn store_offset(
-        &self,
-        kind: Checkpoint,
-        partition: &TopicPartition,
-        at: Offset,
-    ) -> Result<(), Unusable> {
-        self.store(kind, |offsets| {
-            offsets.insert(partition.clone(), at.get());
-        })
     }
 
     /// Removes partitions from all checkpoints. Writes each checkpoint that contains one of them once.
@@ -470,10 +452,8 @@ impl LogDir {
 
     /// Changes a checkpoint and writes it to the disk.
     pub fn store(&self, kind: Checkpoint, change: impl FnOnce(&mut Offsets)) -> Result<(), Unusable> {
-        self.checkpoints
-            .lock()
-            .change(kind, &self.volume, change)
-            .map_err(|error| self.write_error("offset checkpoint", error))
+        let failed = |error| self.write_error("offset checkpoint", error);
+        self.checkpoints.lock().change(kind, &self.volume, change).map_err(failed)
     }
 
     /// Releases the directory's lock, so that another process can open it.

@@ -9,12 +9,11 @@ use std::sync::Arc;
 
 use super::Stopped;
 use crate::log::error::Unusable;
-use crate::log::format::checkpoint;
 use crate::log::format::names::{
-    DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, PARTITION_METADATA, SegmentFile, aside_directory_name,
+    DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, SegmentFile, aside_directory_name,
 };
 use crate::log::log_dir::LogDir;
-use crate::log::log_dir::on_disk::write_epochs;
+use crate::log::log_dir::on_disk::{write_epochs, write_topic_id};
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
 use crate::sys::DataFile;
@@ -66,9 +65,7 @@ impl Copy {
             return Err(failed(ErrorKind::AlreadyExists.into()));
         }
         self.to.check_space(log.size_bytes())?;
-        let metadata = checkpoint::encode_partition_metadata(log.topic_id());
-        let path = format!("{}/{PARTITION_METADATA}", self.directory);
-        self.to.volume.write_atomically(&path, metadata.as_bytes()).map_err(failed)
+        write_topic_id(&self.to.volume, &self.directory, log.topic_id()).map_err(failed)
     }
 
     /// Bytes of the log's segments that are not copied yet.
@@ -94,11 +91,9 @@ impl Copy {
             // A sealed last segment may still become active again: its roll is not complete, and can fail.
             let is_final = is_finished || number + 1 < segments.len();
             let done = self.copy_segment(log, segment, is_final, &mut copied);
-            let is_there =
-                || log.segments().is_some_and(|all| all.iter().any(|one| Arc::ptr_eq(one, segment)));
             match done {
                 // The segment was truncated, cleaned or deleted during the copy.
-                Err(Stopped::Failed(_)) if !is_there() => return Err(Stopped::Changed),
+                Err(Stopped::Failed(_)) if !log.has_segment(segment) => return Err(Stopped::Changed),
                 done => done?,
             }
         }
@@ -125,19 +120,12 @@ impl Copy {
     fn drop_all_but(&mut self, segments: &[Arc<Segment>]) -> Result<(), Stopped> {
         let is_there =
             |base: i64, id: u32| segments.iter().any(|one| one.base_offset() == base && one.id() == id);
-        let gone: Vec<i64> = self
-            .segments
-            .iter()
-            .filter(|(base, copied)| !is_there(**base, copied.id))
-            .map(|(base, _)| *base)
-            .collect();
+        let gone = self.segments.iter().filter(|(base, copied)| !is_there(**base, copied.id));
+        let gone: Vec<i64> = gone.map(|(base, _)| *base).collect();
+        let failed = |error| self.to.write_error("copy of a log", error);
         for base in gone {
             for kind in SegmentFile::ALL {
-                let path = kind.path(&self.directory, base);
-                self.to
-                    .volume
-                    .remove_file(&path)
-                    .map_err(|error| self.to.write_error("copy of a log", error))?;
+                self.to.volume.remove_file(&kind.path(&self.directory, base)).map_err(failed)?;
             }
             self.segments.remove(&base);
         }
@@ -151,12 +139,13 @@ impl Copy {
         is_final: bool,
         copied: &mut impl FnMut(i64, usize) -> Result<(), Stopped>,
     ) -> Result<(), Stopped> {
+        let failed = |error| self.to.write_error("copy of a log", error);
+        let unreadable = |error| log.log_dir().write_error("read", error);
         let base = segment.base_offset();
         let (end_offset, end) = segment.tail();
         if !self.segments.contains_key(&base) {
             let path = SegmentFile::Log.path(&self.directory, base);
-            let file = self.to.volume.create_file(&path);
-            let file = Some(file.map_err(|error| self.to.write_error("copy of a log", error))?);
+            let file = Some(self.to.volume.create_file(&path).map_err(failed)?);
             self.segments.insert(base, Copied { id: segment.id(), position: 0, file });
         }
         let Some(Copied { position, file: Some(file), .. }) = self.segments.get_mut(&base) else {
@@ -164,16 +153,12 @@ impl Copy {
         };
         if *position < end {
             self.to.check_space(u64::from(end - *position))?;
-            let source =
-                open_source(log, segment).map_err(|error| log.log_dir().write_error("read", error))?;
+            let source = open_source(log, segment).map_err(unreadable)?;
             while *position < end {
                 let count = usize::try_from(end - *position).unwrap_or(usize::MAX).min(CHUNK_BYTES);
                 self.buffer.resize(count, 0);
-                source
-                    .read_exact_at(&mut self.buffer, u64::from(*position))
-                    .map_err(|error| log.log_dir().write_error("read", error))?;
-                file.write_at(&self.buffer, u64::from(*position))
-                    .map_err(|error| self.to.write_error("copy of a log", error))?;
+                source.read_exact_at(&mut self.buffer, u64::from(*position)).map_err(unreadable)?;
+                file.write_at(&self.buffer, u64::from(*position)).map_err(failed)?;
                 *position = position.saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
                 copied(if *position == end { end_offset } else { base }, count)?;
             }

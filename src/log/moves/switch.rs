@@ -60,7 +60,7 @@ impl MovedLog {
             log_end: log.log_end_offset().get(),
             log_start: log.log_start_offset().get(),
             high_watermark: log.high_watermark().get(),
-            cleaned: log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()),
+            cleaned: log.cleaned_offset(),
         }
     }
 

@@ -24,7 +24,7 @@ use crate::types::{MaybeFuture, TopicPartition};
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// The moves of a broker.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Moves {
     requested: Mutex<Requested>,
     pub throttle: SharedThrottle,
@@ -50,12 +50,7 @@ const PREFERRED_MAX: usize = 100_000;
 impl Moves {
     /// Creates the state after a start that found the incomplete copies `left`.
     pub fn after(left: Vec<(Arc<LogDir>, String)>) -> Self {
-        Self {
-            requested: Mutex::default(),
-            throttle: SharedThrottle::default(),
-            stop: Stop::default(),
-            left: Mutex::new(left),
-        }
+        Self { left: Mutex::new(left), ..Self::default() }
     }
 
     /// Removes incomplete copies of an earlier run. The logs are open, so moves that continue have a new copy or get one before this.
@@ -188,8 +183,7 @@ impl Moves {
             return Err(stopped);
         }
         loop {
-            let done = self.catch_up(one, &mut copy);
-            let done = match done {
+            let done = match self.catch_up(one, &mut copy) {
                 Ok(()) => {
                     let moved = Arc::clone(one);
                     let work = move |log: &Arc<Log>, state: &mut WriterState| {

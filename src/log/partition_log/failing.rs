@@ -103,13 +103,8 @@ impl Log {
     ///
     /// Returns whether the log works again.
     pub fn try_again(self: &Arc<Self>, is_replaceable: bool) -> MaybeFuture<bool> {
-        let was_queued = self
-            .failure
-            .last
-            .lock()
-            .as_mut()
-            .is_none_or(|failure| std::mem::replace(&mut failure.is_queued, true));
-        if was_queued {
+        let was_queued = |failure: &mut Failure| std::mem::replace(&mut failure.is_queued, true);
+        if self.failure.last.lock().as_deref_mut().is_none_or(was_queued) {
             return MaybeFuture::Ready(false);
         }
         let repeated = self.submit(move |log, state| {
@@ -140,8 +135,8 @@ impl Log {
             // Other batches were appended since.
             Attempt::Append(..) if self.log_end_offset() > failure.end => Ok(()),
             Attempt::Append(header, size) => {
-                let (header, log_dir) =
-                    (BatchHeader { base_offset: writer.end.offset, ..header }, self.log_dir());
+                let header = BatchHeader { base_offset: writer.end.offset, ..header };
+                let log_dir = self.log_dir();
                 writer.make_room(self, &header, size, log_dir.clock.now_ms(), &self.config())?;
                 // Zeros are what the file has after its last batch.
                 let written = writer.file.write_zeros(u64::from(writer.end.position), size as u64);
@@ -153,8 +148,8 @@ impl Log {
 
     /// Fails if the file of the active segment was removed. Waits for the disk.
     pub(in crate::log) fn check_active_file(&self) -> Result<(), Unusable> {
-        if !self.active_file().is_some_and(|path| matches!(self.log_dir().volume.file_size(&path), Ok(None)))
-        {
+        let is_missing = |path: String| matches!(self.log_dir().volume.file_size(&path), Ok(None));
+        if !self.active_file().is_some_and(is_missing) {
             return Ok(());
         }
         let error = self.active_file_removed();

@@ -29,6 +29,7 @@ use super::format::clean_shutdown::{LogEnd, UNKNOWN};
 use super::format::leader_epochs::Epochs;
 use super::format::offset;
 use super::log_dir::LogDir;
+use super::log_dir::offset_checkpoints::Checkpoint;
 use super::producers::ProducerEntry;
 use super::segment::Segment;
 use crate::config::TopicConfig;
@@ -277,6 +278,18 @@ impl Log {
         self.epochs.entries.lock().entries().to_vec()
     }
 
+    /// Writes an offset of this log to a checkpoint of its log directory.
+    pub(super) fn store_offset(&self, kind: Checkpoint, at: Offset) -> Result<(), Unusable> {
+        self.log_dir().store(kind, |offsets| {
+            offsets.insert(self.partition.clone(), at.get());
+        })
+    }
+
+    /// The first offset that was never cleaned; `None` if the log was never compacted. May wait for the disk.
+    pub(super) fn cleaned_offset(&self) -> Option<i64> {
+        self.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, &self.partition)
+    }
+
     /// Name of the partition's directory, relative to the volume.
     pub(super) fn directory(&self) -> String {
         self.partition.to_string()
@@ -293,6 +306,10 @@ impl Log {
 
     pub(super) fn segments_ref(&self) -> arc_swap::Guard<Option<Arc<Vec<Arc<Segment>>>>> {
         self.segments.load()
+    }
+
+    pub(super) fn has_segment(&self, segment: &Arc<Segment>) -> bool {
+        self.segments_ref().as_ref().is_some_and(|all| all.iter().any(|one| Arc::ptr_eq(one, segment)))
     }
 
     pub(super) fn set_segments(&self, segments: Option<Vec<Arc<Segment>>>) {

@@ -112,6 +112,12 @@ impl ProducerState {
         self.batches.get(..usize::from(self.count)).unwrap_or_default()
     }
 
+    /// The error for a batch that this producer's epoch fences.
+    fn invalid_epoch(&self, header: &BatchHeader) -> AppendError {
+        let (current, got) = (ProducerEpoch(self.epoch), ProducerEpoch(header.producer_epoch));
+        AppendError::InvalidProducerEpoch { producer: ProducerId(header.producer_id), current, got }
+    }
+
     fn push(&mut self, batch: Batch) {
         let count = usize::from(self.count);
         if count == BATCHES {
@@ -168,22 +174,15 @@ impl Producers {
     /// refused one could never be stored (KAFKA-14359).
     pub fn check(&self, header: &BatchHeader, begins_at: Option<i32>) -> Result<Option<Batch>, AppendError> {
         let first = header.base_sequence;
-        let out_of_order = |expected| AppendError::OutOfOrderSequence {
-            producer: ProducerId(header.producer_id),
-            expected,
-            got: first,
-        };
+        let producer = ProducerId(header.producer_id);
+        let out_of_order = |expected| AppendError::OutOfOrderSequence { producer, expected, got: first };
         let Some(state) = self.entries.get(&header.producer_id) else {
             return begins_at
                 .filter(|begin| first > *begin)
                 .map_or(Ok(None), |begin| Err(out_of_order(begin)));
         };
         if header.producer_epoch < state.epoch {
-            return Err(AppendError::InvalidProducerEpoch {
-                producer: ProducerId(header.producer_id),
-                current: ProducerEpoch(state.epoch),
-                got: ProducerEpoch(header.producer_epoch),
-            });
+            return Err(state.invalid_epoch(header));
         }
         if header.producer_epoch > state.epoch {
             return if first == 0 { Ok(None) } else { Err(out_of_order(0)) };
@@ -238,11 +237,7 @@ impl Producers {
             && header.producer_epoch == state.epoch
             && !mutated(Mutation::T7EndsNext);
         if header.producer_epoch < state.epoch || is_late {
-            return Err(AppendError::InvalidProducerEpoch {
-                producer: ProducerId(header.producer_id),
-                current: ProducerEpoch(state.epoch),
-                got: ProducerEpoch(header.producer_epoch),
-            });
+            return Err(state.invalid_epoch(header));
         }
         Ok(())
     }
@@ -258,10 +253,8 @@ impl Producers {
         if !header.has_producer_id() {
             return None;
         }
-        let state = self
-            .entries
-            .entry(header.producer_id)
-            .or_insert_with(|| ProducerState::new(header.producer_epoch, -1, header.max_timestamp, None));
+        let new_state = || ProducerState::new(header.producer_epoch, -1, header.max_timestamp, None);
+        let state = self.entries.entry(header.producer_id).or_insert_with(new_state);
         if state.epoch != header.producer_epoch {
             state.epoch = header.producer_epoch;
             state.count = 0;
@@ -340,18 +333,15 @@ impl Producers {
 
     /// All producers for DescribeProducers, sorted by id.
     pub fn describe(&self) -> Vec<ProducerEntry> {
-        let mut all: Vec<_> = self
-            .iter()
-            .map(|(id, state)| ProducerEntry {
-                producer_id: ProducerId(id),
-                epoch: ProducerEpoch(state.epoch),
-                last_sequence: state.batches().last().map(|batch| batch.last_sequence),
-                last_timestamp: state.last_timestamp,
-                coordinator_epoch: (state.coordinator_epoch >= 0)
-                    .then_some(LeaderEpoch(state.coordinator_epoch)),
-                transaction_start: state.transaction_start.and_then(Offset::new),
-            })
-            .collect();
+        let entries = self.iter().map(|(id, state)| ProducerEntry {
+            producer_id: ProducerId(id),
+            epoch: ProducerEpoch(state.epoch),
+            last_sequence: state.batches().last().map(|batch| batch.last_sequence),
+            last_timestamp: state.last_timestamp,
+            coordinator_epoch: (state.coordinator_epoch >= 0).then_some(LeaderEpoch(state.coordinator_epoch)),
+            transaction_start: state.transaction_start.and_then(Offset::new),
+        });
+        let mut all: Vec<_> = entries.collect();
         all.sort_unstable_by_key(|entry| entry.producer_id);
         all
     }

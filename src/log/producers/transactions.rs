@@ -115,12 +115,9 @@ impl OngoingTransactions {
                 self.open.remove(&first_offset);
                 self.ended.push((first_offset, last_offset));
                 let last_stable_offset = self.first_open().unwrap_or(last_offset + 1);
-                (!commits).then_some(AbortedTransaction {
-                    producer_id,
-                    first_offset,
-                    last_offset,
-                    last_stable_offset,
-                })
+                let aborted =
+                    AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
+                (!commits).then_some(aborted)
             }
         }
     }

@@ -17,10 +17,11 @@ use self::scan::{SegmentEnd, next_position};
 use self::verified_ranges::{CheckedRanges, Damage};
 use super::error::{ReadError, Unusable};
 use super::format::index::{OffsetEntry, OffsetIndex, TimeEntry};
+use super::format::offset;
 use super::producers::transactions::AbortedTransaction;
 use crate::protocol::records::batch::BatchHeader;
 use crate::sys::{DataFile, Map};
-use crate::types::{Millis, Offset};
+use crate::types::Millis;
 
 pub(super) use extension::step;
 
@@ -32,7 +33,7 @@ const HOT_BYTES: u32 = 32 << 20;
 static NEXT_ID: AtomicU32 = AtomicU32::new(0);
 
 /// A segment. Its end grows while it is active; after that it does not change until it is deleted.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Segment {
     base_offset: i64,
     /// Distinguishes segments with the same base offset, before and after compaction.
@@ -101,22 +102,13 @@ impl Segment {
         Self {
             base_offset,
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
-            replaced: AtomicBool::new(false),
             tail: AtomicU64::new(pack(end_offset - base_offset, position)),
             largest_timestamp: AtomicI64::new(UNKNOWN),
             written_from: AtomicU32::new(position),
-            map: ArcSwapOption::empty(),
-            index: RwLock::new(None),
-            times: Mutex::new(Vec::new()),
             aborted: Mutex::new(Some(Vec::new())),
-            file: Mutex::new(None),
             file_bytes: AtomicU32::new(position),
-            extending: AtomicBool::new(false),
             sealed: Mutex::new(true),
-            used: AtomicBool::new(false),
-            checked: Mutex::default(),
-            index_checked: AtomicBool::new(false),
-            damage: OnceLock::new(),
+            ..Self::default()
         }
     }
 
@@ -199,7 +191,7 @@ impl Segment {
         *self.file.lock() = None;
     }
 
-    /// Adds index entries for the batch at `position` that ends before `end_offset`.
+    /// Adds the index entries of a batch that was appended.
     pub fn add_index_entries(&self, offset: OffsetEntry, time: Option<TimeEntry>) {
         let mut index = self.index.write();
         if let Some(OffsetIndex::Memory(entries)) = index.as_mut() {
@@ -294,10 +286,8 @@ impl Segment {
             return Ok(map);
         }
         let file = self.file().ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
-        let map = file
-            .map(capacity.max(length) as usize)
-            .map_err(|error| BlockingIo::Failed(ReadError::Unusable(Unusable::Io(Arc::new(error)))))?;
-        let map = Arc::new(map);
+        let failed = |error| BlockingIo::Failed(Unusable::Io(Arc::new(error)).into());
+        let map = Arc::new(file.map(capacity.max(length) as usize).map_err(failed)?);
         self.map.store(Some(Arc::clone(&map)));
         Ok(map)
     }
@@ -393,9 +383,8 @@ impl Segment {
         limit: u32,
     ) -> Result<(u32, Option<i64>), BlockingIo> {
         let (_, end_position) = self.tail();
-        let floor = self
-            .with_index(|index| index.floor_by_position(limit))
-            .ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
+        let floor = self.with_index(|index| index.floor_by_position(limit));
+        let floor = floor.ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
         let mut position = floor.map_or(0, |entry| entry.position).max(from);
         let mut next_offset = None;
         while position < end_position {
@@ -423,11 +412,8 @@ impl Segment {
         }
         let bytes = map.get(position as usize..end as usize).unwrap_or_default();
         let damaged = |reason: String| {
-            BlockingIo::Failed(ReadError::Damaged {
-                segment: Offset::new(self.base_offset).unwrap_or_default(),
-                position,
-                reason: reason.into(),
-            })
+            let segment = offset(self.base_offset);
+            BlockingIo::Failed(ReadError::Damaged { segment, position, reason: reason.into() })
         };
         let header = BatchHeader::parse(bytes).map_err(|error| damaged(error.to_string()))?;
         if next_position(position, &header) > end_position {

@@ -1,5 +1,6 @@
 //! Scans the batches of a segment file: for recovery, and to rebuild indexes and producer state. Waits for the disk.
 
+use std::io;
 use std::sync::Arc;
 
 use crate::log::format::index::{OffsetEntry, TimeEntry};
@@ -42,7 +43,7 @@ impl ScanOptions {
 }
 
 /// Where the batches of a segment end, and what its next index entries depend on.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(in crate::log) struct SegmentEnd {
     pub base_offset: i64,
     pub position: u32,
@@ -60,18 +61,8 @@ pub(in crate::log) struct SegmentEnd {
 }
 
 impl SegmentEnd {
-    pub const fn of_empty(base_offset: i64) -> Self {
-        Self {
-            base_offset,
-            position: 0,
-            offset: base_offset,
-            largest: (-1, -1),
-            first_timestamp: None,
-            bytes_since_entry: 0,
-            last_time_entry: -1,
-            index_entries: 0,
-            time_entries: 0,
-        }
+    pub fn of_empty(base_offset: i64) -> Self {
+        Self { base_offset, offset: base_offset, largest: (-1, -1), last_time_entry: -1, ..Self::default() }
     }
 
     /// Moves the end after the next batch. Returns the index entries that are due.
@@ -129,7 +120,7 @@ pub(in crate::log) struct Scan {
 }
 
 impl Scan {
-    pub const fn of_empty(base_offset: i64) -> Self {
+    pub fn of_empty(base_offset: i64) -> Self {
         Self {
             end: SegmentEnd::of_empty(base_offset),
             epoch: LeaderEpoch(-1),
@@ -160,7 +151,7 @@ pub(in crate::log) fn scan(
     map: &Map,
     options: ScanOptions,
     each: impl FnMut(&BatchHeader, &[u8]),
-) -> std::io::Result<Scan> {
+) -> io::Result<Scan> {
     scan_from(map, 0, options, each)
 }
 
@@ -170,7 +161,7 @@ pub(in crate::log) fn scan_from(
     position: u32,
     options: ScanOptions,
     mut each: impl FnMut(&BatchHeader, &[u8]),
-) -> std::io::Result<Scan> {
+) -> io::Result<Scan> {
     let mut found = Scan { epoch: options.epoch, ..Scan::of_empty(options.base_offset) };
     found.end.position = position;
     let mut present = position as usize;
@@ -212,7 +203,7 @@ pub(in crate::log) fn map_segment(
     volume: &Arc<Volume>,
     directory: &str,
     base_offset: i64,
-) -> std::io::Result<Map> {
+) -> io::Result<Map> {
     let file = volume.open_file(&SegmentFile::Log.path(directory, base_offset))?;
     // Positions have 32 bits.
     file.map(usize::try_from(file.size()?).unwrap_or(usize::MAX).min(u32::MAX as usize))
@@ -263,7 +254,7 @@ fn continues(found: &Scan, header: &BatchHeader, options: ScanOptions) -> Result
 }
 
 /// Reads the bytes up to `needed` into memory, with read-ahead; returns the end of the loaded bytes.
-pub(in crate::log) fn read_ahead(map: &Map, present: usize, needed: usize) -> std::io::Result<usize> {
+pub(in crate::log) fn read_ahead(map: &Map, present: usize, needed: usize) -> io::Result<usize> {
     if needed <= present {
         return Ok(present);
     }

@@ -3,7 +3,7 @@
 pub(in crate::log) mod by_timestamp;
 pub(super) mod read_committed;
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -123,10 +123,7 @@ impl Log {
                 checked => checked,
             },
             BlockingIo::Pages(segment, range) => {
-                let map = match segment.map(range.end, range.end) {
-                    Ok(map) => map,
-                    Err(_) => return Ok(()),
-                };
+                let Ok(map) = segment.map(range.end, range.end) else { return Ok(()) };
                 let log_dir = self.log_dir();
                 let _call = log_dir.volume.pending().begin("read");
                 map.populate(range.start as usize..range.end as usize)
@@ -138,7 +135,7 @@ impl Log {
     /// Maps a sealed segment and its index. Rebuilds a missing or damaged index. Blocks on the disk.
     ///
     /// Errors: `NotFound` if the segment was replaced or deleted; otherwise the error of the system call.
-    pub(super) fn open_segment(&self, segment: &Arc<Segment>) -> std::io::Result<()> {
+    pub(super) fn open_segment(&self, segment: &Arc<Segment>) -> io::Result<()> {
         let _no_swap = self.swapping.read();
         if segment.is_replaced() {
             return Err(ErrorKind::NotFound.into());
@@ -149,7 +146,7 @@ impl Log {
         let base = segment.base_offset();
         let file = volume.open_file(&SegmentFile::Log.path(&directory, base))?;
         if file.size()? < u64::from(end_position) {
-            return Err(std::io::Error::new(ErrorKind::InvalidData, "a segment is shorter than it was"));
+            return Err(io::Error::new(ErrorKind::InvalidData, "a segment is shorter than it was"));
         }
         let map = file.map(end_position as usize)?;
         let path = SegmentFile::Index.path(&directory, base);
@@ -167,9 +164,7 @@ impl Log {
                 // A segment of few large batches has no index entries: nothing was lost.
                 if is_lost {
                     tracing::info!(partition = %self.partition(), segment = base, "the index of a segment is rebuilt");
-                    volume.write_unless_full(&path, &index.encode())?;
-                    let times_path = SegmentFile::TimeIndex.path(&directory, base);
-                    volume.write_unless_full(&times_path, &encode_times(&times))?;
+                    self.store_indexes(base, &index, &times)?;
                 }
                 index
             }
@@ -182,13 +177,25 @@ impl Log {
         Ok(())
     }
 
+    /// Writes the index files of the segment at `base`, unless the disk is full. Waits for the disk.
+    pub(super) fn store_indexes(
+        &self,
+        base: i64,
+        index: &OffsetIndex,
+        times: &[TimeEntry],
+    ) -> io::Result<()> {
+        let (directory, log_dir) = (self.directory(), self.log_dir());
+        log_dir.volume.write_unless_full(&SegmentFile::Index.path(&directory, base), &index.encode())?;
+        log_dir.volume.write_unless_full(&SegmentFile::TimeIndex.path(&directory, base), &encode_times(times))
+    }
+
     /// The offset index in the file of the segment at `base`; `None` if it is missing or damaged. Waits for the disk.
     pub(super) fn stored_index(
         &self,
         base: i64,
         end_offset: i64,
         end_position: u32,
-    ) -> std::io::Result<Option<Vec<OffsetEntry>>> {
+    ) -> io::Result<Option<Vec<OffsetEntry>>> {
         let bytes = self.log_dir().volume.read(&SegmentFile::Index.path(&self.directory(), base))?;
         let relative_end = u32::try_from(end_offset - base).unwrap_or(u32::MAX);
         let entries = OffsetIndex::decode(&bytes.unwrap_or_default(), end_position, relative_end);
@@ -203,15 +210,11 @@ impl Log {
         base: i64,
         end_offset: i64,
         end_position: u32,
-    ) -> std::io::Result<Option<Vec<TimeEntry>>> {
+    ) -> io::Result<Option<Vec<TimeEntry>>> {
         let bytes = self.log_dir().volume.read(&SegmentFile::TimeIndex.path(&self.directory(), base))?;
         let relative_end = u32::try_from(end_offset - base).unwrap_or(u32::MAX);
         let times = decode_times(&bytes.unwrap_or_default(), relative_end);
         Ok(times.filter(|times| !times.is_empty() || end_position == 0))
-    }
-
-    fn has_segment(&self, segment: &Arc<Segment>) -> bool {
-        self.segments_ref().as_ref().is_some_and(|all| all.iter().any(|one| Arc::ptr_eq(one, segment)))
     }
 
     fn read_now(&self, from: i64, options: &ReadOptions) -> Result<Read, BlockingIo> {
@@ -221,11 +224,8 @@ impl Log {
         }
         let (start, log_end) = (self.log_start_offset(), self.log_end_offset());
         if from < start.get() || from > log_end.get() {
-            return Err(BlockingIo::Failed(ReadError::OffsetOutOfRange {
-                offset: from,
-                start,
-                end: log_end,
-            }));
+            let error = ReadError::OffsetOutOfRange { offset: from, start, end: log_end };
+            return Err(BlockingIo::Failed(error));
         }
         let end = options.end.get().min(log_end.get());
         if from >= end {

@@ -11,6 +11,7 @@ use crate::log::log_dir::removals::Removal;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::Writer;
 use crate::log::partition_log::writer_queue::{Closed, WriterState};
+use crate::sys::files::small_file::if_present;
 use crate::types::{MaybeFuture, Millis};
 
 impl Log {
@@ -96,18 +97,13 @@ impl Log {
         if !self.epochs.is_dirty.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
-        match on_disk::write_epochs(&self.log_dir().volume, &self.directory(), &self.epoch_entries()) {
-            // The log has no directory yet.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                self.epochs.is_dirty.store(true, Ordering::Release);
-                Ok(())
-            }
-            Err(error) => {
-                self.epochs.is_dirty.store(true, Ordering::Release);
-                Err(self.log_dir().write_error("leader epoch checkpoint", error))
-            }
-            Ok(()) => Ok(()),
+        let written = on_disk::write_epochs(&self.log_dir().volume, &self.directory(), &self.epoch_entries());
+        if written.is_err() {
+            self.epochs.is_dirty.store(true, Ordering::Release);
         }
+        // The log may have no directory yet.
+        if_present(written).map_err(|error| self.log_dir().write_error("leader epoch checkpoint", error))?;
+        Ok(())
     }
 
     fn clean_end(&self, closed: &Closed) -> Option<LogEnd> {

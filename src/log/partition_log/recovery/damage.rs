@@ -5,6 +5,7 @@
 //! last batch is bad but not torn, then committed records are lost. Such a log is not served, and its files stay unchanged, until its owner has
 //! made sure that no other replica truncates to it ([`Log::accept_damage`]).
 
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -90,7 +91,7 @@ impl Log {
             let empty = empty_batch(from, until, epoch.get());
             self.append_here(state, empty.into(), epoch).map_err(|error| match error {
                 AppendError::Unusable(unusable) => unusable,
-                other => Unusable::Io(Arc::new(std::io::Error::other(other.to_string()))),
+                other => Unusable::Io(Arc::new(io::Error::other(other.to_string()))),
             })?;
             from = until;
         }
@@ -152,7 +153,7 @@ impl Log {
         base: i64,
         found: &Scan,
         later: &[i64],
-    ) -> std::io::Result<Result<(), Unusable>> {
+    ) -> io::Result<Result<(), Unusable>> {
         let was_synced = found.end.offset < self.recovery_point().get();
         // A power failure may lose any page that was not synced. A process that dies loses none, so a bad batch that is not the last one
         // was damaged later.
@@ -174,15 +175,15 @@ impl Log {
         Ok(self.check_end(found.end.offset))
     }
 
-    fn has_batches(&self, bases: &[i64]) -> std::io::Result<bool> {
+    fn has_batches(&self, bases: &[i64]) -> io::Result<bool> {
         for base in bases {
             let file = self.log_dir().volume.open_file(&SegmentFile::Log.path(&self.directory(), *base))?;
             let mut head = [0; BATCH_HEADER_BYTES];
-            let is_long = file.size()? >= head.len() as u64;
-            if is_long {
-                file.read_exact_at(&mut head, 0)?;
+            if file.size()? < head.len() as u64 {
+                continue;
             }
-            if is_long && BatchHeader::parse(&head).is_ok_and(|header| header.base_offset >= *base) {
+            file.read_exact_at(&mut head, 0)?;
+            if BatchHeader::parse(&head).is_ok_and(|header| header.base_offset >= *base) {
                 return Ok(true);
             }
         }
@@ -202,7 +203,7 @@ pub(super) fn empty_batch(from: i64, to: i64, epoch: i32) -> Vec<u8> {
 }
 
 /// Whether a good batch with later offsets follows the position where a scan stopped.
-fn has_batches_after(map: &Map, found: &Scan) -> std::io::Result<bool> {
+fn has_batches_after(map: &Map, found: &Scan) -> io::Result<bool> {
     // The records of the bad batch may contain batches: skip the whole batch if its length is plausible.
     let from = bad_batch(map, found).map_or(found.end.position as usize, |(range, _)| range.end);
     Ok(next_good_batch(map, from, found.end.offset)?.is_some())
@@ -214,7 +215,7 @@ pub(super) fn next_good_batch(
     map: &Map,
     mut at: usize,
     least: i64,
-) -> std::io::Result<Option<(usize, BatchHeader)>> {
+) -> io::Result<Option<(usize, BatchHeader)>> {
     let mut present = 0;
     while at + BATCH_HEADER_BYTES <= map.len() {
         present = read_ahead(map, present, at + BATCH_HEADER_BYTES)?;
@@ -242,7 +243,7 @@ pub(super) fn good_batch(
     present: &mut usize,
     at: usize,
     least: i64,
-) -> std::io::Result<Option<BatchHeader>> {
+) -> io::Result<Option<BatchHeader>> {
     *present = read_ahead(map, *present, (at + BATCH_HEADER_BYTES).min(map.len()))?;
     let head = map.get(at..at + BATCH_HEADER_BYTES).unwrap_or_default();
     let Ok(header) = BatchHeader::parse(head) else { return Ok(None) };

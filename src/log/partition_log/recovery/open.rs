@@ -7,7 +7,7 @@ use super::replay::{load_producers, remove_snapshots};
 use super::sealed::{remove_foreign_batches, sealed_before};
 use super::swap;
 use crate::log::error::{FileError, Unusable};
-use crate::log::format::index::{self, OffsetIndex};
+use crate::log::format::index::OffsetIndex;
 use crate::log::format::leader_epochs::Epochs;
 use crate::log::format::names::{DELETED_SUFFIX, PARTITION_METADATA, SegmentFile};
 use crate::log::format::{checkpoint, offset};
@@ -21,6 +21,7 @@ use crate::log::producers::Producers;
 use crate::log::segment::Segment;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::{Scan, ScanOptions, SegmentEnd, index_of, scan};
+use crate::protocol::records::batch::BatchHeader;
 use crate::sys::DataFile;
 use crate::sys::volume::is_full;
 use crate::types::mutation::{Mutation, mutated};
@@ -36,9 +37,8 @@ pub(in crate::log) fn open(
     closed: &Closed,
     accepts_damage: bool,
 ) -> Result<Writer, Unusable> {
-    let opened = open_files(log, closed, accepts_damage);
-    let Opened { writer, mut segments } =
-        opened.map_err(|error| log.log_dir().classify("open of a log", error))?;
+    let failed = |error| log.log_dir().classify("open of a log", error);
+    let Opened { writer, mut segments } = open_files(log, closed, accepts_damage).map_err(failed)?;
     segments.push(Arc::clone(&writer.segment));
     let size = segments.iter().map(|segment| u64::from(segment.size_bytes())).sum();
     log.size_bytes.store(size, Ordering::Relaxed);
@@ -130,9 +130,7 @@ fn open_clean(log: &Arc<Log>, active_base: i64, position: u32) -> std::io::Resul
         return Ok(None);
     }
     let map = file.map(position as usize)?;
-    let first = crate::protocol::records::batch::BatchHeader::parse(
-        map.get(0..position.min(61) as usize).unwrap_or_default(),
-    );
+    let first = BatchHeader::parse(map.get(0..position.min(61) as usize).unwrap_or_default());
     if position > 0 && first.as_ref().map_or(true, |header| header.base_offset < active_base) {
         return Ok(None);
     }
@@ -162,9 +160,7 @@ fn open_clean(log: &Arc<Log>, active_base: i64, position: u32) -> std::io::Resul
     };
     let found = Scan { end, index: offsets, times, ..Scan::of_empty(active_base) };
     let segments = sealed_before(log, &listing.bases, listing.bases.len() - 1)?;
-    let file = Arc::new(file);
-    let file_bytes = u32::try_from(size).unwrap_or(u32::MAX);
-    let mut writer = writer_after(log, file, found, file_bytes);
+    let mut writer = writer_after(log, Arc::new(file), found, length_of(size));
     writer.producers = load_producers(log, &listing, &segments, &writer)?;
     Ok(Some(Opened { writer, segments }))
 }
@@ -179,7 +175,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         log.check_end(start)?;
     }
     let Some(mut listing) = listing else {
-        log.log_dir().store_offset(Checkpoint::RecoveryPoint, log.partition(), offset(start))?;
+        log.store_offset(Checkpoint::RecoveryPoint, offset(start))?;
         log.limit_checkpoints(start)?;
         return Ok(Opened { writer: create(log, start)?, segments: Vec::new() });
     };
@@ -210,8 +206,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         log.change_epochs(Epochs::clear);
         return Ok(Opened { writer: create(log, start)?, segments: Vec::new() });
     }
-    let first_base =
-        recovered.segments.first().map_or(recovered.writer.segment.base_offset(), |s| s.base_offset());
+    let first_base = recovered.segments.first().unwrap_or(&recovered.writer.segment).base_offset();
     // If the start offset is certain, segments missing after it were lost.
     let is_certain = log.log_dir().checkpoints.lock().log_starts_are_certain();
     let start = if is_certain { start } else { start.max(first_base) };
@@ -221,7 +216,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     });
     let recovery_point = log.recovery_point().get().min(end);
     if log.recovery_point().get() > end {
-        log.log_dir().store_offset(Checkpoint::RecoveryPoint, log.partition(), offset(recovery_point))?;
+        log.store_offset(Checkpoint::RecoveryPoint, offset(recovery_point))?;
     }
     if log.high_watermark().get() > end {
         // After another crash, new records at these offsets must not count as committed.
@@ -241,7 +236,7 @@ fn raise_start_past_deleted(log: &Log, listing: &Listing) -> Result<(), Unusable
     let deleted = listing.left_behind.iter().filter_map(|name| name.strip_suffix(DELETED_SUFFIX));
     let mut bases = deleted.filter_map(|name| SegmentFile::Log.base_offset(name));
     if log.log_start_offset().get() < first && bases.any(|base| base < first) {
-        log.log_dir().store_offset(Checkpoint::LogStart, log.partition(), offset(first))?;
+        log.store_offset(Checkpoint::LogStart, offset(first))?;
         log.set_log_start(first);
     }
     Ok(())
@@ -319,7 +314,7 @@ fn recover_segments(
                 file.sync().map_err(|error| log.log_dir().fail("sync", &error))?;
             }
             found.finish_times();
-            write_found_indexes(log, base, &found)?;
+            log.store_indexes(base, &OffsetIndex::Memory(found.index), &found.times)?;
             let segment = Segment::sealed(base, found.end.position, next);
             segment.set_largest_timestamp(found.end.largest.0);
             segments.push(Arc::new(segment));
@@ -344,14 +339,6 @@ fn recover_segments(
 /// The size of a segment's file, which has 32 bits.
 fn length_of(size: u64) -> u32 {
     u32::try_from(size).unwrap_or(u32::MAX)
-}
-
-fn write_found_indexes(log: &Log, base: i64, found: &Scan) -> std::io::Result<()> {
-    let directory = log.directory();
-    let offsets = OffsetIndex::Memory(found.index.clone()).encode();
-    log.log_dir().volume.write_unless_full(&SegmentFile::Index.path(&directory, base), &offsets)?;
-    let times = index::encode_times(&found.times);
-    log.log_dir().volume.write_unless_full(&SegmentFile::TimeIndex.path(&directory, base), &times)
 }
 
 /// Renames the files of a segment and schedules their deletion. Skips missing files.

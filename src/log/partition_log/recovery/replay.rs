@@ -86,12 +86,7 @@ pub(in crate::log) fn load_producers(
     }
 }
 
-fn load(
-    log: &Arc<Log>,
-    listing: &Listing,
-    segments: &[Arc<Segment>],
-    writer: &Writer,
-) -> io::Result<Producers> {
+fn load(log: &Log, listing: &Listing, segments: &[Arc<Segment>], writer: &Writer) -> io::Result<Producers> {
     let (from, producers) = load_snapshot(log, listing, writer.end.offset)?;
     let mut replay = Replay::new(log, producers);
     for segment in segments {

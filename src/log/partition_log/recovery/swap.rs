@@ -62,14 +62,11 @@ pub fn swap(
         discard(log, cleaned.base_offset);
         return Err(log.log_dir().write_error("cleaning", error));
     }
-    match commit(log, sources, cleaned, before, after) {
-        Ok(segment) => Ok(segment),
-        Err(error) => {
-            // The swap is committed but incomplete: opening the log completes it.
-            log.reopen_unfinished(state);
-            Err(log.log_dir().write_error("swap of a cleaned segment", error))
-        }
-    }
+    commit(log, sources, cleaned, before, after).map_err(|error| {
+        // The swap is committed but incomplete: opening the log completes it.
+        log.reopen_unfinished(state);
+        log.log_dir().write_error("swap of a cleaned segment", error)
+    })
 }
 
 type Segments = Vec<Arc<Segment>>;
@@ -179,18 +176,14 @@ pub fn discard(log: &Log, base_offset: i64) {
 pub fn settle(log: &Log) -> std::io::Result<()> {
     let directory = log.directory();
     let volume = &log.log_dir().volume;
-    let names: Vec<String> = match volume.list(&directory)? {
-        Some(entries) => entries.into_iter().map(|entry| entry.name).collect(),
-        None => return Ok(()),
-    };
+    let Some(entries) = volume.list(&directory)? else { return Ok(()) };
+    let names: Vec<String> = entries.into_iter().map(|entry| entry.name).collect();
     let unsettled = |name: &&String| name.ends_with(CLEANED_SUFFIX) || name.ends_with(SWAP_SUFFIX);
     if !names.iter().any(|name| unsettled(&name)) {
         return Ok(());
     }
-    let mut bases: Vec<i64> = names
-        .iter()
-        .filter_map(|name| SegmentFile::Log.base_offset(name.strip_suffix(SWAP_SUFFIX)?))
-        .collect();
+    let swapped = names.iter().filter_map(|name| name.strip_suffix(SWAP_SUFFIX));
+    let mut bases: Vec<i64> = swapped.filter_map(|name| SegmentFile::Log.base_offset(name)).collect();
     bases.sort_unstable();
     for base in &bases {
         finish_swap(log, *base, &names)?;

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use crate::log::error::{ReadError, Unusable};
 use crate::log::format::index::OffsetIndex;
 use crate::log::format::offset;
-use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::segment::Segment;
@@ -152,8 +151,7 @@ impl Log {
 
     /// Whether offsets may be missing, because the log is or was compacted. May wait for the disk.
     pub(super) fn may_have_gaps(&self) -> bool {
-        self.config_ref().cleanup_compact
-            || self.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, self.partition()).is_some()
+        self.config_ref().cleanup_compact || self.cleaned_offset().is_some()
     }
 }
 

@@ -107,11 +107,7 @@ impl Incoming {
     fn of(records: &Bytes, current_epoch: LeaderEpoch) -> Self {
         let mut incoming = Self { batches: VecDeque::new(), bad: None, current_epoch };
         for item in batch::split(records) {
-            let sound = item.and_then(|(header, bytes)| {
-                header.verify_crc(&bytes)?;
-                Ok((header, bytes))
-            });
-            match sound {
+            match item.and_then(|(header, bytes)| header.verify_crc(&bytes).map(|()| (header, bytes))) {
                 Ok(sound) => incoming.batches.push_back(sound),
                 Err(error) => {
                     incoming.bad = Some(AppendError::Corrupt(error));
@@ -198,10 +194,8 @@ fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -
     } else if header.base_offset < end {
         let is_empty = log.log_start_offset().get() == end;
         if !is_empty || header.last_offset() < end {
-            return Err(AppendError::NotContiguous {
-                expected: offset(end),
-                got: offset(header.base_offset),
-            });
+            let (expected, got) = (offset(end), offset(header.base_offset));
+            return Err(AppendError::NotContiguous { expected, got });
         }
         log.begin_within(state, header.base_offset)?;
     }
@@ -210,7 +204,7 @@ fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -
 
 /// Stores on disk that this log may have gaps, as the cleaner does. Otherwise recovery would treat a gap as damage.
 fn note_gap(log: &Log) -> Result<(), AppendError> {
-    if log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()).is_none() {
+    if log.cleaned_offset().is_none() {
         log.log_dir().store(Checkpoint::Cleaner, |offsets| {
             offsets.entry(log.partition().clone()).or_insert(log.log_start_offset().get());
         })?;

@@ -36,7 +36,7 @@ impl Log {
                 return Err(ReadError::OffsetOutOfRange { offset: before.get(), start, end });
             }
             if before > log.log_start_offset() {
-                match log.log_dir().store_offset(Checkpoint::LogStart, log.partition(), before) {
+                match log.store_offset(Checkpoint::LogStart, before) {
                     Ok(()) | Err(Unusable::DiskFull { .. }) => {}
                     Err(error) => return Err(error.into()),
                 }

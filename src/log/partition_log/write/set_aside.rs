@@ -11,6 +11,7 @@ use crate::log::log_dir::strays::keep;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::recovery::open::create;
 use crate::log::partition_log::writer::Writer;
+use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::producers::transactions::OngoingTransactions;
 use crate::types::{MaybeFuture, Offset};
 
@@ -33,17 +34,17 @@ impl Log {
     /// are truncated now, the log would lack keys that the leader has. Then it is kept as a stray and begins again, empty, at its log start:
     /// everything is copied from the leader. If the leader's log begins elsewhere, rule F8 applies.
     pub fn truncate_diverged(self: &Arc<Self>, end: Offset) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(
-            move |log, state| {
-                let cleaned = log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition());
-                if cleaned.is_none_or(|cleaned| cleaned <= end.get()) {
-                    return log.truncate(state, end);
-                }
-                tracing::warn!(partition = %log.partition(), %end, cleaned, "the log was compacted beyond the end of the truncation: it is copied from the leader again");
-                let begin = end.min(log.log_start_offset());
-                log.rewrite(state, KEEP, |writer| log.restart_keeping_stray(writer, begin))
-            },
-        )
+        self.submit(move |log, state| log.truncate_or_keep(state, end))
+    }
+
+    fn truncate_or_keep(self: &Arc<Self>, state: &mut WriterState, end: Offset) -> Result<(), Unusable> {
+        let cleaned = self.cleaned_offset();
+        if cleaned.is_none_or(|cleaned| cleaned <= end.get()) {
+            return self.truncate(state, end);
+        }
+        tracing::warn!(partition = %self.partition(), %end, cleaned, "the log was compacted beyond the end of the truncation: it is copied from the leader again");
+        let begin = end.min(self.log_start_offset());
+        self.rewrite(state, KEEP, |writer| self.restart_keeping_stray(writer, begin))
     }
 
     fn restart_keeping_stray(self: &Arc<Self>, writer: &mut Writer, at: Offset) -> Result<(), FileError> {
@@ -60,10 +61,10 @@ impl Log {
             return Err(error.into());
         }
         // ORDER: the old log is safe before its offsets are forgotten: until then, the next attempt must find them committed.
-        log_dir.store_offset(Checkpoint::RecoveryPoint, self.partition(), Offset::ZERO)?;
+        self.store_offset(Checkpoint::RecoveryPoint, Offset::ZERO)?;
         self.limit_checkpoints(at.get())?;
         self.lower_known_end(0, at.get());
-        log_dir.store_offset(Checkpoint::LogStart, self.partition(), at)?;
+        self.store_offset(Checkpoint::LogStart, at)?;
         *writer = create(self, at.get())?;
         self.set_undecided(OngoingTransactions::default());
         self.set_segments(Some(vec![Arc::clone(&writer.segment)]));

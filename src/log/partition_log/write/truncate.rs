@@ -60,7 +60,7 @@ impl Log {
         let certain = recovery_point.min(cut.target.base_offset());
         // ORDER: housekeeping writes the offsets in memory to the disk at any time.
         self.lower_known_end(certain, new_end);
-        self.log_dir().store_offset(Checkpoint::RecoveryPoint, self.partition(), offset(certain))?;
+        self.store_offset(Checkpoint::RecoveryPoint, offset(certain))?;
         // New records after the cut are neither cleaned nor committed: after a crash the checkpoints must not cover them.
         self.limit_checkpoints(new_end)?;
         let last = self.cut(writer, &cut)?;
@@ -104,10 +104,10 @@ impl Log {
         let first = self.segments().map_or(Offset::ZERO, |all| first_offset(&all));
         let recovery_point = self.recovery_point().min(first).min(at);
         self.lower_known_end(recovery_point.get(), at.get());
-        self.log_dir().store_offset(Checkpoint::RecoveryPoint, self.partition(), recovery_point)?;
+        self.store_offset(Checkpoint::RecoveryPoint, recovery_point)?;
         self.limit_checkpoints(at.get())?;
         forget_epochs(self)?;
-        self.log_dir().store_offset(Checkpoint::LogStart, self.partition(), at)?;
+        self.store_offset(Checkpoint::LogStart, at)?;
         self.set_log_start(at.get());
         self.replace_segments(writer, at.get())?;
         self.change_epochs(Epochs::clear);
@@ -135,7 +135,7 @@ impl Log {
         self.rewrite(state, "truncation", |writer| {
             let _no_sync = self.syncs.running.lock();
             // ORDER: first the recovery point: the new segment ends before the old one.
-            self.log_dir().store_offset(Checkpoint::RecoveryPoint, self.partition(), offset(base))?;
+            self.store_offset(Checkpoint::RecoveryPoint, offset(base))?;
             self.recovery_point.fetch_min(base, Ordering::AcqRel);
             self.replace_segments(writer, base)
         })

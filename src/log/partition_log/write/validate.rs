@@ -2,6 +2,7 @@
 //! topic's configuration requires. Everything here runs outside the log's lock.
 
 use std::cell::Cell;
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ const BUFFER_KEPT_BYTES: usize = 4 << 20;
 const REFUSED_RECORDS_MAX: usize = 10_000;
 /// Kafka's value for "no timestamp", which is not checked against bounds.
 const NO_TIMESTAMP: Millis = -1;
+const NOT_ONE_BATCH: &str = "a produce request must have exactly one batch per partition";
 
 /// A validated batch. Its header has no offsets and no leader epoch yet.
 #[derive(Debug, Clone)]
@@ -52,7 +54,7 @@ impl ValidatedBatch {
 /// Errors: [`AppendError::Corrupt`], [`AppendError::UnsupportedMagic`], or [`AppendError::InvalidRecord`] if it is not exactly one batch.
 pub(super) fn read_header(batch: &ProducedBatch) -> Result<BatchHeader, AppendError> {
     if batch.bytes.is_empty() {
-        return Err(invalid("a produce request must have exactly one batch per partition"));
+        return Err(invalid(NOT_ONE_BATCH));
     }
     let header = batch.header.map_err(|error| match error {
         BatchError::BadMagic { magic } => AppendError::UnsupportedMagic { magic },
@@ -61,11 +63,9 @@ pub(super) fn read_header(batch: &ProducedBatch) -> Result<BatchHeader, AppendEr
     })?;
     let (have, need) = (batch.bytes.len(), header.size_bytes());
     match have.cmp(&need) {
-        std::cmp::Ordering::Less => Err(AppendError::Corrupt(BatchError::Truncated { have, need })),
-        std::cmp::Ordering::Greater => {
-            Err(invalid("a produce request must have exactly one batch per partition"))
-        }
-        std::cmp::Ordering::Equal => Ok(header),
+        Ordering::Less => Err(AppendError::Corrupt(BatchError::Truncated { have, need })),
+        Ordering::Greater => Err(invalid(NOT_ONE_BATCH)),
+        Ordering::Equal => Ok(header),
     }
 }
 
