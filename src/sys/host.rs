@@ -23,10 +23,8 @@ pub fn raise_limits() -> Limits {
 
 pub fn limits() -> Limits {
     let open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let maps = std::fs::read_to_string("/proc/sys/vm/max_map_count")
-        .ok()
-        .and_then(|text| text.trim().parse().ok())
-        .unwrap_or(65_530);
+    let text = std::fs::read_to_string("/proc/sys/vm/max_map_count").unwrap_or_default();
+    let maps = text.trim().parse().unwrap_or(65_530);
     Limits { open_files, maps }
 }
 

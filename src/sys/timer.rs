@@ -39,9 +39,8 @@ impl PreciseTimer {
             let mut ready = self.timer.readable().await?;
             let mut expirations = [0; 8];
             // Setting the timer clears earlier expirations, so a successful read belongs to `moment`.
-            match ready.try_io(|timer| Ok(rustix::io::read(timer.get_ref(), &mut expirations)?)) {
-                Ok(read) => return read.map(|_| ()),
-                Err(_would_block) => {}
+            if let Ok(read) = ready.try_io(|timer| Ok(rustix::io::read(timer.get_ref(), &mut expirations)?)) {
+                return read.map(drop);
             }
         }
     }

@@ -264,9 +264,8 @@ fn shown(key: &Key, text: &str) -> String {
 impl Explained {
     fn screen(&self, key: &Key, settings: &Settings) -> Screen {
         let default = match key.default {
-            Some("") => "empty".to_owned(),
-            Some(default) => default.to_owned(),
-            None => "none".to_owned(),
+            Some("") => "empty",
+            default => default.unwrap_or("none"),
         };
         let mut text = format!("{}  {}  default {default}", key.name, key.kind.name());
         if !key.unit.name().is_empty() {
@@ -277,26 +276,20 @@ impl Explained {
         }
         let mut screen = Screen::line(text);
         let mut text = format!("  {}", key.doc);
-        match self.synonym {
-            Some(synonym) if key.update == Update::Topic => {
-                text.push_str(&format!(" Broker synonym: {synonym}."))
-            }
-            Some(synonym) => text.push_str(&format!(" Topic synonym: {synonym}.")),
-            None => {}
+        if let Some(synonym) = self.synonym {
+            let scope = if key.update == Update::Topic { "Broker" } else { "Topic" };
+            text.push_str(&format!(" {scope} synonym: {synonym}."));
         }
         screen.push(text);
         if key.check != config::key::Check::Any {
             screen.push(format!("  Must be {}.", key.check));
         }
         let mut text = format!("  Change at run time: {}.", change(key.update).1);
-        let see: Vec<String> = self
-            .see
-            .iter()
-            .map(|name| match settings.get(name) {
-                Some(setting) => format!("{name} (now {})", shown_of(name, &setting.value.to_text())),
-                None => (*name).to_owned(),
-            })
-            .collect();
+        let see = self.see.iter().map(|name| match settings.get(name) {
+            Some(setting) => format!("{name} (now {})", shown_of(name, &setting.value.to_text())),
+            None => (*name).to_owned(),
+        });
+        let see: Vec<String> = see.collect();
         if !see.is_empty() {
             text.push_str(&format!(" See also: {}", see.join(", ")));
         }
@@ -319,18 +312,18 @@ struct Checked {
 
 async fn check(args: CheckArgs) -> Outcome {
     let options = load_options(Mode::Broker, Some(args.file.clone()), Vec::new());
-    let (mut problems, without_effect, unusable) = match config::load(&options) {
+    let (problems, without_effect) = match config::load(&options) {
         Ok(config) => {
             let security = Security::of_files(config.broker());
             let of_certificates =
                 security.iter().flat_map(|loaded| loaded.certificate_warnings(config.broker()));
-            let warnings =
-                config.warnings().iter().cloned().chain(of_certificates.map(Problem::warning)).collect();
-            (warnings, config.without_effect(), security.err())
+            let mut problems = config.warnings().to_vec();
+            problems.extend(of_certificates.map(Problem::warning));
+            problems.extend(security.err().map(|error| Problem::error(format!("{error:#}"))));
+            (problems, config.without_effect())
         }
-        Err(errors) => (errors.problems, BTreeMap::new(), None),
+        Err(errors) => (errors.problems, BTreeMap::new()),
     };
-    problems.extend(unusable.map(|error| Problem::error(format!("{error:#}"))));
     let valid = problems.iter().all(|problem| problem.severity != Severity::Error);
     let of = |severity: Severity| -> Vec<String> {
         problems.iter().filter(|problem| problem.severity == severity).map(Problem::to_string).collect()
@@ -347,7 +340,7 @@ async fn check(args: CheckArgs) -> Outcome {
     }
     let mut text = Screen::default();
     for warning in of(Severity::Warning) {
-        text += Screen::lines(&warning.to_string());
+        text += Screen::lines(&warning);
     }
     for (reason, keys) in &without_effect {
         text.push(format!("no effect: {} ({reason})", keys.join(", ")));

@@ -59,10 +59,8 @@ impl DevSecurity {
         let path = |name: &str| self.file(name).display().to_string();
         let mut keys = Vec::new();
         if self.protocol.has_tls() {
-            keys.extend([
-                ("ssl.keystore.location", path("broker.pem")),
-                ("ssl.truststore.location", path("ca.pem")),
-            ]);
+            keys.push(("ssl.keystore.location", path("broker.pem")));
+            keys.push(("ssl.truststore.location", path("ca.pem")));
         }
         if self.protocol.has_sasl() {
             let login = format!(

@@ -3,6 +3,7 @@
 mod dev_security;
 mod nodes;
 
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -20,6 +21,7 @@ use crate::node::Node;
 use crate::security::sasl::listener::SecurityProtocol;
 use crate::server::ServerError;
 use crate::sys;
+use crate::sys::files::scratch::ScratchDir;
 use crate::telemetry::logging::{self, LogLevel};
 use crate::types::{Clock, random};
 
@@ -149,12 +151,9 @@ pub async fn dev(mut args: DevArgs, web_ui: WebUi) -> Outcome {
 }
 
 /// Creates the directory of `--ephemeral`, which is deleted when the returned value is dropped.
-pub fn scratch_of(args: &DevArgs) -> Outcome<Option<sys::files::scratch::ScratchDir>> {
-    let scratch = args
-        .ephemeral
-        .then(|| sys::files::scratch::ScratchDir::new(&random::uuid().simple().to_string()))
-        .transpose();
-    scratch.map_err(|error| {
+pub fn scratch_of(args: &DevArgs) -> Outcome<Option<ScratchDir>> {
+    let scratch = args.ephemeral.then(|| ScratchDir::new(&random::uuid().simple().to_string()));
+    scratch.transpose().map_err(|error| {
         CliError::failure(format!("no directory for the ephemeral data: {error}")).help("set TMPDIR")
     })
 }
@@ -187,9 +186,7 @@ fn dev_flags(
     ephemeral: bool,
 ) -> Outcome<Vec<Entry>> {
     let mut flags = Vec::new();
-    let mut flag = |flag: &str, key: &str, value: String| {
-        flags.push(Entry::of_flag(flag, key, value));
-    };
+    let mut flag = |flag: &str, key: &str, value: String| flags.push(Entry::of_flag(flag, key, value));
     let port = port.or(protocol.map(|_| DEV_PORT));
     let protocol = protocol.unwrap_or(SecurityProtocol::Plaintext);
     if let Some(port) = port {
@@ -220,8 +217,7 @@ pub fn load(options: &LoadOptions, level: Option<String>) -> Outcome<(Config, Lo
     let config = config::load(options).map_err(|errors| refuse(&errors))?;
     let keys = config.broker();
     let level = level.unwrap_or_else(|| keys.log_level.clone());
-    let colours =
-        std::io::IsTerminal::is_terminal(&std::io::stderr()) && std::env::var_os("NO_COLOR").is_none();
+    let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let log = logging::start(keys.log_format, &level, colours)
         .map_err(|error| CliError::new(Exit::Config, error.to_string()))?;
     for problem in config.warnings() {

@@ -6,7 +6,7 @@ use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
-use memmap2::{Advice, Mmap, MmapOptions};
+use memmap2::{Advice, MmapOptions};
 
 use crate::sys::blocking::may_block;
 
@@ -35,7 +35,7 @@ impl Map {
         // Otherwise Linux counts each page that was read twice as active, and a container's working set, which decides about evictions,
         // grows by everything that consumers read. A failure has no other effect.
         let _ = map.advise(Advice::Sequential);
-        Ok(Self { bytes: Bytes::from_owner(Region(map)) })
+        Ok(Self { bytes: Bytes::from_owner(map) })
     }
 
     /// Bytes that the map covers.
@@ -94,11 +94,8 @@ impl Map {
         }
         // SAFETY: start..end lies in the map and begins at a page; the advice changes no contents.
         let status = unsafe {
-            libc::madvise(
-                self.bytes.as_ptr().add(start).cast_mut().cast(),
-                end - start,
-                libc::MADV_POPULATE_READ,
-            )
+            let address = self.bytes.as_ptr().add(start).cast_mut();
+            libc::madvise(address.cast(), end - start, libc::MADV_POPULATE_READ)
         };
         if status == 0 {
             return Ok(());
@@ -131,14 +128,5 @@ impl Map {
         let start = range.start / PAGE_BYTES * PAGE_BYTES;
         let end = range.end.min(self.bytes.len());
         (start < end).then_some((start, end))
-    }
-}
-
-#[derive(Debug)]
-struct Region(Mmap);
-
-impl AsRef<[u8]> for Region {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
     }
 }

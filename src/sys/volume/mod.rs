@@ -86,12 +86,8 @@ impl Volume {
     pub fn create_file(self: &Arc<Self>, path: &str) -> io::Result<DataFile> {
         let _call = self.pending.begin("open");
         self.faults.before_open()?;
-        let file = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .read(true)
-            .write(true)
-            .open(self.root.join(path))?;
+        let path = self.root.join(path);
+        let file = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(path)?;
         Ok(DataFile::new(file, Arc::clone(self)))
     }
 

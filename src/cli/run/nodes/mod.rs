@@ -6,6 +6,7 @@
 mod plan;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -52,12 +53,9 @@ pub async fn dev(args: DevArgs, count: u8) -> Outcome {
     let data = std::path::absolute(given.unwrap_or_else(|| PathBuf::from(DATA)))
         .map_err(|error| CliError::failure(format!("the data directory: {error}")))?;
     if read::exists(&data.join("meta.properties")) {
-        return Err(CliError::new(
-            Exit::Config,
-            "the directory holds the data of a single node, which is another cluster",
-        )
-        .at(data.display())
-        .help("another directory: ketcd dev --nodes 3 --data DIR"));
+        let message = "the directory holds the data of a single node, which is another cluster";
+        let error = CliError::new(Exit::Config, message).at(data.display());
+        return Err(error.help("another directory: ketcd dev --nodes 3 --data DIR"));
     }
     let plan = Plan::new(count, args.port, &data, &args.set)?;
     let reused = read::exists(&data.join(embedded_etcd::FILE_NAME));
@@ -72,11 +70,8 @@ pub async fn dev(args: DevArgs, count: u8) -> Outcome {
     load(&options, args.log_level.clone())?;
     let path = (!args.ephemeral).then(|| data.join(embedded_etcd::FILE_NAME));
     let mut stop = StopSignals::new()?;
-    let store = EmbeddedOptions {
-        path,
-        listen: ([127, 0, 0, 1], plan.etcd_port).into(),
-        ..EmbeddedOptions::default()
-    };
+    let listen = SocketAddr::from(([127, 0, 0, 1], plan.etcd_port));
+    let store = EmbeddedOptions { path, listen, ..EmbeddedOptions::default() };
     let store = EmbeddedEtcd::start(store).await.map_err(|error| store_error(&plan, error))?;
     let mut nodes = Vec::new();
     let ended = tokio::select! {
@@ -123,11 +118,8 @@ async fn serve<'a>(plan: &'a Plan, log_level: Option<&str>, nodes: &mut Vec<Node
             return Ok(());
         }
         if clock.elapsed() >= until {
-            let late = plan.nodes.last().map_or_else(
-                || CliError::failure("no nodes"),
-                |node| did_not_start(node, "or another node did not join the others in time"),
-            );
-            return Err(late);
+            let last = plan.nodes.last().ok_or_else(|| CliError::failure("no nodes"))?;
+            return Err(did_not_start(last, "or another node did not join the others in time"));
         }
         tokio::time::sleep(START_POLL).await;
     }

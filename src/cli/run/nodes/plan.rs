@@ -59,10 +59,9 @@ impl Plan {
     pub fn new(count: u8, port: Option<u16>, data: &Path, set: &[(String, String)]) -> Outcome<Self> {
         let port = port.unwrap_or(DEV_PORT);
         if port == 0 {
-            return Err(CliError::usage(
-                "--port 0 cannot be used with --nodes: a node that is started again needs its old port",
-            )
-            .help("ketcd dev --nodes 3 --port 19092"));
+            let message =
+                "--port 0 cannot be used with --nodes: a node that is started again needs its old port";
+            return Err(CliError::usage(message).help("ketcd dev --nodes 3 --port 19092"));
         }
         if port.checked_add(ETCD_PORT_OFFSET).is_none() {
             return Err(CliError::usage(format!(
