@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::choose::CleaningPlan;
 use super::filter::{self, BatchRetention, Filter, LastRecord};
 use super::offset_map::OffsetMap;
-use super::source::{IoThrottle, Source, has_segment};
+use super::source::{IoThrottle, Source};
 use super::target::Target;
 use super::threads::Control;
 use super::transactions::CleanedTransactions;
@@ -21,7 +21,7 @@ use crate::log::format::names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
-use crate::log::partition_log::recovery::swap::{self, DeleteWhen};
+use crate::log::partition_log::recovery::swap;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::segment::Segment;
 use crate::protocol::records;
@@ -45,7 +45,7 @@ pub struct Cleaned {
     pub elapsed: Duration,
 }
 
-/// Cleans `log` as `verdict` describes. Waits for the disk, and for the log's writer.
+/// Cleans `log` as `plan` describes. Waits for the disk, and for the log's writer.
 pub fn clean(
     log: &Arc<Log>,
     plan: &CleaningPlan,
@@ -79,6 +79,15 @@ struct Run<'a> {
     control: &'a Control,
     topic: Arc<TopicConfig>,
     pace: &'a IoThrottle<'a>,
+}
+
+/// When the files of replaced segments are removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DeleteWhen {
+    /// After `file.delete.delay.ms`.
+    Later,
+    /// After the swap, because the disk is short of space.
+    Now,
 }
 
 /// What was done with one map of keys.
@@ -165,8 +174,7 @@ impl Run<'_> {
             transactions: CleanedTransactions::new(&aborted),
             has_left_records: from > dirty.start || self.aborts_after(dirty.end)?,
         };
-        let replaced =
-            if self.log.log_dir().is_full() { DeleteWhen::RemovedNow } else { DeleteWhen::RemovedLater };
+        let replaced = if self.log.log_dir().is_full() { DeleteWhen::Now } else { DeleteWhen::Later };
         // The loop owns the segments: the disk gets the space of a replaced one back only when its map is dropped.
         for group in self.groups(sources) {
             let bytes = group.iter().map(|segment| u64::from(segment.size_bytes())).sum();
@@ -191,7 +199,7 @@ impl Run<'_> {
         let mut from_its_start = filter.clone();
         let Some(kept_bytes) = self.kept_bytes(&segment, filter)? else { return Ok(()) };
         if space::has_room(&self.log.log_dir(), kept_bytes)? {
-            return self.clean_group(&[segment], newest, &mut from_its_start, DeleteWhen::RemovedNow);
+            return self.clean_group(&[segment], newest, &mut from_its_start, DeleteWhen::Now);
         }
         filter.has_left_records = true;
         Ok(())
@@ -213,7 +221,7 @@ impl Run<'_> {
         let mut aborted = found.map_err(|error| match error {
             ReadError::Unusable(error) => error.into(),
             ReadError::Damaged { segment, position, reason } => {
-                Stopped::Bad { segment: segment.get(), position, reason: reason.as_ref().to_owned() }
+                Stopped::bad(segment.get(), position, &reason)
             }
             // The log was truncated or deleted meanwhile.
             ReadError::OffsetOutOfRange { .. } => Stopped::Aborted,
@@ -327,13 +335,13 @@ impl Run<'_> {
                 // Such a pass cleans each segment alone and keeps every marker.
                 finished.keeps_txn_index = filter.has_left_records;
                 self.with_log(move |log, state| {
-                    if !has_segment(log, &newest) {
+                    if !log.has_segment(&newest) {
                         // The log was truncated: the older records are the newest ones again.
                         swap::discard(log, base);
                         return Err(Stopped::Aborted);
                     }
                     swap::swap(log, state, &sources, &finished)?;
-                    if replaced == DeleteWhen::RemovedNow {
+                    if replaced == DeleteWhen::Now {
                         swap::remove_replaced(log, &sources);
                     }
                     Ok(())
@@ -356,8 +364,8 @@ impl Run<'_> {
     ) -> Result<Option<swap::CleanedSegment>, Stopped> {
         let mut is_same = group.len() == 1;
         for segment in group {
-            is_same &= self
-                .each_kept(segment, filter, |header, bytes| target.add(self.log, self.pace, header, bytes))?;
+            let add = |header: &BatchHeader, bytes: &[u8]| target.add(self.log, self.pace, header, bytes);
+            is_same &= self.each_kept(segment, filter, add)?;
         }
         if is_same { Ok(None) } else { target.finish(self.log, self.pace).map(Some) }
     }
@@ -399,20 +407,17 @@ impl Run<'_> {
         Ok(producers)
     }
 
-    /// Stores on disk that everything below `offset` is clean. With `if_absent`, keeps an existing checkpoint.
-    fn store_checkpoint(&self, offset: i64, if_absent: bool) -> Result<(), Stopped> {
+    /// Stores on disk that everything below `end` is clean. With `if_absent`, keeps an existing checkpoint.
+    fn store_checkpoint(&self, end: i64, if_absent: bool) -> Result<(), Stopped> {
         self.with_log(move |log, state| {
             // Fails if the log was deleted: another log may have its name now.
             log.writer(state)?;
-            let is_there =
-                log.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, log.partition()).is_some();
+            let is_there = log.cleaned_offset().is_some();
             if if_absent && is_there {
                 // A full disk may have no room for the file.
                 return Ok(());
             }
-            log.log_dir().store(Checkpoint::Cleaner, |offsets| {
-                offsets.insert(log.partition().clone(), offset);
-            })
+            log.store_offset(Checkpoint::Cleaner, offset(end))
         })??;
         Ok(())
     }

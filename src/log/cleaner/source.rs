@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Stopped;
 use super::threads::Control;
+use crate::log::error::Unusable;
 use crate::log::format::names::SegmentFile;
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
@@ -72,17 +73,10 @@ impl<'a> IoThrottle<'a> {
         // Keeps the log open: it would be closed as idle.
         self.log.touch();
         let needed = self.needed.take();
-        let is_there = needed.as_ref().is_none_or(|segment| has_segment(self.log, segment));
+        let is_there = needed.as_ref().is_none_or(|segment| self.log.has_segment(segment));
         self.needed.set(needed);
         if self.control.is_stopped() || !is_there { Err(Stopped::Aborted) } else { Ok(()) }
     }
-}
-
-pub fn has_segment(log: &Log, segment: &Arc<Segment>) -> bool {
-    log.segments_ref().as_ref().is_some_and(|all| {
-        let at = all.partition_point(|other| other.base_offset() < segment.base_offset());
-        all.get(at).is_some_and(|other| Arc::ptr_eq(other, segment))
-    })
 }
 
 /// One segment, mapped.
@@ -102,11 +96,7 @@ impl Source {
         }
         let end_position = segment.size_bytes();
         let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
-        let bad = |position, reason: &str| Stopped::Bad {
-            segment: segment.base_offset(),
-            position,
-            reason: reason.to_owned(),
-        };
+        let bad = |position, reason: &str| Stopped::bad(segment.base_offset(), position, reason);
         let failed = |error: std::io::Error| match error.kind() {
             std::io::ErrorKind::NotFound => bad(0, "the file of the segment is missing"),
             _ => Stopped::Unusable(log.log_dir().write_error("cleaning", error)),
@@ -128,7 +118,7 @@ impl Source {
         pace: &IoThrottle<'_>,
         mut each: impl FnMut(u32, &BatchHeader, &[u8]) -> Result<bool, Stopped>,
     ) -> Result<(), Stopped> {
-        let io = |error| Stopped::Unusable(crate::log::error::Unusable::Io(Arc::new(error)));
+        let io = |error| Stopped::Unusable(Unusable::Io(Arc::new(error)));
         let (mut position, mut present) = (0u32, 0usize);
         let size = self.end_position as usize;
         while position < self.end_position {

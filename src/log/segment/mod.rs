@@ -5,6 +5,7 @@ pub(super) mod listing;
 pub(super) mod scan;
 pub(super) mod verified_ranges;
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -16,10 +17,11 @@ use self::scan::{SegmentEnd, next_position};
 use self::verified_ranges::{CheckedRanges, Damage};
 use super::error::{ReadError, Unusable};
 use super::format::index::{OffsetEntry, OffsetIndex, TimeEntry};
+use super::format::offset;
 use super::producers::transactions::AbortedTransaction;
 use crate::protocol::records::batch::BatchHeader;
 use crate::sys::{DataFile, Map};
-use crate::types::{Millis, Offset};
+use crate::types::Millis;
 
 pub(super) use extension::step;
 
@@ -31,7 +33,7 @@ const HOT_BYTES: u32 = 32 << 20;
 static NEXT_ID: AtomicU32 = AtomicU32::new(0);
 
 /// A segment. Its end grows while it is active; after that it does not change until it is deleted.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Segment {
     base_offset: i64,
     /// Distinguishes segments with the same base offset, before and after compaction.
@@ -75,9 +77,9 @@ pub(super) enum BlockingIo {
     /// The segment must be opened.
     Segment(Arc<Segment>),
     /// These bytes of the map must be read into memory.
-    Pages(Arc<Segment>, std::ops::Range<u32>),
+    Pages(Arc<Segment>, Range<u32>),
     /// These batches must be checked, because this process did not write them recently.
-    Check(Arc<Segment>, std::ops::Range<u32>),
+    Check(Arc<Segment>, Range<u32>),
     Failed(ReadError),
 }
 
@@ -100,22 +102,13 @@ impl Segment {
         Self {
             base_offset,
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
-            replaced: AtomicBool::new(false),
             tail: AtomicU64::new(pack(end_offset - base_offset, position)),
             largest_timestamp: AtomicI64::new(UNKNOWN),
             written_from: AtomicU32::new(position),
-            map: ArcSwapOption::empty(),
-            index: RwLock::new(None),
-            times: Mutex::new(Vec::new()),
             aborted: Mutex::new(Some(Vec::new())),
-            file: Mutex::new(None),
             file_bytes: AtomicU32::new(position),
-            extending: AtomicBool::new(false),
             sealed: Mutex::new(true),
-            used: AtomicBool::new(false),
-            checked: Mutex::default(),
-            index_checked: AtomicBool::new(false),
-            damage: OnceLock::new(),
+            ..Self::default()
         }
     }
 
@@ -178,13 +171,13 @@ impl Segment {
     }
 
     /// Whether the batches in `range` may be read: appended by this process to the active segment, or checked.
-    pub fn is_checked(&self, range: &std::ops::Range<u32>) -> bool {
+    pub fn is_checked(&self, range: &Range<u32>) -> bool {
         let end = range.end.min(self.written_from.load(Ordering::Relaxed));
         range.start >= end || self.checked.lock().contains(&(range.start..end))
     }
 
     /// Marks the batches in `range` as checked.
-    pub fn note_checked(&self, range: std::ops::Range<u32>) {
+    pub fn note_checked(&self, range: Range<u32>) {
         self.checked.lock().add(range);
     }
 
@@ -198,7 +191,7 @@ impl Segment {
         *self.file.lock() = None;
     }
 
-    /// Adds index entries for the batch at `position` that ends before `end_offset`.
+    /// Adds the index entries of a batch that was appended.
     pub fn add_index_entries(&self, offset: OffsetEntry, time: Option<TimeEntry>) {
         let mut index = self.index.write();
         if let Some(OffsetIndex::Memory(entries)) = index.as_mut() {
@@ -232,7 +225,7 @@ impl Segment {
         *self.sealed.lock()
     }
 
-    /// Calls `look` with the index, if it is loaded.
+    /// Calls `read` with the index, if it is loaded.
     pub fn with_index<T>(&self, read: impl FnOnce(&OffsetIndex) -> T) -> Option<T> {
         self.index.read().as_ref().map(read)
     }
@@ -252,7 +245,7 @@ impl Segment {
         *self.aborted.lock() = transactions;
     }
 
-    /// Calls `look` with the aborted transactions, if they are loaded.
+    /// Calls `read` with the aborted transactions, if they are loaded.
     pub fn with_aborted<T>(&self, read: impl FnOnce(&[AbortedTransaction]) -> T) -> Option<T> {
         self.aborted.lock().as_deref().map(read)
     }
@@ -293,10 +286,8 @@ impl Segment {
             return Ok(map);
         }
         let file = self.file().ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
-        let map = file
-            .map(capacity.max(length) as usize)
-            .map_err(|error| BlockingIo::Failed(ReadError::Unusable(Unusable::Io(Arc::new(error)))))?;
-        let map = Arc::new(map);
+        let failed = |error| BlockingIo::Failed(Unusable::Io(Arc::new(error)).into());
+        let map = Arc::new(file.map(capacity.max(length) as usize).map_err(failed)?);
         self.map.store(Some(Arc::clone(&map)));
         Ok(map)
     }
@@ -315,7 +306,7 @@ impl Segment {
     }
 
     /// Returns [`BlockingIo::Pages`] if `range` is not in memory.
-    pub fn probe(self: &Arc<Self>, map: &Map, range: std::ops::Range<u32>) -> Result<(), BlockingIo> {
+    pub fn probe(self: &Arc<Self>, map: &Map, range: Range<u32>) -> Result<(), BlockingIo> {
         if self.is_hot(range.start) || map.is_resident(range.start as usize..range.end as usize) {
             return Ok(());
         }
@@ -392,9 +383,8 @@ impl Segment {
         limit: u32,
     ) -> Result<(u32, Option<i64>), BlockingIo> {
         let (_, end_position) = self.tail();
-        let floor = self
-            .with_index(|index| index.floor_by_position(limit))
-            .ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
+        let floor = self.with_index(|index| index.floor_by_position(limit));
+        let floor = floor.ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
         let mut position = floor.map_or(0, |entry| entry.position).max(from);
         let mut next_offset = None;
         while position < end_position {
@@ -422,11 +412,8 @@ impl Segment {
         }
         let bytes = map.get(position as usize..end as usize).unwrap_or_default();
         let damaged = |reason: String| {
-            BlockingIo::Failed(ReadError::Damaged {
-                segment: Offset::new(self.base_offset).unwrap_or_default(),
-                position,
-                reason: reason.into(),
-            })
+            let segment = offset(self.base_offset);
+            BlockingIo::Failed(ReadError::Damaged { segment, position, reason: reason.into() })
         };
         let header = BatchHeader::parse(bytes).map_err(|error| damaged(error.to_string()))?;
         if next_position(position, &header) > end_position {

@@ -1,16 +1,13 @@
 //! Scans the batches of a segment file: for recovery, and to rebuild indexes and producer state. Waits for the disk.
 
+use std::io;
 use std::sync::Arc;
 
-use crate::protocol::records::batch::BatchHeader;
-use crate::sys::Map;
-use crate::sys::Volume;
-use crate::types::LeaderEpoch;
-use crate::types::Millis;
-
-use crate::log::format::index::OffsetEntry;
-use crate::log::format::index::TimeEntry;
+use crate::log::format::index::{OffsetEntry, TimeEntry};
 use crate::log::format::names::SegmentFile;
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use crate::sys::{Map, Volume};
+use crate::types::{LeaderEpoch, Millis};
 
 /// Bytes read ahead at a time.
 const STRIDE_BYTES: usize = 4 << 20;
@@ -46,7 +43,7 @@ impl ScanOptions {
 }
 
 /// Where the batches of a segment end, and what its next index entries depend on.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(in crate::log) struct SegmentEnd {
     pub base_offset: i64,
     pub position: u32,
@@ -64,18 +61,8 @@ pub(in crate::log) struct SegmentEnd {
 }
 
 impl SegmentEnd {
-    pub const fn of_empty(base_offset: i64) -> Self {
-        Self {
-            base_offset,
-            position: 0,
-            offset: base_offset,
-            largest: (-1, -1),
-            first_timestamp: None,
-            bytes_since_entry: 0,
-            last_time_entry: -1,
-            index_entries: 0,
-            time_entries: 0,
-        }
+    pub fn of_empty(base_offset: i64) -> Self {
+        Self { base_offset, offset: base_offset, largest: (-1, -1), last_time_entry: -1, ..Self::default() }
     }
 
     /// Moves the end after the next batch. Returns the index entries that are due.
@@ -132,13 +119,39 @@ pub(in crate::log) struct Scan {
     pub stopped_by: Option<String>,
 }
 
+impl Scan {
+    pub fn of_empty(base_offset: i64) -> Self {
+        Self {
+            end: SegmentEnd::of_empty(base_offset),
+            epoch: LeaderEpoch(-1),
+            index: Vec::new(),
+            times: Vec::new(),
+            stopped_by: None,
+        }
+    }
+
+    /// Adds the next batch to the indexes and moves the end.
+    pub fn add(&mut self, header: &BatchHeader, interval_bytes: u32) {
+        if let Some((entry, time)) = self.end.add(header, interval_bytes) {
+            self.index.push(entry);
+            self.times.extend(time);
+        }
+        self.epoch = LeaderEpoch(header.partition_leader_epoch);
+    }
+
+    /// Adds the time index entry for the largest timestamp.
+    pub fn finish_times(&mut self) {
+        self.times.extend(self.end.next_time_entry());
+    }
+}
+
 /// Scans the file in `map` while its batches are valid, and calls `each` for every batch, with its bytes. Those of a control batch are in
 /// memory.
 pub(in crate::log) fn scan(
     map: &Map,
     options: ScanOptions,
     each: impl FnMut(&BatchHeader, &[u8]),
-) -> std::io::Result<Scan> {
+) -> io::Result<Scan> {
     scan_from(map, 0, options, each)
 }
 
@@ -148,15 +161,15 @@ pub(in crate::log) fn scan_from(
     position: u32,
     options: ScanOptions,
     mut each: impl FnMut(&BatchHeader, &[u8]),
-) -> std::io::Result<Scan> {
+) -> io::Result<Scan> {
     let mut found = Scan { epoch: options.epoch, ..Scan::of_empty(options.base_offset) };
     found.end.position = position;
     let mut present = position as usize;
     loop {
         let start = found.end.position as usize;
         let rest = map.len().saturating_sub(start);
-        present = read_ahead(map, present, start + rest.min(61))?;
-        let head = map.get(start..start + rest.min(61)).unwrap_or_default();
+        present = read_ahead(map, present, start + rest.min(BATCH_HEADER_BYTES))?;
+        let head = map.get(start..start + rest.min(BATCH_HEADER_BYTES)).unwrap_or_default();
         // Zeros are space for later records: the log ends here (rule S7).
         if head.iter().all(|byte| *byte == 0) {
             return Ok(found);
@@ -190,7 +203,7 @@ pub(in crate::log) fn map_segment(
     volume: &Arc<Volume>,
     directory: &str,
     base_offset: i64,
-) -> std::io::Result<Map> {
+) -> io::Result<Map> {
     let file = volume.open_file(&SegmentFile::Log.path(directory, base_offset))?;
     // Positions have 32 bits.
     file.map(usize::try_from(file.size()?).unwrap_or(usize::MAX).min(u32::MAX as usize))
@@ -213,32 +226,6 @@ pub(in crate::log) fn index_of(
             tracing::warn!(%error, "a segment cannot be scanned for its index");
             (Vec::new(), Vec::new())
         }
-    }
-}
-
-impl Scan {
-    pub const fn of_empty(base_offset: i64) -> Self {
-        Self {
-            end: SegmentEnd::of_empty(base_offset),
-            epoch: LeaderEpoch(-1),
-            index: Vec::new(),
-            times: Vec::new(),
-            stopped_by: None,
-        }
-    }
-
-    /// Adds the next batch to the indexes and moves the end.
-    pub fn add(&mut self, header: &BatchHeader, interval_bytes: u32) {
-        if let Some((entry, time)) = self.end.add(header, interval_bytes) {
-            self.index.push(entry);
-            self.times.extend(time);
-        }
-        self.epoch = LeaderEpoch(header.partition_leader_epoch);
-    }
-
-    /// Adds the time index entry for the largest timestamp.
-    pub fn finish_times(&mut self) {
-        self.times.extend(self.end.next_time_entry());
     }
 }
 
@@ -267,7 +254,7 @@ fn continues(found: &Scan, header: &BatchHeader, options: ScanOptions) -> Result
 }
 
 /// Reads the bytes up to `needed` into memory, with read-ahead; returns the end of the loaded bytes.
-pub(in crate::log) fn read_ahead(map: &Map, present: usize, needed: usize) -> std::io::Result<usize> {
+pub(in crate::log) fn read_ahead(map: &Map, present: usize, needed: usize) -> io::Result<usize> {
     if needed <= present {
         return Ok(present);
     }

@@ -1,7 +1,7 @@
 //! Damage in segments (rules C6, S8, S9): detected before a reader gets damaged bytes, recorded, and truncated.
 //!
 //! Batches that this process appended to an active segment are trusted. All other batches are checked at their first read, and by the
-//! [scrub](super::scrub): checksums, continuous offsets, epochs that do not decrease, and an end at the start of the next segment. A
+//! scrub (`dirs/scrub.rs`): checksums, continuous offsets, epochs that do not decrease, and an end at the start of the next segment. A
 //! damaged segment is served up to its first bad batch.
 
 use std::io;
@@ -11,7 +11,6 @@ use std::sync::Arc;
 use crate::log::error::{ReadError, Unusable};
 use crate::log::format::index::OffsetIndex;
 use crate::log::format::offset;
-use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::segment::Segment;
@@ -33,16 +32,6 @@ pub struct DamagedLog {
     pub until: Offset,
     /// What is wrong.
     pub reason: Arc<str>,
-}
-
-impl Damage {
-    pub fn error(&self, segment: &Segment) -> ReadError {
-        ReadError::Damaged {
-            segment: offset(segment.base_offset()),
-            position: self.position,
-            reason: Arc::clone(&self.reason),
-        }
-    }
 }
 
 impl Log {
@@ -162,8 +151,7 @@ impl Log {
 
     /// Whether offsets may be missing, because the log is or was compacted. May wait for the disk.
     pub(super) fn may_have_gaps(&self) -> bool {
-        self.config_ref().cleanup_compact
-            || self.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, self.partition()).is_some()
+        self.config_ref().cleanup_compact || self.cleaned_offset().is_some()
     }
 }
 
