@@ -41,7 +41,7 @@ test: build-needs ## Run the tests that need nothing but the build and strace
 test-all: test etcd peers ## Run all tests: also with real clients and etcd servers, clusters, and more seeds of the simulation
 	@$(TEST) long
 
-lint: build-needs ## Run rustfmt and clippy, and find unused dependencies; warnings are errors
+lint: build-needs ## Run rustfmt, clippy and rustdoc, and find unused dependencies; warnings are errors
 	@$(SETUP)/lint.sh
 
 unit: build-needs ## Run the unit tests

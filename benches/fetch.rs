@@ -53,8 +53,8 @@ fn reads(criterion: &mut Criterion) {
         bencher.iter(|| {
             let partition = FetchedPartition { records: records.clone(), ..FetchedPartition::new(0) };
             let topic = FetchedTopic { partitions: vec![partition], ..FetchedTopic::default() };
-            let answer = FetchResponse { topics: vec![topic], ..FetchResponse::default() };
-            black_box(answer.encode_frame(17, 1))
+            let response = FetchResponse { topics: vec![topic], ..FetchResponse::default() };
+            black_box(response.encode_frame(17, 1))
         });
     });
     group.finish();

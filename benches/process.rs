@@ -24,8 +24,8 @@ async fn produce(peer: &mut BrokerConn, topic: &str, partitions: std::ops::Range
         .with_partition_data(data);
     let request = ProduceRequest::default().with_acks(1).with_timeout_ms(60_000).with_topic_data(vec![topic]);
     let response = peer.call_within(&request, 9, TIMEOUT).await.expect("an answer");
-    let answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    assert!(answers.into_iter().all(|answer| answer.error_code == 0), "every append is acknowledged");
+    let responses = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    assert!(responses.into_iter().all(|answer| answer.error_code == 0), "every append is acknowledged");
 }
 
 /// Time from exec to the first acknowledged produce, with a new data directory (including topic creation), and with one that has the topic.

@@ -122,8 +122,8 @@ async fn load() -> Measurement {
         let begun = clock.elapsed();
         let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id(ids - 1)]);
         loop {
-            let answer = peer.call_within(&request, 0, TIMEOUT).await.expect("an answer");
-            match answer.transaction_states[0].error_code {
+            let response = peer.call_within(&request, 0, TIMEOUT).await.expect("an answer");
+            match response.transaction_states[0].error_code {
                 0 => break,
                 code => assert!(RETRIABLE_ERRORS.contains(&code), "describe: error {code}"),
             }
@@ -140,8 +140,8 @@ async fn init(peer: &mut BrokerConn, number: usize) {
         .with_transactional_id(Some(id(number)))
         .with_transaction_timeout_ms(60_000);
     loop {
-        let answer = peer.call_within(&request, 4, TIMEOUT).await.expect("an answer");
-        match answer.error_code {
+        let response = peer.call_within(&request, 4, TIMEOUT).await.expect("an answer");
+        match response.error_code {
             0 => return,
             code => assert!(RETRIABLE_ERRORS.contains(&code), "init: error {code}"),
         }

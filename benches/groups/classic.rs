@@ -148,9 +148,9 @@ impl Member {
             .with_protocol_type(Some(text("consumer")))
             .with_protocol_name(joined.protocol_name.clone())
             .with_assignments(assignments.collect());
-        let answer = self.peer.call_within(&request, 5, TIMEOUT).await.expect("an answer");
-        assert!([0, REBALANCE_IN_PROGRESS].contains(&answer.error_code), "sync: {}", answer.error_code);
-        answer.error_code == 0
+        let response = self.peer.call_within(&request, 5, TIMEOUT).await.expect("an answer");
+        assert!([0, REBALANCE_IN_PROGRESS].contains(&response.error_code), "sync: {}", response.error_code);
+        response.error_code == 0
     }
 
     /// Whether the generation is still current.
@@ -159,9 +159,13 @@ impl Member {
             .with_group_id(group(&self.group))
             .with_generation_id(generation)
             .with_member_id(self.id.clone());
-        let answer = self.peer.call_within(&request, 4, TIMEOUT).await.expect("an answer");
-        assert!([0, REBALANCE_IN_PROGRESS].contains(&answer.error_code), "heartbeat: {}", answer.error_code);
-        answer.error_code == 0
+        let response = self.peer.call_within(&request, 4, TIMEOUT).await.expect("an answer");
+        assert!(
+            [0, REBALANCE_IN_PROGRESS].contains(&response.error_code),
+            "heartbeat: {}",
+            response.error_code
+        );
+        response.error_code == 0
     }
 
     async fn leave(&mut self) {

@@ -100,8 +100,8 @@ async fn commit(peer: &mut BrokerConn, name: &str, partitions: std::ops::Range<i
         .with_generation_id_or_member_epoch(-1)
         .with_topics(vec![topic]);
     loop {
-        let answer = peer.call_within(&request, 8, TIMEOUT).await.expect("an answer");
-        let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
+        let response = peer.call_within(&request, 8, TIMEOUT).await.expect("an answer");
+        let mut codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
         match codes.find(|code| *code != 0) {
             None => return,
             Some(code) => assert!(passes(code), "commit: error {code}"),
@@ -114,8 +114,8 @@ async fn commit(peer: &mut BrokerConn, name: &str, partitions: std::ops::Range<i
 async fn fetch(peer: &mut BrokerConn, name: &str) -> bool {
     let asked = OffsetFetchRequestGroup::default().with_group_id(group(name)).with_topics(None);
     let request = OffsetFetchRequest::default().with_groups(vec![asked]);
-    let answer = peer.call_within(&request, 8, TIMEOUT).await.expect("an answer");
-    let group = answer.groups.first().expect("as asked");
+    let response = peer.call_within(&request, 8, TIMEOUT).await.expect("an answer");
+    let group = response.groups.first().expect("as asked");
     if group.error_code != 0 {
         assert!(passes(group.error_code), "fetch: error {}", group.error_code);
         return false;

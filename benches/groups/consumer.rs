@@ -116,14 +116,14 @@ impl Member {
         } else if *acknowledge {
             request = request.with_topic_partitions(Some(self.by_topic()));
         }
-        let answer = self.peer.call_within(&request, 1, TIMEOUT).await.expect("an answer");
-        if passes(answer.error_code) {
+        let response = self.peer.call_within(&request, 1, TIMEOUT).await.expect("an answer");
+        if passes(response.error_code) {
             return Duration::from_millis(20);
         }
-        assert_eq!(answer.error_code, 0, "heartbeat: {:?}", answer.error_message);
-        self.epoch = answer.member_epoch;
+        assert_eq!(response.error_code, 0, "heartbeat: {:?}", response.error_message);
+        self.epoch = response.member_epoch;
         *acknowledge = false;
-        if let Some(assignment) = answer.assignment {
+        if let Some(assignment) = response.assignment {
             let assigned: Owned = assignment
                 .topic_partitions
                 .iter()
@@ -133,7 +133,7 @@ impl Member {
             self.owned = assigned;
             owned_counts.send((self.place, self.owned.len())).await.expect("the bench receives");
         }
-        Duration::from_millis(u64::try_from(answer.heartbeat_interval_ms).unwrap_or_default())
+        Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or_default())
     }
 
     fn by_topic(&self) -> Vec<TopicPartitions> {

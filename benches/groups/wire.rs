@@ -33,8 +33,8 @@ pub async fn find_coordinator(peer: &mut BrokerConn) {
     loop {
         let request =
             FindCoordinatorRequest::default().with_key_type(0).with_coordinator_keys(vec![text("any")]);
-        let answer = peer.call_within(&request, 4, TIMEOUT).await.expect("an answer");
-        if answer.coordinators.first().is_some_and(|found| found.error_code == 0) {
+        let response = peer.call_within(&request, 4, TIMEOUT).await.expect("an answer");
+        if response.coordinators.first().is_some_and(|found| found.error_code == 0) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -107,15 +107,15 @@ impl Queue {
             }
             request.max_bytes = FETCH_BYTES;
             let begun = Instant::now();
-            let answer = member.peer.call(&request).await.expect("an answer");
+            let response = member.peer.call(&request).await.expect("an answer");
             times.push(begun.elapsed());
-            let mut partitions = answer.topics.iter().flat_map(|(_, partitions)| partitions);
+            let mut partitions = response.topics.iter().flat_map(|(_, partitions)| partitions);
             assert!(
-                answer.error.is_none()
+                response.error.is_none()
                     && partitions.all(|it| it.error.is_none() && it.acknowledge_error.is_none())
             );
             records += got.iter().map(|(offsets, _)| offsets.end - offsets.start).sum::<i64>();
-            got = acquired(&answer);
+            got = acquired(&response);
         }
         // They would hold back the others.
         for (offsets, _) in got {

@@ -152,9 +152,9 @@ pub(super) trait BrokerRequest: Sync {
 }
 
 /// A request in the newest version that both brokers know.
-pub(super) struct Newest<R>(pub R);
+pub(super) struct AtLatestVersion<R>(pub R);
 
-impl<R: Request<Response: Send> + Sync> BrokerRequest for Newest<R> {
+impl<R: Request<Response: Send> + Sync> BrokerRequest for AtLatestVersion<R> {
     type Response = R::Response;
 
     async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {

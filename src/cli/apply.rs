@@ -7,22 +7,22 @@ use crate::cli::terminal::input::stdin_text;
 use crate::cli::topic::usage::UsageArgs;
 use crate::client::admin::AdminError;
 use crate::client::admin::configs::Resource;
+use crate::resources::current::{Current, Defaults};
 use crate::resources::files::{FileError, Files};
 use crate::resources::owners::{Owners, stored};
 use crate::resources::plan::{Change, Plan};
-use crate::resources::present::{Current, Defaults};
 use crate::resources::{Desired, changes, export};
 
 /// Options of `ketcd apply`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ketcd apply -f kafka/ --dry-run       exit code 3: the cluster differs
+  ketcd apply -f kafka/ --dry-run       # exit code 3: the cluster differs
   ketcd apply -f topics.yaml -f users.yaml
   ketcd apply -f kafka/ --prune --owner billing
 
-Documents are Strimzi's KafkaTopic and KafkaUser, and ClusterSettings; ketcd export shows them.
-A password is in the file USER.password beside the manifest.
+Documents are Strimzi's KafkaTopic and KafkaUser, and ClusterSettings; ketcd export shows them. \
+A password is in the file USER.password beside the manifest. \
 Entries of a topic's config and of a user's acls and quotas are removed if the files do not list them.")]
 pub struct ApplyArgs {
     /// File, folder with *.yaml, *.yml and *.json, or - for stdin (repeatable)
@@ -104,7 +104,7 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
 async fn read_cluster(cluster: &mut Cluster, wanted: &Desired, args: &ApplyArgs) -> Outcome<Current> {
     let mut present = Current::read(&mut cluster.first, (!args.prune).then_some(wanted)).await?;
     compare_passwords(cluster, wanted, &mut present, args.set_passwords).await?;
-    // They only serve a warning, which a user without permission to read them does not get.
+    // They are needed only for a warning, so a user who may not read them gets no error.
     if let Some(broker) = present.brokers.first().filter(|_| !wanted.topics.is_empty())
         && let Ok(values) = cluster.describe_configs(&Resource::Broker(broker.id)).await
     {

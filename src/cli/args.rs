@@ -13,7 +13,7 @@ const FIRST_SCREEN: &str = "\
 {name} {version}: a Kafka broker whose cluster metadata lives in etcd
 Usage: {usage}
 Run a broker
-  dev      one broker with its own metadata store, for development
+  dev      one broker with its own metadata store and a web UI, for development
   broker   a broker of a cluster
 Use a cluster of ketcd or Apache Kafka
   topic    create, list, describe, alter, delete, reassign, produce, consume
@@ -23,7 +23,7 @@ Use a cluster of ketcd or Apache Kafka
   apply, export      topics, users, ACLs and quotas as YAML files
   cluster  brokers and health; rebalance, drain, elect, unregister, features
   perf     measure throughput and latency: produce, consume, e2e
-  doctor   find out why a client cannot use its cluster
+  doctor   find out why a client cannot use its cluster: DNS, TLS, SASL, ACLs
 Inspect
   config   keys: list, explain, check, show; of a cluster: describe, set, unset
   log      segment files: dump, verify, repair

@@ -29,7 +29,7 @@ Examples:
   ketcd doctor -b kafka.example.org:9094
   ketcd doctor -b kafka-0.kafka:9092 --topic orders -o json
 
-Run it on the machine of the client, because the result depends on the network. Without --topic, it creates a topic,
+Run it on the machine of the client, because the result depends on the network. Without --topic, it creates a topic, \
 writes one record per broker, reads them, and deletes the topic.")]
 pub struct DoctorArgs {
     /// Use this existing topic instead of a new one
@@ -250,8 +250,10 @@ async fn write_and_read(report: &mut Report, cluster: &mut Cluster, topic: Optio
             setup::ensure(cluster, new_topic(&own, partitions, -1, &[])).await
         }
     };
-    let found =
-        found.map_err(|error| with_key(error, topic.is_none().then_some("default.replication.factor")));
+    let found = found.map_err(|error| {
+        let is_factor = error.cause.contains(ErrorCode::InvalidReplicationFactor.name());
+        with_key(error, is_factor.then_some("default.replication.factor"))
+    });
     let name = topic.unwrap_or(&own);
     if let Some(topic) = report.note("topic", found.map(|topic| (topic, name.to_owned()))) {
         let begun = Clock::system().elapsed();

@@ -162,7 +162,7 @@ const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
             Some("show it: ketcd topic describe NAME; or ignore this error: --if-not-exists")
         }
         ErrorCode::InvalidReplicationFactor => Some(
-            "a replication factor cannot exceed the number of brokers (ketcd cluster); -r -1 takes the broker's default",
+            "start the brokers that are offline (ketcd cluster health), or use a lower replication factor",
         ),
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => {
             Some("raise the topic's limit: ketcd topic alter NAME -c max.message.bytes=BYTES")
@@ -178,6 +178,12 @@ const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
         ErrorCode::GroupSubscribedToTopic => {
             Some("a member reads the topic: ketcd group describe GROUP; stop it first")
         }
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed
+        | ErrorCode::TransactionalIdAuthorizationFailed => Some(
+            "no ACL gives this user the permission: ketcd acl list --user USER; the broker logs what it denied",
+        ),
         ErrorCode::KafkaStorageError => Some("the broker's disk is full or failed: see its log"),
         _ => None,
     }
@@ -235,7 +241,7 @@ impl From<ClientError> for CliError {
                 &["that port serves HTTP; a broker's Kafka port is usually 9092"]
             }
             ClientError::Closed { .. } => &[
-                "is it the port of a broker's PLAINTEXT listener, usually 9092? Listeners for TLS or SASL, and etcd, close like this",
+                "the listener may require TLS or SASL: check -X security.protocol; or this is not a Kafka port, which is usually 9092",
             ],
             ClientError::Timeout { .. } => {
                 &["--timeout waits longer; `ketcd cluster health` checks the brokers"]

@@ -5,6 +5,10 @@
 //!
 //! Read first: [`args`], then [`exit`] and [`client`].
 
+#![allow(
+    rustdoc::broken_intra_doc_links,
+    reason = "doc comments of options are their help, with notations like HOST[:PORT]"
+)]
 // Only `output` prints: it escapes what could control a terminal.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 

@@ -16,9 +16,9 @@ Examples:
   ketcd why __consumer_offsets-17 --etcd http://etcd-0:2379 --cluster prod
   ketcd why orders-3 -o json | jq .why
 
-ISR/ELR: whether the replica is in sync (isr) or an eligible leader replica (elr, KIP-966). DATA: whether it still has the records
-that it had when it was in sync: intact, unknown (its broker is offline), or maybe lost. -o json and -o plain print counts for intact,
-refuted for maybe lost, and away for offline.")]
+ISR/ELR: whether the replica is in sync (isr) or an eligible leader replica (elr, KIP-966). DATA: whether it still has the records \
+that it had when it was in sync: intact, unknown (its broker is offline), or maybe lost. -o json and -o plain print \"counts\" for intact, \
+\"refuted\" for maybe lost, and \"away\" for offline.")]
 pub struct WhyArgs {
     /// Partition, as TOPIC-NUMBER
     #[arg(value_name = "TOPIC-PARTITION")]

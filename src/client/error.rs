@@ -58,7 +58,7 @@ pub enum ClientError {
         source: io::Error,
     },
     /// The broker refused the user.
-    #[error("{address}: login with {mechanism} failed: {reason}")]
+    #[error("{address}: SASL authentication with {mechanism} failed: {reason}")]
     Login {
         /// The configured address.
         address: Arc<str>,
@@ -68,13 +68,13 @@ pub enum ClientError {
         reason: String,
     },
     /// The response starts like a TLS record.
-    #[error("{address}: answered with TLS, but the connection is plain text")]
+    #[error("{address}: responded with TLS, but the connection is plain text")]
     LooksLikeTls {
         /// The configured address.
         address: Arc<str>,
     },
     /// The response starts like HTTP.
-    #[error("{address}: answered with HTTP, not with Kafka's protocol")]
+    #[error("{address}: responded with HTTP, not with Kafka's protocol")]
     LooksLikeHttp {
         /// The configured address.
         address: Arc<str>,
@@ -88,7 +88,7 @@ pub enum ClientError {
         size: usize,
     },
     /// The response does not belong to the request.
-    #[error("{address}: answered request {got} instead of {expected}")]
+    #[error("{address}: responded to request {got} instead of {expected}")]
     WrongCorrelation {
         /// The configured address.
         address: Arc<str>,

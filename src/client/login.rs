@@ -110,7 +110,7 @@ impl BrokerConn {
                     answered.map_err(|why| self.login_failed(*mechanism, why.to_owned()))?;
                 let response = self.send_token(*mechanism, last).await?;
                 if response.auth_bytes != expected {
-                    let why = "the broker does not know the password: it may be another one than it claims";
+                    let why = "the broker's SCRAM signature is wrong: it may be an impostor";
                     return Err(self.login_failed(*mechanism, why.to_owned()));
                 }
                 Ok(response)

@@ -25,7 +25,7 @@ use bytes::{Buf as _, Bytes};
 use messages::{ApiVersionsRequest, ApiVersionsResponse};
 
 use self::login::Reauthentication;
-use crate::net::{self, ConnectError, Connection, Unconfirmed};
+use crate::net::{self, ConnectError, Connection, UnconfirmedAddress};
 use crate::protocol::apis;
 use crate::protocol::codec::header;
 use crate::protocol::codec::message::FRAME_BYTES;
@@ -123,7 +123,7 @@ pub struct BrokerConn {
     address: Arc<str>,
     remote: Option<SocketAddr>,
     /// Set while `remote` is a cached address that DNS has not confirmed yet.
-    unconfirmed: Option<Box<Unconfirmed>>,
+    unconfirmed: Option<Box<UnconfirmedAddress>>,
     client_id: Arc<str>,
     timeout: Duration,
     versions: BTreeMap<i16, (i16, i16)>,
@@ -386,7 +386,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     /// A server that reads one frame and answers with `answer`, then closes.
-    async fn one_answer(response: &'static [u8]) -> String {
+    async fn single_response(response: &'static [u8]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
@@ -412,7 +412,7 @@ mod tests {
     #[tokio::test]
     async fn version_0_answer_of_an_old_broker_is_accepted() {
         // correlation 1, error 35, one entry: Metadata 0-2.
-        let address = one_answer(&[0, 0, 0, 16, 0, 0, 0, 1, 0, 35, 0, 0, 0, 1, 0, 3, 0, 0, 0, 2]).await;
+        let address = single_response(&[0, 0, 0, 16, 0, 0, 0, 1, 0, 35, 0, 0, 0, 1, 0, 3, 0, 0, 0, 2]).await;
         let peer = BrokerConn::connect(&address, "test", TIMEOUT).await.unwrap();
         assert_eq!(peer.version_of::<MetadataRequest>().unwrap(), 2);
         assert!(matches!(
@@ -423,20 +423,20 @@ mod tests {
 
     #[tokio::test]
     async fn tls_and_http_servers_are_named_in_the_error() {
-        let tls = one_answer(&[0x15, 3, 3, 0, 2, 2, 50]).await;
+        let tls = single_response(&[0x15, 3, 3, 0, 2, 2, 50]).await;
         let error = BrokerConn::connect(&tls, "test", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, ClientError::LooksLikeTls { .. }), "{error}");
-        let http = one_answer(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
+        let http = single_response(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
         let error = BrokerConn::connect(&http, "test", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, ClientError::LooksLikeHttp { .. }), "{error}");
-        let garbage = one_answer(&[0x7f, 0, 0, 0, 1]).await;
+        let garbage = single_response(&[0x7f, 0, 0, 0, 1]).await;
         let error = BrokerConn::connect(&garbage, "test", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, ClientError::FrameTooLarge { size: 0x7f00_0000, .. }), "{error}");
     }
 
     #[tokio::test]
     async fn closed_or_missing_broker_is_unreachable() {
-        let closing = one_answer(&[]).await;
+        let closing = single_response(&[]).await;
         let error = BrokerConn::connect(&closing, "test", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, ClientError::Closed { .. }) && error.is_unreachable(), "{error}");
         let port = Ports::reserve();
@@ -454,7 +454,7 @@ mod tests {
 
     #[tokio::test]
     async fn response_with_another_correlation_id_is_refused() {
-        let address = one_answer(&[0, 0, 0, 16, 0, 0, 0, 9, 0, 35, 0, 0, 0, 1, 0, 3, 0, 0, 0, 2]).await;
+        let address = single_response(&[0, 0, 0, 16, 0, 0, 0, 9, 0, 35, 0, 0, 0, 1, 0, 3, 0, 0, 0, 2]).await;
         let error = BrokerConn::connect(&address, "test", TIMEOUT).await.unwrap_err();
         assert!(matches!(error, ClientError::WrongCorrelation { expected: 1, got: 9, .. }), "{error}");
     }

@@ -1,4 +1,4 @@
-//! The rows of DescribeConfigs (wire rule 5): every key with its value, source, synonyms and documentation.
+//! The rows of DescribeConfigs: every key with its value, source, synonyms and documentation.
 
 use std::collections::BTreeMap;
 

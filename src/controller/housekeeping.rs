@@ -37,7 +37,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::metadata::keys::{BrokerMetaValue, TopicValue, Undo};
+    use crate::metadata::keys::{BrokerMetaValue, TopicValue, UndeleteInfo};
     use crate::types::{ControllerEpoch, LeaderEpoch, TopicName};
 
     fn id() -> TopicId {
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn deletion_that_can_be_undone_is_not_finished() {
         let mut image = image(&[1, 2]);
-        let undo = Undo {
+        let undo = UndeleteInfo {
             deleted_ms: 0,
             until_ms: 9,
             configs: [].into(),

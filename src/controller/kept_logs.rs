@@ -51,7 +51,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::metadata::keys::Undo;
+    use crate::metadata::keys::UndeleteInfo;
     use crate::types::{BrokerEpoch, LeaderEpoch, TopicName};
 
     fn entry(id: i32) -> ReplicaEntry {
@@ -67,7 +67,7 @@ mod tests {
     /// The needed ones of the brokers 1 to 4, for a deleted topic on the brokers 1 to 3 that was on broker 4 before.
     fn needed(image: &ClusterImage, isrs: &[&[i32]]) -> Vec<i32> {
         let holders: Vec<_> = (1..=3).map(BrokerId).collect();
-        let undo = Undo {
+        let undo = UndeleteInfo {
             deleted_ms: 0,
             until_ms: 9,
             configs: [].into(),

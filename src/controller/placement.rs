@@ -34,8 +34,7 @@ pub enum PlacementError {
     },
     /// More replicas than brokers requested.
     #[error(
-        "replication factor {replication_factor} is larger than the {brokers} broker(s) alive: ask for {brokers}, or for -1 to take \
-         default.replication.factor"
+        "replication factor {replication_factor} is larger than the number of online brokers ({brokers})"
     )]
     NotEnoughBrokers {
         /// The requested number.

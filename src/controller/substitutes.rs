@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::metadata::image::PartitionImage;
-use crate::metadata::keys::{Displaced, Substitute};
+use crate::metadata::keys::{OriginalAssignment, Substitute};
 use crate::types::BrokerId;
 
 /// The replicas of a partition before its reassignment.
@@ -23,7 +23,7 @@ pub fn displaced(
     before: &PartitionImage,
     target: Option<&[BrokerId]>,
     is_unasked: impl Fn(BrokerId) -> bool,
-) -> Option<Box<Displaced>> {
+) -> Option<Box<OriginalAssignment>> {
     let (original, present) = (original_replicas(before), target_replicas(before));
     let mut substitutes: BTreeSet<_> =
         before.substitutes(&original).chain(before.substitutes(&present)).collect();
@@ -37,7 +37,8 @@ pub fn displaced(
         substitutes.extend(replaces.map(|replaces| Substitute { id, replaces }));
     }
     let replicas: BTreeSet<_> = original.iter().chain(target).copied().collect();
-    (!substitutes.is_empty()).then(|| Box::new(Displaced { substitutes, replicas: Vec::from_iter(replicas) }))
+    (!substitutes.is_empty())
+        .then(|| Box::new(OriginalAssignment { substitutes, replicas: Vec::from_iter(replicas) }))
 }
 
 #[cfg(test)]

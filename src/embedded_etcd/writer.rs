@@ -42,7 +42,7 @@ pub enum Command {
 pub fn write<T: Send + 'static>(
     run: impl FnOnce(&mut Execution<'_>) -> Result<T, RequestError> + Send + 'static,
 ) -> (Write, oneshot::Receiver<Result<T, RequestError>>) {
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     let write = move |store: &mut Store, now: Duration| {
         let mut execution = Execution::new(store, now);
         let result = run(&mut execution);
@@ -50,7 +50,7 @@ pub fn write<T: Send + 'static>(
         let send: Responder = Box::new(move || drop(reply.send(result)));
         (execution.records, send)
     };
-    (Box::new(write), answer)
+    (Box::new(write), response)
 }
 
 /// The store in memory and its newest durable revision.
@@ -172,19 +172,19 @@ impl Writer {
             return;
         }
         let now = self.clock.elapsed();
-        let (mut records, mut answers) = (Vec::new(), Vec::with_capacity(batch.len()));
+        let (mut records, mut responses) = (Vec::new(), Vec::with_capacity(batch.len()));
         let revision = {
             let mut store = self.state.write();
             for write in batch {
-                let (mut changes, answer) = write(&mut store, now);
+                let (mut changes, respond) = write(&mut store, now);
                 records.append(&mut changes);
-                answers.push(answer);
+                responses.push(respond);
             }
             store.map.revision()
         };
         if self.commit(&records) {
             self.state.publish(revision);
-            answers.into_iter().for_each(|answer| answer());
+            responses.into_iter().for_each(|respond| respond());
         }
     }
 
@@ -289,9 +289,9 @@ mod tests {
     /// Whether the key was written.
     fn put(writer: &mut Writer, key: &str) -> bool {
         let request = PbPutRequest { key: key.into(), ..Default::default() };
-        let (put, mut answer) = write(|execution| execution.put(request));
+        let (put, mut response) = write(|execution| execution.put(request));
         writer.write(vec![put]);
-        answer.try_recv().is_ok_and(|answer| answer.is_ok())
+        response.try_recv().is_ok_and(|response| response.is_ok())
     }
 
     fn holds(state: &VisibleStore, key: &str) -> bool {

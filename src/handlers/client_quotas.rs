@@ -156,7 +156,7 @@ fn entity_of(parts: &[EntityData]) -> Result<QuotaEntity, ApiError> {
             QuotaEntity::USER => &mut entity.user,
             QuotaEntity::CLIENT_ID => &mut entity.client_id,
             QuotaEntity::IP => &mut entity.ip,
-            other => return Err(invalid(format!("{other} is none of user, client-id and ip"))),
+            other => return Err(invalid(format!("{other} is not one of user, client-id and ip"))),
         };
         let name = match name {
             None => QuotaName::Default,

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{check_once, timeout, with_outcome};
-use super::dispatch::quotas::Mutations;
+use super::dispatch::quotas::MutationQuota;
 use super::dispatch::wire::repeated;
 use crate::broker::errors::ApiError;
 use crate::types::BrokerId;
@@ -25,7 +25,7 @@ impl AsyncApi for CreatePartitionsRequest {
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let repeated = repeated(self.topics.iter().map(|topic| topic.name.clone()));
-        let mut mutations = Mutations::new(&context, FIRST_VERSION_WITH_QUOTAS);
+        let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let image = context.broker.image();
         let (timeout, validate_only) = (timeout(self.timeout_ms), self.validate_only);
         let created = self.topics.into_iter().map(|topic| {

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicN
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{check_once, timeout};
-use super::dispatch::quotas::Mutations;
+use super::dispatch::quotas::MutationQuota;
 use super::dispatch::wire::{repeated, text, topic_name};
 use crate::broker::admin::adoption::TOPIC_ID_CONFIG;
 use crate::broker::admin::topics::{TopicSpec, invalid_assignment};
@@ -34,7 +34,7 @@ impl AsyncApi for CreateTopicsRequest {
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let repeated = repeated(self.topics.iter().map(|topic| topic.name.clone()));
-        let mut mutations = Mutations::new(&context, FIRST_VERSION_WITH_QUOTAS);
+        let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let (timeout, validate_only) = (timeout(self.timeout_ms), self.validate_only);
         let are_many = self.topics.len() > LOGGED_ONE_BY_ONE && !validate_only;
         let created = self.topics.into_iter().map(|topic| {

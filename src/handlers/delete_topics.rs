@@ -11,7 +11,7 @@ use super::create_topics::{LOGGED_ONE_BY_ONE, log_many};
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{check_once, timeout};
-use super::dispatch::quotas::Mutations;
+use super::dispatch::quotas::MutationQuota;
 use super::dispatch::wire::{repeated, topic_name};
 use crate::broker::admin::topics::{Deletions, not_found};
 use crate::broker::errors::ApiError;
@@ -33,7 +33,7 @@ impl AsyncApi for DeleteTopicsRequest {
         let are_many = all.len() > LOGGED_ONE_BY_ONE;
         let (timeout, who) = (timeout(self.timeout_ms), context.who());
         let request = Deletions { timeout, who, are_many, ..Deletions::default() };
-        let mut mutations = Mutations::new(&context, FIRST_VERSION_WITH_QUOTAS);
+        let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let image = context.broker.image();
         let deleted = all.into_iter().map(|topic| {
             let found = find(&image, &access, &topic);

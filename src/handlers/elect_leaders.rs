@@ -13,7 +13,7 @@ use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{timeout, with_outcome};
 use super::dispatch::wire::text;
-use crate::broker::admin::elect_leaders::{Elect, ElectionKind, is_not_needed};
+use crate::broker::admin::elect_leaders::{ElectionKind, ElectionRequest, is_not_needed};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 
@@ -35,7 +35,10 @@ impl AsyncApi for ElectLeadersRequest {
             Some(topics) => {
                 let named = topics.iter().flat_map(|topic| {
                     let name: Arc<str> = topic.topic.as_str().into();
-                    topic.partitions.iter().map(move |index| Elect { topic: name.clone(), partition: *index })
+                    topic
+                        .partitions
+                        .iter()
+                        .map(move |index| ElectionRequest { topic: name.clone(), partition: *index })
                 });
                 // A partition that is named twice is handled once.
                 named.collect::<std::collections::BTreeSet<_>>().into_iter().collect()
@@ -68,10 +71,10 @@ impl AsyncApi for ElectLeadersRequest {
     }
 }
 
-fn all_that_need(image: &ClusterImage, kind: ElectionKind) -> Vec<Elect> {
+fn all_that_need(image: &ClusterImage, kind: ElectionKind) -> Vec<ElectionRequest> {
     image
         .partitions()
         .filter(|(_, _, state)| !is_not_needed(image, kind, state))
-        .map(|(topic, partition, _)| Elect { topic: topic.name.as_str().into(), partition })
+        .map(|(topic, partition, _)| ElectionRequest { topic: topic.name.as_str().into(), partition })
         .collect()
 }

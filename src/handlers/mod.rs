@@ -56,7 +56,7 @@ mod write_txn_markers;
 
 use kafka_protocol::messages::*;
 
-pub use dispatch::endpoint::{Api, Endpoint, RawApi, RequestContext, endpoint};
+pub use dispatch::endpoint::{Api, ApiEntry, RawApi, RequestContext, endpoint};
 pub use dispatch::reply::{CloseReason, Concurrency, Connection, Reply, Response, Service};
 pub use dispatch::service::BrokerService;
 
@@ -87,7 +87,7 @@ use crate::protocol::messages::transactions::{
 
 /// Every API that is served, sorted by key. ApiVersions, dispatch, metrics and the compatibility page read it: APIs that
 /// are not in the list are not advertised.
-pub static REGISTRY: &[Endpoint] = &[
+pub static REGISTRY: &[ApiEntry] = &[
     endpoint::<ProduceRequest>(),
     endpoint::<FetchRequest>(),
     endpoint::<ListOffsetsRequest>(),
@@ -161,6 +161,6 @@ pub static REGISTRY: &[Endpoint] = &[
 ];
 
 /// The registry line of an API key.
-pub fn find(key: i16) -> Option<&'static Endpoint> {
+pub fn find(key: i16) -> Option<&'static ApiEntry> {
     REGISTRY.binary_search_by_key(&key, |endpoint| endpoint.key).ok().and_then(|place| REGISTRY.get(place))
 }

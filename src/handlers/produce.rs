@@ -92,7 +92,7 @@ impl RawApi for ProduceRequest {
 /// Returns the error that makes the whole request invalid.
 fn error(request: &ProduceRequest, permissions: Option<&Permissions>) -> Option<ApiError> {
     if !(ACKS_ALL..=1).contains(&request.acks) {
-        let message = format!("acks={} is none of -1, 0 and 1", request.acks);
+        let message = format!("acks={} is not one of -1, 0 and 1", request.acks);
         return Some(ApiError::new(ErrorCode::InvalidRequiredAcks, message));
     }
     let id = request.transactional_id.as_ref()?;

@@ -68,12 +68,12 @@ async fn commit_in_transaction(
         broker.coordinators.group.ask(&commit.commit.group.clone(), commit)
     };
     let verification = match ask(None).await? {
-        TransactionOffsetCommitResult::Answered(topics) => return Ok(topics),
+        TransactionOffsetCommitResult::Done(topics) => return Ok(topics),
         TransactionOffsetCommitResult::Unverified(number) => number,
     };
     broker.transactions.add_to_transaction(add.clone()).await.map_err(known_to_clients)?;
     match ask(Some(verification)).await? {
-        TransactionOffsetCommitResult::Answered(topics) => Ok(topics),
+        TransactionOffsetCommitResult::Done(topics) => Ok(topics),
         // The transaction ended meanwhile.
         TransactionOffsetCommitResult::Unverified(_) => Err(ErrorCode::CoordinatorLoadInProgress),
     }

@@ -3,9 +3,9 @@
 use std::sync::OnceLock;
 
 /// A callback that is set once.
-pub(super) struct Listener<F: ?Sized>(OnceLock<Box<F>>);
+pub(super) struct Callback<F: ?Sized>(OnceLock<Box<F>>);
 
-impl<F: ?Sized> Listener<F> {
+impl<F: ?Sized> Callback<F> {
     /// Only the first call has an effect.
     pub fn set(&self, listener: Box<F>) {
         let _ = self.0.set(listener);
@@ -16,13 +16,13 @@ impl<F: ?Sized> Listener<F> {
     }
 }
 
-impl<F: ?Sized> Default for Listener<F> {
+impl<F: ?Sized> Default for Callback<F> {
     fn default() -> Self {
         Self(OnceLock::new())
     }
 }
 
-impl<F: ?Sized> std::fmt::Debug for Listener<F> {
+impl<F: ?Sized> std::fmt::Debug for Callback<F> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Listener")
     }

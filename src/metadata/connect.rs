@@ -21,7 +21,7 @@ use super::options::MetadataOptions;
 use super::session::Session;
 use super::session::register::Registrar;
 use super::session::supervisor::Supervisor;
-use super::watch::Feed;
+use super::watch::ImageWatcher;
 use crate::types::BrokerId;
 
 /// The minimum timeout for loading the first image. A longer start timeout applies to it too.
@@ -50,7 +50,7 @@ impl Metadata {
         let registrar = Registrar::new(Arc::clone(&context.session), options.clone())?;
         let state_file = registrar.state_file.clone();
         let (closing, feed_closing) = (CancellationToken::new(), CancellationToken::new());
-        let feed = Feed::new(context.clone(), options, state_file.clone(), feed_closing.clone());
+        let feed = ImageWatcher::new(context.clone(), options, state_file.clone(), feed_closing.clone());
         let supervisor = Supervisor::new(Arc::clone(&context.session), registrar, closing.clone());
 
         let (started, registered) = oneshot::channel();

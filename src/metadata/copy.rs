@@ -17,7 +17,7 @@ use super::image::ClusterImage;
 use super::image::apply::from_snapshot;
 use super::inspect::StoredCluster;
 use super::keys::{ClusterValue, Key, Position, Record, UNFINISHED};
-use super::restore::detection::{RaftLead, RestoreSigns};
+use super::restore::detection::{IndexAheadOfRevision, RestoreSigns};
 use super::restore::held;
 use super::txn::{Guard, GuardedTxn, Outcome, Stored, batches};
 use super::watch::load::load;
@@ -50,8 +50,8 @@ pub struct TargetState {
     pub image: ClusterImage,
     /// The cluster's record, also as stored; `None` if there is no cluster.
     cluster: Option<(Record<ClusterValue>, Vec<u8>)>,
-    lead: Option<RaftLead>,
-    /// See [`RaftLead::snapshot_end`].
+    lead: Option<IndexAheadOfRevision>,
+    /// See [`IndexAheadOfRevision::snapshot_end`].
     snapshot_end: i64,
 }
 
@@ -109,7 +109,7 @@ pub async fn write(to: &StoredCluster, backup: &Backup, purpose: Purpose) -> Res
     write_over(to, &TargetState::read(to).await?, backup, purpose).await
 }
 
-/// As [`write`], after an operator has seen how the backup differs from `present`. Brokers then override none of these values ([`held`]).
+/// As [`write()`], after an operator has seen how the backup differs from `present`. Brokers then override none of these values ([`held`]).
 pub async fn write_over(
     to: &StoredCluster,
     present: &TargetState,

@@ -117,7 +117,7 @@ pub enum MetadataError {
     },
     /// The cluster id in etcd differs from the one on this node's disks.
     #[error(
-        "etcd holds cluster {found}, this node belongs to cluster {expected}; check etcd.endpoints and etcd.prefix; if etcd has lost its data, run `ketcd meta restore`; for a new cluster, use empty data directories"
+        "etcd holds cluster {found}, this broker belongs to cluster {expected}; check etcd.endpoints and etcd.prefix; if etcd has lost its data, run `ketcd meta restore`; for a new cluster, use empty data directories"
     )]
     ClusterIdMismatch {
         /// The id on this node's disks.

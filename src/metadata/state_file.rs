@@ -33,7 +33,8 @@ pub struct PersistedSession {
     /// The lease of the last registration.
     pub lease: i64,
     /// Device and inode of this file's directory: a copy of the directory does not own the lease.
-    pub home: (u64, u64),
+    #[serde(rename = "home")]
+    pub directory_identity: (u64, u64),
     /// Producer ids below this one must not be assigned again.
     pub producer_ids_end: i64,
 }
@@ -62,7 +63,7 @@ pub struct StateFile(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     path: PathBuf,
-    home: (u64, u64),
+    directory_identity: (u64, u64),
     state: Mutex<PersistedSession>,
     /// What the file contains. Locked during a write.
     written: Mutex<PersistedSession>,
@@ -90,11 +91,12 @@ impl StateFile {
         let failed = |why: String| MetadataError::StateFile { path: path.clone(), why };
         let mut state = read(&path).map_err(failed)?;
         let written = Mutex::new(state.clone());
-        let home = small_file::directory_identity(directory).map_err(|error| failed(error.to_string()))?;
-        if state.home != home {
+        let directory_identity =
+            small_file::directory_identity(directory).map_err(|error| failed(error.to_string()))?;
+        if state.directory_identity != directory_identity {
             state.lease = 0;
         }
-        Ok(Self(Arc::new(Inner { path, home, state: Mutex::new(state), written })))
+        Ok(Self(Arc::new(Inner { path, directory_identity, state: Mutex::new(state), written })))
     }
 
     /// The present content.
@@ -113,7 +115,7 @@ impl StateFile {
         {
             let mut state = self.0.state.lock();
             change(&mut state);
-            state.home = self.0.home;
+            state.directory_identity = self.0.directory_identity;
         }
         let failed = |why: String| MetadataError::StateFile { path: self.0.path.clone(), why };
         loop {

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::metadata::backup::Backup;
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, ReplicaEntry, TopicImage};
-use crate::metadata::keys::{BrokerLastValue, EpochsFrom, Key, TopicNameValue, TopicValue};
+use crate::metadata::keys::{AssignmentEpochs, BrokerLastValue, Key, TopicNameValue, TopicValue};
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};
 
 /// The broker epoch of adopted replicas: older than every registration.
@@ -169,7 +169,7 @@ fn put_topic(backup: &mut Backup, image: &ClusterImage, topic: &TopicImage, adop
     let value = TopicValue {
         name: topic.name.clone(),
         created_ms,
-        epochs: [EpochsFrom { from: 0, brokers: brokers.into_iter().map(entry).collect() }].into(),
+        epochs: [AssignmentEpochs { from: 0, brokers: brokers.into_iter().map(entry).collect() }].into(),
         assignment: adopted.assignment,
         leader_epoch,
         deleting: false,

@@ -3,10 +3,10 @@
 //! - The look-up of a name has its own time limit, which is that of the system's resolver with dead name servers.
 //! - All addresses of a name are tried, and one that drops packets delays the next only briefly.
 //! - Every connection queries the resolver. While that is pending or if it fails, its last addresses are used. They may belong
-//!   to another host by now, so their failure is never [`ConnectError::Refused`], and a connection to one is [`Unconfirmed`].
+//!   to another host by now, so their failure is never [`ConnectError::Refused`], and a connection to one is [`UnconfirmedAddress`].
 
 mod attempts;
-mod names;
+mod dns;
 #[cfg(test)]
 mod tests;
 mod unconfirmed;
@@ -20,8 +20,8 @@ use std::time::Duration;
 use hyper::Uri;
 use tokio::net::TcpStream;
 
-use names::{DnsCache, Found};
-pub use unconfirmed::Unconfirmed;
+use dns::{DnsCache, Found};
+pub use unconfirmed::UnconfirmedAddress;
 
 /// How long a look-up may be pending before remembered addresses are tried. A name server that works responds within it.
 const LOOK_UP_GRACE: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ static DNS_CACHE: LazyLock<DnsCache> = LazyLock::new(DnsCache::of_system);
 pub struct Connection {
     pub socket: TcpStream,
     /// Set if it leads to a remembered address.
-    pub unconfirmed: Option<Unconfirmed>,
+    pub unconfirmed: Option<UnconfirmedAddress>,
 }
 
 /// Why there is no connection.
@@ -58,7 +58,7 @@ pub enum ConnectError {
 
 /// What follows if the remembered addresses fail while the look-up is pending.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum AfterRemembered {
+enum OnRememberedFailure {
     /// The look-up goes on, and the caller's next attempt has its result.
     Fail,
     AwaitLookUp,
@@ -66,12 +66,12 @@ enum AfterRemembered {
 
 /// Connects to `host:port`. `timeout` applies to the addresses together, and not to the look-up.
 pub async fn connect(address: &str, timeout: Duration) -> Result<Connection, ConnectError> {
-    connect_with(&DNS_CACHE, address, timeout, AfterRemembered::Fail).await
+    connect_with(&DNS_CACHE, address, timeout, OnRememberedFailure::Fail).await
 }
 
 /// As [`connect`], for a caller that needs to know whether the port refuses: it waits for a slow look-up if remembered addresses fail.
 pub async fn probe(address: &str, timeout: Duration) -> Result<Connection, ConnectError> {
-    connect_with(&DNS_CACHE, address, timeout, AfterRemembered::AwaitLookUp).await
+    connect_with(&DNS_CACHE, address, timeout, OnRememberedFailure::AwaitLookUp).await
 }
 
 /// Begins the first look-up of the name in `host:port`, for a later connection.
@@ -123,7 +123,7 @@ async fn connect_with(
     names: &DnsCache,
     address: &str,
     timeout: Duration,
-    after_remembered: AfterRemembered,
+    after_remembered: OnRememberedFailure,
 ) -> Result<Connection, ConnectError> {
     match Target::parse(address)? {
         Target::Address(address) => connect_to_found(Ok([address].into()), address.port(), timeout).await,
@@ -139,7 +139,7 @@ async fn connect_to_name(
     name: &str,
     port: u16,
     timeout: Duration,
-    after_remembered: AfterRemembered,
+    after_remembered: OnRememberedFailure,
 ) -> Result<Connection, ConnectError> {
     let remembered = names.last(name).and_then(Result::ok);
     let mut look_up = pin!(names.look_up(name));
@@ -149,7 +149,7 @@ async fn connect_to_name(
         let ip = socket.peer_addr().map_err(ConnectError::Io)?.ip();
         Ok::<_, ConnectError>(Connection {
             socket,
-            unconfirmed: Some(Unconfirmed::new(names, name, &remembered, ip)),
+            unconfirmed: Some(UnconfirmedAddress::new(names, name, &remembered, ip)),
         })
     });
     let after_grace = async {
@@ -162,7 +162,7 @@ async fn connect_to_name(
         connected = after_grace => {
             return match connected {
                 Ok(connection) => Ok(connection),
-                Err(error) if after_remembered == AfterRemembered::Fail => Err(ConnectError::Remembered(error.into())),
+                Err(error) if after_remembered == OnRememberedFailure::Fail => Err(ConnectError::Remembered(error.into())),
                 Err(_) => connect_to_found(look_up.await, port, timeout).await,
             };
         }

@@ -5,7 +5,7 @@ use harness::{Ports, TIMEOUT, eventually, in_time, pause};
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpSocket};
 
-use super::AfterRemembered::{AwaitLookUp, Fail};
+use super::OnRememberedFailure::{AwaitLookUp, Fail};
 use super::*;
 
 /// A resolver that answers when the test says so, with addresses `127.0.0.N`.
@@ -56,7 +56,11 @@ impl Fixture {
         (listener, std::iter::from_fn(connect).collect::<Vec<_>>())
     }
 
-    async fn connect(&self, timeout: Duration, after: AfterRemembered) -> Result<SocketAddr, ConnectError> {
+    async fn connect(
+        &self,
+        timeout: Duration,
+        after: OnRememberedFailure,
+    ) -> Result<SocketAddr, ConnectError> {
         let address = format!("host:{}", self.ports.first());
         let connection = in_time(connect_with(&self.names, &address, timeout, after)).await?;
         Ok(connection.socket.peer_addr().unwrap())
@@ -66,15 +70,15 @@ impl Fixture {
     async fn connect_with_late_answer(
         &self,
         timeout: Duration,
-        after: AfterRemembered,
+        after: OnRememberedFailure,
         delay: Duration,
         hosts: &[u8],
     ) -> Result<SocketAddr, ConnectError> {
-        let answer = async {
+        let response = async {
             pause(delay).await;
             self.answer(hosts);
         };
-        tokio::join!(self.connect(timeout, after), answer).0
+        tokio::join!(self.connect(timeout, after), response).0
     }
 }
 
@@ -140,7 +144,7 @@ async fn answer_that_comes_after_its_caller_has_left_serves_the_next_one() {
 
 #[tokio::test]
 async fn connection_to_a_remembered_address_is_usable_until_an_answer_lacks_it() {
-    for (answer, stays) in [([1, 2], true), ([1, 3], false)] {
+    for (response, stays) in [([1, 2], true), ([1, 3], false)] {
         let fixture = Fixture::remembering(2).await;
         let _listener = fixture.listen(2).await;
         fixture.fail();
@@ -148,7 +152,7 @@ async fn connection_to_a_remembered_address_is_usable_until_an_answer_lacks_it()
         let connection = connect_with(&fixture.names, &address, TIMEOUT, Fail).await.unwrap();
         let mut unconfirmed = connection.unconfirmed.unwrap();
         assert!(!unconfirmed.is_confirmed().unwrap());
-        fixture.answer(&answer);
+        fixture.answer(&response);
         let decided = async || Some(unconfirmed.is_confirmed().ok()).filter(|state| *state != Some(false));
         assert_eq!(eventually("the name is looked up again", decided).await.is_some(), stays);
     }

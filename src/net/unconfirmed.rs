@@ -10,13 +10,13 @@ use std::{fmt, io};
 
 use tokio::time::Instant;
 
-use super::names::DnsCache;
+use super::dns::DnsCache;
 
 /// The least time between two look-ups for one connection.
 const LOOK_UP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The remembered address of a connection.
-pub struct Unconfirmed {
+pub struct UnconfirmedAddress {
     names: DnsCache,
     name: String,
     /// The result of the look-up that had the address.
@@ -25,7 +25,7 @@ pub struct Unconfirmed {
     next_look_up: Instant,
 }
 
-impl Unconfirmed {
+impl UnconfirmedAddress {
     pub(super) fn new(names: &DnsCache, name: &str, answer: &Arc<[SocketAddr]>, ip: IpAddr) -> Self {
         let (names, name, answer) = (names.clone(), name.to_owned(), Arc::clone(answer));
         Self { names, name, answer, ip, next_look_up: tokio::time::Instant::now() }
@@ -36,8 +36,8 @@ impl Unconfirmed {
     /// Errors: the name has other addresses now, so the connection must not be used.
     pub fn is_confirmed(&mut self) -> io::Result<bool> {
         match self.names.last(&self.name) {
-            Some(Ok(answer)) if !Arc::ptr_eq(&answer, &self.answer) => {
-                let has_it = answer.iter().any(|address| address.ip() == self.ip);
+            Some(Ok(response)) if !Arc::ptr_eq(&response, &self.answer) => {
+                let has_it = response.iter().any(|address| address.ip() == self.ip);
                 let moved = || io::Error::other(format!("the name no longer has the address {}", self.ip));
                 has_it.then_some(true).ok_or_else(moved)
             }
@@ -52,7 +52,7 @@ impl Unconfirmed {
     }
 }
 
-impl fmt::Debug for Unconfirmed {
+impl fmt::Debug for UnconfirmedAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} at {}", self.name, self.ip)
     }

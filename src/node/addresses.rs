@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::last_error::LastError;
-use crate::broker::Broker;
+use crate::broker::context::BrokerContext;
 use crate::client::reports::ProblemKind;
 use crate::config::{AdvertisedListener, BrokerConfig};
 use crate::metadata::image::Endpoint;
@@ -41,31 +41,30 @@ pub fn endpoints(
 }
 
 /// Polls the files in `advertised.listeners` and updates the registration when they change, until `stop`.
-pub async fn follow_files(broker: Arc<Broker>, listeners: Vec<BoundListener>, stop: CancellationToken) {
-    if !broker.cx.config.advertises_from_files() {
+pub async fn follow_files(cx: Arc<BrokerContext>, listeners: Vec<BoundListener>, stop: CancellationToken) {
+    if !cx.config.advertises_from_files() {
         return;
     }
-    let mut registered =
-        endpoints(broker.broker_config(), &broker.broker_config().advertised_listeners, &listeners);
+    let mut registered = endpoints(cx.broker_config(), &cx.broker_config().advertised_listeners, &listeners);
     let mut last_error = LastError::default();
     while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-        let updated = update(&broker, &listeners, &mut registered).await;
+        let updated = update(&cx, &listeners, &mut registered).await;
         last_error.note(updated, "advertised.listeners are unchanged");
     }
 }
 
 async fn update(
-    broker: &Broker,
+    cx: &BrokerContext,
     listeners: &[BoundListener],
     registered: &mut Vec<Endpoint>,
 ) -> anyhow::Result<()> {
-    let config = Arc::clone(&broker.cx.config);
+    let config = Arc::clone(&cx.config);
     let now = tokio::task::spawn_blocking(move || config.advertised_now()).await??;
-    let now = endpoints(broker.broker_config(), &now, listeners);
+    let now = endpoints(cx.broker_config(), &now, listeners);
     if now == *registered {
         return Ok(());
     }
-    let metadata = &broker.cx.metadata;
+    let metadata = &cx.metadata;
     metadata.set_endpoints(now.clone()).await.context("the new addresses could not be written to etcd")?;
     let text = now.iter().map(|one| format!("{}://{}:{}", one.listener, one.host, one.port));
     info!(advertised.listeners = text.collect::<Vec<_>>().join(","), "advertised.listeners changed");
@@ -76,17 +75,17 @@ async fn update(
 
 /// Connects to the addresses of `advertised.listeners.checked` until all have accepted, and again when they change, until `stop`. Only a
 /// refusal is reported: a firewall may keep the broker from an address that clients reach.
-pub async fn check(broker: Arc<Broker>, stop: CancellationToken) {
+pub async fn check(cx: Arc<BrokerContext>, stop: CancellationToken) {
     let (mut accepted, mut refusals) = (Vec::new(), 0);
-    while !broker.broker_config().checked_listeners.is_empty() {
-        let endpoints = checked_endpoints(&broker);
+    while !cx.broker_config().checked_listeners.is_empty() {
+        let endpoints = checked_endpoints(&cx);
         if endpoints != accepted {
             let Some(failed) = stop.run_until_cancelled(first_failure(&endpoints)).await else { return };
             let refused = failed.as_ref().filter(|(_, error)| matches!(error, ConnectError::Refused(_)));
             refusals = if refused.is_some() { refusals + 1 } else { 0 };
             let reported = refused.filter(|_| refusals >= REFUSALS_REPORTED);
             let problem = reported.map(|(endpoint, _)| (1, refusal(endpoint)));
-            broker.cx.health.set_problem(ProblemKind::AddressRefused, problem);
+            cx.health.set_problem(ProblemKind::AddressRefused, problem);
             accepted = if failed.is_none() { endpoints.clone() } else { Vec::new() };
         }
         if stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
@@ -96,9 +95,9 @@ pub async fn check(broker: Arc<Broker>, stop: CancellationToken) {
 }
 
 /// The endpoints to check, as they are registered now.
-fn checked_endpoints(broker: &Broker) -> Vec<Endpoint> {
-    let (image, checked) = (broker.image(), &broker.broker_config().checked_listeners);
-    let endpoints = image.brokers.get(&broker.id()).into_iter().flat_map(|live| &live.endpoints);
+fn checked_endpoints(cx: &BrokerContext) -> Vec<Endpoint> {
+    let (image, checked) = (cx.image(), &cx.broker_config().checked_listeners);
+    let endpoints = image.brokers.get(&cx.id()).into_iter().flat_map(|live| &live.endpoints);
     let is_checked = |listener: &str| checked.iter().any(|name| name.eq_ignore_ascii_case(listener));
     endpoints.filter(|endpoint| is_checked(&endpoint.listener)).cloned().collect()
 }

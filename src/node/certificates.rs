@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::security::Security;
-use crate::broker::Broker;
+use crate::broker::context::BrokerContext;
 use crate::client::reports::{ProblemKind, WarningKind};
 use crate::config::BrokerConfig;
 use crate::metadata::image::Endpoint;
@@ -112,22 +112,22 @@ impl Security {
 /// Reports the state of the certificates immediately. The future reads the files again and repeats the report, until `stop`.
 pub fn follow(
     security: Arc<Security>,
-    broker: Arc<Broker>,
+    cx: Arc<BrokerContext>,
     stop: CancellationToken,
 ) -> impl Future<Output = ()> {
     let metrics = on_scrape({
-        let (security, clock) = (Arc::clone(&security), broker.cx.clock.clone());
+        let (security, clock) = (Arc::clone(&security), cx.clock.clone());
         move |scrape| write_metrics(scrape, &security.certificates(), clock.now_ms())
     });
-    report_state(&security, &broker);
+    report_state(&security, &cx);
     async move {
         let _metrics = metrics;
         while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-            let (security, broker) = (Arc::clone(&security), Arc::clone(&broker));
+            let (security, cx) = (Arc::clone(&security), Arc::clone(&cx));
             let reloaded = tokio::task::spawn_blocking(move || {
-                let errors = security.reload(own_endpoint(&broker).as_ref(), broker.cx.clock.now_ms());
-                broker.cx.health.set_warning(WarningKind::CertificateNotReloaded, not_reloaded(errors));
-                report_state(&security, &broker);
+                let errors = security.reload(own_endpoint(&cx).as_ref(), cx.clock.now_ms());
+                cx.health.set_warning(WarningKind::CertificateNotReloaded, not_reloaded(errors));
+                report_state(&security, &cx);
             });
             if reloaded.await.is_err() {
                 return;
@@ -137,9 +137,9 @@ pub fn follow(
 }
 
 /// Where other brokers connect to this one.
-fn own_endpoint(broker: &Broker) -> Option<Endpoint> {
-    let listener = broker.cx.inter_broker_listener();
-    broker.image().brokers.get(&broker.id())?.inter_broker_endpoint(listener).cloned()
+fn own_endpoint(cx: &BrokerContext) -> Option<Endpoint> {
+    let listener = cx.inter_broker_listener();
+    cx.image().brokers.get(&cx.id())?.inter_broker_endpoint(listener).cloned()
 }
 
 fn write_metrics(scrape: &mut Scrape<'_>, in_use: &[InUse], now_ms: Millis) {
@@ -152,22 +152,19 @@ fn write_metrics(scrape: &mut Scrape<'_>, in_use: &[InUse], now_ms: Millis) {
     }
 }
 
-fn report_state(security: &Security, broker: &Broker) {
-    let (in_use, now_ms) = (security.certificates(), broker.cx.clock.now_ms());
-    broker.cx.health.set_problem(ProblemKind::CertificateInvalid, invalid(&in_use, now_ms));
-    broker.cx.health.set_warning(WarningKind::CertificateExpires, expiring(&in_use, now_ms));
+fn report_state(security: &Security, cx: &BrokerContext) {
+    let (in_use, now_ms) = (security.certificates(), cx.clock.now_ms());
+    cx.health.set_problem(ProblemKind::CertificateInvalid, invalid(&in_use, now_ms));
+    cx.health.set_warning(WarningKind::CertificateExpires, expiring(&in_use, now_ms));
 
-    let unreachable =
-        own_endpoint(broker).and_then(|own| security.connect_to_itself(&own.listener, &own.host));
+    let unreachable = own_endpoint(cx).and_then(|own| security.connect_to_itself(&own.listener, &own.host));
     // A single broker serves its clients without this handshake.
     let (failure, risk) = match unreachable {
-        Some(one) if broker.image().brokers.len() > 1 && !one.may_work_for_others => {
-            (Some((1, one.text)), None)
-        }
+        Some(one) if cx.image().brokers.len() > 1 && !one.may_work_for_others => (Some((1, one.text)), None),
         other => (None, other.map(|one| (1, one.text))),
     };
-    broker.cx.health.set_problem(ProblemKind::InterBrokerTls, failure);
-    broker.cx.health.set_warning(WarningKind::InterBrokerTls, risk);
+    cx.health.set_problem(ProblemKind::InterBrokerTls, failure);
+    cx.health.set_warning(WarningKind::InterBrokerTls, risk);
 }
 
 fn invalid(in_use: &[InUse], now_ms: Millis) -> Option<(usize, String)> {

@@ -34,7 +34,7 @@ use crate::metadata::image::BrokerImage;
 use crate::metadata::{Metadata, WaitReason};
 use crate::protocol::records::compression;
 use crate::server::http::AdminServer;
-use crate::server::{Bound, BoundListener, Server};
+use crate::server::{BoundListener, BoundServer, Server};
 use crate::types::memory::MemoryPool;
 use crate::types::{BrokerId, Clock};
 
@@ -60,17 +60,19 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a broker with `config`, whose admin port also serves the routes of `page`. Must be called on the control runtime.
-    pub async fn start(config: Config, page: axum::Router) -> anyhow::Result<Self> {
+    /// Starts a broker with `config`, whose admin port also serves the routes of `web_ui`. Must be called on the control runtime.
+    pub async fn start(config: Config, web_ui: axum::Router) -> anyhow::Result<Self> {
         let config = Arc::new(config);
         let keys = config.broker();
         let clock = Clock::system();
         let security = Arc::new(Security::load(keys).await?);
-        let bound = Bound::bind(options::server(&config, &security, &clock))?;
+        let bound = BoundServer::bind(options::server(&config, &security, &clock))?;
         let waits_for = WaitReason::default();
         let health = Health::new(waits_for.clone());
         let admin = match keys.admin_listen {
-            Some(address) => Some(AdminServer::start(address, health.clone(), page, security.admin(keys)?)?),
+            Some(address) => {
+                Some(AdminServer::start(address, health.clone(), web_ui, security.admin(keys)?)?)
+            }
             None => None,
         };
         let node_id = node_id(&config, &clock, &waits_for).await?;
@@ -112,17 +114,17 @@ impl Node {
         if !initial_topics::create(&broker.admin).await {
             tasks.spawn(initial_topics::keep_trying(Arc::clone(&broker.admin), stop.clone()));
         }
-        tasks.spawn(certificates::follow(Arc::clone(&security), Arc::clone(&broker), stop.clone()));
-        tasks.spawn(security.tokens.clone().follow(Arc::clone(&broker), stop.clone()));
+        tasks.spawn(certificates::follow(Arc::clone(&security), Arc::clone(&broker.cx), stop.clone()));
+        tasks.spawn(security.tokens.clone().follow(Arc::clone(&broker.cx), stop.clone()));
         warn_of_strays(&broker);
         let bound = bound.with_connection_limits(broker.auth.connection_limits.subscribe());
         let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);
         health.serves(&broker, &server);
         tasks.spawn(watch_for_hangs(Arc::clone(&broker), Arc::clone(&server), stop.clone()));
         let listeners = server.listeners().to_vec();
-        tasks.spawn(addresses::follow_files(Arc::clone(&broker), listeners, stop.clone()));
-        tasks.spawn(addresses::check(Arc::clone(&broker), stop.clone()));
-        info!(node = %broker.id(), cluster = %broker.image().cluster_id, "broker serves");
+        tasks.spawn(addresses::follow_files(Arc::clone(&broker.cx), listeners, stop.clone()));
+        tasks.spawn(addresses::check(Arc::clone(&broker.cx), stop.clone()));
+        info!(node = %broker.id(), cluster = %broker.image().cluster_id, "broker started");
         Ok(Self { broker, server, admin, embedded, tasks, stop })
     }
 
@@ -236,7 +238,7 @@ impl Drop for LogDirsGuard {
 /// Starts what runs until the broker stops.
 fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationToken) {
     broker.start_tasks(tasks, stop);
-    tasks.spawn(write_run_markers(Arc::clone(broker), stop.clone()));
+    tasks.spawn(write_run_markers(Arc::clone(&broker.cx), stop.clone()));
     if let Some(folder) = broker.broker_config().resources_path.clone() {
         tasks.spawn(resources::follow(Arc::clone(broker), folder, stop.clone()));
     }
@@ -255,11 +257,11 @@ async fn watch_for_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: Cancell
 }
 
 /// Writes the marker that shows the data to be intact after each new registration, because each has a new broker epoch.
-async fn write_run_markers(broker: Arc<Broker>, stop: CancellationToken) {
-    let mut registrations = broker.cx.metadata.registrations();
+async fn write_run_markers(cx: Arc<BrokerContext>, stop: CancellationToken) {
+    let mut registrations = cx.metadata.registrations();
     registrations.mark_unchanged();
     while let Some(Ok(())) = stop.run_until_cancelled(registrations.changed()).await {
-        let log_dirs = Arc::clone(&broker.cx.log_dirs);
+        let log_dirs = Arc::clone(&cx.log_dirs);
         let written = tokio::task::spawn_blocking(move || log_dirs.registered()).await;
         if let Ok(Err(cause)) = written {
             warn!(%cause, "the run marker of this registration could not be written: the next start counts as unclean");

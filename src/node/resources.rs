@@ -23,10 +23,10 @@ use crate::metadata::MetadataError;
 use crate::metadata::image::ConfigEntity;
 use crate::resources::Configs;
 use crate::resources::changes::apply_plan;
+use crate::resources::current::{Current, Defaults};
 use crate::resources::files::Files;
 use crate::resources::owners::stored;
 use crate::resources::plan::{Change, Plan};
-use crate::resources::present::{Current, Defaults};
 use crate::security::sasl::scram::{Hash, ITERATIONS};
 
 /// For `ketcd apply --prune --owner`, and in the audit trail.
@@ -240,7 +240,7 @@ fn digest(files: &Files, cluster_id: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resources::present::CurrentTopic;
+    use crate::resources::current::CurrentTopic;
 
     fn saved(left: &[&str]) -> Configs {
         Progress { digest: "one".to_owned(), left: left.iter().map(|it| (*it).to_owned()).collect() }

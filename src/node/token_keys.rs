@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::broker::Broker;
+use crate::broker::context::BrokerContext;
 use crate::client::reports::WarningKind;
 use crate::config::ListenerConfig;
 use crate::security::oauth::TokenVerifier;
@@ -40,8 +40,8 @@ impl TokenKeys {
     }
 
     /// Keeps the keys current until `stop`. While that fails, the broker has a warning.
-    pub async fn follow(self, broker: Arc<Broker>, stop: CancellationToken) {
-        let (broker, failures) = (&broker, &Mutex::new(BTreeMap::new()));
+    pub async fn follow(self, cx: Arc<BrokerContext>, stop: CancellationToken) {
+        let (cx, failures) = (&cx, &Mutex::new(BTreeMap::new()));
         let follow = self.0.iter().map(|(listener, (verifier, provider))| {
             provider.follow(verifier, move |result| {
                 if result == Ok(true) {
@@ -53,7 +53,7 @@ impl TokenKeys {
                     Err(error) => failures.insert(listener, warning(listener, provider, &error)),
                 };
                 let first = failures.values().next().map(|text| (failures.len(), text.clone()));
-                broker.cx.health.set_warning(WarningKind::TokenKeysNotRead, first);
+                cx.health.set_warning(WarningKind::TokenKeysNotRead, first);
             })
         });
         stop.run_until_cancelled(join_all(follow)).await;

@@ -3,7 +3,7 @@
 //!
 //! Everything is from the message definitions of Apache Kafka 4.4.0 (`tests/fixtures/requests.py` prints the entry of an
 //! API); the last version of each API is that of the crate `kafka-protocol` 0.18, or Kafka's if the request is a
-//! [`super::message`]. Tests compare the table with requests that Kafka wrote (`tests/golden.rs`), and with the crate
+//! [`super::codec::message`]. Tests compare the table with requests that Kafka wrote (`tests/golden.rs`), and with the crate
 //! (`tests/request_guard`): each version of each request is encoded to the same bytes.
 //!
 //! `handlers/` defines which APIs are served. The crate knows the fields only as code, and the guard needs them as data.
@@ -96,7 +96,7 @@ pub fn is_flexible(key: i16, version: i16) -> bool {
 }
 
 /// One entry for each API: key, name, first and last version, first flexible version, and the fields of the request
-/// (see [`super::fields`]) or the type that has them.
+/// (see [`super::codec::fields`]) or the type that has them.
 macro_rules! apis {
     ($($key:literal $name:ident ($min:literal - $max:literal $(, flexible $flexible:literal +)?) $request:tt)*) => {
         &[$(Api {

@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(respond(&leader, 101, 3), Some((3, 100)));
     }
 
-    // N2.
+    /// The case N2 of the simulation's scenarios.
     #[test]
     fn follower_keeps_common_records_above_its_high_watermark() {
         guarded(&[Mutation::F2ToHighWatermark], || {
@@ -208,7 +208,7 @@ mod tests {
         });
     }
 
-    // N3.
+    /// The case N3 of the simulation's scenarios.
     #[test]
     fn follower_truncates_where_its_log_diverges() {
         let leader = Epochs(vec![(1, 0), (3, 10)], 15);

@@ -128,7 +128,7 @@ fn replicas_by_logs(state: &PartitionImage, logs: &ComparedLogs, leader: BrokerI
 
 /// Partitions that were added after the backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Added {
+pub struct AddedPartitions {
     /// Their replicas, the one with the most complete log first.
     pub assignment: Vec<Vec<BrokerId>>,
     pub leader_epoch: LeaderEpoch,
@@ -136,7 +136,7 @@ pub struct Added {
 
 /// The partitions that `topic` gets back, up to the last one that has records. `logs`: the responses about each partition after those
 /// that it has. `None` if there are none, or not all known brokers have answered: no record tells how many replicas they had.
-pub fn added(image: &ClusterImage, topic: &TopicImage, logs: &[ComparedLogs]) -> Option<Added> {
+pub fn added(image: &ClusterImage, topic: &TopicImage, logs: &[ComparedLogs]) -> Option<AddedPartitions> {
     let has_records = |logs: &ComparedLogs| logs.values().any(|log| log.extent.end > Offset::ZERO);
     let logs = logs.get(..=logs.iter().rposition(has_records)?)?;
     // A change of the topic would make the restored records look current.
@@ -153,7 +153,10 @@ pub fn added(image: &ClusterImage, topic: &TopicImage, logs: &[ComparedLogs]) ->
         brokers
     };
     let newest = logs.iter().flat_map(BTreeMap::values).map(|log| log.extent.leader_epoch).max()?;
-    Some(Added { assignment: logs.iter().map(place).collect(), leader_epoch: unused(LeaderEpoch(0), newest) })
+    Some(AddedPartitions {
+        assignment: logs.iter().map(place).collect(),
+        leader_epoch: unused(LeaderEpoch(0), newest),
+    })
 }
 
 /// A leader epoch that was never used. The backup lacks an unknown number of epochs, and the logs may lack the last of them.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use super::current::Current;
 use super::owners::{Edits, Owners, stored};
 use super::plan::{Change, Plan, Step};
-use super::present::Current;
 use crate::client::BrokerConn;
 use crate::client::admin::{AdminError, acls, configs, quotas, replicas, topics, users};
 use crate::protocol::error::ErrorCode;

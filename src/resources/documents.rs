@@ -217,7 +217,7 @@ impl<'de, T: StrimziName> Deserialize<'de> for StrimziEnum<T> {
         let found = T::VALUES.iter().find(|value| value.word().eq_ignore_ascii_case(&text));
         found.copied().map(Self).ok_or_else(|| {
             let words: Vec<String> = T::VALUES.iter().map(|value| value.word()).collect();
-            D::Error::custom(format!("{text:?} is none of {}", words.join(", ")))
+            D::Error::custom(format!("{text:?} is not one of {}", words.join(", ")))
         })
     }
 }

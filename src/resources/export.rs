@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Number, Value};
 
+use super::current::{Current, CurrentTopic, is_reassignment_key};
 use super::documents::{
     self, AclResource, AclRule, Authentication, AuthenticationKind, Authorization, AuthorizationKind,
     ClientRates, Rates, SETTINGS, SettingsSpec, StrimziEnum, TOPIC, TopicSpec, USER, UserSpec,
 };
-use super::present::{Current, CurrentTopic, is_reassignment_key};
 use super::{Configs, some_of};
 use crate::security::Principal;
 use crate::security::authorizer::{ANY, Acl, PatternType, Permission, ResourceType};

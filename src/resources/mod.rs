@@ -1,11 +1,13 @@
 //! Topics, users, ACLs and quotas as files: `ketcd apply`, `ketcd export`, and the folder that the controller applies.
 //!
-//! [`files`] reads what is [`Desired`], [`present`] what a cluster has, [`plan`] compares the two, and [`changes`] carries the plan out.
+//! [`files`] reads what is [`Desired`], [`current`] what a cluster has, [`plan`] compares the two, and [`changes`] carries the plan out.
 //! [`owners`] knows what `--prune` may delete.
 //!
 //! Read first: [`plan`], then [`documents`].
 
 pub mod changes;
+pub mod current;
+mod desired;
 pub mod documents;
 pub mod export;
 mod fields;
@@ -13,18 +15,16 @@ pub mod files;
 mod header;
 pub mod owners;
 pub mod plan;
-pub mod present;
 mod prune;
 mod remarks;
 pub mod subject;
 #[cfg(test)]
 mod tests;
-mod wanted;
 mod yaml;
 
 use std::collections::BTreeMap;
 
-pub use wanted::{Desired, DesiredTopic};
+pub use desired::{Desired, DesiredTopic};
 
 /// Keys of a configuration and their values.
 pub type Configs = BTreeMap<String, String>;

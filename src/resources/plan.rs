@@ -8,8 +8,8 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::current::{Current, CurrentTopic, is_reassignment_key};
 use super::owners::Owners;
-use super::present::{Current, CurrentTopic, is_reassignment_key};
 use super::{Desired, DesiredTopic, remarks, subject};
 use crate::client::admin::configs::Resource;
 use crate::security::Secret;
@@ -263,10 +263,10 @@ impl Plan {
     /// In this order, a client never has a permission between two changes that it has neither before nor after them.
     fn acls(&mut self, wanted: &Desired, present: &Current) {
         let denies = |(_, entry): &&Acl| entry.permission == Permission::Deny;
-        let (new_denials, new_rights): (Vec<_>, Vec<_>) =
+        let (new_denials, new_allows): (Vec<_>, Vec<_>) =
             wanted.acls.difference(&present.acls).partition(denies);
         let unlisted = present.acls.difference(&wanted.acls);
-        for acl in new_denials.into_iter().chain(new_rights) {
+        for acl in new_denials.into_iter().chain(new_allows) {
             let change = Change::of(Action::Add, subject::rule(acl), Step::CreateAcl(acl.clone()));
             let why = "the brokers have no authorizer: set authorizer.class.name";
             self.changes.push(if present.lacks_authorizer { change.refused(why.to_owned()) } else { change });
@@ -275,9 +275,9 @@ impl Plan {
     }
 
     pub(super) fn delete_acls<'a>(&mut self, acls: impl Iterator<Item = &'a Acl>) {
-        let (denials, rights): (Vec<_>, Vec<_>) =
+        let (denials, allows): (Vec<_>, Vec<_>) =
             acls.partition(|(_, entry)| entry.permission == Permission::Deny);
-        for acl in rights.into_iter().chain(denials) {
+        for acl in allows.into_iter().chain(denials) {
             self.add(Action::Remove, subject::rule(acl), Step::DeleteAcl(acl.clone()));
         }
     }

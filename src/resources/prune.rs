@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::current::Current;
 use super::owners::{Owners, PruneDecision, identities, listings};
 use super::plan::{Action, Change, Plan, Step};
-use super::present::Current;
 use super::{Desired, some_of, subject};
 use crate::client::admin::configs::Resource;
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::current::{Current, CurrentTopic};
 use super::plan::{Action, Plan};
-use super::present::{Current, CurrentTopic};
 use super::{Desired, DesiredTopic, some_of, subject};
 use crate::client::admin::replicas::{MIN_IN_SYNC, min_isr_warning};
 use crate::security::Principal;

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::task::{Context, Poll, ready};
 
-use super::usage::PartOfSum;
+use super::usage::UsageGuard;
 use crate::protocol::messages::fetch_response::FETCH_KEY;
 use crate::types::memory::{HeldMemory, MemoryBudget};
 
@@ -129,8 +129,8 @@ pub(super) struct FrameMemory {
 /// Open bytes of a partially received frame, counted for its pool and its address.
 #[derive(Debug)]
 struct Receiving {
-    pool: PartOfSum,
-    address: PartOfSum,
+    pool: UsageGuard,
+    address: UsageGuard,
 }
 
 impl Receiving {
@@ -170,8 +170,8 @@ impl FrameMemory {
         length: usize,
     ) -> Poll<usize> {
         let new = || Receiving {
-            pool: PartOfSum::new(Arc::clone(&self.pool.receiving)),
-            address: PartOfSum::new(Arc::clone(address)),
+            pool: UsageGuard::new(Arc::clone(&self.pool.receiving)),
+            address: UsageGuard::new(Arc::clone(address)),
         };
         let receiving = self.receiving.get_or_insert_with(new);
         let goal = length.min(arrived + STEP_BYTES);

@@ -35,7 +35,7 @@ const HEAD_BYTES: usize = PREFIX_BYTES + 2;
 
 /// A partially received frame. The buffer contains the received bytes without the length.
 #[derive(Debug)]
-struct Large {
+struct PartialFrame {
     buffer: BytesMut,
     length: usize,
 }
@@ -45,7 +45,7 @@ struct Large {
 pub(super) struct FrameReader {
     /// Received bytes that are not split yet: frames, and perhaps a part of one, each with its length.
     arrived: BytesMut,
-    large: Option<Large>,
+    large: Option<PartialFrame>,
     /// The last frame was large, so the next one probably is too: only its head is read first, and its body gets an
     /// aligned buffer.
     expects_large: bool,
@@ -114,7 +114,7 @@ impl FrameReader {
             let mut buffer = BytesMut::with_capacity(length.min(self.trusted_bytes));
             buffer.extend_from_slice(&self.arrived);
             self.arrived = BytesMut::new();
-            self.large = Some(Large { buffer, length });
+            self.large = Some(PartialFrame { buffer, length });
         }
         None
     }
@@ -127,7 +127,7 @@ impl FrameReader {
         stream: &mut S,
         bytes_max: usize,
     ) -> Poll<io::Result<usize>> {
-        if let Some(Large { buffer, length }) = &mut self.large {
+        if let Some(PartialFrame { buffer, length }) = &mut self.large {
             let missing = length.saturating_sub(buffer.len());
             if buffer.len() == buffer.capacity() {
                 buffer.reserve(missing.min(buffer.len()));

@@ -81,16 +81,16 @@ pub struct Stopped {
 }
 
 /// Listeners that are bound but not served yet. A broker must know its ports before it registers, and must register
-/// before it serves. Until [`Bound::listen`] clients are refused and try another broker immediately; after it they wait in
+/// before it serves. Until [`BoundServer::listen`] clients are refused and try another broker immediately; after it they wait in
 /// the accept queue.
-pub struct Bound {
+pub struct BoundServer {
     options: ServerOptions,
     listeners: Vec<BoundListener>,
     /// The sockets of each listener, in the order of the options.
     sockets: Vec<Vec<TcpListener>>,
 }
 
-impl Bound {
+impl BoundServer {
     /// Binds every listener.
     ///
     /// Fails with the reason and advice if a listener cannot be bound.
@@ -114,7 +114,7 @@ impl Bound {
         self
     }
 
-    /// Starts to accept connections. [`Bound::serve`] must follow soon.
+    /// Starts to accept connections. [`BoundServer::serve`] must follow soon.
     pub fn listen(&self) -> Result<(), ServerError> {
         let mut listeners = self.options.listeners.iter().zip(&self.sockets);
         listeners.try_for_each(|(listener, sockets)| listen(listener, sockets, self.options.backlog))
@@ -122,7 +122,7 @@ impl Bound {
 
     /// Starts the data threads and serves `service`.
     ///
-    /// Fails as [`Bound::listen`], and if a thread cannot be started. Everything is stopped then.
+    /// Fails as [`BoundServer::listen`], and if a thread cannot be started. Everything is stopped then.
     pub fn serve(self, service: Arc<dyn Service>) -> Result<Server, ServerError> {
         self.listen()?;
         let Self { options, listeners, sockets } = self;
@@ -151,7 +151,7 @@ impl Bound {
 impl Server {
     /// Binds every listener, starts the data threads and serves `service`.
     pub fn start(options: ServerOptions, service: Arc<dyn Service>) -> Result<Self, ServerError> {
-        Bound::bind(options)?.serve(service)
+        BoundServer::bind(options)?.serve(service)
     }
 
     /// The listeners, in the order of the options.

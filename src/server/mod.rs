@@ -27,6 +27,6 @@ mod runtimes;
 mod usage;
 mod wrong_protocol;
 
-pub use lifecycle::{Bound, Server, Stopped};
+pub use lifecycle::{BoundServer, Server, Stopped};
 pub use listener::{BoundListener, ServerError};
 pub use options::{ListenerOptions, ListenerSecurity, ServerOptions};

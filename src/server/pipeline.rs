@@ -108,7 +108,7 @@ pub(super) struct Pipeline {
     slots: VecDeque<InFlightRequest>,
     first_number: u64,
     pending: FuturesUnordered<PendingResponse>,
-    /// Number of appends in `laters`, and whether there is an exclusive request ([`Concurrency`]).
+    /// Number of appends in `pending`, and whether there is an exclusive request ([`Concurrency`]).
     appends: usize,
     exclusive: bool,
     /// Why the connection ends after the responses in `slots`.

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// One connection's part of a sum. It is subtracted from the sum when it is dropped.
 #[derive(Debug)]
-pub(super) struct PartOfSum {
+pub(super) struct UsageGuard {
     sum: Arc<AtomicUsize>,
     pub(super) own: usize,
 }
 
-impl PartOfSum {
+impl UsageGuard {
     pub(super) const fn new(sum: Arc<AtomicUsize>) -> Self {
         Self { sum, own: 0 }
     }
@@ -28,7 +28,7 @@ impl PartOfSum {
     }
 }
 
-impl Drop for PartOfSum {
+impl Drop for UsageGuard {
     fn drop(&mut self) {
         self.set(0);
     }

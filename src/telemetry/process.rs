@@ -1,4 +1,4 @@
-//! Process information from the kernel. Only this module reads `/proc`.
+//! Process information from the kernel.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The rules that protect acknowledged records. Comments cite them by name (`rule L3`). A [`Mutation`](super::mutation::Bug) whose name
+//! The rules that protect acknowledged records. Comments cite them by name (`rule L3`). A [`Mutation`](super::mutation::Mutation) whose name
 //! begins with a rule disables the guard of that rule, and the simulation must detect it.
 //!
 //! Words: an entry of an ISR or ELR is a broker id with a broker epoch. It is *intact* unless that broker has registered later with

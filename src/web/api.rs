@@ -24,13 +24,13 @@ type StateRef = State<Arc<WebState>>;
 
 pub fn routes() -> Router<Arc<WebState>> {
     Router::new()
-        .route("/cluster", get(|page: StateRef| respond(page, cluster::state)))
-        .route("/traffic", get(|page: StateRef| respond(page, cluster::traffic::traffic)))
+        .route("/cluster", get(|web: StateRef| respond(web, cluster::state)))
+        .route("/traffic", get(|web: StateRef| respond(web, cluster::traffic::traffic)))
         .route("/topics", get(topics))
         .route("/topic", get(one_topic))
         .route("/settings", get(settings))
         .route("/why", get(last_change))
-        .route("/groups", get(|page: StateRef| respond(page, group::list::list)))
+        .route("/groups", get(|web: StateRef| respond(web, group::list::list)))
         .route("/group", get(one_group))
         .route("/lag", get(lag))
         .route("/records", get(read))
@@ -65,58 +65,56 @@ struct Group<Name> {
     group: Name,
 }
 
-async fn topics(page: StateRef, Query(rate): Query<Rate>) -> ApiResult {
+async fn topics(web: StateRef, Query(rate): Query<Rate>) -> ApiResult {
     let wanted = ListOptions { internal: true, usage: rate.usage(), retention: true };
-    respond(page, async move |cluster| topic::list::list(cluster, wanted).await).await
+    respond(web, async move |cluster| topic::list::list(cluster, wanted).await).await
 }
 
 async fn one_topic(
-    page: StateRef,
+    web: StateRef,
     Query(Topic { topic }): Query<Topic>,
     Query(rate): Query<Rate>,
 ) -> ApiResult {
-    respond(page, async move |cluster| {
-        topic::describe::describe(cluster, &[topic], false, rate.usage()).await
-    })
-    .await
+    respond(web, async move |cluster| topic::describe::describe(cluster, &[topic], false, rate.usage()).await)
+        .await
 }
 
-async fn settings(page: StateRef, Query(Topic { topic }): Query<Topic>) -> ApiResult {
-    respond(page, async move |cluster| cluster.describe_configs(&Resource::Topic(topic)).await).await
+async fn settings(web: StateRef, Query(Topic { topic }): Query<Topic>) -> ApiResult {
+    respond(web, async move |cluster| cluster.describe_configs(&Resource::Topic(topic)).await).await
 }
 
-async fn last_change(page: StateRef, Query(of): Query<Partition>) -> ApiResult {
-    respond(page, async move |cluster| why::from_broker(cluster, &of.topic, of.partition).await).await
+async fn last_change(web: StateRef, Query(of): Query<Partition>) -> ApiResult {
+    respond(web, async move |cluster| why::from_broker(cluster, &of.topic, of.partition).await).await
 }
 
-async fn one_group(page: StateRef, Query(Group { group }): Query<Group<String>>) -> ApiResult {
-    check_groups_exist(&page, &group)?;
-    respond(page, async move |cluster| Ok([group::members::describe_existing(cluster, &group).await?])).await
+async fn one_group(web: StateRef, Query(Group { group }): Query<Group<String>>) -> ApiResult {
+    check_groups_exist(&web, &group)?;
+    respond(web, async move |cluster| Ok([group::members::describe_existing(cluster, &group).await?])).await
 }
 
-async fn lag(page: StateRef, Query(Group { group }): Query<Group<Option<String>>>) -> ApiResult {
-    group.iter().try_for_each(|group| check_groups_exist(&page, group))?;
-    respond(page, async move |cluster| group::lag::lags(cluster, group.as_slice(), &[]).await).await
+async fn lag(web: StateRef, Query(Group { group }): Query<Group<Option<String>>>) -> ApiResult {
+    group.iter().try_for_each(|group| check_groups_exist(&web, group))?;
+    respond(web, async move |cluster| group::lag::lags(cluster, group.as_slice(), &[]).await).await
 }
 
 /// FindCoordinator for the first group would create the offsets topic, and the web UI changes nothing.
-fn check_groups_exist(page: &WebState, group: &str) -> Result<(), Failure> {
-    match page.broker()?.image().topic(OFFSETS_TOPIC) {
+fn check_groups_exist(web: &WebState, group: &str) -> Result<(), Failure> {
+    match web.broker()?.image().topic(OFFSETS_TOPIC) {
         Some(_) => Ok(()),
         None => Err(CliError::failure(format!("group {group:?} does not exist")).into()),
     }
 }
 
-async fn read(page: StateRef, visitor: Visitor, Query(search): Query<records::Search>) -> ApiResult {
-    visitor.may_read(&page, &search.topic)?;
-    respond(page, async move |cluster| search.run(cluster).await).await
+async fn read(web: StateRef, visitor: Visitor, Query(search): Query<records::Search>) -> ApiResult {
+    visitor.may_read(&web, &search.topic)?;
+    respond(web, async move |cluster| search.run(cluster).await).await
 }
 
 async fn respond<T: Serialize>(
-    State(page): StateRef,
+    State(web): StateRef,
     question: impl AsyncFnOnce(&mut Cluster) -> Outcome<T> + Send + 'static,
 ) -> ApiResult {
     let as_json = async move |cluster: &mut Cluster| Ok(serde_json::to_vec(&question(cluster).await?)?);
-    let json = page.clusters.ask(page.broker()?, as_json).await?;
+    let json = web.clusters.ask(web.broker()?, as_json).await?;
     Ok(([(header::CONTENT_TYPE, "application/json")], json).into_response())
 }

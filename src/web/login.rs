@@ -36,7 +36,7 @@ pub fn routes() -> Router<Arc<WebState>> {
 /// What a visitor needs to see records.
 #[derive(Debug, Serialize)]
 #[serde(tag = "records", rename_all = "snake_case")]
-enum Access {
+enum RecordAccess {
     Open,
     /// A login; with the user, once it is done.
     Login {
@@ -68,14 +68,14 @@ impl<S: Sync> FromRequestParts<S> for Visitor {
 
 impl Visitor {
     /// Fails unless the visitor may read the records of `topic`. The current ACLs apply.
-    pub fn may_read(&self, page: &WebState, topic: &str) -> Result<(), Failure> {
-        let refusal = match self.access(page)? {
-            Access::Open => return Ok(()),
-            Access::Unavailable { reason } => reason.to_owned(),
-            Access::Login { user: None } => "log in to see records".to_owned(),
-            Access::Login { user: Some(user) } => {
+    pub fn may_read(&self, web: &WebState, topic: &str) -> Result<(), Failure> {
+        let refusal = match self.access(web)? {
+            RecordAccess::Open => return Ok(()),
+            RecordAccess::Unavailable { reason } => reason.to_owned(),
+            RecordAccess::Login { user: None } => "log in to see records".to_owned(),
+            RecordAccess::Login { user: Some(user) } => {
                 let permissions =
-                    page.broker()?.auth.permissions(&Login::of(Principal::user(&user)), self.address);
+                    web.broker()?.auth.permissions(&Login::of(Principal::user(&user)), self.address);
                 if permissions.is_none_or(|permissions| permissions.topic(Operation::Read, topic)) {
                     return Ok(());
                 }
@@ -85,21 +85,21 @@ impl Visitor {
         Err(Failure::new(StatusCode::FORBIDDEN, refusal))
     }
 
-    fn access(&self, page: &WebState) -> Result<Access, Failure> {
-        let broker = page.broker()?;
+    fn access(&self, web: &WebState) -> Result<RecordAccess, Failure> {
+        let broker = web.broker()?;
         let keys = broker.broker_config();
         if keys.admin_records_open && !keys.is_secured() {
-            return Ok(Access::Open);
+            return Ok(RecordAccess::Open);
         }
         if let Some(reason) = why_no_login(keys, self.address) {
-            return Ok(Access::Unavailable { reason });
+            return Ok(RecordAccess::Unavailable { reason });
         }
-        let sessions = page.sessions.lock();
+        let sessions = web.sessions.lock();
         // A session ends when its user is deleted or gets another password.
         let session = sessions
             .get(&self.session, broker.cx.clock.elapsed())
             .filter(|session| session.credential == users::plain_verifier(&broker.image(), &session.user));
-        Ok(Access::Login { user: session.map(|session| session.user.clone()) })
+        Ok(RecordAccess::Login { user: session.map(|session| session.user.clone()) })
     }
 }
 
@@ -119,8 +119,8 @@ fn why_no_login(keys: &BrokerConfig, from: IpAddr) -> Option<&'static str> {
     }
 }
 
-async fn describe(State(page): State<Arc<WebState>>, visitor: Visitor) -> Result<Json<Access>, Failure> {
-    visitor.access(&page).map(Json)
+async fn describe(State(web): State<Arc<WebState>>, visitor: Visitor) -> Result<Json<RecordAccess>, Failure> {
+    visitor.access(&web).map(Json)
 }
 
 #[derive(Deserialize)]
@@ -130,17 +130,17 @@ struct Form {
 }
 
 async fn log_in(
-    State(page): State<Arc<WebState>>,
+    State(web): State<Arc<WebState>>,
     visitor: Visitor,
     Json(Form { user, password }): Json<Form>,
 ) -> Result<Json<serde_json::Value>, Failure> {
-    let (broker, address) = (page.broker()?, visitor.address);
+    let (broker, address) = (web.broker()?, visitor.address);
     let keys = broker.broker_config();
     if let Some(reason) = why_no_login(keys, address) {
         return Err(Failure::new(StatusCode::FORBIDDEN, reason));
     }
     let attempt = Attempt { address, user: user.clone(), at: broker.cx.clock.elapsed() };
-    if !page.sessions.lock().admits(&attempt) {
+    if !web.sessions.lock().admits(&attempt) {
         return Err(Failure::new(
             StatusCode::TOO_MANY_REQUESTS,
             "too many failed logins: try again in a minute",
@@ -158,13 +158,13 @@ async fn log_in(
     }
     info!(client = %address, user, "logged in to the web UI");
     let id = format!("{}{}", random::uuid().simple(), random::uuid().simple());
-    page.sessions.lock().begin(&attempt, Session { id: id.as_str().into(), user, credential });
+    web.sessions.lock().begin(&attempt, Session { id: id.as_str().into(), user, credential });
     Ok(Json(json!({ "session": id })))
 }
 
-async fn log_out(State(page): State<Arc<WebState>>, visitor: Visitor) -> Result<Json<Access>, Failure> {
-    page.sessions.lock().end(&visitor.session);
-    visitor.access(&page).map(Json)
+async fn log_out(State(web): State<Arc<WebState>>, visitor: Visitor) -> Result<Json<RecordAccess>, Failure> {
+    web.sessions.lock().end(&visitor.session);
+    visitor.access(&web).map(Json)
 }
 
 #[cfg(test)]

@@ -57,8 +57,10 @@ impl Search {
         let topic = cluster.topic(&self.topic).await?;
         let is_wanted = |index: &i32| self.partition.is_none_or(|wanted| wanted == *index);
         let all = topic.partitions.iter().map(|partition| partition.partition_index).filter(is_wanted);
-        let places =
-            self.start(all.clone().count())?.resolve(cluster, &topic, self.partition.as_slice()).await?;
+        let places = self
+            .start(all.clone().count())?
+            .resolve_available(cluster, &topic, self.partition.as_slice())
+            .await?;
         let leaderless = all.filter(|index| !places.contains_key(index)).collect();
         let firsts = places.iter().map(|(index, place)| {
             let first = match next.get(index) {

@@ -34,11 +34,11 @@ fn read(mut answer: Bytes, version: i16) -> ApiVersionsResponse {
 #[tokio::test]
 async fn response_matches_the_registry() {
     for version in 0..=4 {
-        let answer = read(ask(version, "tests", "1.0").await, version);
+        let response = read(ask(version, "tests", "1.0").await, version);
         let ranges: Vec<_> =
-            answer.api_keys.iter().map(|api| (api.api_key, api.min_version, api.max_version)).collect();
+            response.api_keys.iter().map(|api| (api.api_key, api.min_version, api.max_version)).collect();
         let served: Vec<_> = REGISTRY.iter().map(|it| (it.key, it.advertised_min, it.max)).collect();
-        assert_eq!((answer.error_code, ranges), (0, served), "v{version}");
+        assert_eq!((response.error_code, ranges), (0, served), "v{version}");
     }
 }
 
@@ -57,11 +57,11 @@ async fn unsupported_version_gets_error_and_ranges_in_version_0() {
         let mut socket = wire::open(shared()).await;
         // From version 3 on the header ends with tagged fields.
         let tags: &[u8] = if version >= 3 { &[0] } else { &[] };
-        let answer = wire::exchange(&mut socket, &wire::request(18, version, 9, tags)).await.answer();
-        let answer = read(answer, 0);
-        assert_eq!(answer.error_code, UNSUPPORTED_VERSION, "v{version}");
+        let response = wire::exchange(&mut socket, &wire::request(18, version, 9, tags)).await.answer();
+        let response = read(response, 0);
+        assert_eq!(response.error_code, UNSUPPORTED_VERSION, "v{version}");
         let range: Vec<_> =
-            answer.api_keys.iter().map(|it| (it.api_key, it.min_version, it.max_version)).collect();
+            response.api_keys.iter().map(|it| (it.api_key, it.min_version, it.max_version)).collect();
         assert_eq!(range, [(18, 0, 5)]);
         // The client retries on the same connection.
         let again = wire::exchange(&mut socket, &wire::request(18, 0, 9, &[])).await.answer();
@@ -75,8 +75,8 @@ async fn invalid_software_name_is_refused() {
         [("", "1"), ("a", ""), ("-a", "1"), ("a b", "1"), ("a", "1\n2"), ("\u{1b}[31m", "1")]
     {
         for request_version in [3, 4] {
-            let answer = read(ask(request_version, name, version).await, request_version);
-            assert_eq!(answer.error_code, INVALID_REQUEST, "{name:?} {version:?}");
+            let response = read(ask(request_version, name, version).await, request_version);
+            assert_eq!(response.error_code, INVALID_REQUEST, "{name:?} {version:?}");
         }
     }
     assert_eq!(read(ask(4, "apache-kafka-java", "4.3.1").await, 4).error_code, 0);

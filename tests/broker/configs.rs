@@ -92,8 +92,8 @@ async fn alter_all(
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(vec![resource])
         .with_validate_only(validate_only);
-    let answer = peer.call_at(&request, 1).await.unwrap();
-    let result = &answer.responses[0];
+    let response = peer.call_at(&request, 1).await.unwrap();
+    let result = &response.responses[0];
     assert_eq!((result.resource_type, result.resource_name.as_str()), (kind, name));
     assert_eq!(
         result.error_message.as_ref().is_some_and(|it| it.len() > 10),
@@ -348,7 +348,7 @@ async fn duplicate_resource_in_one_request_is_refused() {
             .with_configs(vec![config])
     });
     let request = IncrementalAlterConfigsRequest::default().with_resources(resources.to_vec());
-    let answer = peer.call_at(&request, 1).await.unwrap();
-    assert!(answer.responses.iter().all(|it| it.error_code == INVALID_REQUEST), "{answer:?}");
+    let response = peer.call_at(&request, 1).await.unwrap();
+    assert!(response.responses.iter().all(|it| it.error_code == INVALID_REQUEST), "{response:?}");
     assert_eq!(one(&mut peer, TOPIC, &topic, "retention.ms").await.config_source, FROM_DEFAULT);
 }

@@ -15,8 +15,8 @@ pub async fn delete(peer: &mut BrokerConn, topic: &str, partition: i32, offset: 
     let partition = DeleteRecordsPartition::default().with_partition_index(partition).with_offset(offset);
     let topic = DeleteRecordsTopic::default().with_name(named(topic)).with_partitions(vec![partition]);
     let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(LONG_MS);
-    let answer = peer.call_at(&request, 2).await.unwrap();
-    let partition = &answer.topics[0].partitions[0];
+    let response = peer.call_at(&request, 2).await.unwrap();
+    let partition = &response.topics[0].partitions[0];
     (partition.error_code, partition.low_watermark)
 }
 

@@ -20,13 +20,13 @@ const MISMATCHED_ENDPOINT_TYPE: i16 = 114;
 async fn cluster_has_one_broker() {
     let mut peer = peer().await;
     for version in 0..=2 {
-        let answer = peer.call_at(&DescribeClusterRequest::default(), version).await.unwrap();
-        assert_eq!((answer.error_code, answer.controller_id.0, answer.endpoint_type), (0, 0, 1));
-        let broker = &answer.brokers[0];
+        let response = peer.call_at(&DescribeClusterRequest::default(), version).await.unwrap();
+        assert_eq!((response.error_code, response.controller_id.0, response.endpoint_type), (0, 0, 1));
+        let broker = &response.brokers[0];
         assert_eq!(format!("{}:{}", broker.host.as_str(), broker.port), shared());
         assert_eq!((broker.broker_id.0, broker.is_fenced), (0, false));
-        assert_eq!(answer.cluster_authorized_operations, i32::MIN, "not asked for");
-        assert_eq!(answer.cluster_id.len(), 22, "Kafka's form of an id: {:?}", answer.cluster_id);
+        assert_eq!(response.cluster_authorized_operations, i32::MIN, "not asked for");
+        assert_eq!(response.cluster_id.len(), 22, "Kafka's form of an id: {:?}", response.cluster_id);
     }
 }
 
@@ -35,9 +35,9 @@ async fn controller_endpoints_are_refused() {
     let mut peer = peer().await;
     for version in 1..=2 {
         let request = DescribeClusterRequest::default().with_endpoint_type(2);
-        let answer = peer.call_at(&request, version).await.unwrap();
-        assert_eq!(answer.error_code, MISMATCHED_ENDPOINT_TYPE);
-        assert!(answer.error_message.is_some());
+        let response = peer.call_at(&request, version).await.unwrap();
+        assert_eq!(response.error_code, MISMATCHED_ENDPOINT_TYPE);
+        assert!(response.error_message.is_some());
     }
 }
 
@@ -57,8 +57,8 @@ async fn page(
     peer.call(&request).await.unwrap()
 }
 
-fn summary(answer: &DescribeTopicPartitionsResponse) -> Vec<(String, i16, Vec<i32>)> {
-    let topics = answer.topics.iter().map(|topic| {
+fn summary(response: &DescribeTopicPartitionsResponse) -> Vec<(String, i16, Vec<i32>)> {
+    let topics = response.topics.iter().map(|topic| {
         let indexes = topic.partitions.iter().map(|it| it.partition_index).collect();
         (topic.name.as_ref().unwrap().as_str().to_owned(), topic.error_code, indexes)
     });
@@ -89,14 +89,14 @@ async fn topics_are_described_in_pages() {
     let mut seen = Vec::new();
     for _ in 0..10 {
         let asked = cursor.as_ref().map(|(topic, index)| (topic.as_str(), *index));
-        let answer = page(&mut peer, &names, 2, asked).await;
-        let on_page: usize = answer.topics.iter().map(|it| it.partitions.len()).sum();
+        let response = page(&mut peer, &names, 2, asked).await;
+        let on_page: usize = response.topics.iter().map(|it| it.partitions.len()).sum();
         assert!(on_page <= 2);
-        for (topic, code, indexes) in summary(&answer) {
+        for (topic, code, indexes) in summary(&response) {
             assert_eq!(code, if topic == missing { UNKNOWN_TOPIC_OR_PARTITION } else { 0 });
             seen.extend(indexes.into_iter().map(|index| (topic.clone(), index)));
         }
-        cursor = answer.next_cursor.map(|it| (it.topic_name.as_str().to_owned(), it.partition_index));
+        cursor = response.next_cursor.map(|it| (it.topic_name.as_str().to_owned(), it.partition_index));
         if cursor.is_none() {
             break;
         }
@@ -111,15 +111,15 @@ async fn unusual_cursors_and_limits_get_a_response() {
     let mut peer = peer().await;
     let topic = topic_with(&mut peer, "odd", 2, &[]).await.name;
     for limit in [0, -1, i32::MIN] {
-        let answer = page(&mut peer, &[&topic], limit, None).await;
-        assert!(answer.topics.len() <= 1, "limit {limit}");
+        let response = page(&mut peer, &[&topic], limit, None).await;
+        assert!(response.topics.len() <= 1, "limit {limit}");
     }
     for index in [2, 99, i32::MAX, -1, i32::MIN] {
-        let answer = page(&mut peer, &[&topic], 10, Some((&topic, index))).await;
-        assert!(answer.next_cursor.is_none(), "index {index}");
+        let response = page(&mut peer, &[&topic], 10, Some((&topic, index))).await;
+        assert!(response.next_cursor.is_none(), "index {index}");
     }
-    let answer = page(&mut peer, &["a/b"], 10, None).await;
-    assert_eq!(answer.topics[0].error_code, INVALID_TOPIC_EXCEPTION);
+    let response = page(&mut peer, &["a/b"], 10, None).await;
+    assert_eq!(response.topics[0].error_code, INVALID_TOPIC_EXCEPTION);
     let everything = page(&mut peer, &[], 2000, None).await;
     assert!(summary(&everything).iter().any(|(name, ..)| *name == topic));
 }
@@ -132,9 +132,9 @@ async fn log_directories_are_described_with_their_sizes() {
     produce(&mut peer, &topic, 1, records.clone()).await;
     let asked = DescribableLogDirTopic::default().with_topic(named(&topic)).with_partitions(vec![0, 1, 9]);
     let request = DescribeLogDirsRequest::default().with_topics(Some(vec![asked]));
-    let answer = peer.call_at(&request, 4).await.unwrap();
-    assert_eq!(answer.results.len(), 1);
-    let directory = &answer.results[0];
+    let response = peer.call_at(&request, 4).await.unwrap();
+    assert_eq!(response.results.len(), 1);
+    let directory = &response.results[0];
     assert!(directory.usable_bytes > 0 && directory.total_bytes >= directory.usable_bytes);
     let mut sizes: Vec<_> = directory.topics[0]
         .partitions
@@ -144,8 +144,8 @@ async fn log_directories_are_described_with_their_sizes() {
     sizes.sort_unstable();
     assert_eq!(sizes, [(0, 0, 0, false), (1, records.len() as i64, 0, false)]);
     for (topics, holds) in [(None, true), (Some(vec![]), false)] {
-        let answer = peer.call_at(&DescribeLogDirsRequest::default().with_topics(topics), 4).await.unwrap();
-        let is_listed = answer.results[0].topics.iter().any(|it| it.name.as_str() == topic);
+        let response = peer.call_at(&DescribeLogDirsRequest::default().with_topics(topics), 4).await.unwrap();
+        let is_listed = response.results[0].topics.iter().any(|it| it.name.as_str() == topic);
         assert_eq!(is_listed, holds, "null asks for all, an empty list for none");
     }
 }
@@ -159,8 +159,8 @@ async fn describe_acls_returns_security_disabled() {
         .with_operation(1)
         .with_permission_type(1);
     for version in 1..=3 {
-        let answer = peer.call_at(&request, version).await.unwrap();
-        assert_eq!((answer.error_code, answer.resources.len()), (SECURITY_DISABLED, 0));
-        assert!(answer.error_message.is_some());
+        let response = peer.call_at(&request, version).await.unwrap();
+        assert_eq!((response.error_code, response.resources.len()), (SECURITY_DISABLED, 0));
+        assert!(response.error_message.is_some());
     }
 }

@@ -201,7 +201,7 @@ async fn directory_in_which_no_file_can_be_opened_comes_back_without_a_restart()
     let broker = OwnBroker::start(data.path(), &[]).await;
     let mut peer = connect(&broker.address).await;
     let canary =
-        broker.node().broker().cx.log_dirs.directories()[0].path.join(ketcd::log::format::names::CANARY);
+        broker.node().broker().cx.log_dirs.directories()[0].path.join(ketcd::log::format::file_names::CANARY);
     eventually("a folder is in its place", async || {
         std::fs::remove_file(&canary).and_then(|()| std::fs::create_dir(&canary)).is_ok()
     })

@@ -25,8 +25,8 @@ async fn level(peer: &mut BrokerConn) -> i16 {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text("tests"))
         .with_client_software_version(text("1"));
-    let answer = peer.call_at(&request, 4).await.unwrap();
-    let mut finalized = answer.finalized_features.iter();
+    let response = peer.call_at(&request, 4).await.unwrap();
+    let mut finalized = response.finalized_features.iter();
     finalized.find(|feature| feature.name.as_str() == KETCD_VERSION).unwrap().max_version_level
 }
 
@@ -43,8 +43,11 @@ async fn set(
         .with_upgrade_type(upgrade_type);
     let request =
         UpdateFeaturesRequest::default().with_feature_updates(vec![update]).with_validate_only(validate_only);
-    let answer = peer.call_at(&request, 2).await.unwrap();
-    (ErrorCode::from_code(answer.error_code).unwrap(), answer.error_message.unwrap_or_default().to_string())
+    let response = peer.call_at(&request, 2).await.unwrap();
+    (
+        ErrorCode::from_code(response.error_code).unwrap(),
+        response.error_message.unwrap_or_default().to_string(),
+    )
 }
 
 /// The key whose name contains `part`, and its value.

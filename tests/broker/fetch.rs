@@ -49,9 +49,9 @@ async fn offset_outside_of_the_log_is_out_of_range() {
     let topic = topic(&mut peer, "range").await;
     produce_values(&mut peer, &topic.name, 0, &["a"]).await;
     for offset in [2, i64::MAX, -1, i64::MIN] {
-        let answer = fetch(&mut peer, &topic.name, 0, offset).await;
-        assert_eq!(answer.error_code, OFFSET_OUT_OF_RANGE, "offset {offset}");
-        assert_eq!(answer.records.map_or(0, |it| it.len()), 0);
+        let response = fetch(&mut peer, &topic.name, 0, offset).await;
+        assert_eq!(response.error_code, OFFSET_OUT_OF_RANGE, "offset {offset}");
+        assert_eq!(response.records.map_or(0, |it| it.len()), 0);
     }
 }
 
@@ -65,9 +65,9 @@ async fn unknown_topics_partitions_and_ids_get_their_error_codes() {
     for id in [Uuid::from_u128(1), Uuid::nil()] {
         let request = by_id(fetch_request("", vec![fetch_partition(0, 0)]), id);
         for version in 13..=18 {
-            let answer = peer.call_at(&request, version).await.unwrap();
-            assert_eq!(only(&answer).error_code, UNKNOWN_TOPIC_ID, "v{version} {id}");
-            assert_eq!(answer.responses[0].topic_id, id);
+            let response = peer.call_at(&request, version).await.unwrap();
+            assert_eq!(only(&response).error_code, UNKNOWN_TOPIC_ID, "v{version} {id}");
+            assert_eq!(response.responses[0].topic_id, id);
         }
     }
     let request = by_id(fetch_request("", vec![fetch_partition(0, 0)]), topic.id);
@@ -90,8 +90,8 @@ async fn waiting_fetch_returns_empty_after_max_wait() {
     let topic = topic(&mut peer, "waits").await;
     let request = fetch_request(&topic.name, vec![fetch_partition(0, 0)]).with_max_wait_ms(300);
     let start = Instant::now();
-    let answer = peer.call_at(&request, 12).await.unwrap();
-    assert_eq!((only(&answer).error_code, only(&answer).records.as_ref().map_or(0, Bytes::len)), (0, 0));
+    let response = peer.call_at(&request, 12).await.unwrap();
+    assert_eq!((only(&response).error_code, only(&response).records.as_ref().map_or(0, Bytes::len)), (0, 0));
     assert!(start.elapsed() >= Duration::from_millis(290));
 }
 
@@ -108,9 +108,9 @@ async fn fetch_waits_for_min_bytes_over_several_appends() {
         waiting.assert_waits().await;
     }
     produce_values(&mut peer, &topic.name, 1, &["0123456789"]).await;
-    let answer = waiting.response().await;
+    let response = waiting.response().await;
     let counts: Vec<_> =
-        answer.responses[0].partitions.iter().map(|it| values_of(it.records.as_ref()).len()).collect();
+        response.responses[0].partitions.iter().map(|it| values_of(it.records.as_ref()).len()).collect();
     assert_eq!(counts, [1, 2]);
 }
 
@@ -120,8 +120,8 @@ async fn fetch_returns_errors_without_waiting() {
     let topic = topic(&mut peer, "error").await;
     let partitions = vec![fetch_partition(0, 0), fetch_partition(5, 0)];
     let request = fetch_request(&topic.name, partitions).with_max_wait_ms(LONG_MS);
-    let answer = peer.call_at(&request, 12).await.unwrap();
-    assert_eq!(answer.responses[0].partitions[1].error_code, UNKNOWN_TOPIC_OR_PARTITION);
+    let response = peer.call_at(&request, 12).await.unwrap();
+    assert_eq!(response.responses[0].partitions[1].error_code, UNKNOWN_TOPIC_OR_PARTITION);
 }
 
 #[tokio::test]
@@ -149,9 +149,9 @@ async fn byte_limits_apply_to_all_but_the_first_batch() {
     for ((first, second), max, expected) in cases {
         let request = fetch_request(&topic.name, vec![partition(0, first), partition(1, second)])
             .with_max_bytes(max as i32);
-        let answer = peer.call_at(&request, 12).await.unwrap();
+        let response = peer.call_at(&request, 12).await.unwrap();
         let counts: Vec<_> =
-            answer.responses[0].partitions.iter().map(|it| values_of(it.records.as_ref()).len()).collect();
+            response.responses[0].partitions.iter().map(|it| values_of(it.records.as_ref()).len()).collect();
         assert_eq!(counts, expected, "limits {first}, {second}, {max} of batches of {one}");
     }
 }
@@ -163,8 +163,8 @@ async fn both_isolation_levels_return_non_transactional_records() {
     produce_values(&mut peer, &topic.name, 0, &["a"]).await;
     for (level, aborted) in [(0, None), (1, Some(0))] {
         let request = fetch_request(&topic.name, vec![fetch_partition(0, 0)]).with_isolation_level(level);
-        let answer = peer.call_at(&request, 11).await.unwrap();
-        let partition = only(&answer);
+        let response = peer.call_at(&request, 11).await.unwrap();
+        let partition = only(&response);
         assert_eq!(values_of(partition.records.as_ref()), ["a"]);
         assert_eq!((partition.high_watermark, partition.last_stable_offset), (1, 1));
         assert_eq!(partition.aborted_transactions.as_ref().map(Vec::len), aborted);
@@ -178,8 +178,8 @@ async fn older_and_newer_leader_epochs_get_different_errors() {
     for (epoch, code) in [(-1, 0), (0, 0), (1, UNKNOWN_LEADER_EPOCH), (i32::MAX, UNKNOWN_LEADER_EPOCH)] {
         let request =
             fetch_request(&topic.name, vec![fetch_partition(0, 0).with_current_leader_epoch(epoch)]);
-        let answer = peer.call_at(&request, 12).await.unwrap();
-        assert_eq!(only(&answer).error_code, code, "epoch {epoch}");
+        let response = peer.call_at(&request, 12).await.unwrap();
+        assert_eq!(only(&response).error_code, code, "epoch {epoch}");
     }
 }
 
@@ -191,13 +191,13 @@ async fn last_fetched_epoch_that_ends_earlier_on_the_leader_is_diverging() {
     let ask = |offset: i64, epoch: i32| {
         fetch_request(&topic.name, vec![fetch_partition(0, offset).with_last_fetched_epoch(epoch)])
     };
-    let answer = peer.call_at(&ask(1, 0), 12).await.unwrap();
-    assert_eq!(values_of(only(&answer).records.as_ref()), ["a", "b"]);
-    assert_eq!(only(&answer).diverging_epoch.epoch, -1);
-    let answer = peer.call_at(&ask(5, 0), 12).await.unwrap();
-    let diverging = &only(&answer).diverging_epoch;
-    assert_eq!((only(&answer).error_code, diverging.epoch, diverging.end_offset), (0, 0, 2));
-    assert_eq!(only(&answer).records.as_ref().map_or(0, Bytes::len), 0);
+    let response = peer.call_at(&ask(1, 0), 12).await.unwrap();
+    assert_eq!(values_of(only(&response).records.as_ref()), ["a", "b"]);
+    assert_eq!(only(&response).diverging_epoch.epoch, -1);
+    let response = peer.call_at(&ask(5, 0), 12).await.unwrap();
+    let diverging = &only(&response).diverging_epoch;
+    assert_eq!((only(&response).error_code, diverging.epoch, diverging.end_offset), (0, 0, 2));
+    assert_eq!(only(&response).records.as_ref().map_or(0, Bytes::len), 0);
 }
 
 #[tokio::test]
@@ -206,15 +206,15 @@ async fn fetch_of_unknown_follower_is_refused() {
     let topic = topic(&mut peer, "follower").await;
     produce_values(&mut peer, &topic.name, 0, &["a"]).await;
     let request = fetch_request(&topic.name, vec![fetch_partition(0, 0)]).with_replica_id(7.into());
-    let answer = peer.call_at(&request, 12).await.unwrap();
-    assert_eq!(only(&answer).error_code, NOT_LEADER_OR_FOLLOWER);
+    let response = peer.call_at(&request, 12).await.unwrap();
+    assert_eq!(only(&response).error_code, NOT_LEADER_OR_FOLLOWER);
     let state = ReplicaState::default().with_replica_id(7.into()).with_replica_epoch(1);
     let request = by_id(fetch_request("", vec![fetch_partition(0, 0)]), topic.id)
         .with_replica_id((-1).into())
         .with_replica_state(state);
-    let answer = peer.call_at(&request, 17).await.unwrap();
-    assert_eq!(only(&answer).error_code, NOT_LEADER_OR_FOLLOWER);
-    assert_eq!(only(&answer).records.as_ref().map_or(0, Bytes::len), 0);
+    let response = peer.call_at(&request, 17).await.unwrap();
+    assert_eq!(only(&response).error_code, NOT_LEADER_OR_FOLLOWER);
+    assert_eq!(only(&response).records.as_ref().map_or(0, Bytes::len), 0);
 }
 
 #[tokio::test]
@@ -234,10 +234,10 @@ async fn topics_are_returned_in_request_order() {
             FetchTopic::default().with_topic(named(name)).with_partitions(vec![fetch_partition(0, 0)])
         })
         .collect();
-    let answer = peer.call_at(&request, 12).await.unwrap();
-    let answered: Vec<_> = answer.responses.iter().map(|it| it.topic.as_str().to_owned()).collect();
+    let response = peer.call_at(&request, 12).await.unwrap();
+    let answered: Vec<_> = response.responses.iter().map(|it| it.topic.as_str().to_owned()).collect();
     assert_eq!(answered, topics);
-    assert_eq!(values_of(answer.responses[0].partitions[0].records.as_ref()), ["of 4"]);
+    assert_eq!(values_of(response.responses[0].partitions[0].records.as_ref()), ["of 4"]);
 }
 
 #[tokio::test]

@@ -29,19 +29,19 @@ fn in_session(topic: &str, partitions: Vec<FetchPartition>, id: i32, epoch: i32)
 }
 
 /// The partitions in the response, with their values.
-fn fetched(answer: &FetchResponse) -> Vec<(i32, Vec<String>)> {
-    assert_eq!(answer.error_code, 0, "{answer:?}");
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+fn fetched(response: &FetchResponse) -> Vec<(i32, Vec<String>)> {
+    assert_eq!(response.error_code, 0, "{response:?}");
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|it| (it.partition_index, values_of(it.records.as_ref()))).collect()
 }
 
 /// A session over partitions 0 to 2 from offset 0.
 async fn begin(peer: &mut BrokerConn, topic: &Topic) -> i32 {
     let all = (0..3).map(|index| fetch_partition(index, 0)).collect();
-    let answer = peer.call_at(&in_session(&topic.name, all, 0, 0), 12).await.unwrap();
-    assert_ne!(answer.session_id, 0);
-    assert_eq!(fetched(&answer).len(), 3, "a full response contains every partition");
-    answer.session_id
+    let response = peer.call_at(&in_session(&topic.name, all, 0, 0), 12).await.unwrap();
+    assert_ne!(response.session_id, 0);
+    assert_eq!(fetched(&response).len(), 3, "a full response contains every partition");
+    response.session_id
 }
 
 #[tokio::test]
@@ -53,15 +53,15 @@ async fn incremental_fetch_returns_only_partitions_with_new_data() {
     assert_eq!((nothing.session_id, fetched(&nothing)), (id, vec![]));
 
     produce_values(&mut peer, &topic.name, 1, &["new"]).await;
-    let answer = peer.call_at(&in_session(&topic.name, vec![], id, 2), 12).await.unwrap();
-    assert_eq!(fetched(&answer), [(1, vec!["new".to_owned()])]);
+    let response = peer.call_at(&in_session(&topic.name, vec![], id, 2), 12).await.unwrap();
+    assert_eq!(fetched(&response), [(1, vec!["new".to_owned()])]);
 
     let moved = vec![fetch_partition(1, 1)];
-    let answer = peer.call_at(&in_session(&topic.name, moved, id, 3), 12).await.unwrap();
-    assert!(fetched(&answer).iter().all(|(_, values)| values.is_empty()));
+    let response = peer.call_at(&in_session(&topic.name, moved, id, 3), 12).await.unwrap();
+    assert!(fetched(&response).iter().all(|(_, values)| values.is_empty()));
     produce_values(&mut peer, &topic.name, 0, &["zero"]).await;
-    let answer = peer.call_at(&in_session(&topic.name, vec![], id, 4), 12).await.unwrap();
-    assert_eq!(fetched(&answer), [(0, vec!["zero".to_owned()])]);
+    let response = peer.call_at(&in_session(&topic.name, vec![], id, 4), 12).await.unwrap();
+    assert_eq!(fetched(&response), [(0, vec!["zero".to_owned()])]);
 }
 
 #[tokio::test]
@@ -131,11 +131,11 @@ async fn fetch_without_free_session_slot_is_served_without_session() {
     let first = begin(&mut peer, &topic).await;
     begin(&mut peer, &topic).await;
     let all = || (0..3).map(|index| fetch_partition(index, 0)).collect();
-    let answer = peer.call_at(&in_session(&topic.name, all(), 0, 0), 12).await.unwrap();
-    assert_eq!((answer.session_id, fetched(&answer).len()), (0, 3));
+    let response = peer.call_at(&in_session(&topic.name, all(), 0, 0), 12).await.unwrap();
+    assert_eq!((response.session_id, fetched(&response).len()), (0, 3));
     // A client that starts a new session replaces its own slot.
-    let answer = peer.call_at(&in_session(&topic.name, all(), first, 0), 12).await.unwrap();
-    assert_ne!(answer.session_id, 0);
+    let response = peer.call_at(&in_session(&topic.name, all(), first, 0), 12).await.unwrap();
+    assert_ne!(response.session_id, 0);
     broker.stop().await;
 }
 
@@ -150,9 +150,9 @@ async fn session_reads_across_segments() {
     let (mut next, mut id) = (0, 0);
     for epoch in 0..200 {
         let partition = fetch_partition(0, next).with_partition_max_bytes(250_000);
-        let answer = peer.call_at(&in_session(&topic.name, vec![partition], id, epoch), 12).await.unwrap();
-        id = answer.session_id;
-        for value in fetched(&answer).into_iter().flat_map(|(_, values)| values) {
+        let response = peer.call_at(&in_session(&topic.name, vec![partition], id, epoch), 12).await.unwrap();
+        id = response.session_id;
+        for value in fetched(&response).into_iter().flat_map(|(_, values)| values) {
             assert_eq!(value.split(' ').next().unwrap().parse(), Ok(next));
             next += 1;
         }
@@ -171,8 +171,8 @@ async fn session_reads_recreated_topic_instead_of_the_old_one() {
         produce_values(&mut peer, &topic.name, 0, &[value]).await;
     }
     let first = fetch_partition(0, 0).with_partition_max_bytes(1);
-    let answer = peer.call_at(&in_session(&topic.name, vec![first], 0, 0), 12).await.unwrap();
-    assert_eq!(fetched(&answer), [(0, vec!["old 0".to_owned()])]);
+    let response = peer.call_at(&in_session(&topic.name, vec![first], 0, 0), 12).await.unwrap();
+    assert_eq!(fetched(&response), [(0, vec!["old 0".to_owned()])]);
     let gone =
         DeleteTopicsRequest::default().with_topic_names(vec![named(&topic.name)]).with_timeout_ms(LONG_MS);
     assert_eq!(peer.call_at(&gone, 5).await.unwrap().responses[0].error_code, 0);
@@ -190,8 +190,9 @@ async fn session_reads_recreated_topic_instead_of_the_old_one() {
     }
     // The session must not use its position in the old log.
     let next = fetch_partition(0, 1);
-    let answer = peer.call_at(&in_session(&topic.name, vec![next], answer.session_id, 1), 12).await.unwrap();
-    assert_eq!(fetched(&answer), [(0, vec!["new 1".to_owned(), "new 2".to_owned()])]);
+    let response =
+        peer.call_at(&in_session(&topic.name, vec![next], response.session_id, 1), 12).await.unwrap();
+    assert_eq!(fetched(&response), [(0, vec!["new 1".to_owned(), "new 2".to_owned()])]);
 }
 
 #[tokio::test]
@@ -202,25 +203,25 @@ async fn session_reports_offset_out_of_range_after_delete_records() {
         produce_values(&mut peer, &topic.name, 0, &[value]).await;
     }
     let one = |offset| vec![fetch_partition(0, offset).with_partition_max_bytes(1)];
-    let answer = peer.call_at(&in_session(&topic.name, one(0), 0, 0), 12).await.unwrap();
-    let id = answer.session_id;
+    let response = peer.call_at(&in_session(&topic.name, one(0), 0, 0), 12).await.unwrap();
+    let id = response.session_id;
     let before = DeleteRecordsPartition::default().with_partition_index(0).with_offset(3);
     let before = DeleteRecordsTopic::default().with_name(named(&topic.name)).with_partitions(vec![before]);
     let request = DeleteRecordsRequest::default().with_topics(vec![before]).with_timeout_ms(LONG_MS);
     assert_eq!(peer.call_at(&request, 2).await.unwrap().topics[0].partitions[0].error_code, 0);
-    let answer = peer.call_at(&in_session(&topic.name, one(1), id, 1), 12).await.unwrap();
-    assert_eq!(answer.responses[0].partitions[0].error_code, 1, "OFFSET_OUT_OF_RANGE");
-    let answer = peer.call_at(&in_session(&topic.name, one(3), id, 2), 12).await.unwrap();
-    assert_eq!(fetched(&answer), [(0, vec!["3".to_owned()])]);
-    assert_eq!(answer.responses[0].partitions[0].log_start_offset, 3);
+    let response = peer.call_at(&in_session(&topic.name, one(1), id, 1), 12).await.unwrap();
+    assert_eq!(response.responses[0].partitions[0].error_code, 1, "OFFSET_OUT_OF_RANGE");
+    let response = peer.call_at(&in_session(&topic.name, one(3), id, 2), 12).await.unwrap();
+    assert_eq!(fetched(&response), [(0, vec!["3".to_owned()])]);
+    assert_eq!(response.responses[0].partitions[0].log_start_offset, 3);
 }
 
 #[tokio::test]
 async fn session_errors_are_returned_at_every_version() {
     let mut peer = peer().await;
     for version in 7..=18 {
-        let answer = peer.call_at(&in_session("", vec![], 77, 3), version).await.unwrap();
-        assert_eq!(answer.error_code, FETCH_SESSION_ID_NOT_FOUND, "v{version}");
+        let response = peer.call_at(&in_session("", vec![], 77, 3), version).await.unwrap();
+        assert_eq!(response.error_code, FETCH_SESSION_ID_NOT_FOUND, "v{version}");
     }
 }
 
@@ -252,8 +253,8 @@ async fn next_request_of_a_session_ends_the_previous_wait() {
         connection.send(&request).await.unwrap();
     }
     for _ in 1..5 {
-        let answer = in_time(connection.receive()).await;
-        assert!(answer.unwrap().topics.is_empty());
+        let response = in_time(connection.receive()).await;
+        assert!(response.unwrap().topics.is_empty());
     }
     assert_eq!(connection.under_way(), 1);
     produce_values(&mut peer, &topic.name, 0, &["a"]).await;

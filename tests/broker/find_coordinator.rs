@@ -28,10 +28,10 @@ async fn concurrent_first_requests_create_the_topic_once() {
         async move {
             let mut peer = connect(&address).await;
             let group = format!("group-{client}");
-            let answer = peer.call_at(&batched(0, &[&group, "other"]), 4).await.unwrap();
-            let named: Vec<_> = answer.coordinators.iter().map(|one| one.key.as_str().to_owned()).collect();
+            let response = peer.call_at(&batched(0, &[&group, "other"]), 4).await.unwrap();
+            let named: Vec<_> = response.coordinators.iter().map(|one| one.key.as_str().to_owned()).collect();
             assert_eq!(named, [group.as_str(), "other"]);
-            for one in &answer.coordinators {
+            for one in &response.coordinators {
                 assert_eq!((one.error_code, one.node_id.0), (0, 0), "{one:?}");
                 assert_eq!(format!("{}:{}", one.host, one.port), address);
             }
@@ -42,8 +42,9 @@ async fn concurrent_first_requests_create_the_topic_once() {
     join_all(questions).await;
     let mut peer = connect(&broker.address).await;
     let asked = MetadataRequestTopic::default().with_name(Some(named(TOPIC)));
-    let answer = peer.call_at(&MetadataRequest::default().with_topics(Some(vec![asked])), 12).await.unwrap();
-    let topic = &answer.topics[0];
+    let response =
+        peer.call_at(&MetadataRequest::default().with_topics(Some(vec![asked])), 12).await.unwrap();
+    let topic = &response.topics[0];
     assert_eq!((topic.error_code, topic.is_internal, topic.partitions.len()), (0, true, 5));
     broker.stop().await;
 }
@@ -53,9 +54,9 @@ async fn before_version_4_request_has_one_key() {
     let mut peer = peer().await;
     for version in 0..=3 {
         let request = FindCoordinatorRequest::default().with_key(text("group"));
-        let answer = peer.call_at(&request, version).await.unwrap();
-        assert_eq!((answer.error_code, answer.node_id.0), (0, 0), "v{version}");
-        assert!(answer.port > 0);
+        let response = peer.call_at(&request, version).await.unwrap();
+        assert_eq!((response.error_code, response.node_id.0), (0, 0), "v{version}");
+        assert!(response.port > 0);
     }
 }
 
@@ -63,8 +64,8 @@ async fn before_version_4_request_has_one_key() {
 async fn unsupported_coordinator_types_get_non_retriable_error_with_message() {
     let mut peer = peer().await;
     for (version, key_type, code) in [(5, 2, INVALID_REQUEST), (6, 9, INVALID_REQUEST)] {
-        let answer = peer.call_at(&batched(key_type, &["k"]), version).await.unwrap();
-        assert_eq!(answer.coordinators[0].error_code, code, "type {key_type} in v{version}");
+        let response = peer.call_at(&batched(key_type, &["k"]), version).await.unwrap();
+        assert_eq!(response.coordinators[0].error_code, code, "type {key_type} in v{version}");
     }
 }
 
@@ -83,8 +84,8 @@ async fn clients_cannot_produce_to_the_offsets_topic() {
     assert_eq!(commit(&mut peer, "group", &topic, 0, 41).await, 0);
     let mut admin = BrokerConn::connect(&broker.address, "__admin_client", TIMEOUT).await.unwrap();
     let request = produce_request(TOPIC, 0, -1, Some(batch(&["x"])));
-    let answer = admin.call_at(&request, 9).await.unwrap();
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+    let response = admin.call_at(&request, 9).await.unwrap();
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     drop((peer, admin));
     broker.stop().await;
     let broker = OwnBroker::start(data.path(), &[]).await;

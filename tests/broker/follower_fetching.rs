@@ -101,8 +101,8 @@ async fn fetch_waiting_at_follower_returns_when_a_record_is_committed() {
         connect(&address).await.call_at(&request, 12).await.unwrap().responses.remove(0).partitions.remove(0)
     });
     produce_values(&mut trio.peer(0).await, &topic, 0, &["d"]).await;
-    let answer = waiting.await.unwrap();
-    assert_eq!(values_of(answer.records.as_ref()), ["d"]);
+    let response = waiting.await.unwrap();
+    assert_eq!(values_of(response.records.as_ref()), ["d"]);
     trio.stop().await;
 }
 

@@ -170,8 +170,8 @@ async fn parked_join_ends_when_broker_stops() {
     rebalance_started(&mut first).await;
     broker.stop().await;
     // The client gets an error to look up the coordinator again, or the connection is closed.
-    if let Ok(answer) = in_time(parked).await.unwrap() {
-        assert!([15, 16, REBALANCE_IN_PROGRESS].contains(&answer.error_code), "{answer:?}");
+    if let Ok(response) = in_time(parked).await.unwrap() {
+        assert!([15, 16, REBALANCE_IN_PROGRESS].contains(&response.error_code), "{response:?}");
     }
 }
 
@@ -199,9 +199,9 @@ async fn restarted_static_member_keeps_assignment_and_fences_old_member_id() {
     let request = LeaveGroupRequest::default()
         .with_group_id(GroupId(text(&group)))
         .with_members(vec![removed, unknown]);
-    let answer = after.peer.call_at(&request, 5).await.unwrap();
-    let codes: Vec<_> = answer.members.iter().map(|one| one.error_code).collect();
-    assert_eq!((answer.error_code, codes), (0, vec![0, UNKNOWN_MEMBER_ID]));
+    let response = after.peer.call_at(&request, 5).await.unwrap();
+    let codes: Vec<_> = response.members.iter().map(|one| one.error_code).collect();
+    assert_eq!((response.error_code, codes), (0, vec![0, UNKNOWN_MEMBER_ID]));
     assert_ne!(after.heartbeat().await, 0);
 }
 
@@ -226,8 +226,8 @@ async fn invalid_group_requests_are_refused() {
     assert_eq!(shortest.join().await.error_code, 0);
     member.session_timeout_ms = LONG_MS;
     let no_protocols: JoinGroupRequest = member.join_request().with_protocols(Vec::new());
-    let answer = peer.call_at(&no_protocols, 9).await.unwrap();
-    assert_eq!(answer.error_code, INCONSISTENT_GROUP_PROTOCOL);
+    let response = peer.call_at(&no_protocols, 9).await.unwrap();
+    assert_eq!(response.error_code, INCONSISTENT_GROUP_PROTOCOL);
     member.lead_alone("all").await;
     let mut other = ClassicMember::new(shared(), &member.group, 9).await;
     let request = other.join_request().with_protocol_type(text("connect"));
@@ -262,9 +262,9 @@ async fn groups_are_filtered_by_state_and_type_case_insensitively() {
         let request = ListGroupsRequest::default()
             .with_states_filter(states.iter().map(|word| text(word)).collect())
             .with_types_filter(types.iter().map(|word| text(word)).collect());
-        let answer = peer.call_at(&request, 5).await.unwrap();
-        let has = |name: &str| answer.groups.iter().any(|group| group.group_id.as_str() == name);
-        assert_eq!((answer.error_code, (has(&stable), has(&empty))), (0, expected), "{states:?} {types:?}");
+        let response = peer.call_at(&request, 5).await.unwrap();
+        let has = |name: &str| response.groups.iter().any(|group| group.group_id.as_str() == name);
+        assert_eq!((response.error_code, (has(&stable), has(&empty))), (0, expected), "{states:?} {types:?}");
     }
     let all = peer.call_at(&ListGroupsRequest::default(), 5).await.unwrap();
     let line = all.groups.iter().find(|group| group.group_id.as_str() == stable).unwrap();
@@ -283,8 +283,8 @@ async fn group_is_described_with_members() {
         let request = DescribeGroupsRequest::default()
             .with_groups(vec![GroupId(text(&group)), GroupId(text("not-there"))])
             .with_include_authorized_operations(version >= 3);
-        let answer = peer.call_at(&request, version).await.unwrap();
-        let (described, missing) = (&answer.groups[0], &answer.groups[1]);
+        let response = peer.call_at(&request, version).await.unwrap();
+        let (described, missing) = (&response.groups[0], &response.groups[1]);
         assert_eq!(
             (described.error_code, described.group_id.as_str(), described.group_state.as_str()),
             (0, &*group, "Stable")
@@ -324,8 +324,8 @@ async fn only_empty_groups_are_deleted_together_with_their_offsets() {
         name.clone(),
     ]);
     let errors = async |peer: &mut BrokerConn| {
-        let answer = peer.call_at(&request, 2).await.unwrap();
-        answer.results.iter().map(|one| one.error_code).collect::<Vec<_>>()
+        let response = peer.call_at(&request, 2).await.unwrap();
+        response.results.iter().map(|one| one.error_code).collect::<Vec<_>>()
     };
     assert_eq!(errors(&mut peer).await, [NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND]);
     assert_eq!(member.leave().await, 0);

@@ -41,8 +41,8 @@ async fn settle(peer: &mut BrokerConn, members: &mut [&mut ConsumerMember], coun
     let group = members[0].group.to_string();
     eventually("the group settles", async || {
         for member in members.iter_mut() {
-            let answer = member.heartbeat().await;
-            assert_eq!(answer.error_code, 0, "{answer:?}");
+            let response = member.heartbeat().await;
+            assert_eq!(response.error_code, 0, "{response:?}");
         }
         let mut all: Vec<i32> = members.iter().flat_map(|member| member.partitions()).collect();
         all.sort_unstable();
@@ -66,8 +66,8 @@ async fn members_share_partitions_and_last_member_gets_all_after_the_other_leave
     assert_eq!((first.partitions().len(), second.partitions().len()), (3, 3));
 
     for version in 0..=1 {
-        let answer = describe(&mut peer, version, &group).await;
-        let described = &answer.groups[0];
+        let response = describe(&mut peer, version, &group).await;
+        let described = &response.groups[0];
         assert_eq!((described.error_code, described.group_state.as_str()), (0, "Stable"));
         assert_eq!((described.group_epoch, described.assignment_epoch), (first.epoch, first.epoch));
         assert!(["uniform", "range"].contains(&described.assignor_name.as_str()));
@@ -131,8 +131,8 @@ async fn broker_restart_keeps_members_and_their_partitions() {
     groups_are_served(&broker.address).await;
     for member in [&mut first, &mut second] {
         member.peer = connect(&broker.address).await;
-        let answer = member.heartbeat().await;
-        assert_eq!((answer.error_code, answer.member_epoch), (0, before.0), "{answer:?}");
+        let response = member.heartbeat().await;
+        assert_eq!((response.error_code, response.member_epoch), (0, before.0), "{response:?}");
     }
     assert_eq!((first.epoch, first.partitions(), second.partitions()), before);
     broker.stop().await;
@@ -155,16 +155,16 @@ async fn invalid_heartbeat_fails_with_error_message() {
         good.clone().with_member_epoch(-3),
     ];
     for request in wrong.drain(..) {
-        let answer = member.peer.call_at(&request, 1).await.unwrap();
-        assert_eq!(answer.error_code, INVALID_REQUEST, "{request:?}");
-        assert!(answer.error_message.is_some_and(|words| words.len() > 10));
+        let response = member.peer.call_at(&request, 1).await.unwrap();
+        assert_eq!(response.error_code, INVALID_REQUEST, "{request:?}");
+        assert!(response.error_message.is_some_and(|words| words.len() > 10));
     }
     let unknown = good.clone().with_server_assignor(Some(text("no-such-assignor")));
     assert_eq!(member.peer.call_at(&unknown, 1).await.unwrap().error_code, 112);
     // v0: the coordinator names the member.
-    let answer = member.peer.call_at(&good.with_member_id(text("")), 0).await.unwrap();
-    assert_eq!(answer.error_code, 0, "{answer:?}");
-    assert_eq!(answer.member_id.unwrap().len(), 22, "a UUID as Kafka writes it");
+    let response = member.peer.call_at(&good.with_member_id(text("")), 0).await.unwrap();
+    assert_eq!(response.error_code, 0, "{response:?}");
+    assert_eq!(response.member_id.unwrap().len(), 22, "a UUID as Kafka writes it");
 }
 
 #[tokio::test]
@@ -185,15 +185,15 @@ async fn api_versions_returns_feature_group_version() {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text("tests"))
             .with_client_software_version(text("1"));
-        let answer = peer.call_at(&request, version).await.unwrap();
-        let feature = &answer.finalized_features[0];
+        let response = peer.call_at(&request, version).await.unwrap();
+        let feature = &response.finalized_features[0];
         assert_eq!(
             (feature.name.as_str(), feature.min_version_level, feature.max_version_level),
             ("group.version", 1, 1)
         );
-        assert!(answer.finalized_features_epoch >= 0);
+        assert!(response.finalized_features_epoch >= 0);
         // Clients that use v3 cannot read a minimum level of 0.
-        let supported: Vec<_> = answer
+        let supported: Vec<_> = response
             .supported_features
             .iter()
             .map(|it| (it.name.as_str(), it.min_version, it.max_version))
@@ -277,9 +277,9 @@ async fn group_configuration_overrides_broker_defaults_within_broker_limits() {
 
     let listed = async |peer: &mut BrokerConn| {
         let request = ListConfigResourcesRequest::default().with_resource_types(vec![32]);
-        let answer = peer.call_at(&request, 1).await.unwrap();
-        assert!(answer.config_resources.iter().all(|one| one.resource_type == 32));
-        answer.config_resources.iter().any(|one| one.resource_name.as_str() == group)
+        let response = peer.call_at(&request, 1).await.unwrap();
+        assert!(response.config_resources.iter().all(|one| one.resource_type == 32));
+        response.config_resources.iter().any(|one| one.resource_name.as_str() == group)
     };
     assert!(listed(&mut peer).await);
     assert_eq!(set(&mut peer, &group, &[("consumer.heartbeat.interval.ms", None)]).await, 0);

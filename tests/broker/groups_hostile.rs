@@ -34,23 +34,23 @@ async fn requests_for_very_many_groups_return_them_in_order() {
     names.push(GroupId(text(&real)));
 
     let request = DescribeGroupsRequest::default().with_groups(names.clone());
-    let answer = peer.call_at(&request, 6).await.unwrap();
-    let ids: Vec<_> = answer.groups.iter().map(|one| one.group_id.clone()).collect();
+    let response = peer.call_at(&request, 6).await.unwrap();
+    let ids: Vec<_> = response.groups.iter().map(|one| one.group_id.clone()).collect();
     assert!(ids == names, "as asked");
-    assert_eq!(answer.groups.iter().filter(|one| one.error_code == 0).count(), 1);
+    assert_eq!(response.groups.iter().filter(|one| one.error_code == 0).count(), 1);
 
     let all =
         |name: &GroupId| OffsetFetchRequestGroup::default().with_group_id(name.clone()).with_topics(None);
     let request = OffsetFetchRequest::default().with_groups(names.iter().map(all).collect());
-    let answer = peer.call_at(&request, 9).await.unwrap();
-    let ids: Vec<_> = answer.groups.iter().map(|one| one.group_id.clone()).collect();
+    let response = peer.call_at(&request, 9).await.unwrap();
+    let ids: Vec<_> = response.groups.iter().map(|one| one.group_id.clone()).collect();
     assert!(ids == names, "as asked");
-    assert_eq!(answer.groups.last().unwrap().topics[0].partitions[0].committed_offset, 9);
+    assert_eq!(response.groups.last().unwrap().topics[0].partitions[0].committed_offset, 9);
 
     let request = DeleteGroupsRequest::default().with_groups_names(names.clone());
-    let answer = peer.call_at(&request, 2).await.unwrap();
-    let deleted = answer.results.iter().filter(|one| one.error_code == 0).count();
-    assert_eq!((answer.results.len(), deleted), (names.len(), 1));
+    let response = peer.call_at(&request, 2).await.unwrap();
+    let deleted = response.results.iter().filter(|one| one.error_code == 0).count();
+    assert_eq!((response.results.len(), deleted), (names.len(), 1));
     others_are_served(&topic).await;
 }
 
@@ -171,15 +171,15 @@ mod long {
         let id = GroupId(text(&group));
         // Only the first partition exists.
         let all: Vec<_> = (0..500_000).map(|index| (index, 1)).collect();
-        let answer = peer.call_at(&commit_request(&id, &topic, &all), 8).await.unwrap();
-        let partitions = &answer.topics[0].partitions;
+        let response = peer.call_at(&commit_request(&id, &topic, &all), 8).await.unwrap();
+        let partitions = &response.topics[0].partitions;
         assert_eq!((partitions.len(), partitions[0].error_code), (500_000, 0));
         assert!(partitions[1..].iter().all(|one| one.error_code == 3));
         assert_eq!(committed(&mut peer, &group, &topic, 0).await, 1);
         // The same partition repeated so often that the commit exceeds the log's maximum batch.
         let same: Vec<_> = (0..700_000).map(|offset| (0, offset)).collect();
-        let answer = peer.call_at(&commit_request(&id, &topic, &same), 8).await.unwrap();
-        assert!(answer.topics[0].partitions.iter().all(|one| one.error_code == INVALID_COMMIT_OFFSET_SIZE));
+        let response = peer.call_at(&commit_request(&id, &topic, &same), 8).await.unwrap();
+        assert!(response.topics[0].partitions.iter().all(|one| one.error_code == INVALID_COMMIT_OFFSET_SIZE));
         assert_eq!(committed(&mut peer, &group, &topic, 0).await, 1, "no offset was committed");
         // More partitions than the decoder accepts.
         let beyond: Vec<_> = (0..1_100_000).map(|index| (index, 1)).collect();

@@ -50,8 +50,8 @@ async fn offsets_committed_at_any_version_are_fetched_at_any_version() {
         if commit_version <= 4 {
             request.retention_time_ms = 3_600_000;
         }
-        let answer = peer.call_at(&request, commit_version).await.unwrap();
-        assert_eq!(answer.topics[0].partitions[0].error_code, 0);
+        let response = peer.call_at(&request, commit_version).await.unwrap();
+        assert_eq!(response.topics[0].partitions[0].error_code, 0);
         for version in 1..=9 {
             let (offset, epoch, metadata) = fetch_one(&mut peer, version, &group, &topic, 1).await;
             assert_eq!((offset, metadata.as_str()), (40 + i64::from(commit_version), "note"), "v{version}");
@@ -77,9 +77,9 @@ async fn fetch_one(
         let asked =
             OffsetFetchRequestTopic::default().with_name(named(topic)).with_partition_indexes(vec![index]);
         let request = OffsetFetchRequest::default().with_group_id(id(group)).with_topics(Some(vec![asked]));
-        let answer = peer.call_at(&request, version).await.unwrap();
-        let partition = &answer.topics[0].partitions[0];
-        assert_eq!((answer.error_code, partition.error_code, partition.partition_index), (0, 0, index));
+        let response = peer.call_at(&request, version).await.unwrap();
+        let partition = &response.topics[0].partitions[0];
+        assert_eq!((response.error_code, partition.error_code, partition.partition_index), (0, 0, index));
         let metadata = partition.metadata.as_ref().unwrap().to_string();
         return (partition.committed_offset, partition.committed_leader_epoch, metadata);
     }
@@ -87,9 +87,9 @@ async fn fetch_one(
         OffsetFetchRequestTopics::default().with_name(named(topic)).with_partition_indexes(vec![index]);
     let asked = OffsetFetchRequestGroup::default().with_group_id(id(group)).with_topics(Some(vec![asked]));
     let request = OffsetFetchRequest::default().with_groups(vec![asked]);
-    let answer = peer.call_at(&request, version).await.unwrap();
-    let partition = &answer.groups[0].topics[0].partitions[0];
-    assert_eq!((answer.groups[0].error_code, partition.error_code), (0, 0));
+    let response = peer.call_at(&request, version).await.unwrap();
+    let partition = &response.groups[0].topics[0].partitions[0];
+    assert_eq!((response.groups[0].error_code, partition.error_code), (0, 0));
     (
         partition.committed_offset,
         partition.committed_leader_epoch,
@@ -161,8 +161,8 @@ async fn commit_refuses_only_unknown_partitions() {
     let mut request = commit_request(&id(&group), &topic, &[(7, 1), (1, 11), (-1, 2), (0, 10), (2, 3)]);
     let unknown = commit_request(&id(&group), "no-such-topic", &[(0, 1)]).topics.remove(0);
     request.topics.insert(0, unknown);
-    let answer = peer.call_at(&request, 9).await.unwrap();
-    let codes: Vec<_> = answer
+    let response = peer.call_at(&request, 9).await.unwrap();
+    let codes: Vec<_> = response
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|one| (one.partition_index, one.error_code)))
@@ -183,8 +183,8 @@ async fn too_long_metadata_is_refused_per_partition() {
     let mut request = commit_request(&id(&group), &topic, &[(0, 1), (1, 1)]);
     request.topics[0].partitions[0].committed_metadata = Some(text(&"x".repeat(4097)));
     request.topics[0].partitions[1].committed_metadata = Some(text(&"x".repeat(4096)));
-    let answer = peer.call_at(&request, 8).await.unwrap();
-    let codes: Vec<_> = answer.topics[0].partitions.iter().map(|one| one.error_code).collect();
+    let response = peer.call_at(&request, 8).await.unwrap();
+    let codes: Vec<_> = response.topics[0].partitions.iter().map(|one| one.error_code).collect();
     assert_eq!(codes, [OFFSET_METADATA_TOO_LARGE, 0]);
     let without = commit_request(&id(&group), &topic, &[(0, 2)]);
     let mut without = without;
@@ -217,8 +217,8 @@ async fn null_topics_return_all_committed_offsets_of_several_groups() {
     };
     for version in 2..=7 {
         let request = OffsetFetchRequest::default().with_group_id(id(&group)).with_topics(None);
-        let answer = peer.call_at(&request, version).await.unwrap();
-        let offsets = answer.topics.iter().map(|topic| {
+        let response = peer.call_at(&request, version).await.unwrap();
+        let offsets = response.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|one| (one.partition_index, one.committed_offset));
             (topic.name.to_string(), partitions.collect())
         });
@@ -228,11 +228,11 @@ async fn null_topics_return_all_committed_offsets_of_several_groups() {
         let all = OffsetFetchRequestGroup::default().with_group_id(id(&group)).with_topics(None);
         let none = OffsetFetchRequestGroup::default().with_group_id(id(&other)).with_topics(None);
         let request = OffsetFetchRequest::default().with_groups(vec![none.clone(), all, none]);
-        let answer = peer.call_at(&request, version).await.unwrap();
-        let names: Vec<_> = answer.groups.iter().map(|one| one.group_id.as_str()).collect();
+        let response = peer.call_at(&request, version).await.unwrap();
+        let names: Vec<_> = response.groups.iter().map(|one| one.group_id.as_str()).collect();
         assert_eq!(names, [&*other, &*group], "each once, in the order of the request");
-        assert!(answer.groups[0].topics.is_empty());
-        let offsets = answer.groups[1].topics.iter().map(|topic| {
+        assert!(response.groups[0].topics.is_empty());
+        let offsets = response.groups[1].topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|one| (one.partition_index, one.committed_offset));
             (topic.name.to_string(), partitions.collect())
         });
@@ -253,8 +253,8 @@ async fn commits_of_one_connection_are_applied_in_order() {
     }
     tokio::io::AsyncWriteExt::write_all(&mut socket, &frames).await.unwrap();
     for correlation_id in 1..=500i32 {
-        let answer = wire::receive(&mut socket).await.answer();
-        assert_eq!(answer[..4], correlation_id.to_be_bytes());
+        let response = wire::receive(&mut socket).await.answer();
+        assert_eq!(response[..4], correlation_id.to_be_bytes());
     }
     assert_eq!(committed(&mut peer, &group, &topic, 0).await, 500);
 }
@@ -266,9 +266,9 @@ async fn delete(peer: &mut BrokerConn, group: &str, topics: &[(&str, &[i32])]) -
         OffsetDeleteRequestTopic::default().with_name(named(topic)).with_partitions(indexes.collect())
     });
     let request = OffsetDeleteRequest::default().with_group_id(id(group)).with_topics(topics.collect());
-    let answer = peer.call_at(&request, 0).await.unwrap();
-    let codes = answer.topics.iter().flat_map(|topic| topic.partitions.iter().map(|one| one.error_code));
-    (answer.error_code, codes.collect())
+    let response = peer.call_at(&request, 0).await.unwrap();
+    let codes = response.topics.iter().flat_map(|topic| topic.partitions.iter().map(|one| one.error_code));
+    (response.error_code, codes.collect())
 }
 
 #[tokio::test]

@@ -109,8 +109,8 @@ async fn special_timestamps_are_refused_below_their_version() {
         (-7, i16::MAX),
     ] {
         for version in 1..=11 {
-            let answer = peer.call_at(&one(&topic.name, timestamp, -1), version).await.unwrap();
-            let found = answer.topics[0].partitions[0];
+            let response = peer.call_at(&one(&topic.name, timestamp, -1), version).await.unwrap();
+            let found = response.topics[0].partitions[0];
             let is_known = version >= first;
             let expected = if is_known { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
             assert_eq!(found.error, expected, "timestamp {timestamp} in v{version}");
@@ -128,8 +128,8 @@ async fn invalid_requests_get_their_error_codes() {
     assert_eq!(list_offset(&mut peer, "no-such-topic", 0, LATEST).await, unknown);
     assert_eq!(list_offset(&mut peer, &topic.name, 1, LATEST).await, unknown);
     for version in 4..=11 {
-        let answer = peer.call_at(&one(&topic.name, LATEST, 3), version).await.unwrap();
-        assert_eq!(answer.topics[0].partitions[0].error, ErrorCode::UnknownLeaderEpoch, "v{version}");
+        let response = peer.call_at(&one(&topic.name, LATEST, 3), version).await.unwrap();
+        assert_eq!(response.topics[0].partitions[0].error, ErrorCode::UnknownLeaderEpoch, "v{version}");
     }
 }
 
@@ -156,8 +156,8 @@ async fn end_offset_of_leader_epoch_is_returned() {
     for version in 2..=4 {
         let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic.clone()]);
         let request = if version >= 3 { request.with_replica_id((-1).into()) } else { request };
-        let answer = peer.call_at(&request, version).await.unwrap();
-        let ends: Vec<_> = answer.topics[0]
+        let response = peer.call_at(&request, version).await.unwrap();
+        let ends: Vec<_> = response.topics[0]
             .partitions
             .iter()
             .map(|it| (it.error_code, it.leader_epoch, it.end_offset))
@@ -181,10 +181,10 @@ async fn offsets_are_found_by_log_append_time() {
     let mut times = Vec::new();
     for codec in Codec::ALL {
         let batch = build(BatchBuilder::new().codec(codec, None), &[(5, "a"), (6, "b")]);
-        let answer = produce(&mut peer, &topic.name, 0, batch).await;
-        times.push(answer.log_append_time_ms);
+        let response = produce(&mut peer, &topic.name, 0, batch).await;
+        times.push(response.log_append_time_ms);
         // The next batch must get a later timestamp.
-        eventually("a millisecond", async || now_ms() > answer.log_append_time_ms).await;
+        eventually("a millisecond", async || now_ms() > response.log_append_time_ms).await;
     }
     for (n, time) in (0i64..).zip(&times) {
         assert_eq!(list_offset(&mut peer, &topic.name, 0, *time).await, (0, *time, n * 2, 0), "batch {n}");

@@ -51,9 +51,9 @@ impl Disks {
 
     /// The log directories that contain partition 0 of a topic: their numbers, and whether the log is a future replica.
     async fn places(&mut self, topic: &str) -> Vec<(usize, bool)> {
-        let answer = self.peer.call(&DescribeLogDirsRequest::default().with_topics(None)).await.unwrap();
+        let response = self.peer.call(&DescribeLogDirsRequest::default().with_topics(None)).await.unwrap();
         let mut places = Vec::new();
-        for directory in &answer.results {
+        for directory in &response.results {
             let number = self.paths.iter().position(|path| *path == directory.log_dir.as_str()).unwrap();
             let topics = directory.topics.iter().filter(|it| it.name.as_str() == topic);
             places.extend(topics.flat_map(|it| &it.partitions).map(|it| (number, it.is_future_key)));

@@ -75,17 +75,17 @@ impl ClassicMember {
 
     /// Joins like a client: repeats the request if the first response only assigns a member id.
     pub async fn join(&mut self) -> JoinGroupResponse {
-        let mut answer = self.peer.call_at(&self.join_request(), self.version).await.unwrap();
-        if answer.error_code == MEMBER_ID_REQUIRED {
+        let mut response = self.peer.call_at(&self.join_request(), self.version).await.unwrap();
+        if response.error_code == MEMBER_ID_REQUIRED {
             assert!(self.version >= 4 && self.instance.is_none() && self.member.is_empty());
-            self.member = answer.member_id;
-            answer = self.peer.call_at(&self.join_request(), self.version).await.unwrap();
+            self.member = response.member_id;
+            response = self.peer.call_at(&self.join_request(), self.version).await.unwrap();
         }
-        if answer.error_code == 0 {
-            self.member = answer.member_id.clone();
-            self.generation = answer.generation_id;
+        if response.error_code == 0 {
+            self.member = response.member_id.clone();
+            self.generation = response.generation_id;
         }
-        answer
+        response
     }
 
     /// Sends SyncGroup; a leader sends the `assignments` of all members.
@@ -142,9 +142,9 @@ impl ClassicMember {
         let member = MemberIdentity::default()
             .with_member_id(self.member.clone())
             .with_group_instance_id(self.instance.clone());
-        let answer = self.peer.call_at(&request.with_members(vec![member]), version).await.unwrap();
-        assert_eq!((answer.error_code, answer.members.len()), (0, 1));
-        answer.members[0].error_code
+        let response = self.peer.call_at(&request.with_members(vec![member]), version).await.unwrap();
+        assert_eq!((response.error_code, response.members.len()), (0, 1));
+        response.members[0].error_code
     }
 
     /// Commits offsets as this member.
@@ -153,8 +153,8 @@ impl ClassicMember {
             .with_generation_id_or_member_epoch(self.generation)
             .with_member_id(self.member.clone())
             .with_group_instance_id(self.instance.clone());
-        let answer = self.peer.call_at(&request, self.version.clamp(2, 9)).await.unwrap();
-        answer.topics[0].partitions[0].error_code
+        let response = self.peer.call_at(&request, self.version.clamp(2, 9)).await.unwrap();
+        response.topics[0].partitions[0].error_code
     }
 }
 
@@ -187,9 +187,9 @@ pub async fn committed(peer: &mut BrokerConn, group: &str, topic: &str, partitio
         OffsetFetchRequestTopic::default().with_name(named(topic)).with_partition_indexes(vec![partition]);
     let request =
         OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(Some(vec![topic]));
-    let answer = peer.call_at(&request, 7).await.unwrap();
-    let partition = &answer.topics[0].partitions[0];
-    assert_eq!((answer.error_code, partition.error_code), (0, 0));
+    let response = peer.call_at(&request, 7).await.unwrap();
+    let partition = &response.topics[0].partitions[0];
+    assert_eq!((response.error_code, partition.error_code), (0, 0));
     partition.committed_offset
 }
 
@@ -233,11 +233,11 @@ impl ConsumerMember {
 
     /// Sends one heartbeat and applies the response.
     pub async fn heartbeat(&mut self) -> ConsumerGroupHeartbeatResponse {
-        let answer = self.peer.call_at(&self.request(), 1).await.unwrap();
-        if answer.error_code == 0 {
-            self.epoch = answer.member_epoch;
-            self.interval_ms = answer.heartbeat_interval_ms;
-            if let Some(assignment) = &answer.assignment {
+        let response = self.peer.call_at(&self.request(), 1).await.unwrap();
+        if response.error_code == 0 {
+            self.epoch = response.member_epoch;
+            self.interval_ms = response.heartbeat_interval_ms;
+            if let Some(assignment) = &response.assignment {
                 let owned = assignment.topic_partitions.iter().map(|topic| {
                     TopicPartitions::default()
                         .with_topic_id(topic.topic_id)
@@ -246,7 +246,7 @@ impl ConsumerMember {
                 self.owned = owned.collect();
             }
         }
-        answer
+        response
     }
 
     /// The owned partitions, sorted.

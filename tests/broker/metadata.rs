@@ -48,10 +48,10 @@ async fn null_returns_all_topics_and_empty_list_returns_none() {
 async fn topics_are_returned_by_name_with_partitions() {
     let mut peer = peer().await;
     let topic = topic_with(&mut peer, "named", 3, &[]).await;
-    let answer = peer.call_at(&by_name(&[&topic.name]), 12).await.unwrap();
-    assert_eq!((answer.brokers.len(), answer.controller_id.0), (1, 0));
-    assert_eq!(format!("{}:{}", answer.brokers[0].host.as_str(), answer.brokers[0].port), shared());
-    let described = &answer.topics[0];
+    let response = peer.call_at(&by_name(&[&topic.name]), 12).await.unwrap();
+    assert_eq!((response.brokers.len(), response.controller_id.0), (1, 0));
+    assert_eq!(format!("{}:{}", response.brokers[0].host.as_str(), response.brokers[0].port), shared());
+    let described = &response.topics[0];
     assert_eq!((described.error_code, described.topic_id, described.is_internal), (0, topic.id, false));
     let partitions: Vec<_> = described
         .partitions
@@ -106,15 +106,15 @@ async fn authorized_operations_are_returned_on_request() {
     let topic = topic(&mut peer, "operations").await;
     for version in 8..=13 {
         let request = by_name(&[&topic.name]);
-        let answer = peer.call_at(&request, version).await.unwrap();
-        assert_eq!(answer.topics[0].topic_authorized_operations, OPERATIONS_OMITTED, "v{version}");
+        let response = peer.call_at(&request, version).await.unwrap();
+        assert_eq!(response.topics[0].topic_authorized_operations, OPERATIONS_OMITTED, "v{version}");
         let request = request.with_include_topic_authorized_operations(true);
         let request = request.with_include_cluster_authorized_operations(version <= 10);
-        let answer = peer.call_at(&request, version).await.unwrap();
+        let response = peer.call_at(&request, version).await.unwrap();
         // READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS
-        assert_eq!(answer.topics[0].topic_authorized_operations, 0b1101_1111_1000, "v{version}");
+        assert_eq!(response.topics[0].topic_authorized_operations, 0b1101_1111_1000, "v{version}");
         if version <= 10 {
-            assert_eq!(answer.cluster_authorized_operations, 0b1_1111_1010_0000);
+            assert_eq!(response.cluster_authorized_operations, 0b1_1111_1010_0000);
         }
     }
 }

@@ -19,8 +19,9 @@ async fn problems(peer: &mut BrokerConn) -> Vec<(String, u64)> {
     let resource =
         DescribeConfigsResource::default().with_resource_type(BROKER).with_resource_name(text("0"));
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let answer = peer.call(&request).await.unwrap();
-    let entry = answer.results[0].configs.iter().find(|entry| entry.name.as_str() == PROBLEMS_ENTRY).unwrap();
+    let response = peer.call(&request).await.unwrap();
+    let entry =
+        response.results[0].configs.iter().find(|entry| entry.name.as_str() == PROBLEMS_ENTRY).unwrap();
     assert!(entry.read_only);
     let problems: Vec<serde_json::Value> = serde_json::from_str(entry.value.as_ref().unwrap()).unwrap();
     let of =

@@ -33,9 +33,9 @@ async fn records_are_unchanged_with_every_codec() {
         let now = now_ms();
         let builder = BatchBuilder::new().codec(codec, None);
         let sent = build(builder, &[(now, "one"), (now + 1, "two"), (now + 2, "three")]);
-        let answer = produce(&mut peer, &topic.name, 0, sent.clone()).await;
+        let response = produce(&mut peer, &topic.name, 0, sent.clone()).await;
         assert_eq!(
-            (answer.error_code, answer.base_offset, answer.log_append_time_ms),
+            (response.error_code, response.base_offset, response.log_append_time_ms),
             (0, 0, -1),
             "{codec:?}"
         );
@@ -57,8 +57,8 @@ async fn each_number_of_acks_stores_the_records() {
     let topic = topic(&mut peer, "acks").await;
     for acks in [1, -1] {
         let request = produce_request(&topic.name, 0, acks, Some(batch_of(&["acked"])));
-        let answer = peer.call_at(&request, 9).await.unwrap();
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+        let response = peer.call_at(&request, 9).await.unwrap();
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
     let silent = produce_request(&topic.name, 0, 0, Some(batch_of(&["silent"])));
     peer.send_one_way(&produce_by_id(silent, &topic)).await.unwrap();
@@ -92,8 +92,8 @@ async fn invalid_acks_are_refused_and_store_nothing() {
     let topic = topic(&mut peer, "acks").await;
     for acks in [2, -2, i16::MAX, i16::MIN] {
         let request = produce_request(&topic.name, 0, acks, Some(batch_of(&["x"])));
-        let answer = peer.call_at(&request, 9).await.unwrap();
-        let partition = &answer.responses[0].partition_responses[0];
+        let response = peer.call_at(&request, 9).await.unwrap();
+        let partition = &response.responses[0].partition_responses[0];
         assert_eq!((partition.error_code, partition.base_offset), (INVALID_REQUIRED_ACKS, -1), "acks={acks}");
     }
     assert_eq!(fetch(&mut peer, &topic.name, 0, 0).await.high_watermark, 0);
@@ -103,21 +103,21 @@ async fn invalid_acks_are_refused_and_store_nothing() {
 async fn unknown_topics_partitions_and_ids_get_their_error_codes() {
     let mut peer = peer().await;
     let topic = topic(&mut peer, "unknown").await;
-    let answer = produce(&mut peer, "no-such-topic", 0, batch_of(&["x"])).await;
-    assert_eq!((answer.error_code, answer.base_offset), (UNKNOWN_TOPIC_OR_PARTITION, -1));
+    let response = produce(&mut peer, "no-such-topic", 0, batch_of(&["x"])).await;
+    assert_eq!((response.error_code, response.base_offset), (UNKNOWN_TOPIC_OR_PARTITION, -1));
     for partition in [1, -1, i32::MAX] {
-        let answer = produce(&mut peer, &topic.name, partition, batch_of(&["x"])).await;
-        assert_eq!((answer.index, answer.error_code), (partition, UNKNOWN_TOPIC_OR_PARTITION));
+        let response = produce(&mut peer, &topic.name, partition, batch_of(&["x"])).await;
+        assert_eq!((response.index, response.error_code), (partition, UNKNOWN_TOPIC_OR_PARTITION));
     }
     let known = produce_by_id(produce_request(&topic.name, 0, -1, Some(batch_of(&["x"]))), &topic);
     let mut unknown = known.clone();
     unknown.topic_data[0].topic_id = uuid::Uuid::from_u128(99);
-    let answer = peer.call_at(&unknown, 13).await.unwrap();
-    assert_eq!(answer.responses[0].topic_id, uuid::Uuid::from_u128(99));
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, UNKNOWN_TOPIC_ID);
-    let answer = peer.call_at(&known, 13).await.unwrap();
-    assert_eq!(answer.responses[0].topic_id, topic.id);
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+    let response = peer.call_at(&unknown, 13).await.unwrap();
+    assert_eq!(response.responses[0].topic_id, uuid::Uuid::from_u128(99));
+    assert_eq!(response.responses[0].partition_responses[0].error_code, UNKNOWN_TOPIC_ID);
+    let response = peer.call_at(&known, 13).await.unwrap();
+    assert_eq!(response.responses[0].topic_id, topic.id);
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
 #[tokio::test]
@@ -129,17 +129,17 @@ async fn partitions_of_one_request_have_independent_results() {
     request.topic_data[0].partition_data.extend(more.map(|(index, records)| {
         PartitionProduceData::default().with_index(index).with_records(Some(records))
     }));
-    let answer = peer.call_at(&request, 10).await.unwrap();
+    let response = peer.call_at(&request, 10).await.unwrap();
     let codes: Vec<_> =
-        answer.responses[0].partition_responses.iter().map(|it| (it.index, it.error_code)).collect();
+        response.responses[0].partition_responses.iter().map(|it| (it.index, it.error_code)).collect();
     assert_eq!(codes, [(0, 0), (7, UNKNOWN_TOPIC_OR_PARTITION), (1, CORRUPT_MESSAGE), (2, 0)]);
 }
 
 /// Produces `records` and expects `code` with a message, and that no record is stored.
 async fn refused(peer: &mut BrokerConn, topic: &Topic, records: Bytes, code: i16, why: &str) {
-    let answer = produce(peer, &topic.name, 0, records).await;
-    assert_eq!((answer.error_code, answer.base_offset), (code, -1), "{why}: {answer:?}");
-    assert!(answer.error_message.is_some_and(|text| !text.is_empty()), "{why}: no message");
+    let response = produce(peer, &topic.name, 0, records).await;
+    assert_eq!((response.error_code, response.base_offset), (code, -1), "{why}: {response:?}");
+    assert!(response.error_message.is_some_and(|text| !text.is_empty()), "{why}: no message");
     assert_eq!(fetch(peer, &topic.name, 0, 0).await.high_watermark, 0, "{why}");
 }
 
@@ -184,8 +184,8 @@ async fn invalid_batches_are_refused_with_kafkas_error_codes() {
         refused(&mut peer, &topic, records.clone(), *code, why).await;
     }
     let request = produce_request(&topic.name, 0, -1, None);
-    let answer = peer.call_at(&request, 9).await.unwrap();
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, INVALID_RECORD, "null records");
+    let response = peer.call_at(&request, 9).await.unwrap();
+    assert_eq!(response.responses[0].partition_responses[0].error_code, INVALID_RECORD, "null records");
     assert_eq!(produce_values(&mut peer, &topic.name, 0, &["still works"]).await, 0);
 }
 
@@ -194,8 +194,8 @@ async fn transactional_batch_without_transaction_is_refused() {
     let mut peer = peer().await;
     let topic = topic(&mut peer, "transactional").await;
     let builder = BatchBuilder::new().producer(5, 0, 0).attributes(0x10);
-    let answer = produce(&mut peer, &topic.name, 0, build(builder, &[(now_ms(), "x")])).await;
-    assert_ne!(answer.error_code, 0, "it would hold back the last stable offset forever");
+    let response = produce(&mut peer, &topic.name, 0, build(builder, &[(now_ms(), "x")])).await;
+    assert_ne!(response.error_code, 0, "it would hold back the last stable offset forever");
     let fetched = fetch(&mut peer, &topic.name, 0, 0).await;
     assert_eq!((fetched.high_watermark, fetched.last_stable_offset), (0, 0));
 }
@@ -216,12 +216,12 @@ async fn error_names_record_with_timestamp_out_of_range() {
     let topic = topic_with(&mut peer, "timestamps", 1, &keys).await;
     let now = now_ms();
     for bad in [now - 3_600_000, now + 3_600_000] {
-        let answer = produce(&mut peer, &topic.name, 0, batch_at(&[(now, "good"), (bad, "bad")])).await;
-        assert_eq!(answer.error_code, INVALID_TIMESTAMP);
-        assert_eq!(answer.record_errors.len(), 1);
-        assert_eq!(answer.record_errors[0].batch_index, 1);
-        assert!(answer.record_errors[0].batch_index_error_message.is_some());
-        assert!(answer.error_message.is_some());
+        let response = produce(&mut peer, &topic.name, 0, batch_at(&[(now, "good"), (bad, "bad")])).await;
+        assert_eq!(response.error_code, INVALID_TIMESTAMP);
+        assert_eq!(response.record_errors.len(), 1);
+        assert_eq!(response.record_errors[0].batch_index, 1);
+        assert!(response.record_errors[0].batch_index_error_message.is_some());
+        assert!(response.error_message.is_some());
     }
     assert_eq!(produce(&mut peer, &topic.name, 0, batch_at(&[(now, "good")])).await.error_code, 0);
 }
@@ -234,9 +234,9 @@ async fn compacted_topic_refuses_batch_and_names_records_without_key() {
     for key in [Some(&b"k"[..]), None, Some(b"k"), None] {
         builder.push(NewRecord { timestamp: now_ms(), key, value: Some(b"v"), headers: &[] }).unwrap();
     }
-    let answer = produce(&mut peer, &topic.name, 0, builder.build()).await;
-    let refused: Vec<i32> = answer.record_errors.iter().map(|record| record.batch_index).collect();
-    assert_eq!((answer.error_code, refused, answer.log_start_offset), (INVALID_RECORD, vec![1, 3], 0));
+    let response = produce(&mut peer, &topic.name, 0, builder.build()).await;
+    let refused: Vec<i32> = response.record_errors.iter().map(|record| record.batch_index).collect();
+    assert_eq!((response.error_code, refused, response.log_start_offset), (INVALID_RECORD, vec![1, 3], 0));
 }
 
 #[tokio::test]
@@ -244,12 +244,12 @@ async fn log_append_time_is_the_brokers_time_and_is_in_the_response() {
     let mut peer = peer().await;
     let topic = topic_with(&mut peer, "append-time", 1, &[("message.timestamp.type", "LogAppendTime")]).await;
     let before = now_ms();
-    let answer = produce(&mut peer, &topic.name, 0, batch_at(&[(5, "old"), (6, "old")])).await;
-    assert_eq!(answer.error_code, 0, "{answer:?}");
-    assert!((before..=now_ms()).contains(&answer.log_append_time_ms), "{}", answer.log_append_time_ms);
+    let response = produce(&mut peer, &topic.name, 0, batch_at(&[(5, "old"), (6, "old")])).await;
+    assert_eq!(response.error_code, 0, "{response:?}");
+    assert!((before..=now_ms()).contains(&response.log_append_time_ms), "{}", response.log_append_time_ms);
     let fetched = fetch(&mut peer, &topic.name, 0, 0).await;
     for record in records_of(fetched.records.as_ref()) {
-        assert_eq!(record.timestamp, answer.log_append_time_ms);
+        assert_eq!(record.timestamp, response.log_append_time_ms);
     }
 }
 
@@ -261,8 +261,8 @@ async fn record_errors_are_returned_at_every_version() {
     for version in 3..=13 {
         let request = produce_request(&topic.name, 0, -1, Some(late.clone()));
         let request = if version >= 13 { produce_by_id(request, &topic) } else { request };
-        let answer = peer.call_at(&request, version).await.unwrap();
-        let partition = &answer.responses[0].partition_responses[0];
+        let response = peer.call_at(&request, version).await.unwrap();
+        let partition = &response.responses[0].partition_responses[0];
         assert_eq!(partition.error_code, INVALID_TIMESTAMP, "v{version}");
         assert_eq!(
             (partition.record_errors.len(), partition.error_message.is_some()),
@@ -278,8 +278,8 @@ async fn min_insync_replicas_is_capped_by_the_replication_factor() {
     // As `Partition.effectiveMinIsr`.
     for acks in [-1, 1] {
         let request = produce_request(&topic.name, 0, acks, Some(batch_of(&["x"])));
-        let answer = peer.call_at(&request, 9).await.unwrap();
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 0, "acks={acks}");
+        let response = peer.call_at(&request, 9).await.unwrap();
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0, "acks={acks}");
     }
     assert_eq!(fetch(&mut peer, &topic.name, 0, 0).await.high_watermark, 2);
 }
@@ -313,8 +313,8 @@ async fn producers_of_a_deleted_topic_get_an_error() {
         producers.spawn(async move {
             let mut peer = peer().await;
             loop {
-                let answer = produce(&mut peer, &name, partition, batch_of(&["x"])).await;
-                match answer.error_code {
+                let response = produce(&mut peer, &name, partition, batch_of(&["x"])).await;
+                match response.error_code {
                     0 => going.send(partition).unwrap(),
                     // Before the deletion is visible, the partition may have no leader or a closed log.
                     NOT_LEADER_OR_FOLLOWER | KAFKA_STORAGE_ERROR => {}

@@ -19,9 +19,9 @@ const INVALID_PRODUCER_EPOCH: i16 = 47;
 async fn init(peer: &mut BrokerConn) -> i64 {
     let request =
         InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(60_000);
-    let answer = peer.call_at(&request, 5).await.unwrap();
-    assert_eq!((answer.error_code, answer.producer_epoch), (0, 0));
-    answer.producer_id.0
+    let response = peer.call_at(&request, 5).await.unwrap();
+    assert_eq!((response.error_code, response.producer_epoch), (0, 0));
+    response.producer_id.0
 }
 
 fn sequenced(id: i64, epoch: i16, sequence: i32, values: &[&str]) -> Bytes {
@@ -59,13 +59,13 @@ async fn repeated_batch_is_stored_once_and_returns_its_offset() {
     let id = init(&mut peer).await;
     let batches: Vec<_> = (0..5).map(|n| sequenced(id, 0, n * 2, &["a", "b"])).collect();
     for (n, batch) in (0..).zip(&batches) {
-        let answer = produce(&mut peer, &topic.name, 0, batch.clone()).await;
-        assert_eq!((answer.error_code, answer.base_offset), (0, n * 2));
+        let response = produce(&mut peer, &topic.name, 0, batch.clone()).await;
+        assert_eq!((response.error_code, response.base_offset), (0, n * 2));
     }
     // The broker recognizes repetitions of the last five batches.
     for (n, batch) in (0..).zip(&batches) {
-        let answer = produce(&mut peer, &topic.name, 0, batch.clone()).await;
-        assert_eq!((answer.error_code, answer.base_offset), (0, n * 2), "batch {n} again");
+        let response = produce(&mut peer, &topic.name, 0, batch.clone()).await;
+        assert_eq!((response.error_code, response.base_offset), (0, n * 2), "batch {n} again");
     }
     assert_eq!(fetch(&mut peer, &topic.name, 0, 0).await.high_watermark, 10);
 }
@@ -77,11 +77,11 @@ async fn sequence_gap_is_refused_as_out_of_order() {
     let id = init(&mut peer).await;
     assert_eq!(produce(&mut peer, &topic.name, 0, sequenced(id, 0, 0, &["a"])).await.error_code, 0);
     for sequence in [2, 7, i32::MAX] {
-        let answer = produce(&mut peer, &topic.name, 0, sequenced(id, 0, sequence, &["x"])).await;
-        assert_eq!(answer.error_code, OUT_OF_ORDER_SEQUENCE_NUMBER, "sequence {sequence}");
+        let response = produce(&mut peer, &topic.name, 0, sequenced(id, 0, sequence, &["x"])).await;
+        assert_eq!(response.error_code, OUT_OF_ORDER_SEQUENCE_NUMBER, "sequence {sequence}");
     }
-    let answer = produce(&mut peer, &topic.name, 0, sequenced(id, 0, 1, &["b"])).await;
-    assert_eq!((answer.error_code, answer.base_offset), (0, 1));
+    let response = produce(&mut peer, &topic.name, 0, sequenced(id, 0, 1, &["b"])).await;
+    assert_eq!((response.error_code, response.base_offset), (0, 1));
     let fetched = fetch(&mut peer, &topic.name, 0, 0).await;
     assert_eq!(values_of(fetched.records.as_ref()), ["a", "b"]);
 }
@@ -101,8 +101,8 @@ async fn batch_after_a_refused_batch_is_refused_too() {
     let request = CreatePartitionsRequest::default().with_topics(vec![wanted]).with_timeout_ms(LONG_MS);
     assert_eq!(peer.call_at(&request, 3).await.unwrap().results[0].error_code, 0);
     // The client sent this batch before it got the error for the first one; the broker has no state of the producer.
-    let answer = produce(&mut peer, &topic.name, 1, batch(1, "b")).await;
-    assert_eq!(answer.error_code, OUT_OF_ORDER_SEQUENCE_NUMBER);
+    let response = produce(&mut peer, &topic.name, 1, batch(1, "b")).await;
+    assert_eq!(response.error_code, OUT_OF_ORDER_SEQUENCE_NUMBER);
     for (sequence, value) in [(0, "a"), (1, "b")] {
         assert_eq!(produce(&mut peer, &topic.name, 1, batch(sequence, value)).await.error_code, 0);
     }
@@ -118,10 +118,10 @@ async fn older_epoch_is_fenced_and_newer_epoch_starts_at_sequence_zero() {
     let topic = topic(&mut peer, "epochs").await;
     let id = init(&mut peer).await;
     assert_eq!(produce(&mut peer, &topic.name, 0, sequenced(id, 1, 0, &["a"])).await.error_code, 0);
-    let answer = produce(&mut peer, &topic.name, 0, sequenced(id, 0, 1, &["x"])).await;
-    assert_eq!(answer.error_code, INVALID_PRODUCER_EPOCH);
-    let answer = produce(&mut peer, &topic.name, 0, sequenced(id, 2, 5, &["x"])).await;
-    assert_eq!(answer.error_code, OUT_OF_ORDER_SEQUENCE_NUMBER);
+    let response = produce(&mut peer, &topic.name, 0, sequenced(id, 0, 1, &["x"])).await;
+    assert_eq!(response.error_code, INVALID_PRODUCER_EPOCH);
+    let response = produce(&mut peer, &topic.name, 0, sequenced(id, 2, 5, &["x"])).await;
+    assert_eq!(response.error_code, OUT_OF_ORDER_SEQUENCE_NUMBER);
     assert_eq!(produce(&mut peer, &topic.name, 0, sequenced(id, 2, 0, &["b"])).await.error_code, 0);
     assert_eq!(fetch(&mut peer, &topic.name, 0, 0).await.high_watermark, 2);
 }
@@ -136,13 +136,13 @@ async fn active_producers_are_described_per_partition() {
     let asked = TopicRequest::default().with_name(named(&topic.name)).with_partition_indexes(vec![0, 1, 2]);
     let unknown = TopicRequest::default().with_name(named("no-such-topic")).with_partition_indexes(vec![0]);
     let request = DescribeProducersRequest::default().with_topics(vec![asked, unknown]);
-    let answer = peer.call(&request).await.unwrap();
-    let partitions = &answer.topics[0].partitions;
+    let response = peer.call(&request).await.unwrap();
+    let partitions = &response.topics[0].partitions;
     let producer = &partitions[0].active_producers[0];
     let state = (producer.producer_id.0, producer.producer_epoch, producer.last_sequence);
     assert_eq!(state, (id, 4, 1));
     assert!((before..=now_ms()).contains(&producer.last_timestamp));
     assert_eq!((partitions[1].error_code, partitions[1].active_producers.len()), (0, 0));
     assert_eq!(partitions[2].error_code, 3);
-    assert_eq!(answer.topics[1].partitions[0].error_code, 3);
+    assert_eq!(response.topics[1].partitions[0].error_code, 3);
 }

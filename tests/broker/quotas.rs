@@ -33,8 +33,8 @@ async fn set(peer: &mut BrokerConn, entity: (&str, Option<&str>), key: &str, val
     let part = EntityData::default().with_entity_type(text(entity.0)).with_entity_name(entity.1.map(text));
     let change = OpData::default().with_key(text(key)).with_value(value);
     let entry = EntryData::default().with_entity(vec![part]).with_ops(vec![change]);
-    let answer = peer.call(&AlterClientQuotasRequest::default().with_entries(vec![entry])).await.unwrap();
-    answer.entries[0].error_code
+    let response = peer.call(&AlterClientQuotasRequest::default().with_entries(vec![entry])).await.unwrap();
+    response.entries[0].error_code
 }
 
 #[tokio::test]
@@ -100,8 +100,8 @@ async fn topics_above_the_quota_for_changes_are_refused() {
         let topic = CreatableTopic::default().with_name(named(name)).with_num_partitions(3);
         let request = CreateTopicsRequest::default().with_timeout_ms(LONG_MS);
         let request = request.with_topics(vec![topic.with_replication_factor(1)]);
-        let answer = peer.call_at(&request, version).await.unwrap();
-        (answer.topics[0].error_code, answer.throttle_time_ms > 0)
+        let response = peer.call_at(&request, version).await.unwrap();
+        (response.topics[0].error_code, response.throttle_time_ms > 0)
     };
     assert_eq!(create(&mut peer, "first", 7).await, (0, false));
     assert_eq!(create(&mut peer, "second", 7).await, (THROTTLING_QUOTA_EXCEEDED, true));

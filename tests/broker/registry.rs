@@ -86,11 +86,11 @@ async fn every_api_answers_valid_request_at_every_version() {
             let subject = subject(&mut peer, endpoint.key).await;
             let correlation_id = i32::from(endpoint.key) << 8 | i32::from(version);
             let frame = sample::frame(endpoint.key, version, correlation_id, &subject);
-            let answer = wire::exchange(&mut socket, &frame).await;
-            let wire::Outcome::Answered(answer) = answer else {
+            let response = wire::exchange(&mut socket, &frame).await;
+            let wire::Outcome::Answered(response) = response else {
                 panic!("{} v{version}: the connection was closed", endpoint.name);
             };
-            check(endpoint.key, version, correlation_id, answer, &subject);
+            check(endpoint.key, version, correlation_id, response, &subject);
         }
     }
 }
@@ -117,10 +117,10 @@ async fn every_api_returns_its_error_code_for_missing_topic_at_every_version() {
                 subject
             };
             let frame = sample::frame(endpoint.key, version, 5, &subject);
-            let wire::Outcome::Answered(answer) = wire::exchange(&mut socket, &frame).await else {
+            let wire::Outcome::Answered(response) = wire::exchange(&mut socket, &frame).await else {
                 panic!("{} v{version}: the connection was closed", endpoint.name);
             };
-            let code = error_code(endpoint.key, version, answer);
+            let code = error_code(endpoint.key, version, response);
             let expected: &[i16] = match endpoint.key {
                 // These APIs report no error for a missing topic.
                 10 | 16 | 18 | 22 | 35 | 46 | 60 | 74 => &[0],
@@ -150,81 +150,83 @@ async fn every_api_returns_its_error_code_for_missing_topic_at_every_version() {
 }
 
 /// The first error code of the response to a request with one entry.
-pub fn error_code(key: i16, version: i16, answer: Bytes) -> i16 {
+pub fn error_code(key: i16, version: i16, response: Bytes) -> i16 {
     let v = version;
     match key {
-        0 => body::<ProduceRequest>(v, 5, answer).responses[0].partition_responses[0].error_code,
-        1 => body::<FetchRequest>(v, 5, answer).responses[0].partitions[0].error_code,
-        2 => body::<ListOffsetsRequest>(v, 5, answer).topics[0].partitions[0].error.code(),
-        3 => body::<MetadataRequest>(v, 5, answer).topics[0].error_code,
-        8 => body::<OffsetCommit>(v, 5, answer).topics[0].partitions[0].error.code(),
-        9 if v < 8 => body::<OffsetFetchRequest>(v, 5, answer).topics[0].partitions[0].error.code(),
-        9 => body::<OffsetFetchRequest>(v, 5, answer).groups[0].topics[0].partitions[0].error.code(),
-        10 if v < 4 => body::<FindCoordinatorRequest>(v, 5, answer).error_code,
-        10 => body::<FindCoordinatorRequest>(v, 5, answer).coordinators[0].error_code,
-        11 => body::<JoinGroupRequest>(v, 5, answer).error_code,
-        12 => body::<HeartbeatRequest>(v, 5, answer).error_code,
-        13 if v < 3 => body::<LeaveGroupRequest>(v, 5, answer).error_code,
-        13 => body::<LeaveGroupRequest>(v, 5, answer).members[0].error_code,
-        14 => body::<SyncGroupRequest>(v, 5, answer).error_code,
-        15 => body::<DescribeGroupsRequest>(v, 5, answer).groups[0].error_code,
-        16 => body::<ListGroupsRequest>(v, 5, answer).error_code,
-        18 => body::<ApiVersions>(v, 5, answer).error.code(),
-        19 => body::<CreateTopicsRequest>(v, 5, answer).topics[0].error_code,
-        20 => body::<DeleteTopicsRequest>(v, 5, answer).responses[0].error_code,
-        21 => body::<DeleteRecordsRequest>(v, 5, answer).topics[0].partitions[0].error_code,
-        22 => body::<InitProducerIdRequest>(v, 5, answer).error_code,
-        23 => body::<OffsetForLeaderEpochRequest>(v, 5, answer).topics[0].partitions[0].error_code,
-        17 | 30 | 31 | 36 | 38..=41 | 48..=51 => registry_security::error_code(key, v, 5, answer),
-        24..=28 | 65 | 66 => registry_transactions::error_code(key, v, 5, answer),
-        29 => body::<DescribeAclsRequest>(v, 5, answer).error_code,
-        32 => body::<DescribeConfigsRequest>(v, 5, answer).results[0].error_code,
-        33 => body::<AlterConfigsRequest>(v, 5, answer).responses[0].error_code,
-        34 => body::<AlterReplicaLogDirsRequest>(v, 5, answer).results[0].partitions[0].error_code,
-        35 => body::<DescribeLogDirsRequest>(v, 5, answer).results[0].error.code(),
-        37 => body::<CreatePartitionsRequest>(v, 5, answer).results[0].error_code,
-        42 => body::<DeleteGroups>(v, 5, answer).results[0].error.code(),
+        0 => body::<ProduceRequest>(v, 5, response).responses[0].partition_responses[0].error_code,
+        1 => body::<FetchRequest>(v, 5, response).responses[0].partitions[0].error_code,
+        2 => body::<ListOffsetsRequest>(v, 5, response).topics[0].partitions[0].error.code(),
+        3 => body::<MetadataRequest>(v, 5, response).topics[0].error_code,
+        8 => body::<OffsetCommit>(v, 5, response).topics[0].partitions[0].error.code(),
+        9 if v < 8 => body::<OffsetFetchRequest>(v, 5, response).topics[0].partitions[0].error.code(),
+        9 => body::<OffsetFetchRequest>(v, 5, response).groups[0].topics[0].partitions[0].error.code(),
+        10 if v < 4 => body::<FindCoordinatorRequest>(v, 5, response).error_code,
+        10 => body::<FindCoordinatorRequest>(v, 5, response).coordinators[0].error_code,
+        11 => body::<JoinGroupRequest>(v, 5, response).error_code,
+        12 => body::<HeartbeatRequest>(v, 5, response).error_code,
+        13 if v < 3 => body::<LeaveGroupRequest>(v, 5, response).error_code,
+        13 => body::<LeaveGroupRequest>(v, 5, response).members[0].error_code,
+        14 => body::<SyncGroupRequest>(v, 5, response).error_code,
+        15 => body::<DescribeGroupsRequest>(v, 5, response).groups[0].error_code,
+        16 => body::<ListGroupsRequest>(v, 5, response).error_code,
+        18 => body::<ApiVersions>(v, 5, response).error.code(),
+        19 => body::<CreateTopicsRequest>(v, 5, response).topics[0].error_code,
+        20 => body::<DeleteTopicsRequest>(v, 5, response).responses[0].error_code,
+        21 => body::<DeleteRecordsRequest>(v, 5, response).topics[0].partitions[0].error_code,
+        22 => body::<InitProducerIdRequest>(v, 5, response).error_code,
+        23 => body::<OffsetForLeaderEpochRequest>(v, 5, response).topics[0].partitions[0].error_code,
+        17 | 30 | 31 | 36 | 38..=41 | 48..=51 => registry_security::error_code(key, v, 5, response),
+        24..=28 | 65 | 66 => registry_transactions::error_code(key, v, 5, response),
+        29 => body::<DescribeAclsRequest>(v, 5, response).error_code,
+        32 => body::<DescribeConfigsRequest>(v, 5, response).results[0].error_code,
+        33 => body::<AlterConfigsRequest>(v, 5, response).responses[0].error_code,
+        34 => body::<AlterReplicaLogDirsRequest>(v, 5, response).results[0].partitions[0].error_code,
+        35 => body::<DescribeLogDirsRequest>(v, 5, response).results[0].error.code(),
+        37 => body::<CreatePartitionsRequest>(v, 5, response).results[0].error_code,
+        42 => body::<DeleteGroups>(v, 5, response).results[0].error.code(),
         43 => {
-            let answer = body::<ElectLeadersRequest>(v, 5, answer);
-            answer.replica_election_results[0].partition_result[0].error_code
+            let response = body::<ElectLeadersRequest>(v, 5, response);
+            response.replica_election_results[0].partition_result[0].error_code
         }
-        44 => body::<IncrementalAlterConfigsRequest>(v, 5, answer).responses[0].error_code,
-        45 => body::<AlterPartitionReassignmentsRequest>(v, 5, answer).responses[0].partitions[0].error_code,
-        46 => body::<ListPartitionReassignmentsRequest>(v, 5, answer).error_code,
-        47 => body::<OffsetDeleteRequest>(v, 5, answer).error_code,
-        57 => body::<UpdateFeaturesRequest>(v, 5, answer).error_code,
-        60 => body::<DescribeClusterRequest>(v, 5, answer).error_code,
-        61 => body::<DescribeProducersRequest>(v, 5, answer).topics[0].partitions[0].error_code,
-        64 => body::<UnregisterBrokerRequest>(v, 5, answer).error_code,
-        68 => body::<ConsumerGroupHeartbeatRequest>(v, 5, answer).error_code,
-        69 => body::<ConsumerGroupDescribeRequest>(v, 5, answer).groups[0].error_code,
-        74 => body::<ListConfigResourcesRequest>(v, 5, answer).error_code,
-        75 => body::<DescribeTopicPartitionsRequest>(v, 5, answer).topics[0].error_code,
-        76..=92 => registry_share::error(key, v, 5, answer).code(),
+        44 => body::<IncrementalAlterConfigsRequest>(v, 5, response).responses[0].error_code,
+        45 => {
+            body::<AlterPartitionReassignmentsRequest>(v, 5, response).responses[0].partitions[0].error_code
+        }
+        46 => body::<ListPartitionReassignmentsRequest>(v, 5, response).error_code,
+        47 => body::<OffsetDeleteRequest>(v, 5, response).error_code,
+        57 => body::<UpdateFeaturesRequest>(v, 5, response).error_code,
+        60 => body::<DescribeClusterRequest>(v, 5, response).error_code,
+        61 => body::<DescribeProducersRequest>(v, 5, response).topics[0].partitions[0].error_code,
+        64 => body::<UnregisterBrokerRequest>(v, 5, response).error_code,
+        68 => body::<ConsumerGroupHeartbeatRequest>(v, 5, response).error_code,
+        69 => body::<ConsumerGroupDescribeRequest>(v, 5, response).groups[0].error_code,
+        74 => body::<ListConfigResourcesRequest>(v, 5, response).error_code,
+        75 => body::<DescribeTopicPartitionsRequest>(v, 5, response).topics[0].error_code,
+        76..=92 => registry_share::error(key, v, 5, response).code(),
         other => panic!("no reader for api {other}"),
     }
 }
 
-fn check(key: i16, v: i16, id: i32, answer: Bytes, subject: &Subject) {
+fn check(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
     let name = subject.topic.name.as_str();
     match key {
-        8..=16 | 42 | 47 | 68 | 69 => check_groups(key, v, id, answer, subject),
+        8..=16 | 42 | 47 | 68 | 69 => check_groups(key, v, id, response, subject),
         76..=92 => assert_eq!(
-            registry_share::error(key, v, id, answer),
+            registry_share::error(key, v, id, response),
             registry_share::expected(key, true),
             "api {key} v{v}"
         ),
         17 | 30 | 31 | 36 | 38..=41 | 48..=51 => {
-            let code = registry_security::error_code(key, v, id, answer);
+            let code = registry_security::error_code(key, v, id, response);
             assert_eq!(code, registry_security::expected(key), "api {key} v{v}");
         }
         24..=28 | 65 | 66 => {
-            let code = registry_transactions::error_code(key, v, id, answer);
+            let code = registry_transactions::error_code(key, v, id, response);
             assert_eq!(code, registry_transactions::expected(key, true), "api {key} v{v}");
         }
         0 => {
-            let answer = body::<ProduceRequest>(v, id, answer);
-            let topic = &answer.responses[0];
+            let response = body::<ProduceRequest>(v, id, response);
+            let topic = &response.responses[0];
             if v >= 13 {
                 assert_eq!(topic.topic_id, subject.topic.id);
             } else {
@@ -234,23 +236,23 @@ fn check(key: i16, v: i16, id: i32, answer: Bytes, subject: &Subject) {
             assert_eq!((partition.error_code, partition.base_offset), (0, 3), "v{v}");
             assert_eq!(partition.log_start_offset, if v >= 5 { 0 } else { -1 });
         }
-        1 => check_fetch(v, &body::<FetchRequest>(v, id, answer), subject),
+        1 => check_fetch(v, &body::<FetchRequest>(v, id, response), subject),
         2 => {
-            let answer = body::<ListOffsetsRequest>(v, id, answer);
-            assert_eq!(answer.topics[0].name.as_str(), name);
-            let found = &answer.topics[0].partitions[0];
+            let response = body::<ListOffsetsRequest>(v, id, response);
+            assert_eq!(response.topics[0].name.as_str(), name);
+            let found = &response.topics[0].partitions[0];
             assert_eq!((found.error, found.offset), (ErrorCode::None, 0));
             assert!(found.timestamp > 1_600_000_000_000);
             assert_eq!(found.leader_epoch, if v >= 4 { 0 } else { -1 });
         }
-        3 => check_metadata(v, &body::<MetadataRequest>(v, id, answer), subject),
+        3 => check_metadata(v, &body::<MetadataRequest>(v, id, response), subject),
         18 => {
-            let answer = body::<ApiVersions>(v, id, answer);
-            assert_eq!((answer.error.code(), answer.apis.len()), (0, REGISTRY.len()));
+            let response = body::<ApiVersions>(v, id, response);
+            assert_eq!((response.error.code(), response.apis.len()), (0, REGISTRY.len()));
         }
         19 => {
-            let answer = body::<CreateTopicsRequest>(v, id, answer);
-            let made = &answer.topics[0];
+            let response = body::<CreateTopicsRequest>(v, id, response);
+            let made = &response.topics[0];
             assert_eq!((made.name.as_str(), made.error_code), (subject.new_name.as_str(), 0), "{made:?}");
             assert_eq!(made.topic_id.is_nil(), v < 7);
             if v >= 5 {
@@ -261,8 +263,8 @@ fn check(key: i16, v: i16, id: i32, answer: Bytes, subject: &Subject) {
             }
         }
         20 => {
-            let answer = body::<DeleteTopicsRequest>(v, id, answer);
-            let deleted = &answer.responses[0];
+            let response = body::<DeleteTopicsRequest>(v, id, response);
+            let deleted = &response.responses[0];
             assert_eq!(
                 (deleted.name.as_ref().unwrap().as_str(), deleted.error_code),
                 (subject.old_name.as_str(), 0)
@@ -270,42 +272,42 @@ fn check(key: i16, v: i16, id: i32, answer: Bytes, subject: &Subject) {
             assert_eq!(deleted.topic_id.is_nil(), v < 6);
         }
         21 => {
-            let answer = body::<DeleteRecordsRequest>(v, id, answer);
-            let deleted = &answer.topics[0].partitions[0];
+            let response = body::<DeleteRecordsRequest>(v, id, response);
+            let deleted = &response.topics[0].partitions[0];
             assert_eq!((deleted.error_code, deleted.low_watermark), (0, 0));
         }
         22 => {
-            let answer = body::<InitProducerIdRequest>(v, id, answer);
-            assert_eq!((answer.error_code, answer.producer_epoch), (0, 0));
-            assert!(answer.producer_id.0 >= 0);
+            let response = body::<InitProducerIdRequest>(v, id, response);
+            assert_eq!((response.error_code, response.producer_epoch), (0, 0));
+            assert!(response.producer_id.0 >= 0);
         }
         23 => {
-            let answer = body::<OffsetForLeaderEpochRequest>(v, id, answer);
-            let end = &answer.topics[0].partitions[0];
+            let response = body::<OffsetForLeaderEpochRequest>(v, id, response);
+            let end = &response.topics[0].partitions[0];
             assert_eq!((end.error_code, end.leader_epoch, end.end_offset), (0, 0, 3));
         }
         29 => {
-            let answer = body::<DescribeAclsRequest>(v, id, answer);
-            assert_eq!(answer.error_code, 54);
-            assert!(answer.error_message.is_some() && answer.resources.is_empty());
+            let response = body::<DescribeAclsRequest>(v, id, response);
+            assert_eq!(response.error_code, 54);
+            assert!(response.error_message.is_some() && response.resources.is_empty());
         }
-        32 => check_configs(v, &body::<DescribeConfigsRequest>(v, id, answer), subject),
+        32 => check_configs(v, &body::<DescribeConfigsRequest>(v, id, response), subject),
         33 => {
-            let answer = body::<AlterConfigsRequest>(v, id, answer);
-            let altered = &answer.responses[0];
+            let response = body::<AlterConfigsRequest>(v, id, response);
+            let altered = &response.responses[0];
             assert_eq!((altered.error_code, altered.resource_type), (0, 2), "{altered:?}");
             assert_eq!(altered.resource_name.as_str(), name);
         }
         34 => {
-            let answer = body::<AlterReplicaLogDirsRequest>(v, id, answer);
-            let topic = &answer.results[0];
+            let response = body::<AlterReplicaLogDirsRequest>(v, id, response);
+            let topic = &response.results[0];
             assert_eq!(topic.topic_name.as_str(), name);
             assert_eq!(topic.partitions[0].error_code, LOG_DIR_NOT_FOUND);
         }
         35 => {
-            let answer = body::<DescribeLogDirsRequest>(v, id, answer);
-            let directory = &answer.results[0];
-            assert_eq!((answer.error, directory.error), (ErrorCode::None, ErrorCode::None));
+            let response = body::<DescribeLogDirsRequest>(v, id, response);
+            let directory = &response.results[0];
+            assert_eq!((response.error, directory.error), (ErrorCode::None, ErrorCode::None));
             assert!(directory.path.as_str().starts_with('/'));
             let (topic, logs) = &directory.topics[0];
             assert_eq!(topic.as_str(), name);
@@ -313,74 +315,74 @@ fn check(key: i16, v: i16, id: i32, answer: Bytes, subject: &Subject) {
             assert_eq!(directory.total_bytes > 0, v >= 4);
         }
         37 => {
-            let answer = body::<CreatePartitionsRequest>(v, id, answer);
-            assert_eq!((answer.results[0].name.as_str(), answer.results[0].error_code), (name, 0));
+            let response = body::<CreatePartitionsRequest>(v, id, response);
+            assert_eq!((response.results[0].name.as_str(), response.results[0].error_code), (name, 0));
         }
-        43 | 45 | 46 | 64 => check_replicas(key, v, id, answer, name),
+        43 | 45 | 46 | 64 => check_replicas(key, v, id, response, name),
         44 => {
-            let answer = body::<IncrementalAlterConfigsRequest>(v, id, answer);
-            assert_eq!(answer.responses[0].error_code, 0, "{:?}", answer.responses[0]);
+            let response = body::<IncrementalAlterConfigsRequest>(v, id, response);
+            assert_eq!(response.responses[0].error_code, 0, "{:?}", response.responses[0]);
         }
         57 => {
-            let answer = body::<UpdateFeaturesRequest>(v, id, answer);
-            assert_eq!(answer.error_code, INVALID_UPDATE_VERSION);
-            assert!(answer.error_message.is_some_and(|text| text.contains(name)));
+            let response = body::<UpdateFeaturesRequest>(v, id, response);
+            assert_eq!(response.error_code, INVALID_UPDATE_VERSION);
+            assert!(response.error_message.is_some_and(|text| text.contains(name)));
         }
         60 => {
-            let answer = body::<DescribeClusterRequest>(v, id, answer);
-            assert_eq!((answer.error_code, answer.brokers.len()), (0, 1));
-            assert_eq!((answer.brokers[0].broker_id.0, answer.controller_id.0), (0, 0));
-            assert!(answer.brokers[0].port > 0 && !answer.cluster_id.is_empty());
-            assert!(answer.cluster_authorized_operations > 0);
+            let response = body::<DescribeClusterRequest>(v, id, response);
+            assert_eq!((response.error_code, response.brokers.len()), (0, 1));
+            assert_eq!((response.brokers[0].broker_id.0, response.controller_id.0), (0, 0));
+            assert!(response.brokers[0].port > 0 && !response.cluster_id.is_empty());
+            assert!(response.cluster_authorized_operations > 0);
         }
         61 => {
-            let answer = body::<DescribeProducersRequest>(v, id, answer);
-            let producer = &answer.topics[0].partitions[0].active_producers[0];
+            let response = body::<DescribeProducersRequest>(v, id, response);
+            let producer = &response.topics[0].partitions[0].active_producers[0];
             let reported = (producer.producer_id.0, producer.producer_epoch, producer.last_sequence);
             assert_eq!(reported, (4711, 3, 2));
             assert_eq!((producer.coordinator_epoch, producer.current_txn_start_offset), (-1, -1));
         }
         74 => {
-            let answer = body::<ListConfigResourcesRequest>(v, id, answer);
-            let has_topic = answer.config_resources.iter().any(|it| it.resource_name.as_str() == name);
-            assert_eq!((answer.error_code, has_topic), (0, v >= 1));
+            let response = body::<ListConfigResourcesRequest>(v, id, response);
+            let has_topic = response.config_resources.iter().any(|it| it.resource_name.as_str() == name);
+            assert_eq!((response.error_code, has_topic), (0, v >= 1));
         }
         75 => {
-            let answer = body::<DescribeTopicPartitionsRequest>(v, id, answer);
-            let topic = &answer.topics[0];
+            let response = body::<DescribeTopicPartitionsRequest>(v, id, response);
+            let topic = &response.topics[0];
             assert_eq!((topic.error_code, topic.topic_id), (0, subject.topic.id));
             assert_eq!((topic.partitions[0].leader_id.0, topic.partitions[0].isr_nodes.len()), (0, 1));
-            assert!(answer.next_cursor.is_none());
+            assert!(response.next_cursor.is_none());
         }
         other => panic!("no check for the response of api {other}: add one"),
     }
 }
 
-fn check_replicas(key: i16, v: i16, id: i32, answer: Bytes, name: &str) {
+fn check_replicas(key: i16, v: i16, id: i32, response: Bytes, name: &str) {
     match key {
         43 => {
-            let answer = body::<ElectLeadersRequest>(v, id, answer);
-            let topic = &answer.replica_election_results[0];
+            let response = body::<ElectLeadersRequest>(v, id, response);
+            let topic = &response.replica_election_results[0];
             let partition = &topic.partition_result[0];
-            assert_eq!((answer.error_code, topic.topic.as_str()), (0, name));
+            assert_eq!((response.error_code, topic.topic.as_str()), (0, name));
             assert_eq!((partition.partition_id, partition.error_code), (0, ELECTION_NOT_NEEDED));
             assert!(partition.error_message.is_some());
         }
         45 => {
-            let answer = body::<AlterPartitionReassignmentsRequest>(v, id, answer);
-            let topic = &answer.responses[0];
-            assert_eq!((answer.error_code, topic.name.as_str()), (0, name));
+            let response = body::<AlterPartitionReassignmentsRequest>(v, id, response);
+            let topic = &response.responses[0];
+            assert_eq!((response.error_code, topic.name.as_str()), (0, name));
             assert_eq!((topic.partitions[0].partition_index, topic.partitions[0].error_code), (0, 0));
-            assert_eq!(answer.allow_replication_factor_change, v < 1);
+            assert_eq!(response.allow_replication_factor_change, v < 1);
         }
         46 => {
-            let answer = body::<ListPartitionReassignmentsRequest>(v, id, answer);
-            assert_eq!((answer.error_code, answer.topics.len()), (0, 0));
+            let response = body::<ListPartitionReassignmentsRequest>(v, id, response);
+            assert_eq!((response.error_code, response.topics.len()), (0, 0));
         }
         64 => {
-            let answer = body::<UnregisterBrokerRequest>(v, id, answer);
-            assert_eq!(answer.error_code, BROKER_ID_NOT_REGISTERED);
-            assert!(answer.error_message.is_some());
+            let response = body::<UnregisterBrokerRequest>(v, id, response);
+            assert_eq!(response.error_code, BROKER_ID_NOT_REGISTERED);
+            assert!(response.error_message.is_some());
         }
         other => panic!("api {other} is not about replicas"),
     }
@@ -395,90 +397,90 @@ fn check_topic(v: i16, name: &str, id: TopicId, subject: &Subject) {
     }
 }
 
-fn check_groups(key: i16, v: i16, id: i32, answer: Bytes, subject: &Subject) {
+fn check_groups(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
     let name = subject.topic.name.as_str();
     match key {
         8 => {
-            let answer = body::<OffsetCommit>(v, id, answer);
-            check_topic(v, &answer.topics[0].name, answer.topics[0].id, subject);
-            assert_eq!(answer.topics[0].partitions[0].error, ErrorCode::None);
+            let response = body::<OffsetCommit>(v, id, response);
+            check_topic(v, &response.topics[0].name, response.topics[0].id, subject);
+            assert_eq!(response.topics[0].partitions[0].error, ErrorCode::None);
         }
         9 if v < 8 => {
-            let answer = body::<OffsetFetchRequest>(v, id, answer);
-            let partition = &answer.topics[0].partitions[0];
-            assert_eq!((answer.error, &*answer.topics[0].name), (ErrorCode::None, name));
+            let response = body::<OffsetFetchRequest>(v, id, response);
+            let partition = &response.topics[0].partitions[0];
+            assert_eq!((response.error, &*response.topics[0].name), (ErrorCode::None, name));
             assert_eq!((partition.error, partition.offset), (ErrorCode::None, -1));
             assert_eq!(&*partition.metadata, "");
         }
         9 => {
-            let answer = body::<OffsetFetchRequest>(v, id, answer);
-            let group = &answer.groups[0];
+            let response = body::<OffsetFetchRequest>(v, id, response);
+            let group = &response.groups[0];
             assert_eq!((group.error, &*group.group), (ErrorCode::None, name));
             check_topic(v, &group.topics[0].name, group.topics[0].id, subject);
             let partition = &group.topics[0].partitions[0];
             assert_eq!((partition.offset, partition.leader_epoch), (-1, -1));
         }
         10 if v < 4 => {
-            let answer = body::<FindCoordinatorRequest>(v, id, answer);
-            assert_eq!((answer.error_code, answer.node_id.0), (0, 0));
-            assert!(answer.port > 0);
+            let response = body::<FindCoordinatorRequest>(v, id, response);
+            assert_eq!((response.error_code, response.node_id.0), (0, 0));
+            assert!(response.port > 0);
         }
         10 => {
-            let answer = body::<FindCoordinatorRequest>(v, id, answer);
-            let found = &answer.coordinators[0];
+            let response = body::<FindCoordinatorRequest>(v, id, response);
+            let found = &response.coordinators[0];
             assert_eq!((found.error_code, found.node_id.0, found.key.as_str()), (0, 0, name));
             assert!(found.port > 0);
         }
         11 if v < 4 => {
-            let answer = body::<JoinGroupRequest>(v, id, answer);
-            assert_eq!((answer.error_code, answer.generation_id), (0, 1));
-            assert_eq!(answer.protocol_name.as_deref(), Some("range"));
-            assert!(answer.member_id.starts_with("sample-"));
-            assert_eq!((&answer.leader, answer.members.len()), (&answer.member_id, 1));
-            assert_eq!(answer.members[0].metadata.as_ref(), b"m");
+            let response = body::<JoinGroupRequest>(v, id, response);
+            assert_eq!((response.error_code, response.generation_id), (0, 1));
+            assert_eq!(response.protocol_name.as_deref(), Some("range"));
+            assert!(response.member_id.starts_with("sample-"));
+            assert_eq!((&response.leader, response.members.len()), (&response.member_id, 1));
+            assert_eq!(response.members[0].metadata.as_ref(), b"m");
         }
         11 => {
-            let answer = body::<JoinGroupRequest>(v, id, answer);
-            assert_eq!((answer.error_code, answer.generation_id), (MEMBER_ID_REQUIRED, -1));
-            assert!(answer.member_id.starts_with("sample-"));
-            assert_eq!(answer.protocol_name.as_deref(), if v < 7 { Some("") } else { None });
+            let response = body::<JoinGroupRequest>(v, id, response);
+            assert_eq!((response.error_code, response.generation_id), (MEMBER_ID_REQUIRED, -1));
+            assert!(response.member_id.starts_with("sample-"));
+            assert_eq!(response.protocol_name.as_deref(), if v < 7 { Some("") } else { None });
         }
-        12 => assert_eq!(body::<HeartbeatRequest>(v, id, answer).error_code, UNKNOWN_MEMBER_ID),
+        12 => assert_eq!(body::<HeartbeatRequest>(v, id, response).error_code, UNKNOWN_MEMBER_ID),
         13 => {
-            let answer = body::<LeaveGroupRequest>(v, id, answer);
-            let error = if v < 3 { answer.error_code } else { answer.members[0].error_code };
-            assert_eq!((error, answer.error_code == 0), (UNKNOWN_MEMBER_ID, v >= 3));
+            let response = body::<LeaveGroupRequest>(v, id, response);
+            let error = if v < 3 { response.error_code } else { response.members[0].error_code };
+            assert_eq!((error, response.error_code == 0), (UNKNOWN_MEMBER_ID, v >= 3));
         }
-        14 => assert_eq!(body::<SyncGroupRequest>(v, id, answer).error_code, UNKNOWN_MEMBER_ID),
+        14 => assert_eq!(body::<SyncGroupRequest>(v, id, response).error_code, UNKNOWN_MEMBER_ID),
         15 => {
-            let answer = body::<DescribeGroupsRequest>(v, id, answer);
-            let group = &answer.groups[0];
+            let response = body::<DescribeGroupsRequest>(v, id, response);
+            let group = &response.groups[0];
             assert_eq!((group.group_id.as_str(), group.group_state.as_str()), (name, "Dead"));
             assert_eq!(group.error_code, if v < 6 { 0 } else { GROUP_ID_NOT_FOUND });
             assert_eq!(group.error_message.is_some(), v >= 6);
             assert_eq!(group.authorized_operations > 0, (3..6).contains(&v));
         }
-        16 => assert_eq!(body::<ListGroupsRequest>(v, id, answer).error_code, 0),
+        16 => assert_eq!(body::<ListGroupsRequest>(v, id, response).error_code, 0),
         42 => {
-            let answer = body::<DeleteGroups>(v, id, answer);
-            assert_eq!(answer.results[0].message.is_some(), v >= 3);
+            let response = body::<DeleteGroups>(v, id, response);
+            assert_eq!(response.results[0].message.is_some(), v >= 3);
             assert_eq!(
-                (&*answer.results[0].group, answer.results[0].error.code()),
+                (&*response.results[0].group, response.results[0].error.code()),
                 (name, GROUP_ID_NOT_FOUND)
             );
         }
-        47 => assert_eq!(body::<OffsetDeleteRequest>(v, id, answer).error_code, GROUP_ID_NOT_FOUND),
+        47 => assert_eq!(body::<OffsetDeleteRequest>(v, id, response).error_code, GROUP_ID_NOT_FOUND),
         68 => {
-            let answer = body::<ConsumerGroupHeartbeatRequest>(v, id, answer);
-            assert_eq!(answer.error_code, 0, "{answer:?}");
-            assert!(answer.member_epoch > 0 && answer.heartbeat_interval_ms > 0);
-            let member = answer.member_id.unwrap();
+            let response = body::<ConsumerGroupHeartbeatRequest>(v, id, response);
+            assert_eq!(response.error_code, 0, "{response:?}");
+            assert!(response.member_epoch > 0 && response.heartbeat_interval_ms > 0);
+            let member = response.member_id.unwrap();
             assert_eq!(member.as_str() == "named-by-itself", v >= 1);
             assert!(member.len() >= 15);
         }
         69 => {
-            let answer = body::<ConsumerGroupDescribeRequest>(v, id, answer);
-            let group = &answer.groups[0];
+            let response = body::<ConsumerGroupDescribeRequest>(v, id, response);
+            let group = &response.groups[0];
             assert_eq!((group.group_id.as_str(), group.error_code), (name, GROUP_ID_NOT_FOUND));
             assert!(group.error_message.is_some());
         }
@@ -486,44 +488,44 @@ fn check_groups(key: i16, v: i16, id: i32, answer: Bytes, subject: &Subject) {
     }
 }
 
-fn check_fetch(v: i16, answer: &<FetchRequest as Request>::Response, subject: &Subject) {
-    let topic = &answer.responses[0];
+fn check_fetch(v: i16, response: &<FetchRequest as Request>::Response, subject: &Subject) {
+    let topic = &response.responses[0];
     if v >= 13 {
         assert_eq!(topic.topic_id, subject.topic.id);
     } else {
         assert_eq!(topic.topic.as_str(), subject.topic.name);
     }
     let partition = &topic.partitions[0];
-    assert_eq!((answer.error_code, partition.error_code), (0, 0));
+    assert_eq!((response.error_code, partition.error_code), (0, 0));
     assert_eq!((partition.high_watermark, partition.last_stable_offset), (3, 3));
     assert_eq!(partition.log_start_offset, if v >= 5 { 0 } else { -1 });
     assert_eq!(values_of(partition.records.as_ref()), ["a", "b", "c"]);
 }
 
-fn check_metadata(v: i16, answer: &<MetadataRequest as Request>::Response, subject: &Subject) {
-    assert_eq!((answer.brokers.len(), answer.brokers[0].node_id.0), (1, 0));
-    assert!(answer.brokers[0].port > 0);
-    assert_eq!(answer.cluster_id.is_some(), v >= 2);
-    let topic = &answer.topics[0];
+fn check_metadata(v: i16, response: &<MetadataRequest as Request>::Response, subject: &Subject) {
+    assert_eq!((response.brokers.len(), response.brokers[0].node_id.0), (1, 0));
+    assert!(response.brokers[0].port > 0);
+    assert_eq!(response.cluster_id.is_some(), v >= 2);
+    let topic = &response.topics[0];
     assert_eq!((topic.name.as_ref().unwrap().as_str(), topic.error_code), (subject.topic.name.as_str(), 0));
     assert_eq!(topic.topic_id == subject.topic.id, v >= 10);
     assert_eq!(topic.topic_authorized_operations > 0, v >= 8);
-    assert_eq!(answer.cluster_authorized_operations > 0, (8..=10).contains(&v));
+    assert_eq!(response.cluster_authorized_operations > 0, (8..=10).contains(&v));
     let partition = &topic.partitions[0];
     assert_eq!((partition.error_code, partition.leader_id.0), (0, 0));
     assert_eq!(partition.leader_epoch, if v >= 7 { 0 } else { -1 });
     assert_eq!((partition.replica_nodes.len(), partition.isr_nodes.len()), (1, 1));
 }
 
-fn check_configs(v: i16, answer: &<DescribeConfigsRequest as Request>::Response, subject: &Subject) {
-    let topic = &answer.results[0];
+fn check_configs(v: i16, response: &<DescribeConfigsRequest as Request>::Response, subject: &Subject) {
+    let topic = &response.results[0];
     assert_eq!((topic.error_code, topic.resource_name.as_str()), (0, subject.topic.name.as_str()));
     let segment = topic.configs.iter().find(|it| it.name.as_str() == "segment.bytes").unwrap();
     assert_eq!(segment.value.as_deref(), Some("1073741824"));
     assert_eq!(segment.config_type, if v >= 3 { 3 } else { 0 });
     assert_eq!(segment.documentation.as_ref().is_some_and(|words| words.len() > 10), v >= 3);
     assert!(!segment.synonyms.is_empty());
-    let broker = &answer.results[1];
+    let broker = &response.results[1];
     assert_eq!((broker.error_code, broker.configs.len()), (0, 1));
     assert_eq!(broker.configs[0].name.as_str(), "num.partitions");
 }

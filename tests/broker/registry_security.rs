@@ -16,23 +16,23 @@ const DELEGATION_TOKEN_REQUEST_NOT_ALLOWED: i16 = 64;
 const RESOURCE_NOT_FOUND: i16 = 91;
 
 /// The first error code of a response.
-pub fn error_code(key: i16, v: i16, id: i32, answer: Bytes) -> i16 {
+pub fn error_code(key: i16, v: i16, id: i32, response: Bytes) -> i16 {
     match key {
-        17 => body::<SaslHandshakeRequest>(v, id, answer).error_code,
-        30 => body::<CreateAclsRequest>(v, id, answer).results[0].error_code,
-        31 => body::<DeleteAclsRequest>(v, id, answer).filter_results[0].error_code,
-        36 => body::<SaslAuthenticateRequest>(v, id, answer).error_code,
-        38 => body::<CreateDelegationTokenRequest>(v, id, answer).error_code,
-        39 => body::<RenewDelegationTokenRequest>(v, id, answer).error_code,
-        40 => body::<ExpireDelegationTokenRequest>(v, id, answer).error_code,
-        41 => body::<DescribeDelegationTokenRequest>(v, id, answer).error_code,
-        48 => body::<DescribeClientQuotasRequest>(v, id, answer).error_code,
-        49 => body::<AlterClientQuotasRequest>(v, id, answer).entries[0].error_code,
+        17 => body::<SaslHandshakeRequest>(v, id, response).error_code,
+        30 => body::<CreateAclsRequest>(v, id, response).results[0].error_code,
+        31 => body::<DeleteAclsRequest>(v, id, response).filter_results[0].error_code,
+        36 => body::<SaslAuthenticateRequest>(v, id, response).error_code,
+        38 => body::<CreateDelegationTokenRequest>(v, id, response).error_code,
+        39 => body::<RenewDelegationTokenRequest>(v, id, response).error_code,
+        40 => body::<ExpireDelegationTokenRequest>(v, id, response).error_code,
+        41 => body::<DescribeDelegationTokenRequest>(v, id, response).error_code,
+        48 => body::<DescribeClientQuotasRequest>(v, id, response).error_code,
+        49 => body::<AlterClientQuotasRequest>(v, id, response).entries[0].error_code,
         50 => {
-            let answer = body::<DescribeUserScramCredentialsRequest>(v, id, answer);
-            answer.results.first().map_or(answer.error_code, |result| result.error_code)
+            let response = body::<DescribeUserScramCredentialsRequest>(v, id, response);
+            response.results.first().map_or(response.error_code, |result| result.error_code)
         }
-        _ => body::<AlterUserScramCredentialsRequest>(v, id, answer).results[0].error_code,
+        _ => body::<AlterUserScramCredentialsRequest>(v, id, response).results[0].error_code,
     }
 }
 

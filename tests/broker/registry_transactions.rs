@@ -14,23 +14,23 @@ const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
 const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
 
 /// The first error code of a response.
-pub fn error_code(key: i16, v: i16, id: i32, answer: Bytes) -> i16 {
+pub fn error_code(key: i16, v: i16, id: i32, response: Bytes) -> i16 {
     match key {
         24 if v < 4 => {
-            let answer = body::<AddPartitionsToTxnRequest>(v, id, answer);
-            answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+            let response = body::<AddPartitionsToTxnRequest>(v, id, response);
+            response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
         }
         24 => {
-            let answer = body::<AddPartitionsToTxnRequest>(v, id, answer);
-            answer.results_by_transaction[0].topic_results[0].results_by_partition[0].partition_error_code
+            let response = body::<AddPartitionsToTxnRequest>(v, id, response);
+            response.results_by_transaction[0].topic_results[0].results_by_partition[0].partition_error_code
         }
-        25 => body::<AddOffsetsToTxnRequest>(v, id, answer).error_code,
-        26 => body::<EndTxnRequest>(v, id, answer).error_code,
-        27 => body::<WriteTxnMarkers>(v, id, answer).markers[0].1[0].1[0].error.code(),
-        28 if v >= 6 => body::<TxnOffsetCommit>(v, id, answer).topics[0].partitions[0].error.code(),
-        28 => body::<TxnOffsetCommitRequest>(v, id, answer).topics[0].partitions[0].error_code,
-        65 => body::<DescribeTransactionsRequest>(v, id, answer).transaction_states[0].error_code,
-        _ => body::<ListTransactionsRequest>(v, id, answer).error_code,
+        25 => body::<AddOffsetsToTxnRequest>(v, id, response).error_code,
+        26 => body::<EndTxnRequest>(v, id, response).error_code,
+        27 => body::<WriteTxnMarkers>(v, id, response).markers[0].1[0].1[0].error.code(),
+        28 if v >= 6 => body::<TxnOffsetCommit>(v, id, response).topics[0].partitions[0].error.code(),
+        28 => body::<TxnOffsetCommitRequest>(v, id, response).topics[0].partitions[0].error_code,
+        65 => body::<DescribeTransactionsRequest>(v, id, response).transaction_states[0].error_code,
+        _ => body::<ListTransactionsRequest>(v, id, response).error_code,
     }
 }
 

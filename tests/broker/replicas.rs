@@ -197,8 +197,8 @@ pub async fn reassign(peer: &mut BrokerConn, topic: &str, target: Option<&[i32]>
 
 async fn moving(peer: &mut BrokerConn) -> Vec<OngoingPartitionReassignment> {
     let request = ListPartitionReassignmentsRequest::default().with_topics(None);
-    let answer = peer.call_at(&request, 0).await.unwrap();
-    answer.topics.into_iter().flat_map(|topic| topic.partitions).collect()
+    let response = peer.call_at(&request, 0).await.unwrap();
+    response.topics.into_iter().flat_map(|topic| topic.partitions).collect()
 }
 
 /// The error codes of an election for one partition, or of an election for all partitions.
@@ -209,9 +209,9 @@ async fn elect(peer: &mut BrokerConn, kind: i8, topic: Option<&str>) -> Vec<i16>
         .with_election_type(kind)
         .with_topic_partitions(topics)
         .with_timeout_ms(LONG_MS);
-    let answer = peer.call_at(&request, 2).await.unwrap();
-    assert_eq!(answer.error_code, 0);
-    let results = answer.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
+    let response = peer.call_at(&request, 2).await.unwrap();
+    assert_eq!(response.error_code, 0);
+    let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
     results.map(|result| result.error_code).collect()
 }
 
@@ -224,8 +224,8 @@ pub async fn in_sync(peer: &mut BrokerConn, topic: &str, count: usize) {
 async fn has_log(peer: &mut BrokerConn, topic: &str) -> bool {
     let asked = DescribableLogDirTopic::default().with_topic(named(topic)).with_partitions(vec![0]);
     let request = DescribeLogDirsRequest::default().with_topics(Some(vec![asked]));
-    let answer = peer.call_at(&request, 4).await.unwrap();
-    answer.results.iter().any(|directory| !directory.topics.is_empty())
+    let response = peer.call_at(&request, 4).await.unwrap();
+    response.results.iter().any(|directory| !directory.topics.is_empty())
 }
 
 #[tokio::test]
@@ -319,8 +319,8 @@ async fn replication_factor_changes_only_if_the_request_allows_it() {
         .with_topics(vec![topic])
         .with_allow_replication_factor_change(false)
         .with_timeout_ms(LONG_MS);
-    let answer = peer.call_at(&request, 1).await.unwrap();
-    assert_eq!(answer.responses[0].partitions[0].error_code, INVALID_REPLICATION_FACTOR);
+    let response = peer.call_at(&request, 1).await.unwrap();
+    assert_eq!(response.responses[0].partitions[0].error_code, INVALID_REPLICATION_FACTOR);
     trio.stop().await;
 }
 
@@ -384,8 +384,8 @@ async fn stopped_broker_is_listed_as_fenced_until_unregistered() {
     let describe = DescribeClusterRequest::default().with_endpoint_type(1);
     let fenced = eventually("the broker is fenced", async || {
         let all = describe.clone().with_include_fenced_brokers(true);
-        let answer = peer.call_at(&all, 2).await.unwrap();
-        answer.brokers.into_iter().find(|broker| broker.is_fenced)
+        let response = peer.call_at(&all, 2).await.unwrap();
+        response.brokers.into_iter().find(|broker| broker.is_fenced)
     })
     .await;
     assert_eq!((fenced.broker_id.0, format!("{}:{}", fenced.host, fenced.port)), (2, address));

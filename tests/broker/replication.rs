@@ -217,9 +217,9 @@ async fn deleted_records_are_also_deleted_on_the_follower() {
 }
 
 /// The response to a follower's fetch: partition, high watermark and values.
-fn fetched(answer: &FetchResponse) -> Vec<(i32, i64, Vec<String>)> {
-    assert_eq!(answer.error_code, 0, "{answer:?}");
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+fn fetched(response: &FetchResponse) -> Vec<(i32, i64, Vec<String>)> {
+    assert_eq!(response.error_code, 0, "{response:?}");
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let fetched = partitions.map(|it| {
         assert_eq!(it.error_code, 0, "{it:?}");
         (it.partition_index, it.high_watermark, values_of(it.records.as_ref()))
@@ -250,9 +250,9 @@ async fn follower_session_repeats_new_records_until_the_follower_confirms_them()
         request.with_session_id(session).with_session_epoch(epoch).with_max_wait_ms(wait)
     };
     let all = (0..3).map(|index| fetch_partition(index, 0)).collect();
-    let answer = peer.call_at(&ask(all, 0, 0, 0), 15).await.unwrap();
-    assert_eq!(fetched(&answer), [(0, 0, vec![]), (1, 0, vec![]), (2, 0, vec![])]);
-    let session = answer.session_id;
+    let response = peer.call_at(&ask(all, 0, 0, 0), 15).await.unwrap();
+    assert_eq!(fetched(&response), [(0, 0, vec![]), (1, 0, vec![]), (2, 0, vec![])]);
+    let session = response.session_id;
     let partitions = two.first.node().broker().cx.partitions.topic(&topic).unwrap();
     let epoch = || partitions.partition(2).unwrap().log().latest_epoch().unwrap().get();
     let mut next = 0;
@@ -263,16 +263,24 @@ async fn follower_session_repeats_new_records_until_the_follower_confirms_them()
     for (number, value) in ["a", "b"].into_iter().enumerate() {
         let offset = i64::try_from(number).unwrap();
         let waiting = ask(vec![], LONG_MS);
-        let (answer, _) = tokio::join!(peer.call_at(&waiting, 15), async {
+        let (response, _) = tokio::join!(peer.call_at(&waiting, 15), async {
             try_produce(&mut producer, &topic, 2, value).await.unwrap()
         });
         let expected = vec![(2, offset + 1, vec![value.to_owned()])];
-        assert_eq!(fetched(&answer.unwrap()), expected, "only the partition with new data, without waiting");
-        let answer = peer.call_at(&ask(vec![], LONG_MS), 15).await.unwrap();
-        assert_eq!(fetched(&answer), expected, "repeated, because the follower has not confirmed the record");
+        assert_eq!(
+            fetched(&response.unwrap()),
+            expected,
+            "only the partition with new data, without waiting"
+        );
+        let response = peer.call_at(&ask(vec![], LONG_MS), 15).await.unwrap();
+        assert_eq!(
+            fetched(&response),
+            expected,
+            "repeated, because the follower has not confirmed the record"
+        );
         let confirmed = fetch_partition(2, offset + 1).with_last_fetched_epoch(epoch());
-        let answer = peer.call_at(&ask(vec![confirmed], 0), 15).await.unwrap();
-        assert_eq!(fetched(&answer), [(2, offset + 1, vec![])], "a changed fetch offset gets a response");
+        let response = peer.call_at(&ask(vec![confirmed], 0), 15).await.unwrap();
+        assert_eq!(fetched(&response), [(2, offset + 1, vec![])], "a changed fetch offset gets a response");
         assert_eq!(fetched(&peer.call_at(&ask(vec![], 0), 15).await.unwrap()), []);
     }
     two.start_second().await;

@@ -84,8 +84,8 @@ async fn produce_after_pipelined_topic_creation_succeeds() {
     let produce = produce_request(&name, 0, -1, Some(batch(&["first"])));
     let (created, produced) = both((&create_topic(&name), 7), (&produce, 12)).await;
     assert_eq!(created.topics[0].error_code, 0);
-    let answer = &produced.responses[0].partition_responses[0];
-    assert_eq!((answer.error_code, answer.base_offset), (0, 0));
+    let response = &produced.responses[0].partition_responses[0];
+    assert_eq!((response.error_code, response.base_offset), (0, 0));
 }
 
 #[tokio::test]

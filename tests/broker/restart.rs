@@ -29,11 +29,11 @@ async fn partition_with_lost_log_continues_after_its_old_offsets_and_reports_it(
     std::fs::remove_dir_all(data.path().join(format!("{}-0", lost.name))).unwrap();
     let broker = OwnBroker::start(data.path(), &[]).await;
     let mut peer = connect(&broker.address).await;
-    let answer = eventually("the partition is served again", async || {
-        let answer = produce(&mut peer, &lost.name, 0, batch(&["d"])).await;
-        (answer.error_code == 0).then_some(answer)
+    let response = eventually("the partition is served again", async || {
+        let response = produce(&mut peer, &lost.name, 0, batch(&["d"])).await;
+        (response.error_code == 0).then_some(response)
     });
-    assert_eq!(answer.await.base_offset, 3, "no offset is used twice");
+    assert_eq!(response.await.base_offset, 3, "no offset is used twice");
     let problems = broker.node().broker().reports.problems();
     let found = problems.iter().find(|problem| problem.kind == ProblemKind::LostRecords);
     assert_eq!(found.map(|problem| problem.count), Some(3), "{problems:?}");
@@ -162,8 +162,8 @@ async fn log_in_recovery_does_not_delay_other_partitions_of_a_request() {
     .await;
     let both = fetch_request(&topic.name, vec![fetch_partition(0, 0), fetch_partition(1, 0)]);
     let both = both.with_max_wait_ms(500);
-    let answer = peer.call_at(&both, 12).await.unwrap();
-    let partitions = answer.responses[0].partitions.iter();
+    let response = peer.call_at(&both, 12).await.unwrap();
+    let partitions = response.responses[0].partitions.iter();
     let found: Vec<_> = partitions.map(|it| (it.error_code, values_of(it.records.as_ref()))).collect();
     assert_eq!(found, [(NOT_LEADER_OR_FOLLOWER, vec![]), (0, vec!["v".to_owned()])]);
     assert_eq!(list_offset(&mut peer, &topic.name, 0, -1).await.0, LEADER_NOT_AVAILABLE);

@@ -132,8 +132,8 @@ impl SecureBroker {
             .with_operation(operation)
             .with_permission_type(3);
         let request = CreateAclsRequest::default().with_creations(vec![creation]);
-        let answer = self.admin().await.call(&request).await.unwrap();
-        assert_eq!(answer.results[0].error_code, 0, "{answer:?}");
+        let response = self.admin().await.call(&request).await.unwrap();
+        assert_eq!(response.results[0].error_code, 0, "{response:?}");
     }
 }
 
@@ -212,12 +212,12 @@ async fn tokens_have_no_header_after_handshake_v0() {
         let frame = encode_frame(&handshake, 0, 1, "tests").unwrap();
         let accepted = body::<SaslHandshakeRequest>(0, 1, wire::exchange(&mut socket, &frame).await.answer());
         assert_eq!(accepted.error_code, 0);
-        let answer = wire::exchange(&mut socket, &wire::framed(token.as_bytes())).await;
+        let response = wire::exchange(&mut socket, &wire::framed(token.as_bytes())).await;
         if !is_right {
-            assert_eq!(answer, wire::Outcome::Closed);
+            assert_eq!(response, wire::Outcome::Closed);
             continue;
         }
-        assert!(answer.answer().is_empty());
+        assert!(response.answer().is_empty());
         let frame = encode_frame(&MetadataRequest::default(), 9, 2, "tests").unwrap();
         let metadata = body::<MetadataRequest>(9, 2, wire::exchange(&mut socket, &frame).await.answer());
         assert_eq!(metadata.brokers.len(), 1);
@@ -299,9 +299,9 @@ async fn client_gets_its_part_of_a_request_and_an_error_for_the_others() {
         (Some(named_topics.to_vec()), vec![(&own, 0), (&other, TOPIC_AUTHORIZATION_FAILED)]),
         (None, vec![(&own, 0)]),
     ] {
-        let answer = bob.call(&MetadataRequest::default().with_topics(asked)).await.unwrap();
+        let response = bob.call(&MetadataRequest::default().with_topics(asked)).await.unwrap();
         let topics =
-            answer.topics.iter().map(|topic| (topic.name.as_ref().unwrap().to_string(), topic.error_code));
+            response.topics.iter().map(|topic| (topic.name.as_ref().unwrap().to_string(), topic.error_code));
         let expected: Vec<_> = expected.into_iter().map(|(name, code)| (name.clone(), code)).collect();
         assert_eq!(topics.collect::<Vec<_>>(), expected);
     }
@@ -310,8 +310,8 @@ async fn client_gets_its_part_of_a_request_and_an_error_for_the_others() {
     let mut commit = commit_request(&group, &own, &[(0, 1)]);
     commit.topics.extend(commit_request(&group, &other, &[(0, 1)]).topics);
     for (peer, codes) in [(&mut admin, [0, 0]), (&mut bob, [0, TOPIC_AUTHORIZATION_FAILED])] {
-        let answer = peer.call_at(&commit, 9).await.unwrap();
-        let answered: Vec<_> = answer.topics.iter().map(|topic| topic.partitions[0].error_code).collect();
+        let response = peer.call_at(&commit, 9).await.unwrap();
+        let answered: Vec<_> = response.topics.iter().map(|topic| topic.partitions[0].error_code).collect();
         assert_eq!(answered, codes);
     }
     let all = OffsetFetchRequestGroup::default().with_group_id(group).with_topics(None);
@@ -352,8 +352,8 @@ async fn mechanism_that_is_not_enabled_closes_the_connection_after_the_response(
     let mut socket = wire::open(&secured.address("SASL_PLAINTEXT")).await;
     let handshake = SaslHandshakeRequest::default().with_mechanism(text("GSSAPI"));
     let frame = encode_frame(&handshake, 1, 1, "tests").unwrap();
-    let answer = body::<SaslHandshakeRequest>(1, 1, wire::exchange(&mut socket, &frame).await.answer());
-    assert_eq!((answer.error_code, answer.mechanisms.len()), (UNSUPPORTED_SASL_MECHANISM, 3));
+    let response = body::<SaslHandshakeRequest>(1, 1, wire::exchange(&mut socket, &frame).await.answer());
+    assert_eq!((response.error_code, response.mechanisms.len()), (UNSUPPORTED_SASL_MECHANISM, 3));
     assert_eq!(wire::receive(&mut socket).await, wire::Outcome::Closed);
     secured.broker.stop().await;
 }
@@ -371,8 +371,8 @@ async fn silent_client_is_disconnected_before_its_login() {
 async fn login_without_a_mechanism_closes_the_connection() {
     let secured = SecureBroker::start(&[]).await;
     let mut peer = secured.connect("SASL_PLAINTEXT", None).await.unwrap();
-    let answer = peer.call(&SaslAuthenticateRequest::default()).await.unwrap();
-    assert_eq!(answer.error_code, ILLEGAL_SASL_STATE);
+    let response = peer.call(&SaslAuthenticateRequest::default()).await.unwrap();
+    assert_eq!(response.error_code, ILLEGAL_SASL_STATE);
     assert!(peer.call(&ApiVersionsRequest::default()).await.is_err());
     secured.broker.stop().await;
 }
@@ -434,9 +434,9 @@ async fn subscribed_pattern_matches_only_topics_that_the_member_may_describe() {
         .with_subscribed_topic_regex(Some(text("pattern.*")))
         .with_topic_partitions(Some(Vec::new()));
     let assigned = eventually("the member has an assignment", async || {
-        let answer = bob.call_at(&join, 1).await.unwrap();
-        assert_eq!(answer.error_code, 0, "{answer:?}");
-        answer.assignment.map(|assignment| assignment.topic_partitions).filter(|topics| !topics.is_empty())
+        let response = bob.call_at(&join, 1).await.unwrap();
+        assert_eq!(response.error_code, 0, "{response:?}");
+        response.assignment.map(|assignment| assignment.topic_partitions).filter(|topics| !topics.is_empty())
     });
     assert_eq!(assigned.await.iter().map(|topic| topic.topic_id).collect::<Vec<_>>(), [visible.id]);
     secured.broker.stop().await;
@@ -483,10 +483,10 @@ async fn every_api_refuses_client_without_rights_at_every_version() {
         }
         for version in endpoint.min..=endpoint.max {
             let frame = sample::frame(endpoint.key, version, 5, &subject);
-            let wire::Outcome::Answered(answer) = wire::exchange(&mut socket, &frame).await else {
+            let wire::Outcome::Answered(response) = wire::exchange(&mut socket, &frame).await else {
                 panic!("{} v{version}: the connection was closed", endpoint.name);
             };
-            let code = refusal(endpoint.key, version, answer);
+            let code = refusal(endpoint.key, version, response);
             assert!(
                 code.is_none_or(|code| REFUSED.contains(&code)),
                 "{} v{version}: {code:?}",
@@ -498,25 +498,25 @@ async fn every_api_refuses_client_without_rights_at_every_version() {
 }
 
 /// The error code of a refused request; `None` for lists that are empty instead.
-fn refusal(key: i16, v: i16, answer: Bytes) -> Option<i16> {
+fn refusal(key: i16, v: i16, response: Bytes) -> Option<i16> {
     Some(match key {
-        9 if v < 2 => body::<OffsetFetchRequest>(v, 5, answer).topics[0].partitions[0].error.code(),
-        9 if v < 8 => body::<OffsetFetchRequest>(v, 5, answer).error.code(),
-        9 => body::<OffsetFetchRequest>(v, 5, answer).groups[0].error.code(),
-        13 => body::<LeaveGroupRequest>(v, 5, answer).error_code,
+        9 if v < 2 => body::<OffsetFetchRequest>(v, 5, response).topics[0].partitions[0].error.code(),
+        9 if v < 8 => body::<OffsetFetchRequest>(v, 5, response).error.code(),
+        9 => body::<OffsetFetchRequest>(v, 5, response).groups[0].error.code(),
+        13 => body::<LeaveGroupRequest>(v, 5, response).error_code,
         16 | 66 => {
-            assert_eq!(error_code(key, v, answer), 0);
+            assert_eq!(error_code(key, v, response), 0);
             return None;
         }
-        24 if v >= 4 => body::<AddPartitionsToTxnRequest>(v, 5, answer).error_code,
+        24 if v >= 4 => body::<AddPartitionsToTxnRequest>(v, 5, response).error_code,
         35 => {
-            let answer = body::<DescribeLogDirsRequest>(v, 5, answer);
-            assert!(answer.results.is_empty());
-            return (v >= 3).then_some(answer.error.code());
+            let response = body::<DescribeLogDirsRequest>(v, 5, response);
+            assert!(response.results.is_empty());
+            return (v >= 3).then_some(response.error.code());
         }
-        45 => body::<AlterPartitionReassignmentsRequest>(v, 5, answer).error_code,
-        47 => body::<OffsetDeleteRequest>(v, 5, answer).error_code,
-        _ => error_code(key, v, answer),
+        45 => body::<AlterPartitionReassignmentsRequest>(v, 5, response).error_code,
+        47 => body::<OffsetDeleteRequest>(v, 5, response).error_code,
+        _ => error_code(key, v, response),
     })
 }
 

@@ -65,8 +65,8 @@ async fn fetch_acquires_nothing_before_min_bytes_are_there() {
     let mut member = member(shared(), &name, "m").await;
     let fetch = member.fetch_loaded(|request| (request.min_bytes, request.max_wait_ms) = (2_000, LONG_MS));
     let large = "x".repeat(2_000);
-    let (answer, _) = tokio::join!(fetch, async { produce_values(&mut peer, &name, 0, &[&large]).await });
-    assert_eq!(acquired(&answer), [(0..2, 1)]);
+    let (response, _) = tokio::join!(fetch, async { produce_values(&mut peer, &name, 0, &[&large]).await });
+    assert_eq!(acquired(&response), [(0..2, 1)]);
 }
 
 #[tokio::test]
@@ -143,8 +143,8 @@ async fn member_of_two_partitions(word: &str) -> (BrokerConn, String, ShareMembe
 }
 
 /// The partitions of a response with their acquired offsets.
-fn by_partition(answer: &ShareFetchResponse) -> Vec<(i32, Range<i64>)> {
-    let partitions = answer.topics.iter().flat_map(|(_, partitions)| partitions);
+fn by_partition(response: &ShareFetchResponse) -> Vec<(i32, Range<i64>)> {
+    let partitions = response.topics.iter().flat_map(|(_, partitions)| partitions);
     partitions
         .flat_map(|it| it.acquired.iter().map(|got| (it.index, got.first_offset..got.last_offset + 1)))
         .collect()

@@ -103,8 +103,8 @@ async fn stray_logs_are_deleted_by_topic_id() {
         let mut with_others = request.clone();
         let other = || DeleteTopicState::default().with_topic_id(uuid::Uuid::new_v4());
         with_others.topics.extend(std::iter::repeat_with(other).take(2_000));
-        let answer = peer.call_at(&with_others, 6).await.unwrap();
-        let (first, others) = answer.responses.split_first().unwrap();
+        let response = peer.call_at(&with_others, 6).await.unwrap();
+        let (first, others) = response.responses.split_first().unwrap();
         assert_eq!(first.error_code, 0);
         assert!(others.iter().all(|topic| topic.error_code == ErrorCode::UnknownTopicId.code()));
         problems::until(&mut peer, &[("rollback_accepted", 1)]).await;
@@ -116,8 +116,8 @@ async fn stray_logs_are_deleted_by_topic_id() {
         eventually("the files are deleted", async || !left().any(|name| is_old(&name))).await;
         // The topic's keys are deleted from etcd when all brokers have removed its logs.
         eventually("the topic id is unknown again", async || {
-            let answer = peer.call_at(&request, 6).await.unwrap();
-            answer.responses[0].error_code == ErrorCode::UnknownTopicId.code()
+            let response = peer.call_at(&request, 6).await.unwrap();
+            response.responses[0].error_code == ErrorCode::UnknownTopicId.code()
         })
         .await;
         if name_is_used_again {

@@ -50,8 +50,8 @@ async fn create(
 }
 
 async fn exists(peer: &mut BrokerConn, name: &str) -> bool {
-    let answer = peer.call_at(&MetadataRequest::default().with_topics(None), 12).await.unwrap();
-    answer.topics.iter().any(|topic| topic.name.as_ref().is_some_and(|it| it.as_str() == name))
+    let response = peer.call_at(&MetadataRequest::default().with_topics(None), 12).await.unwrap();
+    response.topics.iter().any(|topic| topic.name.as_ref().is_some_and(|it| it.as_str() == name))
 }
 
 #[tokio::test]
@@ -139,8 +139,8 @@ async fn names_that_differ_only_in_dots_and_underscores_collide() {
     assert_eq!(made.error_code, 0);
     let refused = ["_a.b", ".a.b", "_a_b"].map(|end| (end, INVALID_TOPIC_EXCEPTION));
     for (end, expected) in refused.into_iter().chain(["_a", "_a.bc", "_a.b.", "_a-b"].map(|end| (end, 0))) {
-        let answer = create(&mut peer, vec![wanted(&format!("{stem}{end}"), 1, 1)], false).await.remove(0);
-        assert_eq!(answer.error_code, expected, "{end}");
+        let response = create(&mut peer, vec![wanted(&format!("{stem}{end}"), 1, 1)], false).await.remove(0);
+        assert_eq!(response.error_code, expected, "{end}");
     }
 }
 
@@ -149,10 +149,10 @@ async fn duplicate_name_in_one_request_is_refused_and_others_are_created() {
     let mut peer = peer().await;
     let (twice, once) = (fresh_name("twice"), fresh_name("once"));
     let topics = vec![wanted(&twice, 1, 1), wanted(&once, 1, 1), wanted(&twice, 1, 1)];
-    let answers = create(&mut peer, topics, false).await;
-    for answer in &answers {
-        let expected = if answer.name.as_str() == twice { INVALID_REQUEST } else { 0 };
-        assert_eq!(answer.error_code, expected, "{answer:?}");
+    let responses = create(&mut peer, topics, false).await;
+    for response in &responses {
+        let expected = if response.name.as_str() == twice { INVALID_REQUEST } else { 0 };
+        assert_eq!(response.error_code, expected, "{response:?}");
     }
     assert!(!exists(&mut peer, &twice).await && exists(&mut peer, &once).await);
 }
@@ -190,12 +190,12 @@ async fn topics_are_deleted_by_name_and_by_id() {
         DeleteTopicState::default().with_name(Some(named(&first.name))).with_topic_id(first.id),
         DeleteTopicState::default().with_name(None),
     ];
-    let answer = peer.call_at(&delete(states), 6).await.unwrap();
-    let codes: Vec<_> = answer.responses.iter().map(|it| it.error_code).collect();
+    let response = peer.call_at(&delete(states), 6).await.unwrap();
+    let codes: Vec<_> = response.responses.iter().map(|it| it.error_code).collect();
     let expected = [0, 0, UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, INVALID_REQUEST, INVALID_REQUEST];
     assert_eq!(codes, expected);
-    assert_eq!((answer.responses[0].topic_id, answer.responses[1].topic_id), (first.id, second.id));
-    assert_eq!(answer.responses[1].name.as_ref().unwrap().as_str(), second.name);
+    assert_eq!((response.responses[0].topic_id, response.responses[1].topic_id), (first.id, second.id));
+    assert_eq!(response.responses[1].name.as_ref().unwrap().as_str(), second.name);
     assert!(!exists(&mut peer, &first.name).await && !exists(&mut peer, &second.name).await);
 }
 
@@ -242,8 +242,8 @@ async fn deletion_can_be_disabled() {
     let mut peer = connect(&broker.address).await;
     let topic = topic(&mut peer, "kept").await;
     let request = delete(vec![DeleteTopicState::default().with_name(Some(named(&topic.name)))]);
-    let answer = peer.call_at(&request, 6).await.unwrap();
-    assert_eq!(answer.responses[0].error_code, TOPIC_DELETION_DISABLED);
+    let response = peer.call_at(&request, 6).await.unwrap();
+    assert_eq!(response.responses[0].error_code, TOPIC_DELETION_DISABLED);
     assert!(exists(&mut peer, &topic.name).await);
     broker.stop().await;
 }
@@ -311,9 +311,9 @@ async fn adding_partitions_keeps_existing_records() {
         (ask(&topic.name, 4, None, false), 0),
     ];
     for (request, code) in cases {
-        let answer = peer.call_at(&request, 3).await.unwrap();
-        assert_eq!(answer.results[0].error_code, code, "{request:?} {answer:?}");
-        assert_eq!(answer.results[0].error_message.is_some(), code != 0);
+        let response = peer.call_at(&request, 3).await.unwrap();
+        assert_eq!(response.results[0].error_code, code, "{request:?} {response:?}");
+        assert_eq!(response.results[0].error_message.is_some(), code != 0);
     }
     for partition in 1..4 {
         assert_eq!(produce_values(&mut peer, &topic.name, partition, &["new"]).await, 0);
@@ -331,12 +331,12 @@ async fn duplicate_topics_in_create_partitions_are_refused_and_unchanged() {
         CreatePartitionsTopic::default().with_name(named(name)).with_count(2).with_assignments(None)
     });
     let request = CreatePartitionsRequest::default().with_topics(raise.to_vec()).with_timeout_ms(LONG_MS);
-    let answer = peer.call_at(&request, 3).await.unwrap();
+    let response = peer.call_at(&request, 3).await.unwrap();
     let expected = [INVALID_REQUEST, 0, INVALID_REQUEST];
-    assert_eq!(answer.results.iter().map(|it| it.error_code).collect::<Vec<_>>(), expected);
+    assert_eq!(response.results.iter().map(|it| it.error_code).collect::<Vec<_>>(), expected);
     let states = all.map(|name| DeleteTopicState::default().with_name(Some(named(name))));
-    let answer = peer.call_at(&delete(states.to_vec()), 6).await.unwrap();
-    assert_eq!(answer.responses.iter().map(|it| it.error_code).collect::<Vec<_>>(), expected);
+    let response = peer.call_at(&delete(states.to_vec()), 6).await.unwrap();
+    assert_eq!(response.responses.iter().map(|it| it.error_code).collect::<Vec<_>>(), expected);
     assert!(exists(&mut peer, &twice).await && !exists(&mut peer, &once).await);
     assert_eq!(fetch(&mut peer, &twice, 1, 0).await.error_code, UNKNOWN_TOPIC_OR_PARTITION);
 }

@@ -70,14 +70,14 @@ impl Producer {
     async fn new(id: &str) -> Self {
         let mut peer = peer().await;
         are_served(&mut peer).await;
-        let answer = eventually("a producer id", async || {
-            let answer = init(&mut peer, id, LONG_MS, 5).await;
-            (answer.error_code != CONCURRENT_TRANSACTIONS).then_some(answer)
+        let response = eventually("a producer id", async || {
+            let response = init(&mut peer, id, LONG_MS, 5).await;
+            (response.error_code != CONCURRENT_TRANSACTIONS).then_some(response)
         })
         .await;
-        assert_eq!(answer.error_code, 0);
+        assert_eq!(response.error_code, 0);
         let id = TransactionalId(text(id));
-        Self { peer, id, producer: answer.producer_id, epoch: answer.producer_epoch, sequence: 0 }
+        Self { peer, id, producer: response.producer_id, epoch: response.producer_epoch, sequence: 0 }
     }
 
     /// Adds partitions as clients before KIP-890 do; returns their error codes.
@@ -89,8 +89,8 @@ impl Producer {
             .with_v3_and_below_producer_id(self.producer)
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![topic]);
-        let answer = self.peer.call_at(&request, 3).await.unwrap();
-        let results = &answer.results_by_topic_v3_and_below[0].results_by_partition;
+        let response = self.peer.call_at(&request, 3).await.unwrap();
+        let results = &response.results_by_topic_v3_and_below[0].results_by_partition;
         results.iter().map(|result| result.partition_error_code).collect()
     }
 
@@ -100,8 +100,8 @@ impl Producer {
         let records = build(builder, &[(now_ms(), value)]);
         let request =
             produce_request(topic, 0, -1, Some(records)).with_transactional_id(Some(self.id.clone()));
-        let answer = self.peer.call_at(&request, version).await.unwrap();
-        let code = answer.responses[0].partition_responses[0].error_code;
+        let response = self.peer.call_at(&request, version).await.unwrap();
+        let code = response.responses[0].partition_responses[0].error_code;
         self.sequence += i32::from(code == 0);
         code
     }
@@ -117,17 +117,17 @@ impl Producer {
 
     /// Ends the transaction as clients with KIP-890 do: the next one has another epoch.
     async fn end_and_continue(&mut self, commits: bool) {
-        let answer = self.end(commits, 5).await;
-        assert_eq!(answer.error_code, 0);
-        (self.producer, self.epoch, self.sequence) = (answer.producer_id, answer.producer_epoch, 0);
+        let response = self.end(commits, 5).await;
+        assert_eq!(response.error_code, 0);
+        (self.producer, self.epoch, self.sequence) = (response.producer_id, response.producer_epoch, 0);
     }
 }
 
 /// Last stable offset and number of aborted transactions.
 async fn stable(topic: &str) -> (i64, usize) {
     let request = fetch_request(topic, vec![fetch_partition(0, 0)]).with_isolation_level(1);
-    let answer = peer().await.call_at(&request, 12).await.unwrap().responses.remove(0).partitions.remove(0);
-    (answer.last_stable_offset, answer.aborted_transactions.map_or(0, |aborted| aborted.len()))
+    let response = peer().await.call_at(&request, 12).await.unwrap().responses.remove(0).partitions.remove(0);
+    (response.last_stable_offset, response.aborted_transactions.map_or(0, |aborted| aborted.len()))
 }
 
 #[tokio::test]
@@ -186,16 +186,16 @@ async fn invalid_requests_get_kafkas_errors() {
     for version in 0..=5 {
         assert_eq!(init(&mut peer, "", LONG_MS, version).await.error_code, INVALID_REQUEST);
         for timeout in [0, -1, 900_001] {
-            let answer = init(&mut peer, "timeout", timeout, version).await;
-            assert_eq!((answer.error_code, answer.producer_id.0), (INVALID_TRANSACTION_TIMEOUT, -1));
+            let response = init(&mut peer, "timeout", timeout, version).await;
+            assert_eq!((response.error_code, response.producer_id.0), (INVALID_TRANSACTION_TIMEOUT, -1));
         }
     }
     let topic = topic(&mut peer, "txn").await.name;
     let mut producer = Producer::new(&fresh_name("txn")).await;
     assert_eq!(producer.end(true, 5).await.error_code, INVALID_TXN_STATE, "there is no transaction");
     let records = build(BatchBuilder::new().producer(5, 0, 0).attributes(0x10), &[(now_ms(), "x")]);
-    let answer = peer.call_at(&produce_request(&topic, 0, -1, Some(records)), 12).await.unwrap();
-    let code = answer.responses[0].partition_responses[0].error_code;
+    let response = peer.call_at(&produce_request(&topic, 0, -1, Some(records)), 12).await.unwrap();
+    let code = response.responses[0].partition_responses[0].error_code;
     assert_eq!(code, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "a transactional batch without an id");
 }
 
@@ -237,8 +237,8 @@ async fn committed(peer: &mut BrokerConn, group: &str, topic: &str, require_stab
         .with_group_id(GroupId(text(group)))
         .with_topics(Some(vec![topics]));
     let request = OffsetFetchRequest::default().with_groups(vec![group]).with_require_stable(require_stable);
-    let answer = peer.call_at(&request, 8).await.unwrap();
-    let partition = &answer.groups[0].topics[0].partitions[0];
+    let response = peer.call_at(&request, 8).await.unwrap();
+    let partition = &response.groups[0].topics[0].partitions[0];
     (partition.error_code, partition.committed_offset)
 }
 
@@ -287,9 +287,9 @@ async fn transactions_are_described_and_listed_with_filters() {
         (pattern("txn-listed-.*"), true),
         (pattern("listed"), false),
     ] {
-        let answer = producer.peer.call_at(&request, 2).await.unwrap();
-        let found = answer.transaction_states.iter().any(|state| state.transactional_id == producer.id);
-        assert_eq!((answer.error_code, found), (0, is_listed), "{request:?}");
+        let response = producer.peer.call_at(&request, 2).await.unwrap();
+        let found = response.transaction_states.iter().any(|state| state.transactional_id == producer.id);
+        assert_eq!((response.error_code, found), (0, is_listed), "{request:?}");
     }
     let unknown = producer.peer.call_at(&state("Frozen"), 2).await.unwrap();
     assert_eq!(unknown.unknown_state_filters, [text("Frozen")]);
@@ -304,8 +304,8 @@ async fn transaction_is_aborted_after_its_timeout() {
         let topic = topic(&mut peer().await, "txn").await.name;
         let id = fresh_name("txn");
         let mut producer = Producer::new(&id).await;
-        let answer = init(&mut producer.peer, &id, TIMEOUT_MS, 5).await;
-        (producer.producer, producer.epoch) = (answer.producer_id, answer.producer_epoch);
+        let response = init(&mut producer.peer, &id, TIMEOUT_MS, 5).await;
+        (producer.producer, producer.epoch) = (response.producer_id, response.producer_epoch);
         let begun_ms = now_ms();
         let error = producer.send(&topic, "late", ADDS_PARTITIONS).await;
         assert!(error == 0 || now_ms() - begun_ms >= i64::from(TIMEOUT_MS), "error {error}");

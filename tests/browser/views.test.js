@@ -90,7 +90,7 @@ test("the overview shows traffic and a broker that is killed, and comes back aft
     serve("broker", "--config", join(cluster.data, `node-${id}.properties`), "--ready-line", "ready");
   const page = await open(cluster.url);
   await sees(page, /✓ healthy.*west.*of logs.*free\s+0\.1\.0/s);
-  const picture = process.env.KETCD_BLESS && join(process.env.REPOSITORY ?? "", "docs/page.png");
+  const picture = process.env.KETCD_BLESS && join(process.env.REPOSITORY ?? "", "docs/web-ui.png");
   for (let second = 0; picture && second < 90; second++, await sleep(500)) {
     await cluster.produce("orders", orders(Math.round(900 + 500 * Math.sin(second / 9))));
     await cluster.run("topic consume orders --from -200 -e");

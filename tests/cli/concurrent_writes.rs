@@ -16,8 +16,8 @@ fn forward(listener: TcpListener, broker: String, meanwhile: impl Fn() + Send + 
     std::thread::spawn(move || {
         for client in listener.incoming() {
             let (client, broker) = (client.unwrap(), TcpStream::connect(&broker).unwrap());
-            let (mut answers, mut to) = (broker.try_clone().unwrap(), client.try_clone().unwrap());
-            std::thread::spawn(move || std::io::copy(&mut answers, &mut to));
+            let (mut responses, mut to) = (broker.try_clone().unwrap(), client.try_clone().unwrap());
+            std::thread::spawn(move || std::io::copy(&mut responses, &mut to));
             let (meanwhile, requests) = (Arc::clone(&meanwhile), Arc::clone(&requests));
             std::thread::spawn(move || {
                 let (mut client, mut broker) = (client, broker);

@@ -5,6 +5,16 @@ use harness::program::run;
 use serde_json::json;
 
 #[test]
+fn topic_is_created_with_values_in_units() {
+    let broker = Broker::start_ephemeral(&[]);
+    broker.run(&["topic", "create", "t", "-c", "retention.ms=1d"]).ok();
+    assert_eq!(
+        broker.run(&["config", "describe", "--topic", "t", "-o", "json"]).json()[0]["value"],
+        "86400000"
+    );
+}
+
+#[test]
 fn config_commands_change_brokers_and_topics_at_run_time() {
     let broker = Broker::start_ephemeral(&[]);
     let topic = "cli-config";

@@ -7,14 +7,14 @@ use harness::Ports;
 use harness::program::{command, run};
 
 /// A listener that sends `answer` to the first connection after its first bytes, and closes it.
-fn fake_listener(answer: &'static [u8]) -> String {
+fn fake_listener(response: &'static [u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         let (mut socket, _) = listener.accept().unwrap();
         let mut request = [0; 512];
         let _ = socket.read(&mut request);
-        let _ = socket.write_all(answer);
+        let _ = socket.write_all(response);
     });
     address
 }
@@ -97,12 +97,12 @@ fn unreachable_broker_exits_with_69_and_prints_help() {
 
 #[test]
 fn error_names_protocol_of_a_listener_that_is_not_plain_kafka() {
-    for (answer, cause, cure) in [
-        (&b"\x15\x03\x03\x00\x02\x02\x50"[..], "answered with TLS", "security.protocol=SSL"),
-        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "answered with HTTP", "Kafka port"),
+    for (response, cause, cure) in [
+        (&b"\x15\x03\x03\x00\x02\x02\x50"[..], "responded with TLS", "security.protocol=SSL"),
+        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "responded with HTTP", "Kafka port"),
         (b"", "closed the connection", "TLS or SASL"),
     ] {
-        let ended = run(&["cluster", "-b", &fake_listener(answer)]);
+        let ended = run(&["cluster", "-b", &fake_listener(response)]);
         assert_eq!(ended.code, 69, "{ended:?}");
         assert!(ended.stderr.contains(cause) && ended.stderr.contains(cure), "{ended:?}");
     }

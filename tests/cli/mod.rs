@@ -14,6 +14,7 @@ mod files;
 mod groups;
 mod help;
 mod inputs;
+mod permissions;
 mod prune;
 mod replicas;
 mod snapshot;

@@ -18,10 +18,10 @@ async fn write(peer: &mut BrokerConn, id: &str, topic: &str, version: i16) {
         .with_transactional_id(Some(TransactionalId(text(id))))
         .with_transaction_timeout_ms(LONG_MS);
     let producer = eventually("the coordinator serves", async || {
-        let answer = peer.call_at(&init, 4).await.unwrap();
+        let response = peer.call_at(&init, 4).await.unwrap();
         // The coordinator moves, loads or starts.
-        assert!([0, 14, 15, 16].contains(&answer.error_code), "{answer:?}");
-        (answer.error_code == 0).then_some(answer)
+        assert!([0, 14, 15, 16].contains(&response.error_code), "{response:?}");
+        (response.error_code == 0).then_some(response)
     })
     .await;
     let builder = BatchBuilder::new().producer(producer.producer_id.0, producer.producer_epoch, 0);
@@ -30,8 +30,8 @@ async fn write(peer: &mut BrokerConn, id: &str, topic: &str, version: i16) {
     builder.push(NewRecord { timestamp, value: Some(b"open"), ..NewRecord::default() }).unwrap();
     let request = produce_request(topic, 0, -1, Some(builder.build()))
         .with_transactional_id(Some(TransactionalId(text(id))));
-    let answer = peer.call_at(&request, version).await.unwrap();
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
+    let response = peer.call_at(&request, version).await.unwrap();
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
 /// Old clients may then write without a confirmation by the coordinator.

@@ -64,11 +64,11 @@ impl Agent {
     pub fn next(&mut self) -> Option<Value> {
         // The program gives up after `TIMEOUT`, and a failing test should show its error.
         let line = self.answers.recv_timeout(2 * TIMEOUT).ok()?;
-        let Ok(answer) = serde_json::from_str(&line) else {
+        let Ok(response) = serde_json::from_str(&line) else {
             let errors = self.errors();
             panic!("{} printed {line:?}\n{errors}", self.name)
         };
-        Some(answer)
+        Some(response)
     }
 
     /// The exit status, if the program has ended, and what it wrote to stderr.

@@ -52,8 +52,8 @@ fn wait_until_clean(clients: &Clients, topic: &str, records: &[Record]) {
         json!({"do": "consume", "topic": topic, "partition": 0, "from": 0, "count": expected.len()});
     let wait = Wait::until(&format!("{topic} has only {expected:#?}"));
     loop {
-        let mut answer = clients.ask(Family::Java, &consume);
-        let seen = answer["records"].as_array_mut().expect("records");
+        let mut response = clients.ask(Family::Java, &consume);
+        let seen = response["records"].as_array_mut().expect("records");
         for record in seen.iter_mut() {
             record.as_object_mut().expect("an object").remove("timestamp_type");
         }

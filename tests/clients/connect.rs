@@ -72,9 +72,9 @@ impl Worker {
              Content-Length: {}\r\n\r\n{body}",
             body.len()
         )?;
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer)?;
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+        let mut response = String::new();
+        socket.read_to_string(&mut response)?;
+        let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or_default();
         Ok((status, body.to_owned()))
     }
@@ -83,8 +83,8 @@ impl Worker {
     fn put(&mut self, path: &str, body: &Value) {
         let body = body.to_string();
         self.until(path, |worker| {
-            let answer = worker.http("PUT", path, &body);
-            answer.is_ok_and(|(status, _)| (200..300).contains(&status))
+            let response = worker.http("PUT", path, &body);
+            response.is_ok_and(|(status, _)| (200..300).contains(&status))
         });
     }
 }

@@ -113,19 +113,19 @@ impl Clients {
 
     /// Same as [`Clients::try_ask`], but an error response panics too.
     pub fn ask(&self, family: Family, command: &Value) -> Value {
-        let answer = self.try_ask(family, command);
-        if answer.get("error").is_some() || answer.get("unsupported").is_some() {
-            panic!("{}: {command}\nanswered {answer}\n{}", family.name(), self.broker_log());
+        let response = self.try_ask(family, command);
+        if response.get("error").is_some() || response.get("unsupported").is_some() {
+            panic!("{}: {command}\nanswered {response}\n{}", family.name(), self.broker_log());
         }
-        answer
+        response
     }
 
     /// Sends `command`, which must fail, and returns the Kafka error code.
     pub fn refused(&self, family: Family, command: &Value) -> i64 {
-        let answer = self.try_ask(family, command);
-        answer["code"].as_i64().unwrap_or_else(|| {
+        let response = self.try_ask(family, command);
+        response["code"].as_i64().unwrap_or_else(|| {
             panic!(
-                "{}: {command}\nshould be refused, answered {answer}\n{}",
+                "{}: {command}\nshould be refused, answered {response}\n{}",
                 family.name(),
                 self.broker_log()
             )
@@ -136,11 +136,11 @@ impl Clients {
     pub fn until(&self, family: Family, command: &Value, done: impl Fn(&Value) -> bool) -> Value {
         let wait = Wait::until(&format!("{} has the wanted answer to {command}", family.name()));
         loop {
-            let answer = self.try_ask(family, command);
-            if done(&answer) {
-                return answer;
+            let response = self.try_ask(family, command);
+            if done(&response) {
+                return response;
             }
-            wait.again_blocking(answer);
+            wait.again_blocking(response);
         }
     }
 
@@ -151,7 +151,7 @@ impl Clients {
             json!({"do": "create_topic", "topic": topic, "partitions": partitions, "configs": configs});
         self.ask(creator, &create);
         let describe = json!({"do": "describe_topic", "topic": topic});
-        self.until(creator, &describe, |answer| answer["partitions"] == partitions);
+        self.until(creator, &describe, |response| response["partitions"] == partitions);
     }
 
     /// An available client that can administer topics.

@@ -22,9 +22,9 @@ fn ask(command: &Value) -> Value {
     let mut jvm = idle.unwrap_or_else(|| {
         Agent::start("Kafka's tools", &mut Java::Kafka.command(&["-Dlog4j2.level=ERROR", "Tools"]))
     });
-    let answer = jvm.ask(command).unwrap_or_else(|| panic!("no answer to {command}\n{}", jvm.errors()));
+    let response = jvm.ask(command).unwrap_or_else(|| panic!("no answer to {command}\n{}", jvm.errors()));
     IDLE.lock().push(jvm);
-    answer
+    response
 }
 
 /// Kafka's tools and the broker that they use.
@@ -56,8 +56,11 @@ impl Tools {
         let bootstrap = self.bootstrap.as_str();
         let arguments: Vec<&str> = arguments.iter().map(|a| if *a == "@" { bootstrap } else { a }).collect();
         let command = json!({"do": "run", "tool": name, "arguments": arguments, "input": input});
-        let answer = ask(&command);
-        (answer["status"].as_i64().expect("a status"), answer["printed"].as_str().expect("text").to_owned())
+        let response = ask(&command);
+        (
+            response["status"].as_i64().expect("a status"),
+            response["printed"].as_str().expect("text").to_owned(),
+        )
     }
 
     /// The classes of all tools that Kafka has.

@@ -40,30 +40,32 @@ pub fn administers_topics(family: Family) {
     ask(create.clone());
     assert_eq!(clients.refused(family, &create), TOPIC_ALREADY_EXISTS);
 
-    let listed = |answer: &Value| answer["topics"].as_array().is_some_and(|t| t.contains(&json!(topic)));
+    let listed = |response: &Value| response["topics"].as_array().is_some_and(|t| t.contains(&json!(topic)));
     clients.until(family, &json!({"do": "list_topics"}), listed);
-    let described = clients.until(family, &about("describe_topic"), |answer| answer["partitions"] == 2);
+    let described = clients.until(family, &about("describe_topic"), |response| response["partitions"] == 2);
     let leaders = described["leaders"].as_array().expect("leaders");
     assert!(leaders.iter().all(|leader| leader.as_i64().is_some_and(|id| id >= 0)), "{described}");
 
-    let configs = clients.until(family, &about("describe_configs"), |answer| answer.get("configs").is_some());
+    let configs =
+        clients.until(family, &about("describe_configs"), |response| response.get("configs").is_some());
     assert_eq!(configs["configs"]["retention.ms"], "86400000");
     assert_eq!(configs["configs"]["max.message.bytes"], "2000000");
     assert_eq!(configs["configs"]["cleanup.policy"], "delete");
     ask(json!({"do": "alter_configs", "topic": topic, "configs": {"retention.ms": "3600000"}}));
-    let configs = clients
-        .until(family, &about("describe_configs"), |answer| answer["configs"]["retention.ms"] == "3600000");
+    let configs = clients.until(family, &about("describe_configs"), |response| {
+        response["configs"]["retention.ms"] == "3600000"
+    });
     // AlterConfigs replaces all settings of the topic, IncrementalAlterConfigs only those named.
     let expected = if family.alters_incrementally() { "2000000" } else { "1048588" };
     assert_eq!(configs["configs"]["max.message.bytes"], expected);
 
     ask(json!({"do": "create_partitions", "topic": topic, "total": 4}));
-    clients.until(family, &about("describe_topic"), |answer| answer["partitions"] == 4);
+    clients.until(family, &about("describe_topic"), |response| response["partitions"] == 4);
     let fewer = json!({"do": "create_partitions", "topic": topic, "total": 3});
     assert_eq!(clients.refused(family, &fewer), INVALID_PARTITIONS);
 
     ask(about("delete_topic"));
-    clients.until(family, &json!({"do": "list_topics"}), |answer| !listed(answer));
+    clients.until(family, &json!({"do": "list_topics"}), |response| !listed(response));
     assert_eq!(clients.refused(family, &about("delete_topic")), UNKNOWN_TOPIC_OR_PARTITION);
 }
 
@@ -127,9 +129,9 @@ fn write(clients: &Clients, family: Family, topic: &str, set: &RecordSet, settin
     for (name, value) in settings.as_object().expect("settings") {
         produce[name] = value.clone();
     }
-    let answer = clients.ask(family, &produce);
+    let response = clients.ask(family, &produce);
     let offsets: Vec<i64> =
-        answer["offsets"].as_array().expect("offsets").iter().filter_map(Value::as_i64).collect();
+        response["offsets"].as_array().expect("offsets").iter().filter_map(Value::as_i64).collect();
     assert_eq!(offsets.len(), set.records.len());
     let known = offsets.iter().all(|offset| *offset >= 0) && settings["acks"] != 0;
     if known {
@@ -140,8 +142,8 @@ fn write(clients: &Clients, family: Family, topic: &str, set: &RecordSet, settin
 /// Partition 0 of `topic`, read with `reader`, contains exactly `written` from offset 0.
 fn expect_records(clients: &Clients, writer: Family, reader: Family, topic: &str, written: &[Record]) {
     let consume = json!({"do": "consume", "topic": topic, "partition": 0, "from": 0, "count": written.len()});
-    let answer = clients.ask(reader, &consume);
-    let seen = answer["records"].as_array().expect("records");
+    let response = clients.ask(reader, &consume);
+    let seen = response["records"].as_array().expect("records");
     assert_eq!(seen.len(), written.len());
     for (number, (seen, written)) in seen.iter().zip(written).enumerate() {
         let mut seen = seen.clone();
@@ -180,7 +182,7 @@ pub fn writes_all_codecs_with_all_acks(family: Family) {
             expected.extend(set.records.iter().cloned());
             // With acks=0 there is no response: wait until the records can be read.
             let ends = json!({"do": "offsets", "topic": topic, "partition": 0});
-            clients.until(family, &ends, |answer| answer["end"] == expected.len());
+            clients.until(family, &ends, |response| response["end"] == expected.len());
         }
         expect_records(clients, family, clients.reader(family), &topic, &expected);
         if let Some(data) = clients.data() {
@@ -304,12 +306,12 @@ pub fn keeps_order_of_thousands_of_records_in_three_partitions(family: Family) {
 
 fn numbers(clients: &Clients, reader: Family, topic: &str, partition: usize, count: usize) -> Vec<usize> {
     let consume = json!({"do": "consume", "topic": topic, "partition": partition, "from": 0, "count": count});
-    let answer = clients.ask(reader, &consume);
+    let response = clients.ask(reader, &consume);
     let number = |record: &Value| {
         let value = decode(&record["value"]).expect("a value");
         String::from_utf8(value).expect("text").parse().expect("a number")
     };
-    answer["records"].as_array().expect("records").iter().map(number).collect()
+    response["records"].as_array().expect("records").iter().map(number).collect()
 }
 
 fn first_difference(read: &[usize], expected: &[usize]) -> String {
@@ -361,7 +363,7 @@ pub fn loses_and_duplicates_nothing_when_broker_is_killed(family: Family) {
             .and_then(|n| usize::try_from(n).ok())
             .expect("a count");
         let ends = json!({"do": "offsets", "topic": topic, "partition": partition});
-        let ends = clients.until(reader, &ends, |answer| answer.get("end").is_some());
+        let ends = clients.until(reader, &ends, |response| response.get("end").is_some());
         let expected: Vec<usize> = (0..count).collect();
         let stored = ends["end"].as_u64().and_then(|n| usize::try_from(n).ok()).expect("an offset");
         let read = numbers(&clients, reader, topic, partition, stored);

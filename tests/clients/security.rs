@@ -190,8 +190,8 @@ fn both_sides_name_the_reason_of_a_failed_login() {
             "refuses this broker's certificate",
         ),
     ] {
-        let answer = secured.clients(variables).try_ask(Java, &list).to_string();
-        assert!(answer.contains(of_client), "{answer}");
+        let response = secured.clients(variables).try_ask(Java, &list).to_string();
+        assert!(response.contains(of_client), "{response}");
         secured.broker.wait_for_line(0, of_broker);
     }
 }
@@ -207,8 +207,8 @@ fn both_sides_name_a_mechanism_that_is_not_enabled() {
     let secured = SecureBroker::start("SASL_SSL", &[enabled, between_brokers, login]);
     let plain = [("CLIENT_MECHANISM", "PLAIN"), ("CLIENT_USER", "a"), ("CLIENT_PASSWORD", "b")];
     let clients = secured.clients(secured.variables("SASL_SSL", "ca.pem", &plain));
-    let answer = clients.try_ask(Java, &json!({"do": "list_topics"})).to_string();
-    assert!(answer.contains("UnsupportedSaslMechanismException"), "{answer}");
+    let response = clients.try_ask(Java, &json!({"do": "list_topics"})).to_string();
+    assert!(response.contains("UnsupportedSaslMechanismException"), "{response}");
     secured.broker.wait_for_line(0, "a client wants a SASL mechanism that is not enabled");
 }
 

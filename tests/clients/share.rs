@@ -49,17 +49,20 @@ fn answers_are_those_of_kafka() {
     let output = Java::Client.command(&["ShareAnswers", &broker.bootstrap()]).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
-    let answers: Vec<&str> = printed.lines().filter_map(|line| line.split(" # ").next()).collect();
+    let responses: Vec<&str> = printed.lines().filter_map(|line| line.split(" # ").next()).collect();
     if std::env::var_os("KETCD_BLESS").is_some() && std::env::var_os("KETCD_TEST_BROKER").is_some() {
-        std::fs::write(KAFKA_RESPONSES, answers.join("\n") + "\n").unwrap();
+        std::fs::write(KAFKA_RESPONSES, responses.join("\n") + "\n").unwrap();
     }
     let mut kafkas = std::fs::read_to_string(KAFKA_RESPONSES).unwrap();
     if std::env::var_os("KETCD_TEST_BROKER").is_none() {
         kafkas = DIFFERENCES.iter().fold(kafkas, |all, (kafkas, ours)| all.replace(kafkas, ours));
     }
     let different: Vec<_> =
-        answers.iter().zip(kafkas.lines()).filter(|(ours, kafkas)| *ours != kafkas).collect();
-    assert!(different.is_empty() && answers.len() == kafkas.lines().count(), "(here, Kafka): {different:#?}");
+        responses.iter().zip(kafkas.lines()).filter(|(ours, kafkas)| *ours != kafkas).collect();
+    assert!(
+        different.is_empty() && responses.len() == kafkas.lines().count(),
+        "(here, Kafka): {different:#?}"
+    );
 }
 
 #[test]

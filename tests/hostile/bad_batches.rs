@@ -44,11 +44,11 @@ async fn read_everything(peer: &mut BrokerConn, topic: &Topic) -> i64 {
 async fn produce_all(peer: &mut BrokerConn, topic: &Topic, batches: &[Bytes]) -> usize {
     let mut stored = 0;
     for (index, batch) in batches.iter().enumerate() {
-        let answer = produce(peer, &topic.name, 0, batch.clone()).await;
-        if answer.error_code == 0 {
+        let response = produce(peer, &topic.name, 0, batch.clone()).await;
+        if response.error_code == 0 {
             stored += 1;
         } else {
-            assert!(REFUSALS.contains(&answer.error_code), "batch {index}: {answer:?}");
+            assert!(REFUSALS.contains(&response.error_code), "batch {index}: {response:?}");
         }
     }
     stored
@@ -112,8 +112,8 @@ async fn decompression_bomb_does_not_exhaust_memory() {
         let topic = topic_with(&mut peer, "bomb", 1, &[("compression.type", "uncompressed")]).await;
         let bomb = build(BatchBuilder::new().codec(codec, None), &[(now_ms(), &zeros)]);
         assert!(bomb.len() < 1 << 20, "{codec:?}: {} bytes", bomb.len());
-        let answer = produce(&mut peer, &topic.name, 0, bomb).await;
-        assert!([2, 10].contains(&answer.error_code), "{codec:?}: {}", answer.error_code);
+        let response = produce(&mut peer, &topic.name, 0, bomb).await;
+        assert!([2, 10].contains(&response.error_code), "{codec:?}: {}", response.error_code);
         assert_eq!(produce_values(&mut peer, &topic.name, 0, &["after"]).await, 0);
     }
 }

@@ -40,12 +40,12 @@ async fn other_protocols_close_the_connection() {
     ];
     for greeting in greetings {
         let mut socket = wire::open(shared()).await;
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         socket.write_all(greeting).await.unwrap();
         // The broker closes the connection and sends at most a short response.
-        let ended = tokio::time::timeout(TIMEOUT, socket.read_to_end(&mut answer)).await;
+        let ended = tokio::time::timeout(TIMEOUT, socket.read_to_end(&mut response)).await;
         assert!(ended.is_ok(), "{:?}: the connection stays open", String::from_utf8_lossy(greeting));
-        assert!(answer.len() < 1000);
+        assert!(response.len() < 1000);
     }
     others_are_served(shared()).await;
 }
@@ -83,8 +83,8 @@ async fn eight_megabytes_of_random_bytes_do_not_affect_other_clients() {
         let noise = if sent % (128 << 10) == 0 { wire::framed(&noise) } else { noise.into() };
         let _ = socket.write_all(&noise).await;
         let _ = socket.shutdown().await;
-        let mut answer = Vec::new();
-        in_time(socket.read_to_end(&mut answer)).await.ok();
+        let mut response = Vec::new();
+        in_time(socket.read_to_end(&mut response)).await.ok();
         sent += 64 << 10;
     }
     others_are_served(shared()).await;
@@ -126,8 +126,8 @@ async fn ten_thousand_pipelined_requests_get_responses_in_order() {
 async fn repeated_correlation_id_gets_its_own_response() {
     let mut socket = wire::open(shared()).await;
     for _ in 0..3 {
-        let answer = wire::exchange(&mut socket, &wire::request(18, 0, -7, &[])).await.answer();
-        assert_eq!(answer[..4], (-7i32).to_be_bytes());
+        let response = wire::exchange(&mut socket, &wire::request(18, 0, -7, &[])).await.answer();
+        assert_eq!(response[..4], (-7i32).to_be_bytes());
     }
 }
 
@@ -139,8 +139,8 @@ async fn frame_may_arrive_byte_by_byte() {
         socket.write_all(&[*byte]).await.unwrap();
         tokio::task::yield_now().await;
     }
-    let answer = wire::exchange(&mut socket, &frame[frame.len() - 1..]).await.answer();
-    assert_eq!(answer[..4], 5i32.to_be_bytes());
+    let response = wire::exchange(&mut socket, &frame[frame.len() - 1..]).await.answer();
+    assert_eq!(response[..4], 5i32.to_be_bytes());
 }
 
 #[tokio::test]

@@ -126,11 +126,11 @@ async fn bytes_after_the_last_field_are_ignored() {
         for version in endpoint.min..=endpoint.max {
             let mut payload = sample::frame(endpoint.key, version, 8, &subject)[4..].to_vec();
             payload.extend([0xAB; 7]);
-            let answer = wire::exchange(&mut socket, &wire::framed(&payload)).await;
-            let Outcome::Answered(answer) = answer else {
+            let response = wire::exchange(&mut socket, &wire::framed(&payload)).await;
+            let Outcome::Answered(response) = response else {
                 panic!("{} v{version} with trailing bytes closed the connection", endpoint.name);
             };
-            assert_eq!(answer[..4], 8i32.to_be_bytes());
+            assert_eq!(response[..4], 8i32.to_be_bytes());
             accepted += 1;
         }
     }
@@ -168,8 +168,8 @@ async fn request_with_very_many_names_gets_response_in_time() {
         body.put_slice(name.as_bytes());
     }
     // Metadata v1 creates missing topics.
-    let answer = wire::exchange(&mut socket, &wire::request(3, 1, 6, &body)).await.answer();
-    assert_eq!(answer[..4], 6i32.to_be_bytes());
+    let response = wire::exchange(&mut socket, &wire::request(3, 1, 6, &body)).await.answer();
+    assert_eq!(response[..4], 6i32.to_be_bytes());
     let used = broker.node.cpu_time();
     assert!(used < Duration::from_secs(30), "{used:?}: the work grows faster than the number of names");
     others_are_served(&broker.node.bootstrap()).await;

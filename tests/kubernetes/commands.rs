@@ -40,11 +40,11 @@ pub fn kubectl(namespace: &str, arguments: &[&str]) -> String {
 pub fn until_says(part: &str, mut ask: impl FnMut() -> Result<String, String>) -> String {
     let wait = Wait::until(&format!("an answer contains {part:?}")).times(2);
     loop {
-        let answer = ask().unwrap_or_else(|error| error);
-        if answer.contains(part) {
-            return answer;
+        let response = ask().unwrap_or_else(|error| error);
+        if response.contains(part) {
+            return response;
         }
-        wait.again_blocking(answer);
+        wait.again_blocking(response);
     }
 }
 

@@ -27,9 +27,9 @@ async fn put_leased(backend: &mut Backend, key: &str, lease: i64) -> i64 {
 /// Remaining seconds and keys.
 async fn time_to_live(backend: &mut Backend, lease: i64) -> (i64, i64, Vec<String>) {
     let options = LeaseTimeToLiveOptions::new().with_keys();
-    let answer = backend.client.lease_time_to_live(lease, Some(options)).await.unwrap();
-    let keys = answer.keys().iter().map(|key| String::from_utf8(key.clone()).unwrap()).collect();
-    (answer.ttl(), answer.granted_ttl(), keys)
+    let response = backend.client.lease_time_to_live(lease, Some(options)).await.unwrap();
+    let keys = response.keys().iter().map(|key| String::from_utf8(key.clone()).unwrap()).collect();
+    (response.ttl(), response.granted_ttl(), keys)
 }
 
 /// The shortest lease with these keys, and their revision. On a busy machine a lease may expire before it has them.
@@ -88,10 +88,10 @@ pub async fn a_renewed_lease_stays(backend: &mut Backend) {
 
 /// Whether the lease was still there, and has its whole TTL again.
 async fn renew(stream: &mut Option<(LeaseKeeper, LeaseKeepAliveStream)>, lease: i64) -> bool {
-    let Some((keeper, answers)) = stream else { return false };
+    let Some((keeper, responses)) = stream else { return false };
     keeper.keep_alive().await.unwrap();
-    let answer = answers.message().await.unwrap().unwrap();
-    (answer.id(), answer.ttl()) == (lease, SHORTEST_TTL)
+    let response = responses.message().await.unwrap().unwrap();
+    (response.id(), response.ttl()) == (lease, SHORTEST_TTL)
 }
 
 pub async fn revoked_lease_deletes_its_keys_at_once(backend: &mut Backend) {
@@ -100,13 +100,13 @@ pub async fn revoked_lease_deletes_its_keys_at_once(backend: &mut Backend) {
     put_leased(backend, "a", lease).await;
     put_leased(backend, "b", lease).await;
     let before = put_leased(backend, "c", other).await;
-    let (mut keeper, mut answers) = backend.client.lease_keep_alive(lease).await.unwrap();
+    let (mut keeper, mut responses) = backend.client.lease_keep_alive(lease).await.unwrap();
     let revoked = backend.client.lease_revoke(lease).await.unwrap();
     assert_eq!(revoked.header().unwrap().revision(), before + 1);
     assert!(backend.get("a").await.is_none() && backend.get("b").await.is_none());
     assert!(backend.get("c").await.is_some());
     keeper.keep_alive().await.unwrap();
-    assert_eq!(answers.message().await.unwrap().unwrap().ttl(), 0, "the answer to a renewal has TTL 0");
+    assert_eq!(responses.message().await.unwrap().unwrap().ttl(), 0, "the answer to a renewal has TTL 0");
     assert_eq!(time_to_live(backend, lease).await, (-1, 0, vec![]));
     assert_refused(backend.client.lease_revoke(lease).await, Code::NotFound, NOT_FOUND);
     let leases: Vec<_> =

@@ -19,16 +19,16 @@ fn finds(bootstrap: &str, passed: &[&str], expected: &[&str]) {
 }
 
 /// A server that sends each of its responses to one request and then closes the connection.
-fn answers(answers: &'static [&'static [u8]]) -> String {
+fn answers(responses: &'static [&'static [u8]]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         let (mut socket, _) = listener.accept().unwrap();
-        for answer in answers {
+        for response in responses {
             let mut size = [0; 4];
             socket.read_exact(&mut size).unwrap();
             socket.read_exact(&mut vec![0; u32::from_be_bytes(size) as usize]).unwrap();
-            socket.write_all(answer).unwrap();
+            socket.write_all(response).unwrap();
         }
     });
     address

@@ -22,8 +22,8 @@ async fn move_to(bootstrap: &str, path: &str) {
     let topic = AlterReplicaLogDirTopic::default().with_name(named("t")).with_partitions(vec![0]);
     let directory = AlterReplicaLogDir::default().with_path(text(path)).with_topics(vec![topic]);
     let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![directory]);
-    let answer = client::connect(bootstrap).await.call(&request).await.unwrap();
-    assert_eq!(answer.results[0].partitions[0].error_code, 0);
+    let response = client::connect(bootstrap).await.call(&request).await.unwrap();
+    assert_eq!(response.results[0].partitions[0].error_code, 0);
 }
 
 /// The log directory of the partition, once no move is in progress.
@@ -31,15 +31,15 @@ async fn place(bootstrap: &str) -> String {
     let wait = Wait::until("the move ends");
     loop {
         let request = DescribeLogDirsRequest::default().with_topics(None);
-        let answer = client::connect(bootstrap).await.call(&request).await.unwrap();
+        let response = client::connect(bootstrap).await.call(&request).await.unwrap();
         let is_there = |directory: &&DescribeLogDirsResult| {
             directory.topics.iter().any(|topic| topic.name.as_str() == "t")
         };
-        let places: Vec<_> = answer.results.iter().filter(is_there).collect();
+        let places: Vec<_> = response.results.iter().filter(is_there).collect();
         if let [place] = places.as_slice() {
             return place.log_dir.to_string();
         }
-        wait.again(format!("{answer:?}")).await;
+        wait.again(format!("{response:?}")).await;
     }
 }
 

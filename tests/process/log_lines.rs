@@ -43,16 +43,16 @@ async fn client_with_many_long_names_gets_few_short_lines() {
         let mut peer = BrokerConn::connect_bare(&security, &address, "before-login", TIMEOUT).await.unwrap();
         let mechanism = StrBytes::from_string(format!("{number:02}{}", "M".repeat(32_000)));
         let handshake = SaslHandshakeRequest::default().with_mechanism(mechanism);
-        let answer = peer.call_at(&handshake, 1).await.unwrap();
-        assert_eq!(answer.error_code, UNSUPPORTED_SASL_MECHANISM);
+        let response = peer.call_at(&handshake, 1).await.unwrap();
+        assert_eq!(response.error_code, UNSUPPORTED_SASL_MECHANISM);
     }
     let bob = Credentials { mechanism: Mechanism::Plain, user: "bob".to_owned(), password: "builder".into() };
     let bob = ClientSecurity::load(ClientSettings { tls: None, credentials: Some(bob) }).unwrap();
     for number in 0..ATTEMPTS {
         let client_id = format!("{number:02}{}", "c".repeat(5_000));
         let mut peer = BrokerConn::connect_as(&bob, &address, &client_id, TIMEOUT).await.unwrap();
-        let answer = peer.call(&DescribeAclsRequest::default()).await.unwrap();
-        assert_eq!(answer.error_code, CLUSTER_AUTHORIZATION_FAILED);
+        let response = peer.call(&DescribeAclsRequest::default()).await.unwrap();
+        assert_eq!(response.error_code, CLUSTER_AUTHORIZATION_FAILED);
     }
     node.wait_for_line(0, "a SASL mechanism that is not enabled");
     node.wait_for_line(0, "a request was denied");

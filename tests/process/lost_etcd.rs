@@ -1,4 +1,4 @@
-//! etcd is lost for good: the metadata that the brokers kept in their directories goes into a new one (`ketcd meta restore`).
+//! etcd is lost permanently: the metadata that the brokers kept in their directories goes into a new one (`ketcd meta restore`).
 
 use std::path::PathBuf;
 

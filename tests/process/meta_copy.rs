@@ -20,8 +20,8 @@ async fn reassign(bootstrap: &str, replicas: &[i32]) {
     let request =
         AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]).with_timeout_ms(60_000);
     let mut peer = client::connect(bootstrap).await;
-    let answer = peer.call(&request).await.unwrap();
-    assert_eq!(answer.responses[0].partitions[0].error_code, 0, "{answer:?}");
+    let response = peer.call(&request).await.unwrap();
+    assert_eq!(response.responses[0].partitions[0].error_code, 0, "{response:?}");
     let in_sync = async || client::in_sync(bootstrap, "t", 0).await.len() == replicas.len();
     eventually("the new replicas are in sync", in_sync).await;
 }

@@ -79,7 +79,7 @@ fn cluster_of_three_nodes_serves_after_one_is_killed() {
     cluster.until("the parent logs the end of the node", |cluster| {
         cluster.parent.output().contains("node ended with signal 9")
     });
-    produce(&first, "while one is away");
+    produce(&first, "while one is offline");
     cluster.until("two nodes", |cluster| cluster.brokers() == 2);
     assert!(is_gone(third), "it is not restarted automatically");
 
@@ -90,7 +90,7 @@ fn cluster_of_three_nodes_serves_after_one_is_killed() {
     cluster.until("three nodes", |cluster| cluster.brokers() == 3);
     let (code, text) = ketcd(&["topic", "consume", "t", "--from", "start", "--exit-at-end", "-b", &second]);
     assert_eq!(code, 0, "{text}");
-    for value in ["before", "while one is away"] {
+    for value in ["before", "while one is offline"] {
         assert!(text.contains(value), "{value} is lost: {text}");
     }
     assert_eq!(again.stop().code(), Some(0), "{}", again.output());
@@ -99,6 +99,27 @@ fn cluster_of_three_nodes_serves_after_one_is_killed() {
     cluster.parent.signal(Signal::INT);
     assert_eq!(cluster.parent.wait().code(), Some(0), "{}", cluster.parent.output());
     assert!(others.into_iter().all(is_gone), "children end before their parent");
+}
+
+#[test]
+fn commands_do_not_take_the_partitions_with_a_leader_for_the_whole_topic() {
+    let data = directory();
+    let cluster = Cluster::start(data.path());
+    let broker = &cluster.parent;
+    broker.run(&["topic", "create", "t", "-p", "3", "-r", "1"]).ok();
+    for partition in ["0", "1", "2"] {
+        broker.run_with(&["topic", "produce", "t", "--partition", partition], "record").ok();
+    }
+    kill_process(cluster.pid(3), Signal::KILL).unwrap();
+    cluster.until("a partition has no leader", |_| {
+        broker.run(&["cluster", "-o", "json"]).json()["leaderless_partitions"] == 1
+    });
+    let trimmed = broker.run(&["topic", "trim", "t", "--before", "end", "--yes"]);
+    assert!(trimmed.code == 1 && trimmed.stderr.contains("has no leader now"), "{trimmed:?}");
+    let read = broker.run(&["topic", "consume", "t", "--from", "start", "-e"]);
+    assert_eq!((read.code, read.stdout.as_str()), (75, "record\nrecord\n"), "{read:?}");
+    assert!(read.stderr.contains("has no leader now"), "{read:?}");
+    assert_eq!(broker.run(&["topic", "consume", "t", "--from", "start", "-e", "-n", "1"]).ok(), "record\n");
 }
 
 fn produce(bootstrap: &str, value: &str) {

@@ -98,9 +98,9 @@ impl Traffic {
             // One connection from start to end: an etcd outage must not close it.
             while !stopped.load(Ordering::Relaxed) || (all.len() as u64) < sent.load(Ordering::Relaxed) {
                 let next = all.last().map_or(0, |last| last.offset + 1);
-                let answer =
+                let response =
                     client::fetch_numbered(&mut peer, topic, 0, next, Duration::from_millis(200)).await;
-                all.extend(answer.expect("the connection is open").expect("fetch is served").0);
+                all.extend(response.expect("the connection is open").expect("fetch is served").0);
                 count.store(all.len() as u64, Ordering::Relaxed);
             }
             all

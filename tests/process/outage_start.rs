@@ -27,7 +27,7 @@ async fn start_waits_for_etcd_that_starts_later() {
     let data = directory();
     let mut node = Broker::on_etcd(data.path(), &etcd.endpoint(), &["node.id=1"]);
     node.spawn();
-    node.wait_for_line(0, "etcd does not answer: the start waits for it");
+    node.wait_for_line(0, "etcd is unreachable: the start waits for it");
     etcd.restart().await;
     node.wait_until_it_serves(0);
     assert_eq!(node.admin("/readyz").0, 200);
@@ -85,7 +85,7 @@ async fn start_with_data_of_another_cluster_fails() {
         }
         let mut lost = Broker::on_etcd(data.path(), &other.endpoint(), &["node.id=1"]);
         lost.fails_to_start(78);
-        assert!(lost.output().contains("this node belongs to cluster"), "{}", lost.output());
+        assert!(lost.output().contains("this broker belongs to cluster"), "{}", lost.output());
         assert!(lost.output().contains("etcd.endpoints"), "a cure: {}", lost.output());
     }
     node.start();

@@ -79,8 +79,8 @@ async fn running_broker_advertises_new_address_of_load_balancer() {
     let external = format!("127.0.0.1:{}", port + 200);
     let advertised = async || {
         let mut peer = client::connect(&external).await;
-        let answer = peer.call(&MetadataRequest::default().with_topics(Some(Vec::new()))).await.unwrap();
-        let hosts = answer.brokers.iter().map(|broker| format!("{}:{}", broker.host.as_str(), broker.port));
+        let response = peer.call(&MetadataRequest::default().with_topics(Some(Vec::new()))).await.unwrap();
+        let hosts = response.brokers.iter().map(|broker| format!("{}:{}", broker.host.as_str(), broker.port));
         hosts.collect::<Vec<_>>()
     };
     assert!(advertised().await.is_empty());
@@ -109,7 +109,7 @@ async fn probes_get_responses_while_start_waits_for_etcd_without_limit() {
         let data = directory();
         let mut node = Broker::on_etcd(data.path(), &etcd.endpoint(), settings);
         node.spawn();
-        node.wait_for_line(0, "etcd does not answer: the start waits for it");
+        node.wait_for_line(0, "etcd is unreachable: the start waits for it");
         assert_eq!(node.admin("/livez").0, 200);
         let error = client::try_connect(&node.bootstrap()).await.unwrap_err();
         assert!(matches!(error, ClientError::Refused { .. }), "clients try another broker: {error}");

@@ -64,8 +64,8 @@ async fn parked_long_poll_does_not_delay_stop() {
     });
     assert!(!parked.is_finished());
     assert!(node.stop().success());
-    let answer = parked.await.unwrap().expect("an answer, not a cut connection");
-    assert!(answer.unwrap().0.is_empty());
+    let response = parked.await.unwrap().expect("an answer, not a cut connection");
+    assert!(response.unwrap().0.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

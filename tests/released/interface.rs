@@ -207,10 +207,10 @@ async fn answers(program: &Path, broker: &Broker) -> Interface {
         interface.add(&format!("api {key:02}"), (*oldest..=*newest).map(|version| format!("v{version}")));
     }
     for query in QUERIES {
-        if let Some(answer) =
+        if let Some(response) =
             output(program, &format!("{query} -o json --timeout 2m -b {}", broker.bootstrap()))
         {
-            interface.add(&format!("ketcd {query}"), fields("", &serde_json::from_str(&answer).unwrap()));
+            interface.add(&format!("ketcd {query}"), fields("", &serde_json::from_str(&response).unwrap()));
         }
     }
     for route in ROUTES {

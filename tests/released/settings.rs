@@ -35,8 +35,8 @@ async fn settings_of_brokers_and_topics_are_shown_and_apply() {
         let mut peer = connect(&broker.bootstrap()).await;
         for (topic, limit) in [("limited", 1_000), ("events", 20_000)] {
             for (bytes, expected) in [(limit / 2, ErrorCode::None), (limit, ErrorCode::MessageTooLarge)] {
-                let answer = produce(&mut peer, topic, 0, batch(&[&"x".repeat(bytes)])).await;
-                assert_eq!(code(answer.error_code), expected, "{bytes} bytes to {topic}");
+                let response = produce(&mut peer, topic, 0, batch(&[&"x".repeat(bytes)])).await;
+                assert_eq!(code(response.error_code), expected, "{bytes} bytes to {topic}");
             }
         }
     }

@@ -109,7 +109,7 @@ fn announced_frame_length_reserves_no_memory() {
 }
 
 /// Whether the request gets its response. The server may close the connection instead, but not before `deadline`.
-fn is_answered(client: &mut Client, frame: &[u8], correlation: i32, deadline: Instant) -> bool {
+fn has_response(client: &mut Client, frame: &[u8], correlation: i32, deadline: Instant) -> bool {
     let reply = client.0.write_all(frame).and_then(|()| client.try_reply());
     assert!(reply.is_ok() || Instant::now() >= deadline, "closed too early: {reply:?}");
     reply.map(|(answered, _)| assert_eq!(answered, correlation)).is_ok()
@@ -133,7 +133,7 @@ fn incomplete_frames_that_exhaust_the_budget_are_dropped() {
         // On a busy machine this frame may be late too.
         eventually_blocking("a whole frame gets its response", || {
             let deadline = Instant::now() + frame_timeout / 3;
-            is_answered(&mut running.connect(), &frame, n, deadline)
+            has_response(&mut running.connect(), &frame, n, deadline)
         });
     }
 }
@@ -244,7 +244,7 @@ fn only_idle_connections_are_closed_after_timeout() {
         let mut n = 0;
         while !idle.is_finished() || n < 20 {
             let sent = Instant::now();
-            if !is_answered(&mut busy, &request(n, ECHO, 0, 0), n, deadline) {
+            if !has_response(&mut busy, &request(n, ECHO, 0, 0), n, deadline) {
                 return false;
             }
             (n, deadline) = (n + 1, sent + IDLE);

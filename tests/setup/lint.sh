@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make lint`: the format, clippy, and unused dependencies.
+# `make lint`: the format, clippy, links in doc comments, and unused dependencies.
 # shellcheck source=tests/setup/lib.sh
 . "$(dirname "$0")/lib.sh"
 cd "$repository" || exit
@@ -19,3 +19,5 @@ clippy() { "$cargo" clippy --locked --target-dir "${CARGO_TARGET_DIR:-target}/li
 clippy --lib --bins --tests --bench '*'
 # `--tests` leaves out a program that `cargo test` does not run, and overrides `--test`.
 clippy --test manual
+
+RUSTDOCFLAGS="-D warnings" "$cargo" doc --locked --target-dir "${CARGO_TARGET_DIR:-target}/lint" --lib --no-deps --document-private-items

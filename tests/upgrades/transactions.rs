@@ -10,8 +10,8 @@ const TOPIC: &str = "open";
 /// High watermark and last stable offset, from a fetch with `read_committed`.
 async fn ends(broker: &Broker) -> (i64, i64) {
     let request = fetch_request(TOPIC, vec![fetch_partition(0, 0)]).with_isolation_level(1);
-    let answer = connect(&broker.bootstrap()).await.call_at(&request, 12).await.unwrap();
-    let partition = &answer.responses[0].partitions[0];
+    let response = connect(&broker.bootstrap()).await.call_at(&request, 12).await.unwrap();
+    let partition = &response.responses[0].partitions[0];
     assert_eq!(partition.error_code, 0);
     (partition.high_watermark, partition.last_stable_offset)
 }

@@ -34,7 +34,7 @@ kind: PodDisruptionBudget
 metadata:
   name: ketcd
 spec:
-  # With three replicas and min.insync.replicas=2, one broker may be away.
+  # With three replicas and min.insync.replicas=2, one broker may be offline.
   maxUnavailable: 1
   # A broker that does not start must not block the drain of its node.
   unhealthyPodEvictionPolicy: AlwaysAllow

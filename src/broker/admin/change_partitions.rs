@@ -19,7 +19,7 @@ impl Admin {
     /// Makes one change for each element of `requests`. `decide` returns the change to write under an image, or `Ok(None)` for none; it is
     /// called again while the change is rejected. Returns when this broker has applied what was written, or after `timeout`.
     /// The outcomes are in the order of `requests`: whether something was written.
-    pub(super) async fn change_each<A>(
+    pub(super) async fn change_partitions<A>(
         &self,
         requests: &[A],
         timeout: Duration,

@@ -30,7 +30,7 @@ pub enum ElectionKind {
 
 /// A requested partition, not yet checked.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Elect {
+pub struct ElectionRequest {
     pub topic: Arc<str>,
     /// The partition's index.
     pub partition: i32,
@@ -41,17 +41,17 @@ impl Admin {
     pub async fn elect(
         &self,
         kind: ElectionKind,
-        requests: &[Elect],
+        requests: &[ElectionRequest],
         timeout: Duration,
         who: &str,
     ) -> Vec<Result<(), ApiError>> {
         let image = self.cx.image();
         let is_restored = kind == ElectionKind::Unclean && image.restored_revision > 0;
         let logs = if is_restored { self.restore.reports(&image).await } else { LogReports::default() };
-        let decide = |image: &ClusterImage, request: &Elect| {
+        let decide = |image: &ClusterImage, request: &ElectionRequest| {
             self.decide_election(image, kind, request, &logs).map(Some)
         };
-        let outcomes = self.change_each(requests, timeout, decide).await;
+        let outcomes = self.change_partitions(requests, timeout, decide).await;
         let elected = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
         if elected > 0 {
             for (request, _) in requests.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
@@ -78,7 +78,7 @@ impl Admin {
         &self,
         image: &ClusterImage,
         kind: ElectionKind,
-        request: &Elect,
+        request: &ElectionRequest,
         logs: &LogReports,
     ) -> Result<PartitionChange, ApiError> {
         let (topic, state) = find_partition(image, &request.topic, request.partition)?;
@@ -138,8 +138,7 @@ fn prefer(
     };
     change.ok_or_else(|| {
         let id = preferred.map_or(-1, |id| id.get());
-        let message =
-            format!("the preferred replica {id} is not in sync and alive, or takes no leaderships now");
+        let message = format!("the preferred replica {id} is offline, out of sync or draining");
         ApiError::new(ErrorCode::PreferredLeaderNotAvailable, message)
     })
 }

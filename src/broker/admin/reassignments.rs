@@ -47,7 +47,7 @@ impl Admin {
         who: &str,
         decide: impl Fn(&ClusterImage, &Reassign) -> Result<Option<PartitionChange>, ApiError>,
     ) -> Vec<Result<(), ApiError>> {
-        let outcomes = self.change_each(requests, timeout, decide).await;
+        let outcomes = self.change_partitions(requests, timeout, decide).await;
         let changed = requests.iter().zip(&outcomes).filter(|(_, outcome)| matches!(outcome, Ok(true)));
         let all: Vec<String> = changed.take(LISTED_MAX).map(|(request, _)| describe(request)).collect();
         let written = outcomes.iter().filter(|outcome| matches!(outcome, Ok(true))).count();

@@ -251,7 +251,7 @@ impl Admin {
         let now = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         if count <= now {
             return Err(invalid_partitions(format!(
-                "topic {name} has {now} partitions: {count} is not more (the number can only grow)"
+                "topic {name} has {now} partitions, and {count} is not a higher number: it can only be increased"
             )));
         }
         check_count(count)?;

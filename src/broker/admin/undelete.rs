@@ -1,7 +1,7 @@
 //! Deleted topics that can be undeleted (`delete.undo.ms`).
 //!
-//! Brokers keep the logs of such a topic as strays, and its value in etcd keeps the rest ([`Undo`]). An undelete adopts these logs
-//! ([`crate::broker::strays`]). When the time expires or a disk fills up, [`Undo`] is removed, and the deletion proceeds.
+//! Brokers keep the logs of such a topic as strays, and its value in etcd keeps the rest ([`UndeleteInfo`]). An undelete adopts these logs
+//! ([`crate::broker::strays`]). When the time expires or a disk fills up, [`UndeleteInfo`] is removed, and the deletion proceeds.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use crate::client::reports::{DeletedTopic, KeptLogs, StrayLog};
 use crate::controller::kept_logs;
 use crate::log::DirectoryInfo;
 use crate::metadata::image::{ClusterImage, SelectedTopics};
-use crate::metadata::keys::{TopicValue, Undo};
+use crate::metadata::keys::{TopicValue, UndeleteInfo};
 use crate::types::{BrokerId, LeaderEpoch, TopicId};
 
 /// Interval between checks for expiry and disk space. It lets the removal of files begin first, because one topic may free enough space.
@@ -98,7 +98,7 @@ impl Admin {
     pub fn deleted_topics(&self) -> Vec<DeletedTopic> {
         let image = self.cx.image();
         let deleted = image.topic_values.iter().filter_map(|(id, value)| {
-            let Undo { deleted_ms, until_ms, .. } = **value.undo.as_ref()?;
+            let UndeleteInfo { deleted_ms, until_ms, .. } = **value.undo.as_ref()?;
             Some(DeletedTopic {
                 name: value.name.clone(),
                 id: *id,
@@ -138,7 +138,7 @@ fn has_kept(value: &TopicValue, broker: BrokerId) -> bool {
 }
 
 /// The value of a topic that can be undeleted without loss. All replicas are needed, because any may have been the only one in sync.
-fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &Undo), ApiError> {
+fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &UndeleteInfo), ApiError> {
     let (Some(value), Some(undo)) = (image.topic_values.get(&id), image.undo(id)) else {
         return Err(ApiError::invalid(format!("topic {id} is permanently deleted, or is already undeleted")));
     };

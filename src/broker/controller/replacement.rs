@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use tracing::{debug, warn};
 
 use crate::broker::context::partitions::PartitionId;
-use crate::broker::peers::{Newest, Peers};
+use crate::broker::peers::{AtLatestVersion, Peers};
 use crate::client::StrBytes;
 use crate::controller::balance::{BrokerPolicy, Member, PartitionAssignment};
 use crate::metadata::image::{ClusterImage, PartitionImage};
@@ -21,13 +21,13 @@ const MEASURED_MAX: usize = 1_000;
 
 /// Since when each broker has been offline, as this controller has observed it.
 #[derive(Debug, Default)]
-pub(super) struct Absences {
+pub(super) struct OfflineSince {
     since: BTreeMap<BrokerId, Duration>,
     /// The brokers that have been offline for too long.
     pub gone: BTreeSet<BrokerId>,
 }
 
-impl Absences {
+impl OfflineSince {
     /// Notes which brokers are `offline` now. They are gone after `limit`; `None`: never.
     pub fn observe(
         &mut self,
@@ -77,7 +77,7 @@ impl Space {
         let asked = copied()
             .chain(next)
             .map(|(topic, index, _)| (StrBytes::from(topic.name.to_string()), vec![index]));
-        let request = &Newest(DescribeLogDirsRequest { topics: Some(asked.collect()) });
+        let request = &AtLatestVersion(DescribeLogDirsRequest { topics: Some(asked.collect()) });
         let responses =
             image.brokers.keys().map(|id| async move { (*id, peers.ask_broker(*id, request).await.ok()) });
         let mut space = Self::default();
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn broker_is_gone_only_after_one_long_absence() {
-        let (mut absences, limit) = (Absences::default(), Some(Duration::from_secs(10)));
+        let (mut absences, limit) = (OfflineSince::default(), Some(Duration::from_secs(10)));
         let mut gone_at = |second, offline: &[i32], limit| {
             absences.observe(offline.iter().copied().map(BrokerId), Duration::from_secs(second), limit);
             absences.gone.iter().map(|id| id.get()).collect::<Vec<_>>()

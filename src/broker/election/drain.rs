@@ -99,12 +99,17 @@ pub async fn leave(elections: &Elections, limit: Duration) {
     match while_it_progresses(limit, &progress, leave_in_order(elections, &progress)).await {
         Some(Ok(handed_over)) => {
             let took_ms = elections.cx.clock.elapsed().saturating_sub(begun).as_millis();
-            info!(handed_over, took_ms, "handed over all leaderships and left every ISR");
+            info!(
+                handed_over,
+                took_ms, "controlled shutdown: handed over all leaderships and left every ISR"
+            );
             if handed_over > 0 {
                 tokio::time::sleep(REDIRECTED_WITHIN).await;
             }
         }
-        Some(Err(error)) => warn!(%error, "stopping without having handed over all leaderships"),
+        Some(Err(error)) => {
+            warn!(%error, "controlled shutdown failed: stopping without having handed over all leaderships")
+        }
         None => warn!(
             limit_ms = limit.as_millis(),
             partitions = left_behind(&elections.cx.image(), me),

@@ -220,7 +220,7 @@ async fn end_dead_session(elections: Arc<Elections>, watched: Watched) {
                     events::SESSIONS_ENDED.count();
                     warn!(
                         dead = %entry.id, broker_epoch = %entry.epoch, address = watched.address,
-                        "broker is dead: its connection closed and its port refuses; its session is ended"
+                        "broker is dead: its connection closed and its port refuses connections; its lease in etcd is revoked"
                     );
                     return;
                 }

@@ -40,7 +40,7 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
     let mut images = cx.metadata.images();
     // The `events_revision` of the last image whose metadata this process wrote.
     let mut written = 0;
-    let mut copies = match Copies::open(directory) {
+    let mut copies = match BackupFiles::open(directory) {
         Ok(copies) => copies,
         Err(error) => return warn!(%error, "no backup of the metadata is kept"),
     };
@@ -65,7 +65,7 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
                     if is_whole { copies.write_whole(&image, now) } else { copies.write(&image, now) };
                 (copies, result)
             });
-            // It fails only if it panics.
+            // The blocking task returns an error only after a panic.
             let Ok((returned, result)) = write.await else { return };
             copies = returned;
             let end = cx.clock.elapsed();
@@ -98,7 +98,7 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
 }
 
 /// The backup and the earlier states.
-struct Copies {
+struct BackupFiles {
     directory: PathBuf,
     /// The state that the files have, if this process wrote them.
     present: Option<Arc<ClusterImage>>,
@@ -110,7 +110,7 @@ struct Copies {
     kept_at: Option<Millis>,
 }
 
-impl Copies {
+impl BackupFiles {
     fn open(directory: PathBuf) -> io::Result<Self> {
         let entries = Volume::open(&directory)?.list("")?.unwrap_or_default();
         let mut earlier: Vec<Millis> = entries.iter().filter_map(|entry| time_in(&entry.name)).collect();
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn file_is_kept_whenever_etcd_goes_back() {
         let directory = harness::directory();
-        let mut copies = Copies::open(directory.path().to_owned()).unwrap();
+        let mut copies = BackupFiles::open(directory.path().to_owned()).unwrap();
         let mut write = |revision| {
             let image = ClusterImage { revision, ..ClusterImage::default() };
             copies.write_whole(&Arc::new(image), 0).unwrap();
@@ -221,7 +221,7 @@ mod tests {
         // In the same process.
         write(7);
         assert_eq!((revision_in("ketcd-metadata"), revision_in("ketcd-metadata.901")), (Some(7), Some(901)));
-        copies = Copies::open(directory.path().to_owned()).unwrap();
+        copies = BackupFiles::open(directory.path().to_owned()).unwrap();
         copies.write_whole(&Arc::new(ClusterImage { revision: 3, ..ClusterImage::default() }), 0).unwrap();
         assert_eq!((revision_in("ketcd-metadata"), revision_in("ketcd-metadata.7")), (Some(3), Some(7)));
         assert_eq!(revision_in("ketcd-metadata.901"), Some(901));
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn states_are_kept_after_the_clock_was_wrong_once() {
         let directory = harness::directory();
-        let mut copies = Copies::open(directory.path().to_owned()).unwrap();
+        let mut copies = BackupFiles::open(directory.path().to_owned()).unwrap();
         let mut revision = 0;
         let mut write = |now| {
             revision += 1;
@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn states_of_an_hour_a_day_and_a_week_ago_are_kept() {
         let directory = harness::directory_in_memory();
-        let mut copies = Copies::open(directory.path().to_owned()).unwrap();
+        let mut copies = BackupFiles::open(directory.path().to_owned()).unwrap();
         let now = |hours: i64| 1_800_000_000_000 + hours * HOUR;
         for hour in 0..24 * 30 {
             let image = ClusterImage { revision: hour + 1, ..ClusterImage::default() };
@@ -261,7 +261,7 @@ mod tests {
             }
             assert!(ages.len() <= 2 * AGES.len(), "{ages:?}");
         }
-        let stored = Copies::open(directory.path().to_owned()).unwrap().earlier;
+        let stored = BackupFiles::open(directory.path().to_owned()).unwrap().earlier;
         assert_eq!(stored, copies.earlier);
         let oldest = std::fs::read(at(directory.path(), stored[0])).unwrap();
         assert_eq!(Backup::decode(&oldest).unwrap().taken_ms, stored[0]);

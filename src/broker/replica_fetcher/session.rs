@@ -30,7 +30,7 @@ pub struct Session {
     /// Requests sent.
     sent: u64,
     /// Responses received.
-    answered: u64,
+    responses: u64,
 }
 
 impl Session {
@@ -61,8 +61,8 @@ impl Session {
     }
 
     /// Whether the leader has responded.
-    pub const fn is_answered(&self) -> bool {
-        self.answered > 0
+    pub const fn has_response(&self) -> bool {
+        self.responses > 0
     }
 
     /// Adds a partition, or changes its fetch position.
@@ -124,13 +124,13 @@ impl Session {
             self.epoch = 1;
         }
         self.id = id;
-        self.answered += 1;
+        self.responses += 1;
     }
 
     /// Returns the position of a partition in the request that was answered last. `None` if the request did not contain it, or if it has
     /// changed since.
     pub fn asked(&self, key: PartitionId) -> Option<FetchPartition> {
-        let number = self.answered.checked_sub(1)?;
+        let number = self.responses.checked_sub(1)?;
         let partition = self.partitions.get(&key)?;
         partition.since.is_some_and(|since| since <= number).then_some(partition.asked)
     }
@@ -160,12 +160,12 @@ mod tests {
         FetchPartition { index, fetch_offset: offset, max_bytes: 100, ..FetchPartition::default() }
     }
 
-    fn named(turn: &FetchRequest) -> Vec<(u128, i32, i64)> {
+    fn named(request: &FetchRequest) -> Vec<(u128, i32, i64)> {
         let partitions = |topic: &FetchTopic| {
             let id = topic.id.as_u128();
             topic.partitions.iter().map(move |it| (id, it.index, it.fetch_offset)).collect::<Vec<_>>()
         };
-        turn.topics.iter().flat_map(partitions).collect()
+        request.topics.iter().flat_map(partitions).collect()
     }
 
     fn begun() -> Session {
@@ -173,9 +173,9 @@ mod tests {
         session.put(key(1, 0), asked(0, 0));
         session.put(key(1, 1), asked(1, 5));
         session.put(key(2, 0), asked(0, 7));
-        let turn = session.request();
-        assert_eq!((turn.session_id, turn.session_epoch), (0, 0));
-        assert_eq!(named(&turn), [(1, 0, 0), (1, 1, 5), (2, 0, 7)]);
+        let request = session.request();
+        assert_eq!((request.session_id, request.session_epoch), (0, 0));
+        assert_eq!(named(&request), [(1, 0, 0), (1, 1, 5), (2, 0, 7)]);
         session.respond(42);
         session
     }
@@ -185,17 +185,17 @@ mod tests {
         assert!(Session::new(0).is_new());
         let mut session = begun();
         assert!(!session.is_new());
-        let turn = session.request();
-        assert_eq!((turn.session_id, turn.session_epoch, named(&turn)), (42, 1, vec![]));
+        let request = session.request();
+        assert_eq!((request.session_id, request.session_epoch, named(&request)), (42, 1, vec![]));
         session.respond(42);
         session.put(key(1, 1), asked(1, 6));
         session.put(key(2, 0), asked(0, 7));
         session.forget(key(1, 0));
         assert!(session.may_interrupt());
-        let turn = session.request();
-        assert_eq!((turn.session_epoch, named(&turn)), (2, vec![(1, 1, 6)]));
-        assert_eq!(turn.forgotten_topics.len(), 1);
-        assert_eq!(turn.forgotten_topics[0].partitions, [0]);
+        let request = session.request();
+        assert_eq!((request.session_epoch, named(&request)), (2, vec![(1, 1, 6)]));
+        assert_eq!(request.forgotten_topics.len(), 1);
+        assert_eq!(request.forgotten_topics[0].partitions, [0]);
         assert!(!session.may_interrupt());
     }
 
@@ -207,8 +207,11 @@ mod tests {
         session.respond(0);
         session.put(key(1, 1), asked(1, 1));
         assert!(!session.may_interrupt());
-        let turn = session.request();
-        assert_eq!((turn.session_id, turn.session_epoch, named(&turn)), (0, 0, vec![(1, 0, 0), (1, 1, 1)]));
+        let request = session.request();
+        assert_eq!(
+            (request.session_id, request.session_epoch, named(&request)),
+            (0, 0, vec![(1, 0, 0), (1, 1, 1)])
+        );
     }
 
     #[test]
@@ -216,9 +219,9 @@ mod tests {
         let mut session = begun();
         session.forget(key(1, 0));
         session.put(key(1, 0), asked(0, 3));
-        let turn = session.request();
-        assert_eq!(named(&turn), [(1, 0, 3)]);
-        assert!(turn.forgotten_topics.is_empty());
+        let request = session.request();
+        assert_eq!(named(&request), [(1, 0, 3)]);
+        assert!(request.forgotten_topics.is_empty());
     }
 
     #[test]

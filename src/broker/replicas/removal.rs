@@ -125,7 +125,10 @@ impl ReplicaRemover {
             }
         }
         if !names.is_empty() {
-            info!(topics = names.join(", "), "topics are deleted: their logs are being removed");
+            info!(
+                topics = names.join(", "),
+                "topics are deleted: their logs are removed, or kept for delete.undo.ms"
+            );
         }
         if image.controller != before.controller
             || image.brokers != before.brokers

@@ -1,6 +1,6 @@
 //! Sends partition requests to the share coordinators of other brokers, in batches and over few connections.
 //!
-//! A request can only have one kind of them, of one group. While it is under way, the next ones of that kind and group collect in a
+//! One request carries the partitions of one API and one group. While it is under way, the next ones of that kind and group collect in a
 //! queue. Retries have their own queues and connections: a state partition that does not respond delays the others only once.
 
 use std::any::Any;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::ShareGroups;
-use crate::broker::peers::Newest;
+use crate::broker::peers::AtLatestVersion;
 use crate::client::Request as _;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
@@ -97,7 +97,7 @@ impl ShareGroups {
         {
             let (partitions, senders): (Vec<_>, Vec<_>) =
                 taken.into_iter().map(|(topic, request, sender)| ((topic, request), sender)).unzip();
-            let request = Newest(Q::request(group.clone(), by_topic(partitions)));
+            let request = AtLatestVersion(Q::request(group.clone(), by_topic(partitions)));
             if let Ok(Ok(response)) =
                 tokio::time::timeout(limit, self.peers.ask_broker(channel.to, &request)).await
             {

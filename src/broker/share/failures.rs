@@ -14,7 +14,7 @@ use crate::types::shortened;
 /// The pause before the next attempt is the time since the first failure, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// A failure that was not repeated for so long is over: no member asks for the partition.
+/// A failure is forgotten if it does not recur for this long: no member asks for the partition.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(20);
 /// Most characters of a group's name in a message.
 const GROUP_CHARS_MAX: usize = 200;

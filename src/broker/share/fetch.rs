@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::ShareGroups;
 use super::loaded::{LeaderPartition, NO_STATE, PendingWrites};
 use super::read::AcquireRequest;
-use super::request::{GRACE, Limits, PartitionResponses, ShareRequest, Time};
+use super::request::{GRACE, Limits, PartitionResponses, RequestTimes, ShareRequest};
 use super::sessions::{CachedPartition, Session};
 use crate::broker::fetch::FetchError;
 use crate::coordinator::share::partition::Acquisition;
@@ -21,7 +21,7 @@ pub(super) struct Fetch<'a> {
     pub asked: &'a ShareRequest<'a>,
     pub session: &'a Session,
     pub limits: Limits,
-    pub time: Time,
+    pub time: RequestTimes,
 }
 
 /// What one check of the partitions has found.

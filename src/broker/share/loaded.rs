@@ -14,10 +14,10 @@ use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use super::ShareGroups;
-use super::request::Time;
+use super::request::RequestTimes;
 use super::sessions::Session;
 use super::slot::{CHECK_INTERVAL, Slot};
-use super::state::is_unanswered;
+use super::state::is_retriable;
 use crate::broker::context::partitions::PartitionId;
 use crate::config::DeliveryRules;
 use crate::coordinator::share::partition::{Acquisition, LockOwner, SharePartition, Step};
@@ -131,7 +131,7 @@ impl PendingWrites<'_> {
     }
 
     /// Waits until the changes are stored (rule G4), as long as the request may. Returns the partitions whose changes are not.
-    pub async fn not_stored(self, time: Time) -> Vec<PartitionId> {
+    pub async fn not_stored(self, time: RequestTimes) -> Vec<PartitionId> {
         let mut not_stored = Vec::new();
         for (id, (LeaderPartition { slot, loaded, .. }, version)) in self.changed {
             let has_ended = || (loaded.stored.load(SeqCst) >= version || loaded.is_dropped()).then_some(());
@@ -281,7 +281,7 @@ impl ShareGroups {
                     slot.wake();
                 }
             }
-            Err(error) if is_unanswered(error) => {
+            Err(error) if is_retriable(error) => {
                 loaded.late.fetch_max(version, SeqCst);
                 pause = Some(slot.state_failures.add(self.cx.clock.elapsed(), error.name().to_owned()));
             }

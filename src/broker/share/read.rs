@@ -12,7 +12,7 @@ use crate::protocol::records::batch::{self, BatchHeader};
 use crate::replication::{Partition, PartitionError};
 use crate::types::Offset;
 
-/// How much is read at a time. Most fetches have their number of records long before their number of bytes.
+/// How much is read at a time. Most fetches reach their limit of records long before their limit of bytes.
 const READ_BYTES: usize = 128 << 10;
 
 /// What one fetch takes from one partition.

@@ -72,12 +72,12 @@ impl PartitionResponses {
 
 /// When a request began, and until when it may wait.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Time {
+pub(super) struct RequestTimes {
     pub began: Instant,
     pub deadline: Instant,
 }
 
-impl Time {
+impl RequestTimes {
     /// The end of a wait for a load or a write. Unless that `has_failed`, a request that may hardly wait still gets [`GRACE`].
     pub fn until(self, has_failed: bool) -> Instant {
         if has_failed { self.deadline } else { self.deadline.max(self.began + GRACE) }
@@ -90,7 +90,7 @@ impl ShareGroups {
         let began = tokio::time::Instant::now();
         let write_timeout = self.cx.broker_config().groups.share.write_timeout;
         let max_wait = asked.limits.map_or(write_timeout, |limits| limits.max_wait);
-        let for_writes = Time { began, deadline: began + max_wait.min(write_timeout) };
+        let for_writes = RequestTimes { began, deadline: began + max_wait.min(write_timeout) };
         let mut ended = Vec::new();
         let entered = self.enter_share_session(&asked, &mut ended);
         let lock_ms = self.delivery_rules(&asked.id.0).lock_ms;
@@ -106,7 +106,7 @@ impl ShareGroups {
         let ShareFetch { session_epoch, max_records, max_bytes, .. } = *asked.request;
         match (&entered, asked.limits) {
             (Ok(session), Some(limits)) if session_epoch != CLOSES && max_records > 0 && max_bytes > 0 => {
-                let time = Time { began, deadline: began + max_wait };
+                let time = RequestTimes { began, deadline: began + max_wait };
                 Fetch { share_groups: self, asked: &asked, session, limits, time }.run(&mut responses).await
             }
             (Ok(session), Some(_)) if session_epoch == OPENS => {
@@ -140,7 +140,7 @@ impl ShareGroups {
         &self,
         asked: &ShareRequest<'_>,
         held: &CachedPartition,
-        time: Time,
+        time: RequestTimes,
     ) -> Result<LeaderPartition, FetchError> {
         let source = || self.readable_source(asked, held).transpose();
         held.slot.until(time, source, || held.slot.load_has_failed()).await.unwrap_or(Err(NO_STATE.into()))
@@ -150,7 +150,7 @@ impl ShareGroups {
         &self,
         asked: &ShareRequest<'_>,
         session: &Session,
-        time: Time,
+        time: RequestTimes,
         responses: &mut PartitionResponses,
     ) {
         let mut steps = self.steps_of(session);

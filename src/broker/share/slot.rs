@@ -1,4 +1,4 @@
-//! The place of a share partition in the memory of its leader, and the task that loads it.
+//! The leader's cache entry for a share partition, and the task that loads it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +12,7 @@ use tracing::warn;
 use super::ShareGroups;
 use super::failures::Failures;
 use super::loaded::{LeaderPartition, Loaded};
-use super::request::Time;
+use super::request::RequestTimes;
 use super::sessions::CachedPartition;
 use super::state::{StateRequest, checked};
 use crate::broker::errors::ApiError;
@@ -28,7 +28,7 @@ use crate::types::LeaderEpoch;
 
 /// How often a share partition in use is compared with its stored state. The leader is not told when a group is deleted.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Pause before the state of a partition is asked for again in which the group has none.
+/// Pause before asking again for a partition in which the group has no state.
 const NO_STATE_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Slot {
@@ -82,7 +82,7 @@ impl Slot {
     /// Repeats `check` after each load and write, until it returns a value or the request may not wait any longer.
     pub async fn until<T>(
         &self,
-        time: Time,
+        time: RequestTimes,
         check: impl Fn() -> Option<T>,
         has_failed: impl Fn() -> bool,
     ) -> Option<T> {

@@ -64,13 +64,15 @@ impl ShareGroups {
         is_for_retries: bool,
     ) -> Q::Response {
         let coordinator: Arc<dyn AnyCoordinator> = self.coordinators.share.clone();
-        let unanswered = request.refused(ErrorCode::CoordinatorNotAvailable);
+        let unavailable = request.refused(ErrorCode::CoordinatorNotAvailable);
         match self.coordinators.coordinator_now(&coordinator, &key.to_string()).map(|at| at.id) {
             Ok(to) if to == self.cx.id() => {
                 request.ask(&self.coordinators.share, &key.group, key.topic).await
             }
-            Ok(to) => self.ask_over(Channel { to, is_for_retries }, key, request).await.unwrap_or(unanswered),
-            Err(_) => unanswered,
+            Ok(to) => {
+                self.ask_over(Channel { to, is_for_retries }, key, request).await.unwrap_or(unavailable)
+            }
+            Err(_) => unavailable,
         }
     }
 
@@ -80,7 +82,7 @@ impl ShareGroups {
         loop {
             let response = self.ask_once(key, request.clone(), pause > PAUSE).await;
             let is_over = tokio::time::Instant::now() >= deadline || self.cx.stopping.is_cancelled();
-            if is_over || !is_unanswered(Q::error(&response)) {
+            if is_over || !is_retriable(Q::error(&response)) {
                 return response;
             }
             tokio::time::sleep(pause).await;
@@ -159,7 +161,7 @@ impl ShareGroups {
 }
 
 /// Whether an error means that no coordinator has responded.
-pub(super) const fn is_unanswered(error: ErrorCode) -> bool {
+pub(super) const fn is_retriable(error: ErrorCode) -> bool {
     use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
     matches!(error, CoordinatorNotAvailable | NotCoordinator | CoordinatorLoadInProgress)
 }

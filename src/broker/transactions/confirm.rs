@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Transactions;
-use crate::broker::peers::Newest;
+use crate::broker::peers::AtLatestVersion;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::runtime::AnyCoordinator;
 use crate::coordinator::transaction::command::AddToTransaction;
@@ -30,7 +30,7 @@ impl Transactions {
             self.coordinators.transaction.ask(&add.id.clone(), add).await?
         } else {
             let request = AddPartitionsToTxn { transactions: vec![add], ..AddPartitionsToTxn::default() };
-            let response = self.peers.ask_broker(at, &Newest(request)).await;
+            let response = self.peers.ask_broker(at, &AtLatestVersion(request)).await;
             response.map_or(ErrorCode::CoordinatorNotAvailable, |response| first_error(&response))
         };
         if code.is_none() { Ok(()) } else { Err(code) }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::original::{has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories};
+use super::source::{has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories};
 use crate::cli::prelude::*;
 use crate::log::adopt::SourceDirectory;
-use crate::log::format::names::KRAFT_DIRECTORY;
+use crate::log::format::file_names::KRAFT_DIRECTORY;
 use crate::metadata::backup::Backup;
 use crate::migration::kraft::export::{Directories, Release, export};
 use crate::sys::Volume;
@@ -21,8 +21,8 @@ Examples:
   ketcd export-kraft ./ketcd-data
   ketcd export-kraft /var/lib/ketcd --kafka 3.7
 
-Stop all brokers first, and name the directories of all of them. Then start Apache Kafka on the same directories, with the same
-node.id. ketcd must not use them afterwards. Until Kafka has started, the command can be repeated, and must be if ketcd ran again: Kafka does
+Stop all brokers first, and name the directories of all of them. Then start Apache Kafka on the same directories, with the same \
+node.id. ketcd must not use them afterwards. Until Kafka has started, the command can be repeated, and must be if ketcd ran again: Kafka does \
 not start then, because __cluster_metadata-0 is a file.
 
 If the brokers are on several machines, copy the file ketcd-metadata from each of them to all, and run on each machine:

@@ -2,17 +2,17 @@
 //!
 //! The old directories stay unchanged: the new ones link to their segments. Everything is checked before the first file is written.
 //!
-//! Read first: [`original`] (what is there), then [`plan`] (what is imported), then [`run`].
+//! Read first: [`source`] (what is there), then [`plan`] (what is imported), then [`run`].
 
 pub mod export;
-mod original;
 mod part;
 mod plan;
+mod source;
 
 use std::path::PathBuf;
 
-use self::original::SourceCluster;
 use self::plan::{Plan, empty, take_new_directory};
+use self::source::SourceCluster;
 use super::prelude::*;
 use super::terminal::output::bytes;
 use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
@@ -28,13 +28,14 @@ use crate::sys::files::read;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ketcd adopt /var/lib/kafka/data --data ./ketcd-data        only prints what would happen
+  ketcd adopt /var/lib/kafka/data --data ./ketcd-data        # only prints what would happen
   ketcd adopt /var/lib/kafka/data --data ./ketcd-data --yes
   ketcd adopt kafka-1 kafka-2 kafka-3 --data ./ketcd-cluster --yes
-  ketcd adopt /var/lib/kafka/data --data /var/lib/ketcd --part --yes        one of several machines
+  # One of several machines:
+  ketcd adopt /var/lib/kafka/data --data /var/lib/ketcd --part --yes
 
-Stop all brokers first. Name the directories in log.dirs and metadata.log.dir of every broker that you want to take over.
-With --part, run this on each machine, and then once with the files ketcd-part that it has written.
+Stop all brokers first. Name the directories in log.dirs and metadata.log.dir of every broker that you want to take over. \
+With --part, run this on each machine, and then once with the files ketcd-part that it has written. \
 To serve the data with an etcd of your own: ketcd meta copy --data NEW --etcd http://HOST:2379 --cluster NAME")]
 pub struct AdoptArgs {
     /// Data directories of the stopped brokers; or the files that --part has written

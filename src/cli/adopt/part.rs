@@ -7,8 +7,8 @@ use std::path::Path;
 use serde::Deserialize;
 use uuid::Uuid;
 
-use super::original::System;
 use super::plan::{Plan, found_logs, replica_logs, take_new_directory};
+use super::source::SourceKind;
 use super::{AdoptArgs, store};
 use crate::cli::prelude::*;
 use crate::cli::terminal::output::list;
@@ -23,9 +23,9 @@ const TITLE: &str = "ketcd-part 1";
 
 /// One broker of a cluster that is taken over.
 #[derive(Debug, Serialize, Deserialize)]
-struct Part {
+struct AdoptedBroker {
     cluster_id: String,
-    system: System,
+    system: SourceKind,
     broker: BrokerId,
     /// The last registration that the new directory proves.
     incarnation: Uuid,
@@ -45,7 +45,7 @@ pub fn write(plan: &Plan, data: &Path) -> Outcome {
         );
     };
     let original = &plan.original;
-    let part = Part {
+    let part = AdoptedBroker {
         cluster_id: original.cluster_id.clone(),
         system: original.system,
         broker,
@@ -70,7 +70,8 @@ pub fn next_step(data: &Path) -> String {
 
 /// Compares the replicas in the files of all brokers, and writes the metadata of the cluster.
 pub async fn join(args: &AdoptArgs) -> Outcome {
-    let parts: Vec<Part> = args.directories.iter().map(|path| read_part(path)).collect::<Outcome<_>>()?;
+    let parts: Vec<AdoptedBroker> =
+        args.directories.iter().map(|path| read_part(path)).collect::<Outcome<_>>()?;
     let Some(newest) = parts.iter().max_by_key(|part| part.age) else { return Ok(()) };
     if let Some(other) = parts.iter().find(|part| part.cluster_id != newest.cluster_id) {
         let what =
@@ -112,7 +113,7 @@ pub async fn join(args: &AdoptArgs) -> Outcome {
     Ok(())
 }
 
-fn read_part(path: &Path) -> Outcome<Part> {
+fn read_part(path: &Path) -> Outcome<AdoptedBroker> {
     let bytes = read::small(path, u64::MAX).map_err(|error| CliError::cannot_read(path, &error))?;
     let json = checksum::strip(TITLE, &bytes).ok_or_else(|| {
         CliError::failure("this is neither a directory nor a file that `ketcd adopt --part` has written")

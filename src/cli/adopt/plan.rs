@@ -1,11 +1,11 @@
-//! What is imported into the new directories, and what does not.
+//! What is imported into the new directories, and what is not.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
-use super::original::{SourceCluster, System, logs_in};
+use super::source::{SourceCluster, SourceKind, logs_in};
 use crate::cli::log::lock_to_change;
 use crate::cli::prelude::*;
 use crate::cli::terminal::output::bytes;
@@ -61,7 +61,7 @@ impl Plan {
         check_empty(data)?;
         let mut incarnations = BTreeMap::new();
         for directory in &original.directories {
-            if original.system == System::Ketcd || !directory.logs.is_empty() {
+            if original.system == SourceKind::Ketcd || !directory.logs.is_empty() {
                 incarnations.entry(BrokerId(directory.meta.node_id)).or_insert_with(random::uuid);
             }
         }
@@ -74,7 +74,7 @@ impl Plan {
             differences.extend(replicas::adopt(&mut metadata, &logs, &incarnations));
         }
         let image = metadata.image();
-        if original.system == System::Kafka {
+        if original.system == SourceKind::Kafka {
             differences.push(Difference {
                 what: "defaults in server.properties, such as log.retention.*".to_owned(),
                 why: "not in the directories: give them to ketcd too, with `ketcd broker --config server.properties` or `ketcd dev --set`; by default it deletes records after 7 days".to_owned(),
@@ -170,8 +170,8 @@ impl Plan {
         Summary {
             cluster_id: self.original.cluster_id.clone(),
             from: match self.original.system {
-                System::Kafka => "Apache Kafka",
-                System::Ketcd => "ketcd",
+                SourceKind::Kafka => "Apache Kafka",
+                SourceKind::Ketcd => "ketcd",
             },
             brokers: brokers.collect(),
             topics: self.image.topics.len(),
@@ -337,14 +337,14 @@ pub fn found_logs(original: &SourceCluster) -> impl Iterator<Item = (BrokerId, T
 
 /// The logs of all partitions on `brokers`.
 pub fn replica_logs(
-    system: System,
+    system: SourceKind,
     found: impl Iterator<Item = (BrokerId, TopicId, i32, ReplicaLog)>,
     image: &ClusterImage,
     brokers: &BTreeMap<BrokerId, Uuid>,
 ) -> ReplicaLogs {
     let mut logs = ReplicaLogs::new();
     // ketcd creates the files of a log with its first record.
-    if system == System::Ketcd {
+    if system == SourceKind::Ketcd {
         let empty =
             ReplicaLog { leader_epoch: LeaderEpoch(-1), end: Offset::ZERO, high_watermark: Offset::ZERO };
         for topic in image.topics.values() {

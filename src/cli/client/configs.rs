@@ -41,8 +41,10 @@ impl Cluster {
         what: &str,
     ) -> Outcome<Vec<T>> {
         let entry = self.broker(broker).await?.broker_config_entry(broker, name).await?;
-        let entry =
-            entry.ok_or_else(|| CliError::failure(format!("broker {broker} does not list {what}")))?;
+        let entry = entry.ok_or_else(|| {
+            CliError::failure(format!("broker {broker} does not list {what}"))
+                .help("this needs a broker of ketcd, and the DescribeConfigs permission on the cluster")
+        })?;
         serde_json::from_str(&entry).map_err(|error| {
             CliError::failure(format!("broker {broker} lists its {what} in an unknown format: {error}"))
         })

@@ -107,7 +107,7 @@ impl Settings {
         let name = self.get(&["security.protocol"]).unwrap_or("PLAINTEXT");
         let protocol = SecurityProtocol::named(&name.to_ascii_uppercase()).ok_or_else(|| {
             let names = SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ");
-            CliError::usage(format!("security.protocol={name} is none of {names}"))
+            CliError::usage(format!("security.protocol={name} is not one of {names}"))
         })?;
         Ok(ClientSettings {
             tls: protocol.has_tls().then(|| self.tls()).transpose()?,
@@ -140,7 +140,7 @@ impl Settings {
         let name = self.get(&["sasl.mechanism", "sasl.mechanisms"]).unwrap_or_default();
         let mechanism = Mechanism::named(name).ok_or_else(|| {
             let names = Mechanism::ALL.map(Mechanism::name).join(", ");
-            CliError::usage(format!("sasl.mechanism={name} is none of {names}"))
+            CliError::usage(format!("sasl.mechanism={name} is not one of {names}"))
         })?;
         let jaas = self.get(&["sasl.jaas.config"]).map(JaasConfig::parse).transpose();
         let jaas = jaas.map_err(|why| CliError::usage(format!("sasl.jaas.config {why}")))?;

@@ -79,8 +79,19 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 impl Start {
-    /// The position in each of `partitions` (all, if empty) that has a leader.
+    /// The position in each of `partitions` (all, if empty). Fails if one of them has no leader.
     pub async fn resolve(
+        self,
+        cluster: &mut Cluster,
+        topic: &MetadataResponseTopic,
+        partitions: &[i32],
+    ) -> Outcome<BTreeMap<i32, Position>> {
+        let all: Vec<_> = topic.partitions.iter().map(|partition| partition.partition_index).collect();
+        self.resolve_available(cluster, topic, if partitions.is_empty() { &all } else { partitions }).await
+    }
+
+    /// As [`Self::resolve`], but if no `partitions` are named, those without a leader are left out.
+    pub async fn resolve_available(
         self,
         cluster: &mut Cluster,
         topic: &MetadataResponseTopic,

@@ -18,7 +18,7 @@ Examples:
   ketcd cluster drain 2
   ketcd cluster drain 2 --wait 10m && systemctl restart ketcd
   ketcd cluster drain 2 --undo
-  ketcd cluster drain 5 --replicas --wait        before broker 5 is removed
+  ketcd cluster drain 5 --replicas --wait        # before broker 5 is removed
 
 With --replicas, the controller moves max.moving.partitions partitions at a time, even after this command has ended.")]
 pub struct DrainArgs {

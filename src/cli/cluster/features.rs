@@ -15,7 +15,7 @@ Examples:
   ketcd cluster features
   ketcd cluster features ketcd.version=2
 
-A new version of ketcd writes data that earlier versions cannot read only after the level is raised. Upgrade all brokers
+A new version of ketcd writes data that earlier versions cannot read only after the level is raised. Upgrade all brokers \
 first, check the cluster, then raise the level. Lower it again before you go back to an earlier version.")]
 pub struct FeaturesArgs {
     /// Levels to set, for the whole cluster

@@ -14,8 +14,8 @@ Examples:
   ketcd cluster rebalance --dry-run
   ketcd cluster rebalance --wait
 
-The controller moves the replicas, even after this command has ended. Limits: max.moving.partitions partitions at a time,
-and follower.replication.throttled.rate bytes per second to each broker. Both can be changed while replicas move.
+The controller moves the replicas, even after this command has ended. Limits: max.moving.partitions partitions at a time, \
+and follower.replication.throttled.rate bytes per second to each broker. Both can be changed while replicas move. \
 auto.replica.rebalance.enable=true starts this automatically when brokers join.")]
 pub struct RebalanceArgs {
     /// Only print the planned moves

@@ -10,7 +10,7 @@ use crate::cli::prelude::*;
 use crate::cli::topic::list::is_under_replicated;
 use crate::cli::topic::reassign::running::running;
 use crate::cli::topic::undelete::deleted;
-use crate::client::admin::configs::Resource;
+use crate::client::admin::configs::{Resource, describe_one};
 use crate::client::reports::{DeletedTopic, PROBLEMS_ENTRY, Status, WARNINGS_ENTRY};
 
 /// Topics in one DescribeConfigs request.
@@ -22,7 +22,7 @@ const WITH_FENCED: i16 = 2;
 const CONTROLLER_POLLS: usize = 10;
 const CONTROLLER_PAUSE: Duration = Duration::from_millis(100);
 
-/// A problem or a warning that a broker reports ([`problems`], [`warnings`]). A newer broker may report more kinds.
+/// A problem or a warning that a broker reports ([`PROBLEMS_ENTRY`], [`WARNINGS_ENTRY`]). A newer broker may report more kinds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrokerProblem {
     /// The broker; not in its own report.
@@ -140,6 +140,13 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
         seen.disks.insert(id, response.results.iter().map(Disk::of).collect());
     }
     if peer.serves::<DescribeConfigsRequest>() {
+        let described = describe_one(peer, &Resource::Broker(id), Some(&[PROBLEMS_ENTRY])).await;
+        if described.is_err_and(|error| error.is(ErrorCode::ClusterAuthorizationFailed)) {
+            let text = "not checked for problems: this needs the DescribeConfigs permission on the cluster";
+            let (kind, text) = ("not_authorized".to_owned(), text.to_owned());
+            seen.warnings.push(BrokerProblem { broker: id, kind, count: 1, text });
+            return Ok(());
+        }
         // Older brokers and Apache Kafka have no such entries.
         for (entry, all) in [(PROBLEMS_ENTRY, &mut seen.problems), (WARNINGS_ENTRY, &mut seen.warnings)] {
             let listed = peer.broker_config_entry(id, entry).await?;

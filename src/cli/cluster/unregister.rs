@@ -11,7 +11,7 @@ Examples:
   ketcd cluster unregister 7
   ketcd cluster unregister 7 -b kafka-0:9092
 
-A broker with replicas is refused: ketcd cluster drain ID --replicas gives them to others, and then unregisters the broker.
+A broker with replicas is refused: ketcd cluster drain ID --replicas gives them to others, and then unregisters the broker. \
 One that may have the only complete logs of a topic that can still be undeleted needs a confirmation.")]
 pub struct UnregisterArgs {
     /// Id of the broker, which must be stopped

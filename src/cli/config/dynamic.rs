@@ -35,7 +35,7 @@ impl ResourceArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  ketcd config describe                       what was set for all brokers at run time
+  ketcd config describe                       # what was set for all brokers at run time
   ketcd config describe --broker 1 --all
   ketcd config describe --topic orders -o json")]
 pub struct DescribeArgs {

@@ -12,7 +12,7 @@ use crate::cli::prelude::*;
 Examples:
   ketcd group delete billing --dry-run
   ketcd group delete billing reports --yes
-  ketcd group delete billing --topic orders --yes      only its offsets for one topic")]
+  ketcd group delete billing --topic orders --yes      # only its offsets for one topic")]
 pub struct DeleteArgs {
     /// Names of the groups
     #[arg(value_name = "GROUP", required = true)]

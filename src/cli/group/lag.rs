@@ -18,7 +18,7 @@ Examples:
   ketcd group lag billing --topic orders
   ketcd group lag billing -o json | jq '.[0].lag'
 
-END is the high watermark. Without a committed offset or a leader, the lag is unknown. BEHIND is the age of the first unread record.
+END is the high watermark. Without a committed offset or a leader, the lag is unknown. BEHIND is the age of the first unread record. \
 In a share group, COMMITTED is the oldest unfinished record, and LAG counts the unfinished ones.")]
 pub struct LagArgs {
     /// Names of the groups [default: all]

@@ -11,7 +11,7 @@ Examples:
   ketcd group list --state Stable --state Empty --type consumer
   ketcd group list -o json | jq -r '.[].group'
 
-States: Empty, PreparingRebalance, CompletingRebalance, Stable, Assigning, Reconciling, Dead.
+States: Empty, PreparingRebalance, CompletingRebalance, Stable, Assigning, Reconciling, Dead. \
 Types: classic, consumer (KIP-848), share (KIP-932).")]
 pub struct ListArgs {
     /// Only groups in this state (repeatable)

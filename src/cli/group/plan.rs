@@ -67,12 +67,7 @@ impl SeekTarget {
         committed: &BTreeMap<i32, i64>,
     ) -> Outcome<Vec<Move>> {
         let topic = cluster.topic(name).await?;
-        // Named partitions are an error if they have no leader, instead of being left out.
-        let all: Vec<_> = topic.partitions.iter().map(|partition| partition.partition_index).collect();
-        let places = self
-            .place()
-            .resolve(cluster, &topic, if partitions.is_empty() { &all } else { partitions })
-            .await?;
+        let places = self.place().resolve(cluster, &topic, partitions).await?;
         let moved = places.into_iter().map(|(partition, place)| {
             let before = committed.get(&partition).copied();
             let wished = match self.shift_by {

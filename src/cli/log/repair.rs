@@ -15,9 +15,9 @@ Examples:
   ketcd log repair ketcd-data/orders-0
   ketcd log repair ketcd-data/orders-0 --execute
 
-Use it only if no other replica has the records. Otherwise brokers repair their logs automatically. The records in damaged batches are
-lost; all others keep their offsets. The old segments remain beside the new ones as *.log.damaged, those of a second repair as
-*.log.damaged.2. Root works as the user that owns the directory.")]
+Use it only if no other replica has the records. Otherwise brokers repair their logs automatically. The records in damaged batches are \
+lost; all others keep their offsets. The old segments remain beside the new ones as *.log.damaged, those of a second repair as \
+*.log.damaged.2. Run as root, it switches to the owner of the directory.")]
 pub struct RepairArgs {
     /// A partition's directory
     #[arg(value_name = "DIR")]

@@ -24,8 +24,8 @@ Examples:
   ketcd meta backup prod.backup --etcd http://etcd-0:2379 --cluster prod
   ketcd meta backup /backups --every 1h --keep 48 --etcd http://etcd-0:2379 --cluster prod
 
-The file contains the SCRAM credentials of users: only its owner may read it. Records are not in it.
-Every broker also keeps such a file in the first of its log.dirs, at most a few seconds old; with many
+The file contains the SCRAM credentials of users: only its owner may read it. Records are not in it. \
+Every broker also keeps such a file in the first of its log.dirs, at most a few seconds old; with many \
 topics, later changes are in ketcd-metadata-changes beside it.")]
 pub struct BackupArgs {
     /// The file to write; in a directory, each backup gets its own file. With --every or --keep, a missing path becomes a directory

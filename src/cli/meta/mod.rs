@@ -78,7 +78,7 @@ Examples:
   ketcd meta copy --data ./ketcd-data --etcd http://etcd-0:2379 --cluster prod
   ketcd meta copy --data /var/lib/ketcd --etcd https://etcd:2379 --ca /etc/etcd/ca.pem
 
-Stop the broker first. Then start it on the same data, with etcd.endpoints and cluster.name as in this command. It keeps
+Stop the broker first. Then start it on the same data, with etcd.endpoints and cluster.name as in this command. It keeps \
 its topics, records and groups, and other brokers can join. The old store remains as metadata.copied.redb.")]
 pub struct CopyArgs {
     /// Directory of `ketcd dev`, or the first of log.dirs of a broker with etcd.endpoints=embedded

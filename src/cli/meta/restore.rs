@@ -21,13 +21,15 @@ const BROKERS_COMPARE: &str = "Brokers compare it with their own copies. Where t
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ketcd meta restore prod.backup        only checks the file and prints what would change
+  ketcd meta restore prod.backup        # only checks the file and prints what would change
   ketcd meta restore /var/lib/ketcd --etcd http://etcd-0:2379 --cluster prod --yes
-  ketcd meta restore /var/lib/ketcd --replace --yes     etcd was restored from a backup: bring the newer metadata back
-  ketcd meta restore --accept --yes                     etcd was restored from a backup: go on with the older metadata
+  # Etcd was restored from a backup: bring the newer metadata back:
+  ketcd meta restore /var/lib/ketcd --replace --yes
+  # Etcd was restored from a backup: go on with the older metadata:
+  ketcd meta restore --accept --yes
 
-Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the logs of each partition, and the most
-complete one leads. --yes confirms only the changes that are printed. If a broker has seen a longer retention or fewer permissions, those apply until
+Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the logs of each partition, and the most \
+complete one leads. --yes confirms only the changes that are printed. If a broker has seen a longer retention or fewer permissions, those apply until \
 --accept confirms the restored ones.")]
 pub struct RestoreArgs {
     /// Backups, directories of backups, or the first of log.dirs of brokers

@@ -14,7 +14,7 @@ use crate::cli::prelude::*;
 Examples:
   ketcd perf produce --duration 5s && ketcd perf consume --pid $(pidof ketcd)
   ketcd perf consume --topic orders --connections 4 --fetch-bytes 4194304 --check-crc
-  ketcd perf consume --follow -o json                              only new records")]
+  ketcd perf consume --follow -o json                              # only new records")]
 pub struct ConsumeArgs {
     /// Maximum bytes per fetch
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 20)]

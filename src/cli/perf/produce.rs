@@ -25,9 +25,9 @@ use crate::protocol::records::compression::Codec;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ketcd perf produce --pid $(pidof ketcd)                          throughput, CPU per GB
-  ketcd perf produce --record-size 100 --batch-bytes 1 --connections 32   small requests
-  ketcd perf produce --rate 1000 --batch-bytes 1 --baseline -o json       latency, open loop")]
+  ketcd perf produce --pid $(pidof ketcd)                          # throughput, CPU per GB
+  ketcd perf produce --record-size 100 --batch-bytes 1 --connections 32   # small requests
+  ketcd perf produce --rate 1000 --batch-bytes 1 --baseline -o json       # latency, open loop")]
 pub struct ProduceArgs {
     /// Bytes per record value
     #[arg(long, alias = "records-size", value_name = "BYTES", default_value_t = 1024)]

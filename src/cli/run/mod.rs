@@ -61,7 +61,7 @@ pub struct DevArgs {
     /// Use TLS, with a new CA in the data directory
     #[arg(long, conflicts_with = "nodes")]
     pub tls: bool,
-    /// Require SASL authentication, with a user created in the data directory
+    /// Require SASL authentication, with a user created in the data directory, and enable ACLs; a resource without ACLs is open to all users
     #[arg(long, conflicts_with = "nodes")]
     pub sasl: bool,
     /// Create a topic if it does not exist: NAME[:PARTITIONS[:REPLICAS[:compact]]] (repeatable)

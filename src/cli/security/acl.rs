@@ -64,7 +64,7 @@ Examples:
   ketcd acl add --user alice --group billing- --prefixed --operation read
   ketcd acl add --user '*' --topic secret --operation all --deny
 
-Operations: all, read, write, create, delete, alter, describe, cluster-action, describe-configs, alter-configs,
+Operations: all, read, write, create, delete, alter, describe, cluster-action, describe-configs, alter-configs, \
 idempotent-write. A consumer needs read on its topics and its group, a producer write on its topics.")]
 pub struct AddArgs {
     /// User; * for all
@@ -134,7 +134,9 @@ struct AclRow {
 }
 
 fn operation(text: &str) -> Result<Operation, String> {
-    let found = Operation::ALL.iter().find(|operation| word(operation) == text.to_ascii_lowercase());
+    // Kafka writes `DescribeConfigs` and `DESCRIBE_CONFIGS`.
+    let letters = |name: &str| name.to_ascii_lowercase().replace(['-', '_'], "");
+    let found = Operation::ALL.iter().find(|operation| letters(&word(operation)) == letters(text));
     found.copied().ok_or_else(|| {
         format!("operations are {}", Operation::ALL.iter().map(word).collect::<Vec<_>>().join(", "))
     })
@@ -193,5 +195,5 @@ async fn delete(args: DeleteArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.connect).await?;
     let filter = Filter { resource, principal: Some(principal(&args.user)) };
     let deleted = acls::delete_all(&mut cluster.first, &filter).await?;
-    output::line(format!("deleted {}", output::count(deleted, "rule")))
+    output::line(format!("deleted {}", output::count(deleted, "ACL")))
 }

@@ -79,7 +79,7 @@ pub struct SetArgs {
     after_help = "\
 Examples:
   ketcd quota unset --user alice producer_byte_rate
-  ketcd quota unset --user alice                     all quotas of alice"
+  ketcd quota unset --user alice                     # all quotas of alice"
 )]
 pub struct UnsetArgs {
     /// Names of the quotas [default: all of them]

@@ -26,10 +26,10 @@ commands! {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ketcd user add alice                              prints a new password
+  ketcd user add alice                              # prints a new password
   ketcd user add alice --password-file secret.txt
   pass show kafka/alice | ketcd user add alice --password-file -
-  ketcd user add alice --replace                    a new password for an existing user
+  ketcd user add alice --replace                    # a new password for an existing user
 
 The user can authenticate with SCRAM-SHA-256, SCRAM-SHA-512, and PLAIN.")]
 pub struct AddArgs {

@@ -17,7 +17,8 @@ Examples:
   ketcd topic delete orders
   ketcd topic delete orders payments --now --yes
   ketcd topic delete maybe --if-exists --yes
-  ketcd topic delete --id ASNFZ4mrze_-3LqYdlQyEA     also one of topic strays or of topic list --deleted")]
+  # Also one of topic strays or of topic list --deleted:
+  ketcd topic delete --id ASNFZ4mrze_-3LqYdlQyEA")]
 pub struct DeleteArgs {
     /// Names of the topics
     #[arg(value_name = "TOPIC", required_unless_present = "ids")]

@@ -17,7 +17,7 @@ Examples:
   ketcd topic strays
   ketcd topic strays -o json | jq -r '.[].directory'
 
-Brokers keep logs whose topic is missing in etcd, for example after the data of etcd was lost. ketcd topic adopt creates a topic with these
+Brokers keep logs whose topic is missing in etcd, for example after the data of etcd was lost. ketcd topic adopt creates a topic with these \
 logs and their records. ketcd topic delete --id deletes them on all brokers. ketcd log dump prints the records of one log.")]
 pub struct StraysArgs {
     #[command(flatten)]
@@ -32,7 +32,7 @@ Examples:
   ketcd topic adopt ASNFZ4mrze_-3LqYdlQyEA
   ketcd topic adopt ASNFZ4mrze_-3LqYdlQyEA --name orders-before
 
-All brokers with logs of the topic must be running. The most complete replica of each partition becomes its leader. The logs do not contain
+All brokers with logs of the topic must be running. The most complete replica of each partition becomes its leader. The logs do not contain \
 the topic's configuration: set it with -c, or later with ketcd topic alter. Without it, the retention has no limit.")]
 pub struct AdoptArgs {
     /// Topic id from ketcd topic strays

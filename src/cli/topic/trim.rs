@@ -9,8 +9,8 @@ use crate::cli::terminal::input::can_confirm;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ketcd topic trim orders --before end --yes          delete all records, keep the topic
-  ketcd topic trim orders --before 7d --yes           delete records older than seven days
+  ketcd topic trim orders --before end --yes          # delete all records, keep the topic
+  ketcd topic trim orders --before 7d --yes           # delete records older than seven days
   ketcd topic trim orders --partition 0 --before 1200 --yes")]
 pub struct TrimArgs {
     /// Name of the topic
@@ -48,8 +48,8 @@ pub async fn run(args: TrimArgs) -> Outcome {
     for (index, place) in &places {
         let size = bytes.of(&args.topic, Some(*index)).size_bytes;
         let size =
-            size.map(|size| format!(", of {} in all replicas", output::bytes(size))).unwrap_or_default();
-        message!("{}-{index}: the records before offset {}{size}", args.topic, place.offset);
+            size.map(|size| format!(" (the replicas have {} now)", output::bytes(size))).unwrap_or_default();
+        message!("{}-{index}: to delete the records before offset {}{size}", args.topic, place.offset);
     }
     confirm(args.yes, &what)?;
     let timeout_ms = cluster.timeout_ms();

@@ -17,8 +17,8 @@ Examples:
   ketcd topic undelete orders
   ketcd topic undelete orders --as orders-before
 
-It gets its records and its configuration back, and groups their offsets, unless they have committed to a newer topic of that name.
-All brokers with replicas of it must be running.
+It gets its records and its configuration back, and groups their offsets, unless they have committed to a newer topic of that name. \
+All brokers with replicas of it must be running. \
 To keep deleted topics for a day: ketcd config set delete.undo.ms=1d")]
 pub struct UndeleteArgs {
     /// Name that the topic had

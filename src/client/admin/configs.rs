@@ -88,7 +88,7 @@ impl Resource {
     }
 
     /// The value as brokers read it: `7d` becomes milliseconds. A value that cannot be parsed is sent unchanged, and the broker refuses it.
-    fn plain(&self, name: &str, value: &str) -> String {
+    pub(super) fn plain(&self, name: &str, value: &str) -> String {
         let key = self.key(name).filter(|key| value::parse(key, value).is_err());
         let parsed = key.and_then(|key| value::parse_human(key, value).ok());
         parsed.map_or_else(|| value.to_owned(), |parsed| parsed.to_text())

@@ -1,5 +1,6 @@
 //! Creates, extends, moves and deletes topics.
 
+use super::configs::Resource;
 use super::{AdminError, text, topic_name};
 use crate::client::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -26,8 +27,9 @@ pub fn new_topic(
     replication_factor: i16,
     configs: &[(String, String)],
 ) -> CreatableTopic {
+    let topic = Resource::Topic(name.to_owned());
     let configs = configs.iter().map(|(key, value)| {
-        CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
+        CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(&topic.plain(key, value))))
     });
     CreatableTopic::default()
         .with_name(topic_name(name))
@@ -59,7 +61,7 @@ pub async fn extend(
         .with_validate_only(validate_only)
         .with_timeout_ms(peer.timeout_ms());
     peer.call(&request).await?.results.iter().try_for_each(|result| {
-        let what = format_args!("topic {name:?} did not get {total} partitions");
+        let what = format_args!("no partitions were added to topic {name:?}");
         peer.check(what, result.error_code, &result.error_message)
     })
 }

@@ -25,7 +25,7 @@ keys! {
     pub struct BrokerConfig {
         ["Node"]
         /// Id of this broker. {ordinal} is replaced by the pod's number in its StatefulSet, {100+ordinal} by the same plus 100. Unset: the id
-        /// stored in the data directory, else the lowest free one.
+        /// stored in the data directory, else a free one from 1001 on.
         node_id: Option<BrokerId> = "node.id (int >=0 high see=etcd.endpoints)", set_later;
         /// Rack or zone of this broker. Replicas are spread over racks, and consumers can read from the nearest one. {zone} is replaced: see
         /// advertised.listeners.

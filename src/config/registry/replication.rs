@@ -21,7 +21,7 @@ keys! {
         fetch_max_bytes: i32 = "replica.fetch.max.bytes = 1048576 (int >=0)";
         /// Maximum size of a follower's fetch response. All fetchers of one leader get at most 1/32 of the memory limit.
         fetch_response_max_bytes: i32 = "replica.fetch.response.max.bytes = 10485760 (int >=0)";
-        /// Maximum time that the leader waits for data before it answers a follower's fetch.
+        /// Maximum time that the leader waits for data before it responds to a follower's fetch.
         fetch_wait_max_ms: i32 = "replica.fetch.wait.max.ms = 500 (int high)";
         /// Pause before a follower fetches a partition again after an error.
         fetch_backoff: Duration = "replica.fetch.backoff.ms = 1000 (int >=0)";

@@ -130,8 +130,8 @@ pub fn plan(members: &[Member], partitions: &[PartitionAssignment], goal: Goal, 
 
 /// For a pair of brokers and a topic: how many more replicas of the topic the first broker has, and the partitions that may move to
 /// the second. The last partition moves first.
-type OfTopic = (isize, TopicId, Vec<usize>);
-type Movable = BTreeMap<(BrokerId, BrokerId), BinaryHeap<OfTopic>>;
+type TopicImbalance = (isize, TopicId, Vec<usize>);
+type Movable = BTreeMap<(BrokerId, BrokerId), BinaryHeap<TopicImbalance>>;
 
 struct Draft<'a> {
     members: BTreeMap<BrokerId, &'a Member>,
@@ -325,7 +325,7 @@ impl<'a> Draft<'a> {
         })
     }
 
-    fn movable(&self, from: BrokerId, to: BrokerId) -> BinaryHeap<OfTopic> {
+    fn movable(&self, from: BrokerId, to: BrokerId) -> BinaryHeap<TopicImbalance> {
         let mut topics: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
         for (index, placed) in self.partitions.iter().enumerate().rev() {
             if self.may_move(index, from, to) {
@@ -336,7 +336,12 @@ impl<'a> Draft<'a> {
     }
 
     /// The best partition to move: from the topic with the largest excess of replicas on `from` over `to`.
-    fn best_to_move(&self, movable: &mut BinaryHeap<OfTopic>, from: BrokerId, to: BrokerId) -> Option<usize> {
+    fn best_to_move(
+        &self,
+        movable: &mut BinaryHeap<TopicImbalance>,
+        from: BrokerId,
+        to: BrokerId,
+    ) -> Option<usize> {
         while let Some(mut best) = movable.peek_mut() {
             let (noted, topic, indexes) = &mut *best;
             let excess = self.excess(*topic, from, to);

@@ -30,4 +30,4 @@ pub use coordinator::{GroupCoordinator, OFFSETS_TOPIC};
 
 /// A shard without a runtime, for tests.
 #[cfg(test)]
-type LoneShard = crate::coordinator::runtime::tests::lone::LoneShard<shard::GroupShard>;
+type StandaloneShard = crate::coordinator::runtime::tests::standalone::StandaloneShard<shard::GroupShard>;

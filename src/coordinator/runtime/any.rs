@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use super::alarm::NEVER;
 use super::coordinator::{Coordinator, OwnedPartition};
 use super::options::RuntimeOptions;
 use super::owned_partition::OwnedShard;
 use super::partitioner;
 use super::shard::Shard;
+use super::timer_waker::NEVER;
 use super::totals::Totals;
 use crate::metadata::image::ClusterImage;
 
@@ -101,7 +101,7 @@ impl<S: Shard> AnyCoordinator for Coordinator<S> {
     fn run_timers(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             loop {
-                let next = self.shared.alarm.next(|| self.next_deadline());
+                let next = self.shared.timer_waker.next(|| self.next_deadline());
                 let now = self.shared.now().elapsed_ms;
                 if next <= now {
                     self.tick(now);
@@ -111,7 +111,7 @@ impl<S: Shard> AnyCoordinator for Coordinator<S> {
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
-                    () = self.shared.alarm.earlier() => {}
+                    () = self.shared.timer_waker.earlier() => {}
                     () = tokio::time::sleep(sleep), if next != NEVER => {}
                 }
             }

@@ -12,12 +12,12 @@ use tracing::error;
 
 use super::AnyCoordinator as _;
 use super::active::Reply;
-use super::alarm::Alarm;
 use super::log::CoordinatorLog;
 use super::options::RuntimeOptions;
 use super::owned_partition::OwnedShard;
 use super::shard::{IntoCommand, Shard};
 use super::shared::{RunTask, Shared};
+use super::timer_waker::TimerWaker;
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
 use crate::types::{Clock, LeaderEpoch, TopicId};
@@ -62,7 +62,7 @@ impl<S: Shard> Coordinator<S> {
             image: ArcSwap::new(image),
             run_task,
             loads: Semaphore::new(LOADS_AT_A_TIME),
-            alarm: Alarm::new(),
+            timer_waker: TimerWaker::new(),
             totals: Mutex::default(),
             runtime: Handle::current(),
             tickets: AtomicU64::new(0),

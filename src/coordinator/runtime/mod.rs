@@ -18,7 +18,6 @@
 //! Read first: [`Shard`] and [`Context`], then `owned_partition` (the life of one shard) and `active` (steps that wait for the log).
 
 mod active;
-mod alarm;
 mod any;
 mod batches;
 mod coordinator;
@@ -30,6 +29,7 @@ mod shard;
 mod shared;
 #[cfg(test)]
 pub(crate) mod tests;
+mod timer_waker;
 mod timers;
 mod totals;
 

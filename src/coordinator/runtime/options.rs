@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::protocol::records::compression::Codec;
 
-/// The configuration of the runtime, beside [`Shard::Settings`].
+/// The configuration of the runtime, beside [`Shard::Settings`](super::Shard::Settings).
 #[derive(Debug, Clone)]
 pub struct RuntimeOptions {
     /// The kind of coordinator for log lines, in the singular: `group`.

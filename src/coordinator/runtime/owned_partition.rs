@@ -10,12 +10,12 @@ use tokio::sync::oneshot;
 use tracing::{error, info};
 
 use super::active::{Active, Reply, Target, Work};
-use super::alarm::NEVER;
 use super::batches::{self, Replayed};
 use super::coordinator::OwnedPartition;
 use super::log::{CoordinatorLog, ShardLogError};
 use super::shard::{Context, CoordinatorResult, Shard};
 use super::shared::Shared;
+use super::timer_waker::NEVER;
 use crate::protocol::error::ErrorCode;
 use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset, TopicId};
 
@@ -116,7 +116,7 @@ impl<S: Shard> OwnedShard<S> {
             let again = self.shared.now().elapsed_ms + TICK_RETRY_MS;
             self.deadline.store(again, Ordering::SeqCst);
             drop(state);
-            self.shared.alarm.set(again);
+            self.shared.timer_waker.set(again);
             return;
         }
         let has_new_image = self.has_new_image.swap(false, Ordering::SeqCst);
@@ -207,7 +207,7 @@ impl<S: Shard> OwnedShard<S> {
         self.start_tasks(active);
         self.deadline.store(deadline, Ordering::SeqCst);
         drop(state);
-        self.shared.alarm.set(deadline);
+        self.shared.timer_waker.set(deadline);
         work
     }
 

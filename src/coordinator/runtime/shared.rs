@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use super::alarm::Alarm;
 use super::options::RuntimeOptions;
 use super::shard::{Now, Shard, Ticket};
+use super::timer_waker::TimerWaker;
 use super::totals::Totals;
 use crate::metadata::image::ClusterImage;
 use crate::types::Clock;
@@ -26,7 +26,7 @@ pub(super) struct Shared<S: Shard> {
     pub image: ArcSwap<ClusterImage>,
     pub run_task: RunTask<S>,
     pub loads: Semaphore,
-    pub alarm: Alarm,
+    pub timer_waker: TimerWaker,
     pub totals: Mutex<Totals>,
     /// The control runtime, for tasks that wait for the disk or for other brokers.
     pub runtime: Handle,

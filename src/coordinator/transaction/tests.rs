@@ -10,7 +10,7 @@ use super::records::Record;
 use super::shard::TransactionShard;
 use super::state::{Partitions, State};
 use crate::config::TransactionConfig;
-use crate::coordinator::runtime::tests::lone::LoneShard;
+use crate::coordinator::runtime::tests::standalone::StandaloneShard;
 use crate::coordinator::runtime::{CoordinatorResult, LogRecord as _, Now, Ticket};
 use crate::metadata::image::ClusterImage;
 use crate::protocol::error::ErrorCode;
@@ -21,7 +21,7 @@ const TIMEOUT_MS: i32 = 60_000;
 /// A coordinator with one transactional id in use.
 #[derive(Default)]
 struct World {
-    shard: LoneShard<TransactionShard>,
+    shard: StandaloneShard<TransactionShard>,
     now: Now,
     records: Vec<Record>,
     responses: Vec<(Ticket, Response)>,
@@ -81,7 +81,7 @@ impl World {
 
     /// Another broker loads the log.
     fn fail_over(&mut self) {
-        self.shard = LoneShard::default();
+        self.shard = StandaloneShard::default();
         self.records.iter().cloned().for_each(|record| self.shard.replay(record));
         self.tasks.clear();
         let result = self.shard.loaded(self.now, &SETTINGS, &ClusterImage::default());

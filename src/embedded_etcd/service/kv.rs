@@ -44,8 +44,8 @@ impl PbKvService for Service {
 
     async fn compact(&self, request: Request<PbCompactionRequest>) -> RpcResult<PbCompactionResponse> {
         let revision = request.into_inner().revision;
-        let (write, answer) = writer::write(move |execution| execution.compact(revision));
-        let response = self.send(Command::Compact(write), answer).await?;
+        let (write, receiver) = writer::write(move |execution| execution.compact(revision));
+        let response = self.send(Command::Compact(write), receiver).await?;
         Ok(Response::new(PbCompactionResponse { header: Some(self.complete(response.header)) }))
     }
 }

@@ -47,11 +47,11 @@ impl PbLeaseService for Service {
     ) -> RpcResult<Self::LeaseKeepAliveStream> {
         let service = self.clone();
         let closing = self.closing.clone().cancelled_owned();
-        let answers = request
+        let responses = request
             .into_inner()
             .map(move |message| message.map(|renewal| service.renew(renewal.id)))
             .take_until(closing);
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn lease_time_to_live(

@@ -40,8 +40,8 @@ impl PbMaintenanceService for Service {
     }
 
     async fn defragment(&self, _: Request<PbDefragmentRequest>) -> RpcResult<PbDefragmentResponse> {
-        let (reply, answer) = oneshot::channel();
-        self.send(Command::Defragment { reply }, answer).await?;
+        let (reply, response) = oneshot::channel();
+        self.send(Command::Defragment { reply }, response).await?;
         Ok(Response::new(PbDefragmentResponse { header: self.current_header() }))
     }
 

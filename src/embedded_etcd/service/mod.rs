@@ -67,18 +67,18 @@ impl Service {
         &self,
         run: impl FnOnce(&mut Execution<'_>) -> Result<T, RequestError> + Send + 'static,
     ) -> Result<T, RequestError> {
-        let (write, answer) = writer::write(run);
-        self.send(Command::Write(write), answer).await
+        let (write, response) = writer::write(run);
+        self.send(Command::Write(write), response).await
     }
 
     /// Sends a command to the writer and waits for its response.
     pub async fn send<T>(
         &self,
         command: Command,
-        answer: oneshot::Receiver<Result<T, RequestError>>,
+        response: oneshot::Receiver<Result<T, RequestError>>,
     ) -> Result<T, RequestError> {
         self.commands.send(command).await.map_err(|_| RequestError::Stopped)?;
-        answer.await.map_err(|_| RequestError::Stopped)?
+        response.await.map_err(|_| RequestError::Stopped)?
     }
 
     /// The header of a response, with a revision.

@@ -31,8 +31,8 @@ impl PbWatchService for Service {
     type WatchStream = ResponseStream<PbWatchResponse>;
 
     async fn watch(&self, request: Request<Streaming<PbWatchRequest>>) -> RpcResult<Self::WatchStream> {
-        let (answers, queue) = mpsc::channel(QUEUE);
-        let stream = WatchStream { shared: self.clone(), watchers: BTreeMap::new(), next_id: 0, answers };
+        let (responses, queue) = mpsc::channel(QUEUE);
+        let stream = WatchStream { shared: self.clone(), watchers: BTreeMap::new(), next_id: 0, responses };
         self.tasks.spawn(stream.run(request.into_inner()));
         Ok(Response::new(Box::pin(ReceiverStream::new(queue))))
     }
@@ -45,17 +45,17 @@ struct WatchStream {
     shared: Service,
     watchers: BTreeMap<i64, Watcher>,
     next_id: i64,
-    answers: mpsc::Sender<Result<PbWatchResponse, Status>>,
+    responses: mpsc::Sender<Result<PbWatchResponse, Status>>,
 }
 
 impl WatchStream {
     async fn run(mut self, mut requests: Streaming<PbWatchRequest>) {
         let closing = self.shared.closing.clone();
-        let answers = self.answers.clone();
+        let responses = self.responses.clone();
         tokio::select! {
             biased;
             () = closing.cancelled() => {}
-            () = answers.closed() => {}
+            () = responses.closed() => {}
             _ = self.serve(&mut requests) => {}
         }
     }
@@ -223,7 +223,7 @@ impl WatchStream {
     }
 
     async fn send(&self, response: PbWatchResponse) -> Result<(), Gone> {
-        self.answers.send(Ok(response)).await.map_err(|_| Gone)
+        self.responses.send(Ok(response)).await.map_err(|_| Gone)
     }
 }
 

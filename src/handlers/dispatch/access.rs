@@ -9,7 +9,7 @@ use crate::types::TopicId;
 
 pub use crate::security::authorizer::{CLUSTER, Operation, ResourceType};
 
-/// The permissions of the client of one request. Every handler gets them as an argument, and refuses what the client may not do: a part of
+/// The permissions of the client of one request. Every handler asks them, and refuses what the client may not do: a part of
 /// the request that is refused has an error like any other. Without an authorizer, every client may do everything.
 #[derive(Clone)]
 pub struct Access(Option<Arc<Restricted>>);

@@ -117,7 +117,7 @@ pub trait RawApi: 'static {
 }
 
 /// An entry of the API registry.
-pub struct Endpoint {
+pub struct ApiEntry {
     /// API key.
     pub key: i16,
     /// Kafka's name of the API.
@@ -135,8 +135,8 @@ pub struct Endpoint {
 }
 
 /// Returns the registry entry of an API.
-pub const fn endpoint<A: RawApi>() -> Endpoint {
-    Endpoint {
+pub const fn endpoint<A: RawApi>() -> ApiEntry {
+    ApiEntry {
         key: A::KEY,
         name: apis::name(A::KEY),
         min: *A::VERSIONS.start(),

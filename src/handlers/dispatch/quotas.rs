@@ -83,7 +83,7 @@ async fn thread_time_of<T>(work: impl Future<Output = T>, clock: &Clock) -> (T, 
 }
 
 /// Counts the partitions that one request creates and deletes (KIP-599).
-pub struct Mutations<'a> {
+pub struct MutationQuota<'a> {
     context: &'a RequestContext,
     limit: Option<Limit>,
     /// Whether the request is refused above the quota. Older clients only pause.
@@ -91,7 +91,7 @@ pub struct Mutations<'a> {
     pause: Duration,
 }
 
-impl<'a> Mutations<'a> {
+impl<'a> MutationQuota<'a> {
     /// `strict_from`: the first version whose clients know the error.
     pub fn new(context: &'a RequestContext, strict_from: i16) -> Self {
         let limit = context.limit(Quota::ControllerMutations);

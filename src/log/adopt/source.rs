@@ -8,11 +8,11 @@ use bytes::Buf as _;
 
 use crate::log::format::checkpoint::MetaProperties;
 use crate::log::format::clean_shutdown::LogEnd;
-use crate::log::format::index::{self, TIME_ENTRY_BYTES};
-use crate::log::format::names::{
+use crate::log::format::file_names::{
     CLEAN_SHUTDOWN, DELETE_DIRECTORY_SUFFIX, KRAFT_DIRECTORY, LEADER_EPOCH_CHECKPOINT, META_PROPERTIES,
     PARTITION_METADATA, SWAP_SUFFIX, SegmentFile,
 };
+use crate::log::format::index::{self, TIME_ENTRY_BYTES};
 use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log::log_dir::on_disk::{read_epochs, read_topic_id};

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::source::{SourceDirectory, SourceLog};
 use crate::log::format::checkpoint::MetaProperties;
 use crate::log::format::clean_shutdown::{LogEnd, LogEnds};
-use crate::log::format::names::{META_PROPERTIES, SegmentFile};
+use crate::log::format::file_names::{META_PROPERTIES, SegmentFile};
 use crate::log::log_dir::identity::{self, RunMarker};
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints, Offsets};
 use crate::sys::Volume;

@@ -17,7 +17,7 @@ use super::{Stopped, space};
 use crate::config::{CleanerConfig, TopicConfig};
 use crate::log::AbortedTransaction;
 use crate::log::error::{ReadError, Unusable};
-use crate::log::format::names::SegmentFile;
+use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;

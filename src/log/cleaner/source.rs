@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Stopped;
 use super::threads::Control;
 use crate::log::error::Unusable;
-use crate::log::format::names::SegmentFile;
+use crate::log::format::file_names::SegmentFile;
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
 use crate::log::segment::scan::{next_position, read_ahead};

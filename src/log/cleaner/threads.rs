@@ -16,7 +16,7 @@ use super::space::ROLLED_BYTES_MIN;
 use crate::config::{CleanerConfig, TopicConfig};
 use crate::log::background::io_threads::{Work, join};
 use crate::log::background::stop_signal::Stop;
-use crate::log::format::names::SegmentFile;
+use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::writer_queue::WriterState;

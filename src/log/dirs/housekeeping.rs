@@ -36,7 +36,7 @@ const MAPPED_BYTES_MAX: u64 = 64 << 20;
 pub(in crate::log) const WRITTEN: [Checkpoint; 3] =
     [Checkpoint::RecoveryPoint, Checkpoint::LogStart, Checkpoint::HighWatermark];
 
-type Serve = dyn FnOnce(&Weak<LogDirsInner>, &Stop) + Send;
+type ThreadBody = dyn FnOnce(&Weak<LogDirsInner>, &Stop) + Send;
 
 /// The threads.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub(in crate::log) struct Housekeeper {
 impl Housekeeper {
     pub fn start(shared: &Arc<LogDirsInner>) -> Self {
         let stop = Arc::new(Stop::default());
-        let start = |name: &str, serve: Box<Serve>| {
+        let start = |name: &str, serve: Box<ThreadBody>| {
             let (stop, weak) = (Arc::clone(&stop), Arc::downgrade(shared));
             std::thread::Builder::new()
                 .name(name.to_owned())

@@ -24,7 +24,7 @@ use self::reserved_names::ReservedNames;
 use self::start::{Locked, Opened};
 use self::strays::Stray;
 use super::background::io_threads::{Storage, Work};
-use super::callbacks::Listener;
+use super::callbacks::Callback;
 use super::cleaner::threads::Cleaner;
 use super::error::OpenError;
 use super::log_dir::hang::Hang;
@@ -84,7 +84,7 @@ pub(super) struct LogDirsInner {
     pub health_changed: Notify,
     pub hang_began: Notify,
     /// Called after the first I/O error.
-    pub failure_listener: Listener<dyn Fn() + Send + Sync>,
+    pub failure_listener: Callback<dyn Fn() + Send + Sync>,
     pub housekeeper: Mutex<Option<Housekeeper>>,
     /// One entry for each log directory; locked during each round of its housekeeping.
     pub rounds: Vec<Mutex<HousekeepingState>>,
@@ -183,7 +183,7 @@ impl LogDirs {
             intact_incarnations: Mutex::new(opened.intact_incarnations.unwrap_or_default()),
             health_changed: Notify::new(),
             hang_began: Notify::new(),
-            failure_listener: Listener::default(),
+            failure_listener: Callback::default(),
             housekeeper: Mutex::new(None),
             cleaner: Cleaner::new(options.options.cleaner.clone(), Arc::clone(&logs)),
             logs,

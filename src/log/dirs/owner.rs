@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::LogDirs;
 use crate::log::error::OpenError;
 use crate::log::format::checkpoint::MetaProperties;
-use crate::log::format::names::META_PROPERTIES;
+use crate::log::format::file_names::META_PROPERTIES;
 use crate::log::log_dir::identity;
 use crate::sys::files::small_file;
 use crate::types::BrokerId;

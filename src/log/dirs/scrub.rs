@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::LogDirsInner;
 use crate::log::background::stop_signal::Stop;
 use crate::log::error::ReadError;
-use crate::log::format::names::SCRUB_PROGRESS;
+use crate::log::format::file_names::SCRUB_PROGRESS;
 use crate::log::partition_log::Log;
 use crate::log::segment::scan::next_position;
 use crate::log::segment::{BlockingIo, Segment};

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::LogDirs;
 use crate::log::error::OpenError;
 use crate::log::format::clean_shutdown::{LogEnd, UNKNOWN};
-use crate::log::format::names::{
+use crate::log::format::file_names::{
     DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, KRAFT_DIRECTORY, MOVED_DIRECTORY_SUFFIX,
     STRAY_DIRECTORY_SUFFIX, SegmentFile,
 };

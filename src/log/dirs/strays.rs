@@ -13,7 +13,7 @@ use super::LogDirs;
 use crate::log::background::io_threads::Work;
 use crate::log::error::{OpenError, Unusable};
 use crate::log::format::checkpoint;
-use crate::log::format::names::{LOG_START_CHECKPOINT, index_of_stray, partition_of_stray};
+use crate::log::format::file_names::{LOG_START_CHECKPOINT, index_of_stray, partition_of_stray};
 use crate::log::log_dir::LogDir;
 use crate::log::log_dir::offset_checkpoints::{Checkpoint, Offsets};
 use crate::log::log_dir::on_disk::{Found, read_topic_id, write_topic_id};

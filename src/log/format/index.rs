@@ -6,7 +6,7 @@
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-use crate::log::format::names::SegmentFile;
+use crate::log::format::file_names::SegmentFile;
 use crate::sys::Volume;
 
 /// Bytes of an entry of the offset index.

@@ -2,9 +2,9 @@
 
 pub mod checkpoint;
 pub(super) mod clean_shutdown;
+pub mod file_names;
 pub mod index;
 pub(crate) mod leader_epochs;
-pub mod names;
 
 use crate::types::Offset;
 

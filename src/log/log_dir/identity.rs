@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::log::error::OpenError;
 use crate::log::format::checkpoint::{self, MetaProperties};
 use crate::log::format::clean_shutdown::{LogEnd, LogEnds};
-use crate::log::format::names::{CLEAN_SHUTDOWN, ENDS_CHECKPOINT, META_PROPERTIES, RUN_MARKER};
+use crate::log::format::file_names::{CLEAN_SHUTDOWN, ENDS_CHECKPOINT, META_PROPERTIES, RUN_MARKER};
 use crate::sys::{Volume, host};
 use crate::types::{BrokerId, TopicPartition, random};
 
@@ -51,7 +51,7 @@ pub(in crate::log) struct PossibleLoss {
 
 /// Version of the set of files that ketcd keeps in addition to Kafka's. Increase it when a new file must change together with another
 /// file: an earlier ketcd version that runs on the directory does not update the new file. 1: checksums of the log start offsets
-/// ([`crate::log::format::names::LOG_START_SUMS`]).
+/// ([`crate::log::format::file_names::LOG_START_SUMS`]).
 const LAYOUT_VERSION: u32 = 1;
 
 /// The most incarnations in a run marker. Each start that ends before it registers adds one.

@@ -24,9 +24,9 @@ use self::offset_checkpoints::{Checkpoint, OffsetCheckpoints, Offsets};
 use self::removals::Removals;
 use self::strays::RenamedStray;
 use super::background::io_threads::Storage;
-use super::callbacks::Listener;
+use super::callbacks::Callback;
 use super::error::{FileError, Unusable};
-use super::format::names::CANARY;
+use super::format::file_names::CANARY;
 use super::segment::Segment;
 use crate::config::CleanerConfig;
 use crate::sys::volume::is_full;
@@ -144,7 +144,7 @@ pub(in crate::log) struct LogDir {
     cordoned: AtomicBool,
     /// Why the directory is offline.
     failure: OnceLock<Arc<str>>,
-    on_change: Listener<OnChange>,
+    on_change: Callback<OnChange>,
     pending_deletes: Mutex<Vec<PendingDelete>>,
     /// Directories of stray logs that were renamed because another topic uses their name.
     pub renamed_strays: Mutex<Vec<RenamedStray>>,
@@ -196,7 +196,7 @@ impl LogDir {
             responsiveness: Responsiveness::default(),
             cordoned: AtomicBool::new(false),
             failure: OnceLock::new(),
-            on_change: Listener::default(),
+            on_change: Callback::default(),
             pending_deletes: Mutex::new(Vec::new()),
             renamed_strays: Mutex::default(),
             removals: Mutex::new(Removals::default()),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use crate::log::format::checkpoint;
-use crate::log::format::names::{
+use crate::log::format::file_names::{
     CLEANER_CHECKPOINT, LOG_START_CHECKPOINT, LOG_START_SUMS, RECOVERY_POINT_CHECKPOINT,
     REPLICATION_CHECKPOINT,
 };

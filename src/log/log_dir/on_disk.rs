@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::LogDir;
 use super::offset_checkpoints::Checkpoint;
 use crate::log::format::clean_shutdown::LogEnd;
-use crate::log::format::names::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
+use crate::log::format::file_names::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
 use crate::log::format::{checkpoint, offset};
 use crate::sys::Volume;
 use crate::types::{Offset, TopicId, TopicPartition};

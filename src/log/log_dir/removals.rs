@@ -11,7 +11,7 @@ use super::offset_checkpoints::Checkpoint;
 use super::{LogDir, strays};
 use crate::log::background::io_threads::Work;
 use crate::log::error::Unusable;
-use crate::log::format::names::{DELETE_DIRECTORY_SUFFIX, aside_directory_name};
+use crate::log::format::file_names::{DELETE_DIRECTORY_SUFFIX, aside_directory_name};
 use crate::sys::files::small_file::if_present;
 use crate::types::{Millis, Offset, TopicPartition, random};
 

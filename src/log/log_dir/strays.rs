@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use super::LogDir;
 use super::on_disk::{read_epochs, read_topic_id};
 use crate::log::error::Unusable;
-use crate::log::format::names::{
+use crate::log::format::file_names::{
     DELETE_DIRECTORY_SUFFIX, LOG_START_CHECKPOINT, STRAY_DIRECTORY_SUFFIX, aside_directory_name,
 };
 use crate::log::format::{checkpoint, offset};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::Stopped;
 use crate::log::error::Unusable;
-use crate::log::format::names::{
+use crate::log::format::file_names::{
     DELETE_DIRECTORY_SUFFIX, FUTURE_DIRECTORY_SUFFIX, SegmentFile, aside_directory_name,
 };
 use crate::log::log_dir::LogDir;

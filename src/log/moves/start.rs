@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::switch::{MovedLog, Unfinished};
 use super::thread::Moves;
-use crate::log::format::names::{
+use crate::log::format::file_names::{
     FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, REFUSED_COPY, STRAY_DIRECTORY_SUFFIX, partition_of,
 };
 use crate::log::format::offset;

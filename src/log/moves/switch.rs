@@ -24,7 +24,9 @@ use serde::{Deserialize, Serialize};
 use super::copy::Copy;
 use super::{Move, Stopped};
 use crate::log::error::Unusable;
-use crate::log::format::names::{FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, MOVED_LOG, REFUSED_COPY};
+use crate::log::format::file_names::{
+    FUTURE_DIRECTORY_SUFFIX, MOVED_DIRECTORY_SUFFIX, MOVED_LOG, REFUSED_COPY,
+};
 use crate::log::log_dir::LogDir;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;

@@ -13,7 +13,7 @@ use tracing::{info, warn};
 use super::Log;
 use super::writer_queue::WriterState;
 use crate::log::error::Unusable;
-use crate::log::format::names::SegmentFile;
+use crate::log::format::file_names::SegmentFile;
 use crate::protocol::records::batch::BatchHeader;
 use crate::types::{MaybeFuture, Millis, Offset, TopicPartition};
 

@@ -19,11 +19,11 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use self::failing::FailureState;
-use self::read::read_committed::Undecided;
+use self::read::read_committed::UnstableOffsets;
 use self::registry::{LogRegistry, Usage};
 use self::write::sync::Syncs;
 use self::writer_queue::{Closed, WriterState, Writes};
-use super::callbacks::Listener;
+use super::callbacks::Callback;
 use super::error::Unusable;
 use super::format::clean_shutdown::{LogEnd, UNKNOWN};
 use super::format::leader_epochs::Epochs;
@@ -60,15 +60,15 @@ pub struct Log {
     /// Write-locked while segment files are renamed, read-locked while one is opened by name.
     swapping: RwLock<()>,
     epochs: EpochCache,
-    undecided: Undecided,
+    undecided: UnstableOffsets,
     writes: Writes,
     syncs: Syncs,
     failure: FailureState,
     usage: Usage,
     /// Called after every append; see [`Log::on_append`].
-    appended: Listener<dyn Fn(Offset, usize) + Send + Sync>,
+    appended: Callback<dyn Fn(Offset, usize) + Send + Sync>,
     /// Called when the log is found damaged; see [`Log::on_damage`].
-    damaged: Listener<dyn Fn() + Send + Sync>,
+    damaged: Callback<dyn Fn() + Send + Sync>,
 }
 
 #[derive(Debug)]
@@ -108,12 +108,12 @@ impl Log {
             segments: ArcSwapOption::empty(),
             swapping: RwLock::new(()),
             epochs: EpochCache { latest, entries: Mutex::new(epochs), is_dirty: AtomicBool::new(false) },
-            undecided: Undecided::new(end.first_undecided),
+            undecided: UnstableOffsets::new(end.first_undecided),
             writes: Writes::new(closed),
             syncs: Syncs::default(),
             failure: FailureState::default(),
-            appended: Listener::default(),
-            damaged: Listener::default(),
+            appended: Callback::default(),
+            damaged: Callback::default(),
         });
         log.activate();
         log

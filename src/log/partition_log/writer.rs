@@ -14,7 +14,7 @@ use super::writer_queue::Closed;
 use crate::config::TopicConfig;
 use crate::log::append_options::AppendOptions;
 use crate::log::error::{AppendError, Unusable};
-use crate::log::format::names::SegmentFile;
+use crate::log::format::file_names::SegmentFile;
 use crate::log::format::{index, offset};
 use crate::log::log_dir::SHORT_OF_SPACE_BYTES;
 use crate::log::producers::{Batch, Producers, snapshot, transactions};
@@ -39,7 +39,7 @@ pub(in crate::log) struct Writer {
     pub producers: Producers,
     /// When the active segment was created or opened.
     pub created_ms: Millis,
-    /// Subtracted from `segment.ms`, so that many partitions do not roll at once.
+    /// Subtracted from `segment.ms`, so that many partitions do not roll at the same time.
     pub jitter_ms: Millis,
 }
 

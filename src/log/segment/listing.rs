@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::log::format::names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
+use crate::log::format::file_names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
 use crate::sys::Volume;
 
 /// Suffixes of files that an interrupted operation left behind.

@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::log::format::file_names::SegmentFile;
 use crate::log::format::index::{OffsetEntry, TimeEntry};
-use crate::log::format::names::SegmentFile;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::{Map, Volume};
 use crate::types::{LeaderEpoch, Millis};

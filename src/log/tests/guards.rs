@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 
 use super::support::*;
 use crate::log::background::io_threads::Work;
-use crate::log::format::names::{CLEAN_SHUTDOWN, RUN_MARKER};
+use crate::log::format::file_names::{CLEAN_SHUTDOWN, RUN_MARKER};
 use crate::log::{AppendError, AppendOptions, Storage, Unusable};
 use crate::protocol::records::BatchBuilder;
 use crate::types::LeaderEpoch;

@@ -10,7 +10,7 @@ use super::directories::leave_proof_of_earlier_version;
 use super::support::*;
 use crate::config::TopicConfig;
 use crate::log::format::clean_shutdown::LogEnds;
-use crate::log::format::names::{ENDS_CHECKPOINT, SegmentFile};
+use crate::log::format::file_names::{ENDS_CHECKPOINT, SegmentFile};
 use crate::log::{AbortedTransaction, Log};
 
 /// Small segments that are not compacted.

@@ -8,7 +8,7 @@ use std::fmt::Display;
 
 use crate::metadata::features::FEATURES;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
-use crate::metadata::keys::{Key, Setting, Undo};
+use crate::metadata::keys::{Key, Setting, UndeleteInfo};
 use crate::security::authorizer::{AclEntry, Permission, ResourcePattern};
 use crate::types::{TopicId, TopicName};
 
@@ -23,18 +23,18 @@ pub struct Difference {
     pub cause: Key,
     /// For operators. It contains no secret.
     pub what: String,
-    pub harm: Option<Harm>,
+    pub harm: Option<Risk>,
 }
 
 impl Difference {
-    fn new(key: Key, what: String, harm: Option<Harm>) -> Self {
+    fn new(key: Key, what: String, harm: Option<Risk>) -> Self {
         Self { cause: key.clone(), key, what, harm }
     }
 }
 
 /// How a difference loses records or grants access.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Harm {
+pub enum Risk {
     /// A topic is no longer served.
     TopicVanishes,
     /// An entry of a configuration had a safer value, or none.
@@ -45,7 +45,7 @@ pub enum Harm {
 
 /// The values of a setting that keep more records.
 #[derive(Debug, Clone, Copy)]
-enum Safer {
+enum SaferValues {
     /// The larger ones; a negative number means no limit.
     Larger,
     /// The smaller ones: an election after a restore relies on each record having had this many copies.
@@ -57,18 +57,18 @@ enum Safer {
 }
 
 /// The settings that can make brokers lose records: the topic's key, the broker's key, and which values are safer.
-const DATA_LOSS_SETTINGS: [(&str, &str, Safer); 8] = [
-    ("retention.ms", "log.retention.ms", Safer::Larger),
-    ("retention.bytes", "log.retention.bytes", Safer::Larger),
-    ("cleanup.policy", "log.cleanup.policy", Safer::Fewer),
-    ("delete.retention.ms", "log.cleaner.delete.retention.ms", Safer::Larger),
-    ("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Safer::Larger),
-    ("unclean.leader.election.enable", "unclean.leader.election.enable", Safer::Off),
-    ("min.insync.replicas", "min.insync.replicas", Safer::Smaller),
-    ("delete.undo.ms", "delete.undo.ms", Safer::Larger),
+const DATA_LOSS_SETTINGS: [(&str, &str, SaferValues); 8] = [
+    ("retention.ms", "log.retention.ms", SaferValues::Larger),
+    ("retention.bytes", "log.retention.bytes", SaferValues::Larger),
+    ("cleanup.policy", "log.cleanup.policy", SaferValues::Fewer),
+    ("delete.retention.ms", "log.cleaner.delete.retention.ms", SaferValues::Larger),
+    ("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", SaferValues::Larger),
+    ("unclean.leader.election.enable", "unclean.leader.election.enable", SaferValues::Off),
+    ("min.insync.replicas", "min.insync.replicas", SaferValues::Smaller),
+    ("delete.undo.ms", "delete.undo.ms", SaferValues::Larger),
 ];
 
-impl Safer {
+impl SaferValues {
     /// Whether `after` may keep fewer records than `before`. `None`: the value is unknown.
     fn is_lost(self, before: Option<&str>, after: Option<&str>) -> bool {
         match self {
@@ -110,7 +110,7 @@ pub fn between(before: &ClusterImage, after: &ClusterImage, defaults: &TopicDefa
     all
 }
 
-impl Harm {
+impl Risk {
     /// Gives `setting` the safer value.
     pub fn undo(&self, setting: &mut Setting) {
         match (self, setting) {
@@ -137,11 +137,12 @@ impl States<'_> {
     fn of_topic(&self, id: TopicId) -> Option<Difference> {
         let (was, is) = (self.before.topic_by_id(id), self.after.topic_by_id(id));
         let name = &self.before.topics.get(&id).or(self.after.topics.get(&id))?.name;
-        let undo_ends_earlier = |was: &Undo| self.after.undo(id).is_none_or(|is| is.until_ms < was.until_ms);
+        let undo_ends_earlier =
+            |was: &UndeleteInfo| self.after.undo(id).is_none_or(|is| is.until_ms < was.until_ms);
         let (what, harm) = match (was, is) {
             (Some(was), None) => (
                 format!("vanishes (partitions: {}); its logs are kept as strays", was.partitions.len()),
-                Some(Harm::TopicVanishes),
+                Some(Risk::TopicVanishes),
             ),
             (None, Some(_)) => ("comes back, with the records that brokers still have".to_owned(), None),
             (Some(was), Some(is)) if was.name != is.name => (format!("gets the name {}", is.name), None),
@@ -211,7 +212,7 @@ impl States<'_> {
             (_, None) => "is removed".to_owned(),
             _ => "gets another value".to_owned(),
         };
-        let harm = is_harmful.then(|| Harm::Entry { name: name.to_owned(), safer: was.map(str::to_owned) });
+        let harm = is_harmful.then(|| Risk::Entry { name: name.to_owned(), safer: was.map(str::to_owned) });
         Some(Difference::new(Key::Config(entity.clone()), format!("{entity}: {name} {change}"), harm))
     }
 
@@ -222,7 +223,7 @@ impl States<'_> {
             let comes_back = is.contains(entry);
             let is_harmful = comes_back == (entry.permission == Permission::Allow);
             let what = comes_or_goes(format_args!("ACL of {resource}: {entry}"), comes_back);
-            Difference::new(Key::Acls(resource.clone()), what, is_harmful.then(|| Harm::Acl(entry.clone())))
+            Difference::new(Key::Acls(resource.clone()), what, is_harmful.then(|| Risk::Acl(entry.clone())))
         };
         was.symmetric_difference(&is).map(difference).collect()
     }

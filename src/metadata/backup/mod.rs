@@ -9,7 +9,7 @@ pub mod changes;
 
 pub mod difference;
 
-mod of_image;
+mod from_image;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -116,10 +116,10 @@ impl Backup {
         Ok(backup)
     }
 
-    /// See [`of_image::with_lost_marked`].
+    /// See [`from_image::with_lost_marked`].
     fn mark_lost(&mut self, image: &ClusterImage) {
         for (topic, index, _) in image.partitions() {
-            if let Some(record) = of_image::with_lost_marked(image, topic, index) {
+            if let Some(record) = from_image::with_lost_marked(image, topic, index) {
                 self.put_record(&Key::Partition(topic.id, index), &record);
             }
         }

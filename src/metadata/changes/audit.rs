@@ -10,7 +10,7 @@ use crate::metadata::context::EtcdContext;
 use crate::metadata::error::{MetadataError, Remedy};
 use crate::metadata::handle::Metadata;
 use crate::metadata::keys::{AuditValue, Key, Record};
-use crate::metadata::txn::shapes;
+use crate::metadata::txn::builders;
 use crate::types::shortened;
 
 /// Number of entries that are kept.
@@ -83,7 +83,7 @@ async fn append(context: &EtcdContext, entries: &[Record<AuditValue>]) -> Result
     context.session.check_reachable()?;
     let write = |first: u64| {
         let end = first.saturating_add(entries.len() as u64);
-        shapes::append_audit(&context.keys, first, entries, end.saturating_sub(KEPT))
+        builders::append_audit(&context.keys, first, entries, end.saturating_sub(KEPT))
     };
     context.connector.append(context.keys.family(&Key::Audit(0)), 0, write).await.map(drop)
 }
@@ -101,6 +101,6 @@ mod tests {
         let entry = AuditValue { at_ms: i64::MAX, broker: BrokerId(i32::MAX), who, what, revision: i64::MAX };
         let entries = vec![Record::new(entry); BATCH_MAX];
         let keys = Keys::of_cluster(&"c".repeat(250));
-        assert_eq!(shapes::append_audit(&keys, 1_000, &entries, 50).check(), Ok(()));
+        assert_eq!(builders::append_audit(&keys, 1_000, &entries, 50).check(), Ok(()));
     }
 }

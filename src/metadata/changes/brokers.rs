@@ -8,7 +8,7 @@ use crate::metadata::handle::Metadata;
 use crate::metadata::image::{ClusterImage, Endpoint, ReplicaEntry};
 use crate::metadata::keys::{BrokerImage, BrokerMetaValue, Key, Record};
 use crate::metadata::session::Directories;
-use crate::metadata::txn::{Guard, GuardedTxn, Outcome, shapes};
+use crate::metadata::txn::{Guard, GuardedTxn, Outcome, builders};
 use crate::types::{BrokerEpoch, BrokerId};
 
 impl Metadata {
@@ -48,7 +48,7 @@ impl Metadata {
             let Some(txn) = rewrite_registration(now, id, session.epoch(), wanted)? else {
                 return Ok(Decision::Unchanged);
             };
-            Ok::<_, MetadataError>(Decision::Write(shapes::with_unchanged_brokers(txn, &now.keys, &image)))
+            Ok::<_, MetadataError>(Decision::Write(builders::with_unchanged_brokers(txn, &now.keys, &image)))
         });
         changed.await?;
         let is_set = self.image().brokers.get(&id).is_some_and(|live| live.stopping);
@@ -74,7 +74,7 @@ impl Metadata {
     /// it is fenced and registers again. `Ok(false)`: the registration with this broker epoch had already ended.
     pub async fn end_session_of(&self, entry: ReplicaEntry) -> Result<bool, MetadataError> {
         let context = self.0.context.clone();
-        let txn = shapes::end_session(&context.keys, entry, &self.image());
+        let txn = builders::end_session(&context.keys, entry, &self.image());
         self.run(async move {
             let what = txn.what.clone();
             let (revision, is_ended) = match context.submit(txn).await? {
@@ -143,5 +143,5 @@ fn rewrite_registration(
     };
     let (lease, read) = (stored.lease, stored.mod_revision);
     Ok((record.value != wanted)
-        .then(|| shapes::change_registration(&now.keys, id, &record.with(wanted), lease, read)))
+        .then(|| builders::change_registration(&now.keys, id, &record.with(wanted), lease, read)))
 }

@@ -26,8 +26,8 @@ impl Connector {
                 .with_sort(SortTarget::Key, SortOrder::Descend)
                 .with_limit(1)
                 .with_keys_only();
-            let answer = self.get(prefix.clone(), Some(options)).await?;
-            let last = answer.kvs().first().and_then(|kv| kv.key().strip_prefix(prefix.as_slice()));
+            let response = self.get(prefix.clone(), Some(options)).await?;
+            let last = response.kvs().first().and_then(|kv| kv.key().strip_prefix(prefix.as_slice()));
             let last = last.and_then(|number| std::str::from_utf8(number).ok()?.parse::<u64>().ok());
             let skipped = if losses == 0 { 0 } else { random::below(1 << losses.min(9)) };
             let number = last.map_or(first, |last| last.saturating_add(1)).saturating_add(skipped);

@@ -1,7 +1,7 @@
 use super::*;
 use crate::metadata::image::{ConfigEntity, TopicImage};
 use crate::metadata::keys::{ConfigValue, TopicValue};
-use crate::metadata::txn::shapes::tests::script;
+use crate::metadata::txn::builders::tests::script;
 use crate::types::{LeaderEpoch, TopicId, TopicName};
 
 fn id() -> TopicId {

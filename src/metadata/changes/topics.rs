@@ -9,8 +9,10 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::features::STRAY_LOGS;
 use crate::metadata::handle::Metadata;
 use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry, TopicImage};
-use crate::metadata::keys::{ConfigValue, EpochsFrom, Key, Record, TopicNameValue, TopicValue, Undo};
-use crate::metadata::txn::{Guard, GuardedTxn, shapes};
+use crate::metadata::keys::{
+    AssignmentEpochs, ConfigValue, Key, Record, TopicNameValue, TopicValue, UndeleteInfo,
+};
+use crate::metadata::txn::{Guard, GuardedTxn, builders};
 use crate::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
 
 /// Maximum number of ISRs in the value of a deleted topic, whose size is limited.
@@ -176,17 +178,17 @@ fn epochs_in_sync(
     assignment: &[Vec<BrokerId>],
     brokers: &[ReplicaEntry],
     logs_exist: bool,
-) -> Vec<EpochsFrom> {
+) -> Vec<AssignmentEpochs> {
     if !logs_exist {
-        return vec![EpochsFrom { from, brokers: brokers.to_vec() }];
+        return vec![AssignmentEpochs { from, brokers: brokers.to_vec() }];
     }
     let first = |replicas: &Vec<BrokerId>| {
         brokers.iter().filter(|entry| replicas.first() == Some(&entry.id)).copied().collect()
     };
-    let mut epochs: Vec<EpochsFrom> = Vec::new();
+    let mut epochs: Vec<AssignmentEpochs> = Vec::new();
     for (from, brokers) in (from..).zip(assignment.iter().map(first)) {
         if epochs.last().is_none_or(|last| last.brokers != brokers) {
-            epochs.push(EpochsFrom { from, brokers });
+            epochs.push(AssignmentEpochs { from, brokers });
         }
     }
     epochs
@@ -224,7 +226,7 @@ impl NewTopic {
                 remaining: Vec::new(),
                 undo: None,
             });
-            let mut txn = shapes::create_topic(&now.keys, self.id, &value, brokers, self.replaces_revision);
+            let mut txn = builders::create_topic(&now.keys, self.id, &value, brokers, self.replaces_revision);
             if !self.configs.is_empty() {
                 let configs = Record::new(ConfigValue { entries: self.configs.clone() });
                 let key = Key::Config(ConfigEntity::Topic(self.name.clone()));
@@ -269,7 +271,7 @@ fn extend(
         record.value.epochs = record.value.epochs.iter().cloned().chain(added_epochs).collect();
         record.value.assignment.extend_from_slice(added);
         let txn = GuardedTxn::new(format!("extension of topic {name}"));
-        shapes::with_registrations(txn, &now.keys, brokers)
+        builders::with_registrations(txn, &now.keys, brokers)
             .put(now.bytes(&Key::TopicById(topic)), record.encode())
     })
 }
@@ -310,10 +312,10 @@ pub(super) fn delete(
     ))
 }
 
-fn undo(image: &ClusterImage, topic: &TopicImage, kept: Range<Millis>) -> Undo {
+fn undo(image: &ClusterImage, topic: &TopicImage, kept: Range<Millis>) -> UndeleteInfo {
     let configs = image.config(&ConfigEntity::Topic(topic.name.clone()));
     let leader_epochs = topic.partitions.iter().map(|partition| partition.leader_epoch);
-    Undo {
+    UndeleteInfo {
         deleted_ms: kept.start,
         until_ms: kept.end,
         configs: configs.map(|own| own.as_ref().clone()).unwrap_or_default(),
@@ -323,7 +325,7 @@ fn undo(image: &ClusterImage, topic: &TopicImage, kept: Range<Millis>) -> Undo {
     }
 }
 
-/// See [`Undo::isrs`].
+/// See [`UndeleteInfo::isrs`].
 fn isrs(image: &ClusterImage, topic: &TopicImage) -> BTreeSet<BTreeSet<ReplicaEntry>> {
     let isrs: BTreeSet<_> =
         topic.partitions.iter().map(|state| state.isr.iter().copied().collect()).collect();

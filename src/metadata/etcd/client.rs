@@ -204,7 +204,7 @@ impl Connector {
             call(client).await.map_err(|error| (error, generation, false))
         };
         let (error, generation) = match tokio::time::timeout_at(*until, attempt).await {
-            Ok(Ok(answer)) => return Ok(answer),
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err((error, generation, not_sent))) => (CallError::of(error, not_sent), generation),
             Err(_) => {
                 let why = "request timed out".to_owned();
@@ -241,9 +241,9 @@ impl Connector {
 
     /// A linearizable read of one key; `None` if it does not exist. Also returns the revision of the header.
     pub async fn read(&self, key: Vec<u8>) -> Result<(Option<Stored>, i64), CallError> {
-        let answer = self.get(key, None).await?;
-        let revision = answer.header().map_or(0, etcd_client::ResponseHeader::revision);
-        Ok((answer.kvs().first().map(Stored::from), revision))
+        let response = self.get(key, None).await?;
+        let revision = response.header().map_or(0, etcd_client::ResponseHeader::revision);
+        Ok((response.kvs().first().map(Stored::from), revision))
     }
 
     /// Whether a Kubernetes control plane uses this etcd.
@@ -251,7 +251,7 @@ impl Connector {
         const REGISTRY: &[u8] = b"/registry/";
         let options = GetOptions::new().with_range(prefix_end(REGISTRY)).with_limit(1).with_keys_only();
         match self.get(REGISTRY, Some(options)).await {
-            Ok(answer) => Ok(!answer.kvs().is_empty()),
+            Ok(response) => Ok(!response.kvs().is_empty()),
             // A user without access to these keys cannot damage them.
             Err(CallError::Operator(_)) => Ok(false),
             Err(error) => Err(error.into()),
@@ -265,19 +265,19 @@ impl Connector {
         txn.check()?;
         let what = txn.what.clone();
         let request = txn.into_request();
-        let answer = self.call(|client: Client| {
+        let call = self.call(|client: Client| {
             let request = request.clone();
             let mut client = client.kv_client().max_decoding_message_size(DECODED_BYTES_MAX);
             async move { client.txn(request).await }
         });
-        match answer.await {
-            Ok(answer) => {
-                let revision = answer.header().map_or(0, etcd_client::ResponseHeader::revision);
-                if answer.succeeded() {
+        match call.await {
+            Ok(txn) => {
+                let revision = txn.header().map_or(0, etcd_client::ResponseHeader::revision);
+                if txn.succeeded() {
                     return Ok(Outcome::Applied { revision });
                 }
                 let mut found = Vec::new();
-                for response in answer.op_responses() {
+                for response in txn.op_responses() {
                     if let etcd_client::TxnOpResponse::Get(get) = response {
                         found.extend(get.kvs().iter().map(Stored::from));
                     }
@@ -293,8 +293,8 @@ impl Connector {
     pub async fn grant(&self, ttl: Duration) -> Result<(i64, Duration), CallError> {
         let seconds = i64::try_from(ttl.as_secs().max(1)).unwrap_or(i64::MAX);
         let grant = move |client: Client| async move { client.lease_client().grant(seconds, None).await };
-        let answer = self.call(grant).await?;
-        Ok((answer.id(), Duration::from_secs(answer.ttl().unsigned_abs())))
+        let response = self.call(grant).await?;
+        Ok((response.id(), Duration::from_secs(response.ttl().unsigned_abs())))
     }
 
     /// Revokes a lease, which deletes its keys. Succeeds if the lease no longer exists.

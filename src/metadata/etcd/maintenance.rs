@@ -102,10 +102,10 @@ fn log_changes(before: &EtcdDatabase, now: &EtcdDatabase) {
 }
 
 /// The response to a call, or why etcd refuses it to this user. A wrong password is no such refusal: the session reports it.
-pub(super) fn or_refusal<T>(answer: Result<T, CallError>) -> Result<Result<T, String>, CallError> {
-    match answer {
+pub(super) fn or_refusal<T>(response: Result<T, CallError>) -> Result<Result<T, String>, CallError> {
+    match response {
         Err(CallError::Operator(why)) if !why.contains(WRONG_PASSWORD) => Ok(Err(why)),
-        answer => answer.map(Ok),
+        response => response.map(Ok),
     }
 }
 
@@ -126,18 +126,18 @@ impl Compaction {
         if context.session.state(&context.cell.image()).is_controller()
             && let Some(revision) = self.history.compact_at(context.clock.elapsed(), newest)
         {
-            let answer = context.connector.compact(revision).await;
-            match &answer {
+            let response = context.connector.compact(revision).await;
+            match &response {
                 Ok(()) => info!(revision, "history of etcd is compacted"),
                 Err(error) => warn!(revision, %error, "history of etcd is not compacted, tried again later"),
             }
-            self.note(answer);
+            self.note(response);
         }
         self.permission.clone()?.err()
     }
 
-    fn note(&mut self, answer: Result<(), CallError>) {
-        match or_refusal(answer) {
+    fn note(&mut self, response: Result<(), CallError>) {
+        match or_refusal(response) {
             Ok(permission) => self.permission = Some(permission),
             // etcd checks the permission first.
             Err(error) if error.is_compacted() => self.permission = Some(Ok(())),

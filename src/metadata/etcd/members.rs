@@ -85,13 +85,13 @@ impl Members {
     pub async fn admit(&self, peer_url: &str, has_started: bool) -> Result<InitialState, MetadataError> {
         let asked =
             self.0.iter().map(|(_, connector)| async move { Ok((connector, connector.members().await?)) });
-        let mut answers: Vec<Result<_, CallError>> = join_all(asked).await;
-        answers.retain(|answer| !answer.as_ref().is_err_and(CallError::is_unresponsive));
-        answers.sort_by_key(Result::is_err);
+        let mut responses: Vec<Result<_, CallError>> = join_all(asked).await;
+        responses.retain(|response| !response.as_ref().is_err_and(CallError::is_unresponsive));
+        responses.sort_by_key(Result::is_err);
         // All members seem to begin now. If that is wrong, etcd refuses to start only if a peer responds and knows its first id.
         // Otherwise it writes a log with which it can never join, and `has_started` repairs that at the next start.
-        let Some(answer) = answers.into_iter().next() else { return Ok(InitialState::New) };
-        let (connector, members) = answer.map_err(|error| error.about("the list of etcd's members"))?;
+        let Some(response) = responses.into_iter().next() else { return Ok(InitialState::New) };
+        let (connector, members) = response.map_err(|error| error.about("the list of etcd's members"))?;
         match members.iter().find(|member| member.peer_urls().iter().any(|url| url == peer_url)) {
             // Only `member add` makes one without a name.
             Some(added) if added.name().is_empty() && !has_started => return Ok(InitialState::Existing),

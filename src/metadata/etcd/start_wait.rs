@@ -75,7 +75,7 @@ impl StartWait {
                 format!("{} s", self.limit.as_secs())
             };
             let what = if is_retriable {
-                "etcd does not answer: the start waits for it"
+                "etcd is unreachable: the start waits for it"
             } else {
                 "etcd lacks metadata that this broker has seen: the start waits for an operator"
             };

@@ -10,7 +10,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
 pub use super::keys::{BrokerImage, ConfigEntity, Endpoint, PartitionImage, ReplicaEntry};
-use super::keys::{BrokerMetaValue, HeldValue, Key, Position, Record, Setting, TopicValue, Undo};
+use super::keys::{BrokerMetaValue, HeldValue, Key, Position, Record, Setting, TopicValue, UndeleteInfo};
 use crate::security::authorizer::Acls;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::quota::{Quota, QuotaEntity};
@@ -190,7 +190,7 @@ impl ClusterImage {
     }
 
     /// What a deleted topic needs to come back; `None` if it cannot, or is not deleted.
-    pub fn undo(&self, topic: TopicId) -> Option<&Undo> {
+    pub fn undo(&self, topic: TopicId) -> Option<&UndeleteInfo> {
         self.topic_values.get(&topic)?.undo.as_deref()
     }
 

@@ -21,9 +21,9 @@ use crate::types::{BrokerId, TopicId, TopicName};
 pub use record::{Record, VALUE_VERSION, ValueError};
 pub use restored::{HeldValue, Position, Setting, UNFINISHED, first_after_rollback};
 pub use values::{
-    AclsValue, AuditValue, AutoIdValue, BrokerImage, BrokerLastValue, BrokerMetaValue, CandidateValue,
-    ClusterValue, ConfigEntity, ConfigValue, Displaced, Endpoint, EpochsFrom, Levels, PartitionImage,
-    ProducerIdsValue, ReplicaEntry, Substitute, TopicNameValue, TopicValue, Undo,
+    AclsValue, AssignmentEpochs, AuditValue, AutoIdValue, BrokerImage, BrokerLastValue, BrokerMetaValue,
+    CandidateValue, ClusterValue, ConfigEntity, ConfigValue, Endpoint, Levels, OriginalAssignment,
+    PartitionImage, ProducerIdsValue, ReplicaEntry, Substitute, TopicNameValue, TopicValue, UndeleteInfo,
 };
 
 /// A decoded key of the cluster.

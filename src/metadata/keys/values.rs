@@ -273,7 +273,7 @@ pub struct TopicValue {
     /// Replicas of each partition, in preference order.
     pub assignment: Vec<Vec<BrokerId>>,
     /// Broker epochs of the assigned brokers: one entry for the creation and for each addition of partitions, by ascending `from`.
-    pub epochs: Arc<[EpochsFrom]>,
+    pub epochs: Arc<[AssignmentEpochs]>,
     /// The first leader epoch of its partitions: above 0 if their logs are older than this topic.
     #[serde(default, skip_serializing_if = "is_default")]
     pub leader_epoch: LeaderEpoch,
@@ -285,12 +285,12 @@ pub struct TopicValue {
     pub remaining: Vec<BrokerId>,
     /// While the deletion can be undone. `assignment` then has the last replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub undo: Option<Box<Undo>>,
+    pub undo: Option<Box<UndeleteInfo>>,
 }
 
 /// What is needed to undelete a topic, besides its logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Undo {
+pub struct UndeleteInfo {
     pub deleted_ms: i64,
     /// When the logs are permanently deleted.
     pub until_ms: i64,
@@ -306,7 +306,7 @@ pub struct Undo {
 
 /// Broker epochs at the time when partitions `from..` (up to the next entry's) were assigned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EpochsFrom {
+pub struct AssignmentEpochs {
     /// The first partition.
     pub from: i32,
     pub brokers: Vec<ReplicaEntry>,
@@ -347,7 +347,7 @@ pub struct PartitionImage {
     pub removing: Vec<BrokerId>,
     /// Replicas that the controller has moved automatically. An assignment that a client requests removes this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub displaced: Option<Box<Displaced>>,
+    pub displaced: Option<Box<OriginalAssignment>>,
     /// After an unclean election, until the leader has recovered.
     #[serde(default)]
     pub recovering: bool,
@@ -361,7 +361,7 @@ pub struct PartitionImage {
 
 /// What the controller needs to move replicas back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Displaced {
+pub struct OriginalAssignment {
     pub substitutes: BTreeSet<Substitute>,
     /// The old and new replicas of the controller's last move. Earlier versions keep this value when a client requests an assignment;
     /// that is detected because the partition's replicas then differ from these.
@@ -379,7 +379,7 @@ impl PartitionImage {
     /// The substitutes among `replicas`, which are those of this partition before or after its reassignment.
     pub fn substitutes(&self, replicas: &[BrokerId]) -> impl Iterator<Item = Substitute> {
         let is_current =
-            |displaced: &&Displaced| self.replicas.iter().all(|id| displaced.replicas.contains(id));
+            |displaced: &&OriginalAssignment| self.replicas.iter().all(|id| displaced.replicas.contains(id));
         let all = self.displaced.as_deref().filter(is_current).into_iter().flat_map(|it| &it.substitutes);
         all.copied().filter(|one| replicas.contains(&one.id) && !replicas.contains(&one.replaces))
     }
@@ -449,8 +449,8 @@ mod tests {
             created_ms: 5,
             assignment: vec![vec![BrokerId(1), BrokerId(2)], vec![BrokerId(2)], vec![BrokerId(1)]],
             epochs: [
-                EpochsFrom { from: 0, brokers: vec![entry(1, 10), entry(2, 11)] },
-                EpochsFrom { from: 2, brokers: vec![entry(1, 20)] },
+                AssignmentEpochs { from: 0, brokers: vec![entry(1, 10), entry(2, 11)] },
+                AssignmentEpochs { from: 2, brokers: vec![entry(1, 20)] },
             ]
             .into(),
             leader_epoch: LeaderEpoch(3),
@@ -486,7 +486,10 @@ mod tests {
         round_trips(TopicNameValue { id: "ASNFZ4mrze_-3LqYdlQyEA".parse().unwrap() });
         let substitutes = [Substitute { id: BrokerId(2), replaces: BrokerId(5) }].into();
         round_trips(PartitionImage {
-            displaced: Some(Box::new(Displaced { substitutes, replicas: vec![BrokerId(2), BrokerId(5)] })),
+            displaced: Some(Box::new(OriginalAssignment {
+                substitutes,
+                replicas: vec![BrokerId(2), BrokerId(5)],
+            })),
             leader: Some(entry(1, 10)),
             leader_epoch: LeaderEpoch(4),
             isr: vec![entry(1, 10)],

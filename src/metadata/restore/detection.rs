@@ -31,14 +31,14 @@ struct Position {
 
 /// Bounds of the present lead of etcd's raft log. Both are exact while no client writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::metadata) struct RaftLead {
+pub(in crate::metadata) struct IndexAheadOfRevision {
     /// The lead is not lower: this may be stored.
     pub at_least: i64,
     /// The lead is not higher: this may be compared with a stored one.
     at_most: i64,
 }
 
-impl RaftLead {
+impl IndexAheadOfRevision {
     /// Whether etcd was restored from a backup since the lead was `then`.
     pub const fn is_after_restore(self, then: i64) -> bool {
         self.at_most < then
@@ -75,7 +75,7 @@ impl Connector {
 
     /// The lead of the raft log; `None` if the server does not show it. Call it after a linearizable read: the server may have been behind
     /// before.
-    pub(in crate::metadata) async fn raft_lead(&self) -> Result<Option<RaftLead>, CallError> {
+    pub(in crate::metadata) async fn raft_lead(&self) -> Result<Option<IndexAheadOfRevision>, CallError> {
         let positions = self.call(|client: Client| async move {
             let mut client = client.maintenance_client();
             let mut positions = [Position { index: 0, revision: 0 }; 2];
@@ -87,7 +87,7 @@ impl Connector {
             Ok(positions)
         });
         match positions.await {
-            Ok([first, second]) if first.index > 0 => Ok(Some(RaftLead {
+            Ok([first, second]) if first.index > 0 => Ok(Some(IndexAheadOfRevision {
                 at_least: first.index.saturating_sub(second.revision),
                 at_most: second.index.saturating_sub(second.revision),
             })),
@@ -103,8 +103,8 @@ pub(in crate::metadata) struct RestoreSigns {
     /// The present revision of etcd.
     pub revision: i64,
     /// The present lead of its raft log, if known.
-    pub lead: Option<RaftLead>,
-    /// See [`RaftLead::snapshot_end`].
+    pub lead: Option<IndexAheadOfRevision>,
+    /// See [`IndexAheadOfRevision::snapshot_end`].
     pub snapshot_end: i64,
 }
 
@@ -153,11 +153,11 @@ pub(in crate::metadata) const STALE_READS_MAX: u32 = 5;
 mod tests {
     use super::*;
 
-    const fn lead(lead: i64) -> RaftLead {
-        RaftLead { at_least: lead, at_most: lead }
+    const fn lead(lead: i64) -> IndexAheadOfRevision {
+        IndexAheadOfRevision { at_least: lead, at_most: lead }
     }
 
-    const fn signs(lead: Option<RaftLead>) -> RestoreSigns {
+    const fn signs(lead: Option<IndexAheadOfRevision>) -> RestoreSigns {
         RestoreSigns { revision: 500, lead, snapshot_end: 70 }
     }
 

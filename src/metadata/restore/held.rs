@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::metadata::backup::difference::{Difference, Harm};
+use crate::metadata::backup::difference::{Difference, Risk};
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::{HeldValue, Key, Keys, Record, Setting, TopicValue};
 use crate::metadata::txn::{Guard, GuardedTxn, batches};
@@ -36,7 +36,7 @@ pub(in crate::metadata) fn hold(
 fn replacement((known, fresh): (&ClusterImage, &ClusterImage), lost: &Difference) -> Option<Option<Vec<u8>>> {
     match (&lost.key, &lost.harm) {
         // Brokers would delete the logs of this topic. Without its key, they keep them as strays.
-        (Key::TopicById(id), Some(Harm::TopicVanishes)) => fresh.topics.contains_key(id).then_some(None),
+        (Key::TopicById(id), Some(Risk::TopicVanishes)) => fresh.topics.contains_key(id).then_some(None),
         // The time of an earlier deletion may be over.
         (Key::TopicById(id), None) if known.undo(*id).is_some() && fresh.topics.get(id)?.deleting => {
             let mut value = TopicValue::clone(known.topic_values.get(id)?);
@@ -68,7 +68,7 @@ fn held_values(
     for Difference { key, what, harm, .. } in lost {
         match (key, harm, fresh.setting(key)) {
             // If it were created again, it would lack the offsets of all groups or the open transactions.
-            (Key::TopicById(id), Some(Harm::TopicVanishes), _) => {
+            (Key::TopicById(id), Some(Risk::TopicVanishes), _) => {
                 let Some(topic) = known.topics.get(id).filter(|_| !fresh.topics.contains_key(id)) else {
                     continue;
                 };

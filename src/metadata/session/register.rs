@@ -17,7 +17,7 @@ use crate::metadata::options::MetadataOptions;
 use crate::metadata::restore::detection::{self, RestoreSigns};
 use crate::metadata::restore::history::{self, contradiction};
 use crate::metadata::state_file::{PersistedSession, StateFile};
-use crate::metadata::txn::shapes::{self, ClusterKey};
+use crate::metadata::txn::builders::{self, ClusterKey};
 use crate::metadata::txn::{Outcome, Stored};
 use crate::metadata::watch::load::load;
 use crate::types::ids::encode_uuid;
@@ -93,8 +93,8 @@ impl Registrar {
             let value = Record::new(self.session.registration.lock().clone());
             let lost = data_may_be_lost || self.disks_are_older_than(last.as_ref());
             let (incarnation, last) = (value.value.incarnation, last.map_or(0, |last| last.mod_revision));
-            let txn = shapes::register(&self.keys, id, &value, lease, lost, cluster);
-            let txn = shapes::as_last_registration(txn, &self.keys, id, incarnation, last);
+            let txn = builders::register(&self.keys, id, &value, lease, lost, cluster);
+            let txn = builders::as_last_registration(txn, &self.keys, id, incarnation, last);
             match self.connector.submit(txn).await? {
                 Outcome::Applied { revision } => {
                     if lost && !data_may_be_lost {
@@ -268,7 +268,7 @@ impl Registrar {
         let BrokerImage { incarnation, host, .. } = &self.options.registration;
         let value = Record::new(AutoIdValue { incarnation: *incarnation, host: host.clone() });
         let id = |number| BrokerId(i32::try_from(number).unwrap_or(i32::MAX));
-        let take = |number| shapes::take_node_id(&self.keys, id(number), &value);
+        let take = |number| builders::take_node_id(&self.keys, id(number), &value);
         let family = self.keys.family(&Key::BrokerAutoId(BrokerId(0)));
         let id = id(self.connector.append(family, AUTO_ID_FIRST, take).await?);
         self.node_id = Some(id);

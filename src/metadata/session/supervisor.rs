@@ -20,7 +20,7 @@ use crate::metadata::error::MetadataError;
 use crate::metadata::etcd::call_error::CallError;
 use crate::metadata::keys::Key;
 use crate::metadata::restore::detection::STALE_READS_MAX;
-use crate::metadata::txn::{Outcome, shapes};
+use crate::metadata::txn::{Outcome, builders};
 use crate::types::BrokerEpoch;
 
 /// Time between attempts while etcd does not respond.
@@ -206,8 +206,8 @@ impl Supervisor {
                 stream.message().await
             };
             match tokio::time::timeout(deadline, exchange).await {
-                Ok(Ok(Some(answer))) if answer.ttl() > 0 => {
-                    return Renewal::Granted(Duration::from_secs(answer.ttl().unsigned_abs()));
+                Ok(Ok(Some(response))) if response.ttl() > 0 => {
+                    return Renewal::Granted(Duration::from_secs(response.ttl().unsigned_abs()));
                 }
                 Ok(Ok(Some(_))) => return Renewal::LeaseGone,
                 Err(_) => {
@@ -292,7 +292,7 @@ impl Supervisor {
         }
         let session = Arc::clone(&self.session);
         let connector = self.registrar.connector.clone();
-        let txn = shapes::candidacy(&self.registrar.keys, id, epoch, lease);
+        let txn = builders::candidacy(&self.registrar.keys, id, epoch, lease);
         self.campaign = Some(tokio::spawn(async move {
             match connector.submit(txn).await {
                 Ok(Outcome::Applied { revision }) => session.set_candidacy(lease, revision),

@@ -1,10 +1,10 @@
 //! One guarded transaction: its guards, operations and outcome.
 //!
 //! Every write to etcd is a [`GuardedTxn`]. Its size is checked against etcd's limits before it is sent (rule E11). Its [`Outcome`]
-//! distinguishes a rejection from a lost response. The transactions are defined in [`shapes`].
+//! distinguishes a rejection from a lost response. The transactions are defined in [`builders`].
 
+pub mod builders;
 pub mod partitions;
-pub mod shapes;
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, PutOptions, Txn, TxnOp};
 use serde::Serialize;

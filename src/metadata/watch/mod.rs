@@ -55,7 +55,7 @@ const LOGGED_MAX: usize = 1_000;
 const ENTRIES_IN_STEP: usize = 256;
 
 /// Maintains the image.
-pub(super) struct Feed {
+pub(super) struct ImageWatcher {
     context: EtcdContext,
     state_file: StateFile,
     closing: CancellationToken,
@@ -71,7 +71,7 @@ pub(super) struct Feed {
     revisions: Arc<Mutex<KeyRevisions>>,
 }
 
-impl Feed {
+impl ImageWatcher {
     pub fn new(
         context: EtcdContext,
         options: MetadataOptions,

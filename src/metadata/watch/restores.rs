@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tracing::warn;
 
-use super::{Feed, load};
+use super::{ImageWatcher, load};
 use crate::metadata::backup::{Backup, FILE_NAME};
 use crate::metadata::error::MetadataError;
 use crate::metadata::etcd::call_error::CallError;
@@ -12,14 +12,14 @@ use crate::metadata::image::ClusterImage;
 use crate::metadata::image::apply::from_later_snapshot;
 use crate::metadata::image::compare::differences;
 use crate::metadata::keys::{ClusterValue, Key, UNFINISHED};
-use crate::metadata::restore::detection::{RaftLead, RestoreSigns, STALE_READS_MAX};
+use crate::metadata::restore::detection::{IndexAheadOfRevision, RestoreSigns, STALE_READS_MAX};
 use crate::metadata::restore::held;
 use crate::metadata::restore::history::{Fork, contradiction};
 use crate::metadata::txn::Outcome;
 use crate::sys::files::small_file;
 use crate::types::mutation::{Mutation, mutated};
 
-impl Feed {
+impl ImageWatcher {
     /// Decides whether `fresh` may follow `known`, and writes to etcd what other brokers must know of a restore. Returns whether etcd has to
     /// be read again.
     ///
@@ -67,7 +67,7 @@ impl Feed {
 
     /// Whether etcd was restored from a backup since the last full read, or since its cluster's record got the lead `stored`. After an earlier
     /// restore, the lead of the last read may be so low that only the record shows the next one.
-    pub(super) fn is_restored(&self, lead: Option<RaftLead>, stored: Option<i64>) -> bool {
+    pub(super) fn is_restored(&self, lead: Option<IndexAheadOfRevision>, stored: Option<i64>) -> bool {
         lead.zip(self.raft_lead.max(stored)).is_some_and(|(now, then)| now.is_after_restore(then))
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
-use super::Feed;
+use super::ImageWatcher;
 use super::responses::End;
 use crate::embedded_etcd::{EmbeddedEtcd, EmbeddedOptions};
 use crate::metadata::context::EtcdContext;
@@ -30,7 +30,7 @@ const NEVER: Duration = Duration::from_secs(600);
 
 /// The feed and the registrar of broker 1. They run on the thread of the test, and only when it calls them.
 struct Fixture {
-    feed: Feed,
+    feed: ImageWatcher,
     registrar: Registrar,
     _etcd: EmbeddedEtcd,
     _state_dir: TempDir,
@@ -66,7 +66,8 @@ impl Fixture {
             clock: options.clock.clone(),
         };
         let registrar = Registrar::new(Arc::clone(&context.session), options.clone()).unwrap();
-        let feed = Feed::new(context, options, registrar.state_file.clone(), CancellationToken::new());
+        let feed =
+            ImageWatcher::new(context, options, registrar.state_file.clone(), CancellationToken::new());
         Self { feed, registrar, _etcd: etcd, _state_dir: state_dir }
     }
 

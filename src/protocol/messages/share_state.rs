@@ -109,7 +109,7 @@ pub trait PartitionRequest: Clone + Send + Sync + 'static {
 
     fn index(&self) -> i32;
     fn refused(&self, error: ErrorCode) -> Self::Response;
-    fn error(answer: &Self::Response) -> ErrorCode;
+    fn error(response: &Self::Response) -> ErrorCode;
     fn request(group: Arc<str>, topics: ByTopic<Self>) -> Self::Request;
     fn response(topics: ByTopic<Self::Response>) -> <Self::Request as Request>::Response;
     fn responses(response: <Self::Request as Request>::Response) -> ByTopic<Self::Response>;
@@ -145,8 +145,8 @@ macro_rules! requests {
                 $outcome { index: self.index, error, ..$outcome::default() }
             }
 
-            fn error(answer: &$outcome) -> ErrorCode {
-                answer.error
+            fn error(response: &$outcome) -> ErrorCode {
+                response.error
             }
 
             fn request(group: Arc<str>, topics: ByTopic<Self>) -> $request {

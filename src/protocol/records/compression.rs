@@ -208,7 +208,7 @@ pub fn decompress_into(
         Codec::None => max_bytes,
         _ => max_bytes.min(budget.largest_bytes().max(UNCOUNTED_BYTES)),
     };
-    let mut bound = Bound::new(codec, data.len(), max_bytes, HeldMemory::new(Arc::clone(budget)));
+    let mut bound = OutputLimit::new(codec, data.len(), max_bytes, HeldMemory::new(Arc::clone(budget)));
     match codec {
         Codec::None if data.len() > max_bytes => Err(bound.too_large()),
         Codec::None => {
@@ -229,7 +229,7 @@ pub fn decompress_into(
 }
 
 fn expand_zstd(
-    bound: &mut Bound,
+    bound: &mut OutputLimit,
     context: &mut DCtx<'static>,
     window_log_max: u32,
     data: &[u8],
@@ -264,14 +264,14 @@ fn has_large_window(frame: &[u8]) -> bool {
 }
 
 /// The output limit of one decompression, and its part of the budget.
-pub(in crate::protocol) struct Bound {
+pub(in crate::protocol) struct OutputLimit {
     codec: Codec,
     compressed_bytes: usize,
     pub(super) limit_bytes: usize,
     memory: HeldMemory,
 }
 
-impl Bound {
+impl OutputLimit {
     fn new(codec: Codec, compressed_bytes: usize, max_bytes: usize, memory: HeldMemory) -> Self {
         let ratio_bytes = RATIO_FREE_BYTES.max(compressed_bytes.saturating_mul(RATIO_MAX));
         Self { codec, compressed_bytes, limit_bytes: max_bytes.min(ratio_bytes), memory }

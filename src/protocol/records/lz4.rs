@@ -7,7 +7,7 @@ use std::io::Write as _;
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
-use super::compression::{Bound, CompressionError};
+use super::compression::{CompressionError, OutputLimit};
 
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 const VERSION_MASK: u8 = 0xc0;
@@ -29,7 +29,7 @@ pub(in crate::protocol) fn compress(data: &[u8]) -> Vec<u8> {
 
 pub(in crate::protocol) fn decompress(
     data: &[u8],
-    bound: &mut Bound,
+    bound: &mut OutputLimit,
     output: &mut Vec<u8>,
 ) -> Result<(), CompressionError> {
     let frame = one_frame(data).map_err(|reason| bound.malformed(reason))?;

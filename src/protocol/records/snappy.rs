@@ -4,7 +4,7 @@
 //! of raw snappy. A raw block starts with its uncompressed length as a varint, so the limit is checked before memory
 //! is allocated.
 
-use super::compression::{Bound, CompressionError};
+use super::compression::{CompressionError, OutputLimit};
 
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// Version 1, compatible from 1.
@@ -29,7 +29,7 @@ pub(in crate::protocol) fn compress(data: &[u8]) -> Vec<u8> {
 
 pub(in crate::protocol) fn decompress(
     data: &[u8],
-    bound: &mut Bound,
+    bound: &mut OutputLimit,
     output: &mut Vec<u8>,
 ) -> Result<(), CompressionError> {
     let Some(mut rest) = data.strip_prefix(&MAGIC) else {
@@ -49,7 +49,7 @@ pub(in crate::protocol) fn decompress(
     Ok(())
 }
 
-fn append_block(block: &[u8], output: &mut Vec<u8>, bound: &mut Bound) -> Result<(), CompressionError> {
+fn append_block(block: &[u8], output: &mut Vec<u8>, bound: &mut OutputLimit) -> Result<(), CompressionError> {
     let declared = snap::raw::decompress_len(block).map_err(|error| bound.malformed(error))?;
     if declared > bound.limit_bytes.saturating_sub(output.len()) {
         return Err(bound.too_large());

@@ -22,7 +22,7 @@ fn no_broker_sends_a_ballot_while_leader_is_registered() {
     assert!((1..=3).all(|broker| world.ballot(broker, 1).is_none()));
 }
 
-// N46.
+/// The case N46 of the simulation's scenarios.
 #[test]
 fn leader_that_registers_again_needs_a_ballot() {
     let mut world = World::new(&[1, 2]);
@@ -79,7 +79,7 @@ fn ballot_is_rejected_if_candidate_registered_again() {
     assert!(!world.takes(&ballot.change));
 }
 
-// N44.
+/// The case N44 of the simulation's scenarios.
 #[test]
 fn ballot_from_stale_image_is_rejected_if_a_kept_member_lost_data() {
     guarded(&[Mutation::E10NoIntact], || {
@@ -129,7 +129,7 @@ fn unreadable_record_elects_no_leader() {
     assert_eq!(world.ballot_of(world.me(2), 1, true), None);
 }
 
-// N12.
+/// The case N12 of the simulation's scenarios.
 #[test]
 fn elr_member_is_elected_if_no_isr_member_can_lead() {
     guarded(&[Mutation::U1LastKnownFirst], || {
@@ -170,7 +170,7 @@ fn unregistered_member_moves_to_elr_if_isr_is_too_small_without_it() {
     });
 }
 
-// N42.
+/// The case N42 of the simulation's scenarios.
 #[test]
 fn isr_member_that_may_return_intact_blocks_last_known_leader() {
     guarded(&[Mutation::U1UnknownIgnored], || {
@@ -195,7 +195,7 @@ fn elr_member_that_may_return_intact_blocks_last_known_leader() {
     });
 }
 
-// N11.
+/// The case N11 of the simulation's scenarios.
 #[test]
 fn last_known_leader_is_elected_if_all_members_may_have_lost_data() {
     let mut world = World::new(&[1, 2, 3]);
@@ -295,7 +295,7 @@ fn successor_is_first_in_sync_replica_in_assignment_order() {
     assert_eq!(successor(&world.image, world.state(), id(1)), None);
 }
 
-// N10.
+/// The case N10 of the simulation's scenarios.
 #[test]
 fn stopping_leader_hands_over_and_leaves_isr() {
     let mut world = World::with(&[1, 2, 3], |_| {});
@@ -354,7 +354,7 @@ fn hand_over_removes_members_that_lost_data_and_keeps_unregistered_ones() {
     assert_eq!(ids(&change.value.value.isr), [1, 2, 4]);
 }
 
-// N13.
+/// The case N13 of the simulation's scenarios.
 #[test]
 fn changed_broker_epoch_ends_leadership_without_a_visible_deletion() {
     let mut world = World::with(&[1, 2], |_| {});
@@ -365,7 +365,7 @@ fn changed_broker_epoch_ends_leadership_without_a_visible_deletion() {
     assert_eq!(members_of(&world.ballot(2, 1).unwrap()), (vec![2], vec![]));
 }
 
-// N24.
+/// The case N24 of the simulation's scenarios.
 #[test]
 fn all_members_stay_candidates_after_every_broker_restarted() {
     let mut world = World::with(&[1, 2, 3], |state| state.elr = state.isr.split_off(2));

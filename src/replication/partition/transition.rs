@@ -14,16 +14,19 @@ use crate::log::{AppendError, AppendInfo, AppendOptions, Unusable};
 use crate::protocol::records::batch::ProducedBatch;
 use crate::types::{MaybeFuture, ProducerId};
 
-type Settled = Result<(), Unusable>;
+type TransitionResult = Result<(), Unusable>;
 
 /// The wait for the log during one change of role. All requests use the same wait: clients retry requests that time out, and a separate
 /// wait for each would leave a job in the log's queue.
 #[derive(Default)]
-pub(super) struct RoleTransition(Mutex<Option<Shared<BoxFuture<'static, Settled>>>>);
+pub(super) struct RoleTransition(Mutex<Option<Shared<BoxFuture<'static, TransitionResult>>>>);
 
 impl RoleTransition {
     /// Joins the present wait, or begins one with `settle`.
-    pub fn join(&self, settle: impl FnOnce() -> MaybeFuture<Settled>) -> MaybeFuture<Settled> {
+    pub fn join(
+        &self,
+        settle: impl FnOnce() -> MaybeFuture<TransitionResult>,
+    ) -> MaybeFuture<TransitionResult> {
         let mut present = self.0.lock();
         // After an error, the next request tries again.
         let shared = match present.as_ref().filter(|wait| wait.peek().is_none()) {

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::current::Current;
 use super::plan::{Action, Change, Plan};
-use super::present::Current;
 use super::{Desired, subject};
 use crate::client::admin::quotas::Quotas;
 use crate::security::Principal;

@@ -13,7 +13,7 @@ use super::{Claim, Edits, Owners, identities, listings};
 use crate::client::BrokerConn;
 use crate::client::admin::AdminError;
 use crate::client::admin::configs::{self, Resource};
-use crate::resources::present::Current;
+use crate::resources::current::Current;
 use crate::resources::{Configs, Desired};
 
 /// Begins the name of the resource of one object. Alone it is the name of the resource with all entries.

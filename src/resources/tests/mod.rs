@@ -3,10 +3,10 @@ mod reading;
 
 use std::path::Path;
 
+use super::current::{Current, CurrentTopic};
 use super::export;
 use super::files::Files;
 use super::plan::Plan;
-use super::present::{Current, CurrentTopic};
 use crate::security::sasl::scram::Hash;
 use crate::types::TopicId;
 
@@ -150,8 +150,11 @@ fn rights_quotas_and_password_that_stay_because_a_block_was_removed_get_a_note()
     let present = cluster(ALICE);
     assert_eq!(plan(ALICE, &present).notes, [""; 0]);
     let bare = plan("kind: KafkaUser\nmetadata: {name: alice}\nspec: {}", &present);
-    let [rights, quotas, password] = &bare.notes[..] else { panic!("{bare:?}") };
-    assert!(rights.contains("alice keeps its ACLs") && rights.contains("allow Write on topic"), "{rights}");
+    let [permissions, quotas, password] = &bare.notes[..] else { panic!("{bare:?}") };
+    assert!(
+        permissions.contains("alice keeps its ACLs") && permissions.contains("allow Write on topic"),
+        "{permissions}"
+    );
     assert!(quotas.contains("alice keeps producer_byte_rate, request_percentage"), "{quotas}");
     assert!(password.contains("alice keeps its password") && bare.changes.is_empty(), "{bare:?}");
     let emptied = plan(
@@ -238,7 +241,7 @@ fn wrong_documents_are_errors_that_name_the_place() {
         ("kind: [".to_owned(), "line 1"),
         ("a: 1\na: 2".to_owned(), "it has no kind"),
         ("[".repeat(100_000), "f.yaml"),
-        (ALICE.replace("Write", "Wirte"), "\"Wirte\" is none of All, Read, Write"),
+        (ALICE.replace("Write", "Wirte"), "\"Wirte\" is not one of All, Read, Write"),
         (ALICE.replace("1024", "0"), "greater than 0"),
         (with_password("hunter2"), "must not contain a password"),
         (with_password("{valueFrom: {secretKeyRef: {name: s, key: k}}}"), "/nonexistent/s/k"),

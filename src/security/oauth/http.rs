@@ -81,8 +81,10 @@ pub async fn get(url: &str, tls: &TlsSettings) -> Result<Vec<u8>, FetchError> {
         resolved.map_err(|error| FetchError::Temporary(error.to_string()))?;
         let late = |_| FetchError::Temporary(format!("no response within {TIMEOUT:?}"));
         match tokio::time::timeout(TIMEOUT, request(&url, tls)).await.map_err(late)?? {
-            Answer::Content(content) => return Ok(content),
-            Answer::Redirect(location) => url = redirected(&url, &location).map_err(FetchError::Permanent)?,
+            FetchOutcome::Content(content) => return Ok(content),
+            FetchOutcome::Redirect(location) => {
+                url = redirected(&url, &location).map_err(FetchError::Permanent)?
+            }
         }
     }
     Err(FetchError::Permanent(format!("more than {REDIRECTS_MAX} redirects")))
@@ -95,12 +97,12 @@ async fn read_file(path: &str) -> Result<Vec<u8>, String> {
     text_file::decode(bytes).map(String::into_bytes).map_err(|error| error.to_string())
 }
 
-enum Answer {
+enum FetchOutcome {
     Content(Vec<u8>),
     Redirect(String),
 }
 
-async fn request(url: &Uri, tls: &TlsSettings) -> Result<Answer, FetchError> {
+async fn request(url: &Uri, tls: &TlsSettings) -> Result<FetchOutcome, FetchError> {
     let tls = tls.clone();
     let connector = tower::service_fn(move |url| Box::pin(connect(url, tls.clone())));
     let request = Request::get(url)
@@ -109,19 +111,19 @@ async fn request(url: &Uri, tls: &TlsSettings) -> Result<Answer, FetchError> {
         .body(Empty::<Bytes>::new())
         .map_err(FetchError::permanent)?;
     let response = Client::builder(TokioExecutor::new()).build(connector).request(request).await;
-    answer(response.map_err(|error| FetchError::of_client(&error))?).await
+    outcome_of(response.map_err(|error| FetchError::of_client(&error))?).await
 }
 
-async fn answer(response: Response<Incoming>) -> Result<Answer, FetchError> {
+async fn outcome_of(response: Response<Incoming>) -> Result<FetchOutcome, FetchError> {
     let status = response.status();
     if let Some(location) = response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
-        return Ok(Answer::Redirect(String::from_utf8_lossy(location.as_bytes()).into_owned()));
+        return Ok(FetchOutcome::Redirect(String::from_utf8_lossy(location.as_bytes()).into_owned()));
     }
     if !status.is_success() {
         return Err(FetchError::of_status(status));
     }
     let body = Limited::new(response.into_body(), BYTES_MAX).collect().await;
-    Ok(Answer::Content(body.map_err(|error| FetchError::of_client(&*error))?.to_bytes().to_vec()))
+    Ok(FetchOutcome::Content(body.map_err(|error| FetchError::of_client(&*error))?.to_bytes().to_vec()))
 }
 
 /// The target of a redirect. It never leaves HTTPS: anyone on the way could then supply the keys.

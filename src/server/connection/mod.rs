@@ -24,7 +24,7 @@ use super::frames::FrameReader;
 use super::identify::IDENTIFIED_WITHIN;
 use super::lifecycle::ServerState;
 use super::pipeline::{Panicked, Pipeline, RequestFrame, WRITE_BYTES_MAX, Written};
-use super::usage::PartOfSum;
+use super::usage::UsageGuard;
 use super::wrong_protocol::{REQUEST_BYTES_MIN, frame_length};
 use crate::handlers::{Concurrency, Connection, Reply};
 use crate::security::stream::{self, Stream};
@@ -132,7 +132,7 @@ pub(super) struct ConnectionTask {
     unread_since: Option<Duration>,
     /// Memory of the responses that the client has not read; 0 while it reads. If all clients together have too much, slow ones get shorter
     /// deadlines and no more of their requests are accepted.
-    unread: PartOfSum,
+    unread: UsageGuard,
     is_first_frame: bool,
     sent_anything: bool,
     now: Duration,
@@ -151,7 +151,7 @@ impl ConnectionTask {
     ) -> Self {
         let now = shared.options.clock.elapsed();
         Self {
-            unread: PartOfSum::new(shared.unread.clone()),
+            unread: UsageGuard::new(shared.unread.clone()),
             stop: Box::pin(stop.cancelled_owned()),
             shared,
             stream,

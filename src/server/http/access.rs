@@ -32,7 +32,7 @@ const HANDSHAKE_WITHIN: Duration = Duration::from_secs(2);
 const AFTER_ERROR: Duration = Duration::from_millis(100);
 const PROBES: [&str; 4] = ["/livez", "/healthz", "/readyz", "/startupz"];
 /// The folder of the web UI's scripts and styles.
-const PAGE_FILES: &str = "/page/";
+const WEB_UI_FILES: &str = "/page/";
 
 /// Who may read what.
 #[derive(Debug, Clone, Default)]
@@ -93,8 +93,8 @@ pub(in crate::server) async fn check(
         return (StatusCode::MISDIRECTED_REQUEST, text).into_response();
     }
     // The files of the web UI are public, because it is the web UI that asks for the token.
-    let is_of_page = request.uri().path() == "/" || request.uri().path().starts_with(PAGE_FILES);
-    if !access.is_restricted || has_token || is_of_page {
+    let is_web_ui_file = request.uri().path() == "/" || request.uri().path().starts_with(WEB_UI_FILES);
+    if !access.is_restricted || has_token || is_web_ui_file {
         return next.run(request).await;
     }
     if is_probe {

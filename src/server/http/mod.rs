@@ -110,11 +110,11 @@ pub struct AdminServer {
 }
 
 impl AdminServer {
-    /// Listens on `address` and serves data from `source`, and with the routes of `page`. Must be called on a runtime.
+    /// Listens on `address` and serves data from `source`, and with the routes of `web_ui`. Must be called on a runtime.
     pub fn start(
         address: SocketAddr,
         source: Arc<dyn AdminSource>,
-        page: Router,
+        web_ui: Router,
         access: AdminAccess,
     ) -> Result<Self, ServerError> {
         let refused = |(address, error)| listener::refused(&"admin.listen".into(), address, error);
@@ -123,7 +123,7 @@ impl AdminServer {
         let listener = TcpListener::from_std(listener).map_err(|error| refused((address, error)))?;
         let stop = CancellationToken::new();
         let tls = access.tls.clone();
-        let task = tokio::spawn(access::serve(listener, tls, router(source, page, access), stop.clone()));
+        let task = tokio::spawn(access::serve(listener, tls, router(source, web_ui, access), stop.clone()));
         Ok(Self { address, stop, task })
     }
 
@@ -147,7 +147,7 @@ impl Drop for AdminServer {
     }
 }
 
-fn router(source: Arc<dyn AdminSource>, page: Router, access: AdminAccess) -> Router {
+fn router(source: Arc<dyn AdminSource>, web_ui: Router, access: AdminAccess) -> Router {
     let probe = |kind| {
         get(move |State(source): Source, RawQuery(query): RawQuery| async move {
             probe(source, kind, query.as_deref()).await
@@ -161,7 +161,7 @@ fn router(source: Arc<dyn AdminSource>, page: Router, access: AdminAccess) -> Ro
         .route("/metrics", get(metrics_text))
         .route("/version", get(|State(source): Source| async move { Json(source.version()) }))
         .with_state(source)
-        .merge(page)
+        .merge(web_ui)
         .layer(middleware::from_fn_with_state(Arc::new(access), access::check))
 }
 

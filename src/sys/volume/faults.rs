@@ -31,7 +31,7 @@ struct FaultState {
 }
 
 impl FaultState {
-    /// Counts a change of files or names. Returns the error if none is left.
+    /// Counts a change of files or names. Returns the injected error when the allowed steps are used up.
     fn step(&mut self) -> Option<Errno> {
         let left = self.steps_left?.checked_sub(1);
         self.steps_left = Some(left.unwrap_or_default());

@@ -50,7 +50,7 @@ pub struct Replica {
     /// The newest leader epoch when the replica was taken out of service.
     last_role: LeaderEpoch,
     /// When to send the change that removes this replica from the ISR.
-    pub withdraws_at: u64,
+    pub offline_at: u64,
     /// Writes that were passed to storage threads, of this role and earlier ones, in order.
     writes: VecDeque<Write>,
     /// Produces of an earlier epoch, which the fault [`Mutation::L11LateAck`] still answers.
@@ -127,7 +127,7 @@ impl Replica {
             campaign: Campaign::default(),
             is_offline: false,
             last_role: LeaderEpoch(-1),
-            withdraws_at: 0,
+            offline_at: 0,
             writes: VecDeque::new(),
             late: Vec::new(),
         }
@@ -276,7 +276,7 @@ impl Replica {
         me: ReplicaEntry,
         context: &Context<'_>,
     ) -> Option<PartitionChange> {
-        if !self.is_out_of_service() || self.withdraws_at > context.now {
+        if !self.is_out_of_service() || self.offline_at > context.now {
             return None;
         }
         let partition = self.partition;
@@ -284,7 +284,7 @@ impl Replica {
         let reason = if self.is_offline { OfflineReason::Offline } else { OfflineReason::Damaged };
         match offline::decide(image.at(topic_id(), partition), me, reason, self.last_role, rules) {
             Decision::Write(change) => {
-                self.withdraws_at = u64::MAX;
+                self.offline_at = u64::MAX;
                 return Some(*change);
             }
             // Pending writes of storage threads come before the truncation.

@@ -20,8 +20,8 @@ use super::stopping::Stop;
 use super::world::{CutConnections, Event, Rates, World};
 use super::{cluster_value, controller, keys, topic_id, topic_name};
 use crate::metadata::image::ReplicaEntry;
-use crate::metadata::keys::{CandidateValue, EpochsFrom, Key, PartitionImage, Record, TopicValue};
-use crate::metadata::txn::{GuardedTxn, shapes};
+use crate::metadata::keys::{AssignmentEpochs, CandidateValue, Key, PartitionImage, Record, TopicValue};
+use crate::metadata::txn::{GuardedTxn, builders};
 use crate::replication::leader::Leader;
 use crate::types::{BrokerId, LeaderEpoch, Offset};
 
@@ -69,13 +69,13 @@ impl World {
             name: topic_name(),
             created_ms: 0,
             assignment,
-            epochs: [EpochsFrom { from: 0, brokers: brokers.clone() }].into(),
+            epochs: [AssignmentEpochs { from: 0, brokers: brokers.clone() }].into(),
             leader_epoch: LeaderEpoch::default(),
             deleting: false,
             remaining: Vec::new(),
             undo: None,
         });
-        let txn = shapes::create_topic(keys(), topic_id(), &value, &brokers, 0);
+        let txn = builders::create_topic(keys(), topic_id(), &value, &brokers, 0);
         let now = self.now;
         self.etcd.handle(Request::Txn(txn), now);
         self.etcd_has_written(None);

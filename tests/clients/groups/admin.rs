@@ -28,8 +28,8 @@ fn clients_list_describe_and_delete_groups() {
         let about = |what: &str| json!({"do": what, "group": group});
         let listed = clients.ask(family, &about("list_groups"));
         assert!(listed["groups"].as_array().expect("groups").contains(&json!(group)), "{listed}");
-        clients.until(family, &about("describe_group"), |answer| {
-            answer["state"] == "Stable" && answer["members"] == 1
+        clients.until(family, &about("describe_group"), |response| {
+            response["state"] == "Stable" && response["members"] == 1
         });
         member.until("all records", |member, _| member.records.len() == 10);
         let deletes = family != Family::Aiokafka;
@@ -37,8 +37,8 @@ fn clients_list_describe_and_delete_groups() {
             assert_eq!(clients.refused(family, &about("delete_group")), NON_EMPTY_GROUP);
         }
         member.leave();
-        clients.until(family, &about("describe_group"), |answer| {
-            answer["state"] == "Empty" && answer["members"] == 0
+        clients.until(family, &about("describe_group"), |response| {
+            response["state"] == "Empty" && response["members"] == 0
         });
         assert!(committed(clients, variant, &group, &group).into_values().eq([5; 2]));
         if deletes {

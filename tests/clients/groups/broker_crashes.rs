@@ -56,13 +56,13 @@ impl<'a> Group<'a> {
     /// than a minute to reconnect.)
     fn expect_commits(&self, reader: Family, before: &BTreeMap<String, u64>) {
         let command = json!({"do": "committed", "group": self.name, "topic": TOPIC});
-        let answer = self.clients.until(reader, &command, |answer| answer.get("offsets").is_some());
+        let response = self.clients.until(reader, &command, |response| response.get("offsets").is_some());
         for (partition, offset) in before {
             let number = partition.rsplit('-').next().expect("a number");
-            let stored = answer["offsets"][number].as_u64().unwrap_or_default();
+            let stored = response["offsets"][number].as_u64().unwrap_or_default();
             assert!(
                 stored >= *offset,
-                "{}: {partition} was committed up to {offset}, now {answer}",
+                "{}: {partition} was committed up to {offset}, now {response}",
                 self.name
             );
         }
@@ -139,9 +139,10 @@ fn groups_keep_commits_and_continue_after_broker_is_killed() {
         groups.iter_mut().for_each(Group::progress);
     }
 
-    let answer = clients.ask(writer, &json!({"do": "stream_stop"}));
-    assert_eq!(answer["failed"], json!([]), "{answer}");
-    let shortest = answer["acknowledged"].as_array().expect("counts").iter().filter_map(Value::as_u64).min();
+    let response = clients.ask(writer, &json!({"do": "stream_stop"}));
+    assert_eq!(response["failed"], json!([]), "{response}");
+    let shortest =
+        response["acknowledged"].as_array().expect("counts").iter().filter_map(Value::as_u64).min();
     let end = shortest.expect("partitions");
     for group in &mut groups {
         let mut members: Vec<&mut Member<'_>> = group.members.iter_mut().collect();

@@ -134,8 +134,8 @@ fn group_of_fifty_survives_joins_leaves_deaths_and_restarts_under_load() {
         clients.until(
             Family::FranzGo,
             &json!({"do": "committed", "group": crowd.topic, "topic": crowd.topic}),
-            |answer| {
-                let offsets = answer["offsets"].as_object().expect("offsets");
+            |response| {
+                let offsets = response["offsets"].as_object().expect("offsets");
                 offsets.len() == 60 && offsets.values().all(|offset| *offset == end)
             },
         );

@@ -62,16 +62,16 @@ impl<'a> Member<'a> {
         let mut command = command.clone();
         command["member"] = json!(self.name);
         let Some(agent) = self.own.as_mut() else { return self.clients.ask(self.variant.family, &command) };
-        let answer = agent.ask(&command);
-        let answer = answer.unwrap_or_else(|| panic!("no answer to {command}\n{}", agent.errors()));
-        assert!(answer.get("error").is_none(), "{}: {command}\nanswered {answer}", self.variant.name());
-        answer
+        let response = agent.ask(&command);
+        let response = response.unwrap_or_else(|| panic!("no answer to {command}\n{}", agent.errors()));
+        assert!(response.get("error").is_none(), "{}: {command}\nanswered {response}", self.variant.name());
+        response
     }
 
     /// The current state; new records are appended to `records`. Panics if the consumer ended with an error.
     pub fn look(&mut self) -> MemberState {
-        let answer = self.ask(&json!({"do": "member", "first": self.records.len()}));
-        let seen = self.seen(&answer);
+        let response = self.ask(&json!({"do": "member", "first": self.records.len()}));
+        let seen = self.seen(&response);
         assert!(
             seen.alive && seen.failed.is_empty(),
             "{}: {:?}, after {:?}",
@@ -82,21 +82,21 @@ impl<'a> Member<'a> {
         seen
     }
 
-    fn seen(&mut self, answer: &Value) -> MemberState {
-        for record in answer["records"].as_array().expect("records") {
+    fn seen(&mut self, response: &Value) -> MemberState {
+        for record in response["records"].as_array().expect("records") {
             self.records.push((partition(record), record[2].as_u64().expect("an offset")));
         }
-        let commits = answer["commits"].as_object().expect("commits");
+        let commits = response["commits"].as_object().expect("commits");
         MemberState {
-            assigned: partitions(&answer["assigned"]),
-            events: answer["events"].as_array().expect("events").clone(),
+            assigned: partitions(&response["assigned"]),
+            events: response["events"].as_array().expect("events").clone(),
             commits: commits
                 .iter()
                 .map(|(name, offset)| (name.clone(), offset.as_u64().expect("an offset")))
                 .collect(),
-            failed: answer["failed"].as_array().expect("failed").clone(),
-            alive: answer["alive"] == true,
-            generation: answer["generation"].as_i64(),
+            failed: response["failed"].as_array().expect("failed").clone(),
+            alive: response["alive"] == true,
+            generation: response["generation"].as_i64(),
         }
     }
 
@@ -124,8 +124,8 @@ impl<'a> Member<'a> {
 
     /// Ends the member with the command `how`.
     pub fn end(&mut self, how: &str) -> MemberState {
-        let answer = self.ask(&json!({"do": how, "first": self.records.len()}));
-        self.seen(&answer)
+        let response = self.ask(&json!({"do": how, "first": self.records.len()}));
+        self.seen(&response)
     }
 
     /// Kills its process with SIGKILL; the member must have a separate process.
@@ -221,8 +221,8 @@ pub fn all_consumed(
 /// The committed offsets of `group` in `topic`, by partition, as `family` reads them.
 pub fn committed(clients: &Clients, variant: Variant, group: &str, topic: &str) -> BTreeMap<u64, u64> {
     let command = json!({"do": "committed", "group": group, "topic": topic});
-    let answer = clients.ask(variant.family, &command);
-    let offsets = answer["offsets"].as_object().expect("offsets");
+    let response = clients.ask(variant.family, &command);
+    let offsets = response["offsets"].as_object().expect("offsets");
     offsets
         .iter()
         .map(|(number, offset)| (number.parse().expect("a number"), offset.as_u64().expect("an offset")))

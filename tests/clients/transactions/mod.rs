@@ -84,15 +84,15 @@ impl<'a> Producer<'a> {
     }
 
     fn try_ask(&self, command: &Value) -> Result<(), Value> {
-        let answer = self.clients.try_ask(self.family, command);
-        if answer.get("error").is_some() { Err(answer) } else { Ok(()) }
+        let response = self.clients.try_ask(self.family, command);
+        if response.get("error").is_some() { Err(response) } else { Ok(()) }
     }
 
     /// After an error: aborts the transaction, if the client does not do that by itself, and begins the next one as soon as it can.
     pub fn recover_and_send(&self, topic: &str, numbers: std::ops::Range<usize>) {
         self.clients.try_ask(self.family, &self.end_command("abort"));
         let send = self.send_command(topic, &numbers);
-        self.clients.until(self.family, &send, |answer| answer.get("error").is_none());
+        self.clients.until(self.family, &send, |response| response.get("error").is_none());
     }
 
     /// Sends, which must fail; returns the error code.

@@ -75,7 +75,7 @@ pub fn offsets_commit(clients: &Clients, family: Family, name: &str) {
     assert_eq!(clients.ask(observer, &committed)["offsets"], json!({"0": 2}));
     copy("commit");
     let all = json!({"0": 10, "1": 10, "2": 10});
-    clients.until(observer, &committed, |answer| answer["offsets"] == all);
+    clients.until(observer, &committed, |response| response["offsets"] == all);
     let copied = (0..30).filter(|number| ![0, 3].contains(number));
     assert_eq!(read(clients, family, &to, Committed, 28), by_partition(copied));
 }
@@ -86,7 +86,9 @@ pub fn producer_continues_after_its_transaction_timed_out(family: Family) {
     let passes = [1, 4, 16, 64].map(Duration::from_secs).into_iter().any(|timeout| {
         let result = continues_after_timeout(clients, family, timeout);
         result
-            .inspect_err(|answer| println!("retrying, because a step took more than {timeout:?}: {answer}"))
+            .inspect_err(|response| {
+                println!("retrying, because a step took more than {timeout:?}: {response}")
+            })
             .is_ok()
     });
     assert!(passes, "the producer is too slow for every timeout");
@@ -95,7 +97,7 @@ pub fn producer_continues_after_its_transaction_timed_out(family: Family) {
 /// The result of `step`, which may only fail if it takes as long as `timeout`.
 fn fails_only_after(timeout: Duration, step: impl FnOnce() -> Result<(), Value>) -> Result<(), Value> {
     let begun = Instant::now();
-    step().inspect_err(|answer| assert!(begun.elapsed() >= timeout, "{answer}"))
+    step().inspect_err(|response| assert!(begun.elapsed() >= timeout, "{response}"))
 }
 
 fn continues_after_timeout(clients: &Clients, family: Family, timeout: Duration) -> Result<(), Value> {

@@ -50,12 +50,12 @@ async fn list(bootstrap: &str, states: &[&str]) -> Result<Vec<String>, ClientErr
     let mut peer = BrokerConn::connect(bootstrap, "bank", super::REQUEST_TIMEOUT).await?;
     let states = states.iter().map(|state| text(state)).collect();
     let request = ListTransactionsRequest::default().with_state_filters(states).with_duration_filter(-1);
-    let answer = peer.call(&request).await?;
-    let open = answer.transaction_states.iter().map(|one| {
+    let response = peer.call(&request).await?;
+    let open = response.transaction_states.iter().map(|one| {
         let (id, state) = (&*one.transactional_id, &*one.transaction_state);
         format!("{bootstrap}: {id} with producer {} is {state}", one.producer_id.0)
     });
-    let loading = (answer.error_code != 0).then(|| format!("{bootstrap}: error {}", answer.error_code));
+    let loading = (response.error_code != 0).then(|| format!("{bootstrap}: error {}", response.error_code));
     Ok(open.chain(loading).collect())
 }
 

@@ -94,9 +94,9 @@ impl Records {
             while next <= last {
                 let mut leader =
                     client::connect(&client::elected(&self.brokers, topic, partition).await).await;
-                let answer = client::fetch(&mut leader, topic, partition, next).await;
+                let response = client::fetch(&mut leader, topic, partition, next).await;
                 let (error, records) =
-                    (client::code(answer.error_code), client::records_of(answer.records.as_ref()));
+                    (client::code(response.error_code), client::records_of(response.records.as_ref()));
                 match records.last() {
                     Some(record) => next = record.offset + 1,
                     None if error.retriable() => wait.again(format!("{error:?}")).await,
@@ -140,12 +140,13 @@ async fn write(topics: &Mutex<Topics>, leader: &str, topic: &str, partition: i32
     let value = uuid::Uuid::new_v4().to_string();
     let request = produce_request(topic, partition, -1, Some(batch_at(&[(now_ms() - AGE_MS, &value)])));
     let send = async { client::try_connect(leader).await?.call_at(&request, 12).await };
-    let answer = tokio::time::timeout(WRITE_LIMIT, send).await.ok()?.ok()?;
-    let answer = answer.responses[0].partition_responses.iter().find(|answer| answer.error_code == 0)?;
+    let response = tokio::time::timeout(WRITE_LIMIT, send).await.ok()?.ok()?;
+    let response =
+        response.responses[0].partition_responses.iter().find(|response| response.error_code == 0)?;
     let mut topics = topics.lock().unwrap();
     if let Some(topic) = topics.get_mut(topic).filter(|topic| topic.given_up == given_up && !topic.is_short) {
         let earlier =
-            topic.acknowledged.entry((partition, answer.base_offset)).or_insert_with(|| value.clone());
+            topic.acknowledged.entry((partition, response.base_offset)).or_insert_with(|| value.clone());
         // The check then misses the earlier record.
         if *earlier != value {
             earlier.push_str(", whose offset was given twice");

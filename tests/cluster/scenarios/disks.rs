@@ -37,8 +37,8 @@ async fn write(cluster: &Cluster, topic: &str, value: &str) -> Option<i16> {
     let written = async {
         let leader = client::leader_of(&cluster.answering(), topic, 0).await?;
         let request = produce_request(topic, 0, -1, Some(batch(&[value])));
-        let answer = client::try_connect(&leader).await.ok()?.call_at(&request, 12).await.ok()?;
-        Some(answer.responses[0].partition_responses[0].error_code)
+        let response = client::try_connect(&leader).await.ok()?.call_at(&request, 12).await.ok()?;
+        Some(response.responses[0].partition_responses[0].error_code)
     };
     tokio::time::timeout(WRITE_LIMIT, written).await.ok().flatten()
 }
@@ -48,8 +48,8 @@ async fn write_in_transaction(broker: &str, topic: &str) -> i16 {
     let builder = BatchBuilder::new().producer(7, 0, 0).attributes(ATTRIBUTE_TRANSACTIONAL);
     let request = produce_request(topic, 0, -1, Some(client::build(builder, &[(client::now_ms(), "v")])));
     let request = request.with_transactional_id(Some(TransactionalId(client::text("id"))));
-    let answer = client::connect(broker).await.call_at(&request, 12).await.unwrap();
-    answer.responses[0].partition_responses[0].error_code
+    let response = client::connect(broker).await.call_at(&request, 12).await.unwrap();
+    response.responses[0].partition_responses[0].error_code
 }
 
 async fn until_written(cluster: &Cluster, topic: &str, value: &str) {

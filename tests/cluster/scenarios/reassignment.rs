@@ -71,9 +71,9 @@ async fn reassign(cluster: &Cluster, targets: &[(i32, Vec<i32>)]) {
     let request = AlterPartitionReassignmentsRequest::default()
         .with_timeout_ms(TIMEOUT.as_millis() as i32)
         .with_topics(vec![topic]);
-    let answer = cluster.brokers[&1].peer().await.call(&request).await.unwrap();
-    assert_eq!(code(answer.error_code), ErrorCode::None, "{answer:?}");
-    for partition in &answer.responses[0].partitions {
-        assert_eq!(code(partition.error_code), ErrorCode::None, "{answer:?}");
+    let response = cluster.brokers[&1].peer().await.call(&request).await.unwrap();
+    assert_eq!(code(response.error_code), ErrorCode::None, "{response:?}");
+    for partition in &response.responses[0].partitions {
+        assert_eq!(code(partition.error_code), ErrorCode::None, "{response:?}");
     }
 }

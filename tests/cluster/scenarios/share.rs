@@ -177,14 +177,14 @@ fn partitions_load_over_few_connections_and_those_without_a_coordinator_do_not_s
         cluster.kill(3);
         member.index = stalled;
         let request = member.request(Some(0..1), ACCEPT);
-        let answer = member.peer.call(&request).await.unwrap();
-        assert_eq!(answer.topics[0].1[0].acknowledge_error, ErrorCode::NotLeaderOrFollower);
+        let response = member.peer.call(&request).await.unwrap();
+        assert_eq!(response.topics[0].1[0].acknowledge_error, ErrorCode::NotLeaderOrFollower);
         write(&cluster, stalled, 1).await;
         member.index = healthy;
         for offset in 0..50 {
             write(&cluster, healthy, 1).await;
-            let answer = member.fetch_with(|request| request.max_wait_ms = 300_000).await;
-            assert_eq!(acquired(&answer), [(offset..offset + 1, 1)]);
+            let response = member.fetch_with(|request| request.max_wait_ms = 300_000).await;
+            assert_eq!(acquired(&response), [(offset..offset + 1, 1)]);
             assert_eq!(member.acknowledge(offset..offset + 1, ACCEPT).await, ErrorCode::None);
         }
         let names_it = async || {

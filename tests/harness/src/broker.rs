@@ -262,12 +262,12 @@ impl Broker {
             socket.write_all(
                 format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes(),
             )?;
-            let mut answer = String::new();
-            socket.read_to_string(&mut answer)?;
-            Ok(answer)
+            let mut response = String::new();
+            socket.read_to_string(&mut response)?;
+            Ok(response)
         };
-        let answer = get().unwrap_or_else(|error| panic!("{path}: {error}"));
-        let (head, body) = answer.split_once("\r\n\r\n").expect("an HTTP response");
+        let response = get().unwrap_or_else(|error| panic!("{path}: {error}"));
+        let (head, body) = response.split_once("\r\n\r\n").expect("an HTTP response");
         assert!(!head.to_ascii_lowercase().contains("chunked"), "{head}");
         (head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status"), body.to_owned())
     }

@@ -285,8 +285,8 @@ impl Etcd {
         let wait = Wait::until(what);
         loop {
             for number in 0..self.members() {
-                if let Ok(Some(answer)) = tokio::time::timeout(REQUEST_TIMEOUT, ask(number)).await {
-                    return answer;
+                if let Ok(Some(response)) = tokio::time::timeout(REQUEST_TIMEOUT, ask(number)).await {
+                    return response;
                 }
             }
             wait.again("").await;

@@ -43,8 +43,8 @@ impl NormalClient {
                 socket.write_all(&request).expect("the normal client is served");
                 let mut length = [0; 4];
                 socket.read_exact(&mut length).expect("the normal client is answered");
-                let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-                socket.read_exact(&mut answer).expect("the normal client is answered");
+                let mut response = vec![0; u32::from_be_bytes(length) as usize];
+                socket.read_exact(&mut response).expect("the normal client is answered");
                 took.push(begun.elapsed());
                 counted.fetch_add(1, Ordering::Relaxed);
                 // The pace of the client.

@@ -31,7 +31,10 @@ async fn graceful_stop_hands_over_leaderships_and_leaves_all_isrs() {
     }
     assert_eq!(brokers.live().await, [2, 3], "the lease was revoked");
     let output = brokers.node(1).output();
-    assert!(output.contains("handed over all leaderships and left every ISR"), "{output}");
+    assert!(
+        output.contains("controlled shutdown: handed over all leaderships and left every ISR"),
+        "{output}"
+    );
     let elections = brokers.total(&[2, 3], "ketcd_replication_elections_total{won=\"in_sync\"}");
     assert!(elections < 0.1, "no election was needed: {elections}");
     assert!(

@@ -141,10 +141,10 @@ async fn coordinator_of(bootstrap: &str, group: &str) -> i32 {
     let mut peer = client::connect(bootstrap).await;
     let wait = Wait::until("the group has a coordinator");
     loop {
-        let answer = peer.call(&request).await.unwrap();
-        if answer.coordinators[0].error_code == 0 {
-            return answer.coordinators[0].node_id.0;
+        let response = peer.call(&request).await.unwrap();
+        if response.coordinators[0].error_code == 0 {
+            return response.coordinators[0].node_id.0;
         }
-        wait.again(format!("{answer:?}")).await;
+        wait.again(format!("{response:?}")).await;
     }
 }

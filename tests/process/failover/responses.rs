@@ -12,7 +12,7 @@ use ketcd::client::messages::{MetadataRequest, MetadataResponse};
 
 use super::brokers::{Brokers, all_led_without};
 
-/// For so long a broker treats another one as just dead (`broker/elect/evidence.rs`).
+/// For so long a broker treats another one as just dead (`broker/election/failure_detector.rs`).
 const LISTED_MAX: Duration = Duration::from_secs(5);
 
 async fn metadata(peer: &mut BrokerConn, topic: &str) -> MetadataResponse {
@@ -39,18 +39,18 @@ async fn metadata_response_waits_for_election_and_lists_dead_broker() {
     eventually("its session has ended", async || !brokers.live().await.contains(&1)).await;
     eventually("broker 2 shows no leader", async || leaders(&metadata(&mut peer, "t").await) == [-1]).await;
     let asked = Instant::now();
-    let answer = metadata(&mut peer, "t").await;
+    let response = metadata(&mut peer, "t").await;
     let was_held = asked.elapsed() >= HOLD_MAX - Duration::from_millis(5);
-    assert!(was_held || may_be_forgotten(), "{:?}: {answer:?}", asked.elapsed());
-    assert_eq!(leaders(&answer), [-1]);
+    assert!(was_held || may_be_forgotten(), "{:?}: {response:?}", asked.elapsed());
+    assert_eq!(leaders(&response), [-1]);
 
     brokers.thaw(3);
     brokers.records_until("broker 3 leads", all_led_without(1)).await;
-    let shows_it = async || Some(metadata(&mut peer, "t").await).filter(|answer| leaders(answer) == [3]);
-    let answer = eventually("broker 2 shows the new leader", shows_it).await;
-    let listed: Vec<i32> = answer.brokers.iter().map(|broker| broker.node_id.0).collect();
+    let shows_it = async || Some(metadata(&mut peer, "t").await).filter(|response| leaders(response) == [3]);
+    let response = eventually("broker 2 shows the new leader", shows_it).await;
+    let listed: Vec<i32> = response.brokers.iter().map(|broker| broker.node_id.0).collect();
     assert!(listed.contains(&1) || may_be_forgotten(), "librdkafka still needs its address: {listed:?}");
-    assert_ne!(answer.controller_id.0, 1);
+    assert_ne!(response.controller_id.0, 1);
 }
 
 /// The sum of a metric over all brokers.

@@ -59,7 +59,7 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: "etcd has not answered {{ $labels.pod }} for {{ $value | humanizeDuration }}"
+            summary: "etcd has not responded to {{ $labels.pod }} for {{ $value | humanizeDuration }}"
             description: "Clients are served, but nobody can be elected and no topic can be changed."
         - alert: KetcdEtcdMemberWeak
           expr: max by (namespace) (ketcd_problems{kind="etcd_members"}) > 0

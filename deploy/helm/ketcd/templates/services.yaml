@@ -83,7 +83,7 @@ metadata:
   labels:
     {{- include "ketcd.labels" . | nindent 4 }}
 spec:
-  # With three replicas and min.insync.replicas=2, one broker may be away.
+  # With three replicas and min.insync.replicas=2, one broker may be offline.
   maxUnavailable: 1
   # A broker that does not start must not block the drain of its node.
   unhealthyPodEvictionPolicy: AlwaysAllow

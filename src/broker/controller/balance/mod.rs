@@ -17,9 +17,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::racks::{Selection, moves_back};
-use super::replacement::{Absences, Space, can_be_replaced};
+use super::replacement::{OfflineSince, Space, can_be_replaced};
 use crate::broker::admin::Admin;
-use crate::broker::admin::elect_leaders::{Elect, ElectionKind};
+use crate::broker::admin::elect_leaders::{ElectionKind, ElectionRequest};
 use crate::broker::admin::leaving::{DRAINING, LEAVING, has_left, is_leaving};
 use crate::broker::admin::reassignments::{Reassign, find_partition};
 use crate::broker::context::BrokerContext;
@@ -58,7 +58,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const WHO: &str = "controller";
 
 /// Whether a broker gives away all of its replicas.
-pub(in crate::broker) type Leaves<'a> = &'a (dyn Fn(BrokerId) -> bool + Sync);
+pub(in crate::broker) type IsLeaving<'a> = &'a (dyn Fn(BrokerId) -> bool + Sync);
 
 /// The parts of the broker that move replicas.
 pub(in crate::broker) struct Balancer {
@@ -72,7 +72,7 @@ pub(in crate::broker) struct Balancer {
 struct BalancerState {
     /// Brokers that have already received their part of the replicas.
     supplied: BTreeSet<BrokerId>,
-    absences: Absences,
+    absences: OfflineSince,
     moving_back: Selection,
 }
 
@@ -83,7 +83,7 @@ pub(in crate::broker) async fn run(balancer: Balancer, stop: CancellationToken) 
         let (next, stuck) = if balancer.cx.is_acting_controller() {
             let new = || BalancerState {
                 supplied: with_replicas(&balancer.cx, &balancer.cx.image()).into_keys().collect(),
-                absences: Absences::default(),
+                absences: OfflineSince::default(),
                 moving_back: Selection::new(moves_back),
             };
             round(&balancer, memory.get_or_insert_with(new)).await
@@ -280,10 +280,10 @@ fn has_same_assignment(a: &PartitionImage, b: &PartitionImage) -> bool {
 
 /// Ends a rebalance: elects the preferred leaders and clears [`REBALANCE`].
 async fn finish(balancer: &Balancer, image: &ClusterImage) {
-    let elect: Vec<Elect> = image
+    let elect: Vec<ElectionRequest> = image
         .partitions()
         .filter(|(_, _, state)| is_imbalanced(image, state))
-        .map(|(topic, partition, _)| Elect { topic: topic.name.as_str().into(), partition })
+        .map(|(topic, partition, _)| ElectionRequest { topic: topic.name.as_str().into(), partition })
         .collect();
     if !elect.is_empty() {
         // `auto.leader.rebalance.enable` retries the elections that fail now.
@@ -352,7 +352,7 @@ fn waits_for_others(state: &PartitionImage) -> bool {
 
 /// Cancels moves from a leaving broker or a substitute to a broker that is offline or takes no records, so that the next plan chooses
 /// another target; and moves to a broker that has left before they were complete.
-fn unreachable_additions(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Reassign> {
+fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Reassign> {
     image
         .partitions()
         .filter(|(_, _, state)| {
@@ -378,7 +378,7 @@ fn unreachable_additions(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<Reassi
 pub(in crate::broker) fn members(
     image: &ClusterImage,
     gone: &BTreeSet<BrokerId>,
-    leaves: Leaves<'_>,
+    leaves: IsLeaving<'_>,
 ) -> Vec<Member> {
     let ids: BTreeSet<_> =
         image.brokers.keys().chain(image.broker_meta.keys()).chain(gone).copied().collect();
@@ -395,7 +395,7 @@ pub(in crate::broker) fn members(
     ids.into_iter().map(member).collect()
 }
 
-fn placed(image: &ClusterImage, leaves: Leaves<'_>) -> Vec<PartitionAssignment> {
+fn placed(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<PartitionAssignment> {
     let place = |(topic, partition, state): (&TopicImage, i32, &PartitionImage)| {
         let replicas = target_replicas(state);
         // If one of the brokers that it waits for leaves too, another target completes the reassignment.

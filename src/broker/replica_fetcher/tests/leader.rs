@@ -52,14 +52,14 @@ pub struct Leader {
     pub failures: AtomicUsize,
     pub connections: AtomicUsize,
     /// Called for every requested position.
-    pub inspect: Mutex<Option<Look>>,
+    pub inspect: Mutex<Option<OnFetch>>,
     sessions: FetchSessions,
     /// A follower still connects to a port that was closed, so no other test may get it.
     ports: Mutex<Vec<Ports>>,
 }
 
 /// Receives a partition and its fetch offset.
-type Look = Box<dyn Fn(i32, i64) + Send>;
+type OnFetch = Box<dyn Fn(i32, i64) + Send>;
 
 /// The socket. Dropping it closes all connections.
 pub struct Served {

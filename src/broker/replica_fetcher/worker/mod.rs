@@ -128,7 +128,7 @@ impl Worker {
             let ended = match self.connect(&address).await {
                 Some(Ok(connection)) => {
                     let ended = self.fetch_over(connection, &address).await;
-                    if self.session.is_answered() {
+                    if self.session.has_response() {
                         failures = 0;
                     }
                     ended
@@ -267,7 +267,7 @@ impl Worker {
                         Err(error) => return Ended::Lost(error),
                         Ok(response) if !response.error.is_none() => return Ended::Session(response.error),
                         Ok(response) => {
-                            if !self.session.is_answered() {
+                            if !self.session.has_response() {
                                 self.inbox.failures.lock().forget_connection();
                             }
                             self.apply_response(response);

@@ -203,7 +203,7 @@ fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
 }
 
 fn ended_session(session: &SessionState) -> Option<Problem> {
-    let why = session.why.as_deref().unwrap_or("no answer");
+    let why = session.why.as_deref().unwrap_or("no response");
     let (kind, text) = match (session.outage, session.fenced) {
         (None, false) => return None,
         (Some(outage), false) => (

@@ -205,7 +205,7 @@ impl Member {
         partitions: &[i32],
     ) -> Outcome<BTreeMap<i32, i64>> {
         let topic = cluster.topic(topic).await?;
-        let places = self.from.resolve(cluster, &topic, &[]).await?;
+        let places = self.from.resolve_available(cluster, &topic, &[]).await?;
         let offsets = partitions.iter().map(|partition| {
             let place = places.get(partition).ok_or_else(|| no_leader(&name_of(&topic), *partition))?;
             let committed = self.committed.get(partition);

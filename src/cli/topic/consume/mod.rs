@@ -10,6 +10,7 @@ use self::format::{Pattern, RecordFormat, RecordView};
 use self::member::Member;
 use self::reading::{Sink, TopicReader};
 use super::meter::Meter;
+use crate::cli::client::no_leader;
 use crate::cli::client::records::FETCH_BYTES_MAX;
 use crate::cli::client::start::Start;
 use crate::cli::prelude::*;
@@ -25,8 +26,8 @@ Examples:
   ketcd topic consume orders --from 10m --exit-at-end -o json
   ketcd topic consume orders --from -5 -e -f '%p:%o %T %k=%s\\n'
 
--f supports %t topic %p partition %o offset %T timestamp %k key %K its length %s value %S its length
-%h headers %%, and \\n \\t \\r \\0 \\\\ \\xHH. A null key or value is printed as nothing and has length -1.
+-f supports %t topic %p partition %o offset %T timestamp %k key %K its length %s value %S its length \
+%h headers %%, and \\n \\t \\r \\0 \\\\ \\xHH. A null key or value is printed as nothing and has length -1. \
 On a terminal, control characters in records are escaped; a pipe or a file gets the bytes as they are.")]
 pub struct ConsumeArgs {
     /// Name of the topic
@@ -65,7 +66,9 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
     let mut cluster = Cluster::connect(&args.connect).await?;
     let topic = cluster.topic(&args.topic).await?;
     let from = if args.from_beginning { Start::Start } else { args.from };
-    let places = from.resolve(&mut cluster, &topic, &args.partition).await?;
+    let places = from.resolve_available(&mut cluster, &topic, &args.partition).await?;
+    let mut all = topic.partitions.iter().map(|partition| partition.partition_index);
+    let leaderless = all.find(|index| args.partition.is_empty() && !places.contains_key(index));
     let ends = places.iter().map(|(partition, place)| (*partition, place.end)).collect();
     let next = places.into_iter().map(|(partition, place)| (partition, place.offset)).collect();
     let printer = Printer {
@@ -84,10 +87,14 @@ pub async fn run(args: ConsumeArgs) -> Outcome {
     if let Some(group) = args.group {
         return in_group(consumer, Member::new(group, from), &mut cluster).await;
     }
+    if leaderless.is_some() {
+        message!("warning: partitions without a leader are not read: see ketcd cluster health");
+    }
     while !consumer.is_done() {
         consumer.print(&mut cluster).await?;
     }
-    Ok(())
+    // A script must not take the records of the other partitions for the whole topic.
+    leaderless.filter(|_| consumer.sink.left > 0).map_or(Ok(()), |index| Err(no_leader(&args.topic, index)))
 }
 
 /// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that others need not wait.

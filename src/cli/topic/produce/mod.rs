@@ -35,7 +35,7 @@ const RECORD_OVERHEAD_BYTES: usize = 36;
 #[command(after_help = "\
 Examples:
   echo hi | ketcd topic produce hello
-  ketcd topic produce orders -f orders.txt -k : -z zstd -H source=import      lines of KEY:VALUE
+  ketcd topic produce orders -f orders.txt -k : -z zstd -H source=import      # lines of KEY:VALUE
   ketcd topic consume a --from start -e -o json | ketcd topic produce b -i json
 
 Each line is a record. Records with a key go to the same partition as with Java clients (murmur2).")]

@@ -16,9 +16,10 @@ use running::running;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ketcd topic reassign                                 reassignments in progress
+  ketcd topic reassign                                 # reassignments in progress
   ketcd topic reassign orders --replication-factor 3 --wait
-  ketcd topic reassign orders 0=1,2 1=2,3              replicas of partitions 0 and 1; the first one is the preferred leader
+  # Replicas of partitions 0 and 1; the first one is the preferred leader:
+  ketcd topic reassign orders 0=1,2 1=2,3
   ketcd topic reassign orders --cancel
 
 Only missing replicas are copied. To spread replicas evenly: ketcd cluster rebalance; to empty a broker: ketcd cluster drain.")]

@@ -20,8 +20,8 @@ pub fn assign(spec: &GroupSpec<'_>) -> Assignment {
     let mut order: Vec<_> = spec.members.iter().collect();
     order.sort_by_key(|(id, member)| (member.instance.is_none(), member.instance, *id));
     let mut owned: Vec<Partitions> = vec![NOTHING.clone(); order.len()];
-    let audience = Subscriptions::new(order.iter().map(|(_, member)| *member));
-    for (members, topics) in audience.kinds() {
+    let subscriptions = Subscriptions::new(order.iter().map(|(_, member)| *member));
+    for (members, topics) in subscriptions.kinds() {
         let Ok(count) = i32::try_from(members.len()) else { continue };
         for topic in topics {
             let partitions = spec.topics.get(topic).map_or(0, |topic| topic.partitions.max(0));

@@ -150,7 +150,7 @@ pub enum TransactionOffsetCommitResult {
     /// Nothing was written. The transaction coordinator must confirm the transaction; then the request can be repeated with this number.
     /// The response has another number if the transaction ended in between.
     Unverified(u64),
-    Answered(PartitionErrors),
+    Done(PartitionErrors),
 }
 
 /// The end of a transaction in a partition of `__consumer_offsets` (WriteTxnMarkers).

@@ -8,13 +8,13 @@ use crate::coordinator::group::command::Name;
 #[derive(Debug, Default)]
 pub(super) struct Names<T> {
     numbers: BTreeMap<Name, u32>,
-    slots: Vec<Option<Slot<T>>>,
+    slots: Vec<Option<InternedName<T>>>,
     free: Vec<u32>,
 }
 
 /// A name in use.
 #[derive(Debug)]
-pub(super) struct Slot<T> {
+pub(super) struct InternedName<T> {
     pub(super) name: Name,
     /// Data about the name.
     pub(super) about: T,
@@ -38,7 +38,7 @@ impl<T: Default> Names<T> {
         });
         self.numbers.insert(name.clone(), number);
         if let Some(slot) = self.slots.get_mut(number as usize) {
-            *slot = Some(Slot { name: name.clone(), about: T::default(), uses: 0 });
+            *slot = Some(InternedName { name: name.clone(), about: T::default(), uses: 0 });
         }
         number
     }
@@ -63,11 +63,11 @@ impl<T: Default> Names<T> {
         }
     }
 
-    pub(super) fn slot(&self, number: u32) -> Option<&Slot<T>> {
+    pub(super) fn slot(&self, number: u32) -> Option<&InternedName<T>> {
         self.slots.get(number as usize)?.as_ref()
     }
 
-    pub(super) fn slot_mut(&mut self, number: u32) -> Option<&mut Slot<T>> {
+    pub(super) fn slot_mut(&mut self, number: u32) -> Option<&mut InternedName<T>> {
         self.slots.get_mut(number as usize)?.as_mut()
     }
 

@@ -42,11 +42,11 @@ pub(super) struct StoredOffset {
     pub(super) leader_epoch: i32,
     pub(super) topic_id: TopicId,
     /// Rarely used fields.
-    extra: Option<Box<Extra>>,
+    extra: Option<Box<OffsetDetails>>,
 }
 
 #[derive(Debug)]
-struct Extra {
+struct OffsetDetails {
     metadata: Name,
     expire_timestamp: Millis,
 }
@@ -78,7 +78,7 @@ impl StoredOffset {
 impl From<OffsetCommitValue> for StoredOffset {
     fn from(value: OffsetCommitValue) -> Self {
         let plain = value.metadata.is_empty() && value.expire_timestamp == -1;
-        let extra = Extra { metadata: value.metadata, expire_timestamp: value.expire_timestamp };
+        let extra = OffsetDetails { metadata: value.metadata, expire_timestamp: value.expire_timestamp };
         Self {
             offset: value.offset,
             commit_timestamp: value.commit_timestamp,

@@ -45,7 +45,7 @@ impl GroupShard {
             Ok(None) => self.check_in_transaction(context, commit),
             Err(code) => Err(code),
         };
-        TransactionOffsetCommitResult::Answered(match checked {
+        TransactionOffsetCommitResult::Done(match checked {
             Ok(()) => {
                 let response = self.offsets.commit_in_transaction(context, commit, *producer);
                 self.add_group_of_offsets(context, &commit.group);

@@ -2,9 +2,9 @@
 
 mod counter;
 mod loading;
-pub mod lone;
 pub mod memory;
 mod responses;
+pub mod standalone;
 pub mod stepped;
 mod tasks;
 mod timing;

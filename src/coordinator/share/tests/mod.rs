@@ -14,7 +14,7 @@ use super::progress::Progress;
 use super::records::Record;
 use super::shard::ShareShard;
 use crate::config::{DeliveryRules, ShareConfig};
-use crate::coordinator::runtime::tests::lone::LoneShard;
+use crate::coordinator::runtime::tests::standalone::StandaloneShard;
 use crate::coordinator::runtime::{CoordinatorResult, IntoCommand, LogRecord, Now, Ticket};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use crate::protocol::error::ErrorCode;
@@ -87,7 +87,7 @@ fn key() -> ShareKey {
 
 /// A share coordinator for the partition of [`key`].
 struct Store {
-    shard: LoneShard<ShareShard>,
+    shard: StandaloneShard<ShareShard>,
     image: ClusterImage,
     log: Vec<Bytes>,
 }
@@ -100,7 +100,7 @@ impl Store {
         image
             .topics
             .insert(id, Arc::new(TopicImage { id, name, mod_revision: 1, deleting: false, partitions }));
-        let mut store = Self { shard: LoneShard::default(), image, log: Vec::new() };
+        let mut store = Self { shard: StandaloneShard::default(), image, log: Vec::new() };
         store.initialize(1, 0);
         store
     }
@@ -116,7 +116,7 @@ impl Store {
     }
 
     fn append(&mut self, result: &CoordinatorResult<ShareShard>) {
-        self.log.extend(LoneShard::encode(result, Now::default()));
+        self.log.extend(StandaloneShard::encode(result, Now::default()));
     }
 
     fn initialize(&mut self, state_epoch: i32, start_offset: i64) {
@@ -143,7 +143,7 @@ impl Store {
 
     /// Another broker becomes the coordinator.
     fn reload(&mut self) {
-        let mut shard = LoneShard::<ShareShard>::default();
+        let mut shard = StandaloneShard::<ShareShard>::default();
         shard.replay_batches(&self.log);
         assert_eq!(*shard, *self.shard);
         self.shard = shard;

@@ -41,7 +41,7 @@ enum Event {
     /// One of the writes under way reaches the coordinator. It may do so again later.
     Arrive {
         which: usize,
-        is_answered: bool,
+        has_response: bool,
         stays: bool,
     },
     LoseWrite {
@@ -61,7 +61,7 @@ enum Event {
     WriteLetters {
         count: usize,
         at_previous: bool,
-        is_answered: bool,
+        has_response: bool,
     },
 }
 
@@ -81,13 +81,13 @@ fn event() -> impl Strategy<Value = Event> {
         1 => (0..MEMBERS).prop_map(|member| Event::EndSession { member }),
         2 => (1..20_000_i64).prop_map(|ms| Event::Wait { ms }),
         8 => (0..9_usize, weighted(0.8), weighted(0.3))
-            .prop_map(|(which, is_answered, stays)| Event::Arrive { which, is_answered, stays }),
+            .prop_map(|(which, has_response, stays)| Event::Arrive { which, has_response, stays }),
         1 => (0..9_usize).prop_map(|which| Event::LoseWrite { which }),
         2 => any::<bool>().prop_map(|by_another| Event::Load { by_another }),
         1 => Just(Event::ChangeCoordinator),
         1 => (1..4_usize, 0..30_i64).prop_map(|(batches, records)| Event::Shrink { batches, records }),
         2 => (1..9_usize, weighted(0.2), weighted(0.7))
-            .prop_map(|(count, at_previous, is_answered)| Event::WriteLetters { count, at_previous, is_answered }),
+            .prop_map(|(count, at_previous, has_response)| Event::WriteLetters { count, at_previous, has_response }),
     ]
 }
 
@@ -183,10 +183,10 @@ impl World {
                 self.leaders[current].locks.retain(|_, (holder, _)| *holder != member);
             }
             Event::Wait { ms } => self.now_ms += ms,
-            Event::Arrive { which, is_answered, stays } => {
+            Event::Arrive { which, has_response, stays } => {
                 if let Some(which) = which.checked_rem(self.writes.len()) {
                     let write = if stays { self.writes[which].clone() } else { self.writes.remove(which) };
-                    self.arrive(&write, is_answered);
+                    self.arrive(&write, has_response);
                 }
             }
             Event::LoseWrite { which } => {
@@ -195,8 +195,8 @@ impl World {
             Event::Load { by_another } => self.load(by_another, self.end()),
             Event::ChangeCoordinator => self.store.reload(),
             Event::Shrink { batches, records } => self.shrink(batches, records),
-            Event::WriteLetters { count, at_previous, is_answered } => {
-                self.write_letters(self.current().saturating_sub(at_previous.into()), count, is_answered);
+            Event::WriteLetters { count, at_previous, has_response } => {
+                self.write_letters(self.current().saturating_sub(at_previous.into()), count, has_response);
             }
         }
     }
@@ -215,13 +215,13 @@ impl World {
         self.load(true, end);
     }
 
-    fn write_letters(&mut self, at: usize, count: usize, is_answered: bool) {
+    fn write_letters(&mut self, at: usize, count: usize, has_response: bool) {
         if self.leaders[at].is_dropped {
             return;
         }
         let letters: Vec<_> = self.leaders[at].core.dead_letters(&self.rules).take(count).collect();
         self.dead_letters.extend(letters.iter().map(|letter| letter.offset));
-        if is_answered {
+        if has_response {
             self.step(at, 0, |core, _| core.finish_dead_letters(&letters, true));
         }
     }
@@ -316,10 +316,10 @@ impl World {
         }
     }
 
-    fn arrive(&mut self, write: &Write, is_answered: bool) {
+    fn arrive(&mut self, write: &Write, has_response: bool) {
         let leader = &mut self.leaders[write.leader];
         if self.store.write(leader.epoch, &write.progress) == ErrorCode::None
-            && is_answered
+            && has_response
             && !leader.is_dropped
         {
             let answered = leader.waiting.extract_if(.., |(version, _)| *version == write.version);

@@ -13,10 +13,10 @@ use super::Log;
 use super::recovery::replay::load_aborted;
 use crate::log::background::io_threads::Work;
 use crate::log::error::{ReadError, Unusable};
+use crate::log::format::file_names::SegmentFile;
 use crate::log::format::index::{
     OFFSET_ENTRY_BYTES, OffsetEntry, OffsetIndex, TimeEntry, decode_times, encode_times,
 };
-use crate::log::format::names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::segment::scan::{index_of, next_position};
 use crate::log::segment::verified_ranges::Damage;

@@ -22,13 +22,13 @@ pub struct SegmentListVersion(Option<Arc<Vec<Arc<Segment>>>>);
 
 /// The transactions of a log whose outcome is not committed.
 #[derive(Debug)]
-pub(in crate::log) struct Undecided {
+pub(in crate::log) struct UnstableOffsets {
     transactions: Mutex<OngoingTransactions>,
     /// A lower bound of their first offset; `i64::MAX` if there are none.
     from: AtomicI64,
 }
 
-impl Undecided {
+impl UnstableOffsets {
     pub fn new(first: Option<i64>) -> Self {
         Self {
             transactions: Mutex::new(OngoingTransactions::new(first)),

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use super::open;
 use crate::log::error::{AppendError, Unusable};
-use crate::log::format::names::SegmentFile;
+use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer_queue::{Closed, WriterState};

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::damage::{empty_batch, good_batch, next_good_batch};
-use crate::log::format::names::SegmentFile;
+use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::map_segment;

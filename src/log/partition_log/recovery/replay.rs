@@ -7,7 +7,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use crate::log::format::names::SegmentFile;
+use crate::log::format::file_names::SegmentFile;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer::{Writer, write_aborted};
 use crate::log::producers::transactions::{self, AbortedTransaction, OngoingTransactions};

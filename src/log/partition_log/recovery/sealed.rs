@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::log::format::file_names::SegmentFile;
 use crate::log::format::index;
-use crate::log::format::names::SegmentFile;
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
 use crate::log::segment::scan::{map_segment, next_position};

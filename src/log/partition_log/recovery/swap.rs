@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 
 use super::open::remove_files;
 use crate::log::error::Unusable;
-use crate::log::format::names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
+use crate::log::format::file_names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::producers::transactions::decode_index;

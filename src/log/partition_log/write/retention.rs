@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 
 use crate::config::TopicConfig;
 use crate::log::error::{ReadError, Unusable};
+use crate::log::format::file_names::SegmentFile;
 use crate::log::format::index::TimeEntry;
-use crate::log::format::names::SegmentFile;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::recovery::open::{first_offset, remove_segment};

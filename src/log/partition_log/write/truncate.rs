@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::log::error::{FileError, Unusable};
+use crate::log::format::file_names::SegmentFile;
 use crate::log::format::leader_epochs::Epochs;
-use crate::log::format::names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;

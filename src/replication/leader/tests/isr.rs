@@ -4,7 +4,7 @@ use super::{NOW, elr_of, fetch, isr_of, two_of_three};
 use crate::replication::leader::*;
 use crate::replication::tests::world::{LAG_MAX, World, at, guarded, id, ids, secs};
 
-// N8.
+/// The case N8 of the simulation's scenarios.
 #[test]
 fn follower_joins_isr_only_after_fetch_in_this_epoch() {
     guarded(&[Mutation::L5NotThisEpoch], || {
@@ -32,7 +32,7 @@ fn follower_joins_isr_only_at_or_above_high_watermark() {
     });
 }
 
-// N7.
+/// The case N7 of the simulation's scenarios.
 #[test]
 fn follower_joins_isr_only_at_or_above_epoch_start() {
     guarded(&[Mutation::L5BelowEpochStart], || {
@@ -45,7 +45,7 @@ fn follower_joins_isr_only_at_or_above_epoch_start() {
     });
 }
 
-// N9.
+/// The case N9 of the simulation's scenarios.
 #[test]
 fn addition_to_isr_compares_registration_of_follower() {
     guarded(&[Mutation::E4NoEpoch], || {
@@ -64,7 +64,7 @@ fn addition_to_isr_compares_registration_of_follower() {
     });
 }
 
-// N10.
+/// The case N10 of the simulation's scenarios.
 #[test]
 fn stopping_broker_leaves_isr_and_cannot_join_again() {
     guarded(&[Mutation::U5TakenBack], || {

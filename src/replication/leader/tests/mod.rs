@@ -90,7 +90,7 @@ fn min_isr_is_limited_to_number_of_replicas() {
     assert_eq!(leader.advance(NOW), at(9));
 }
 
-// N43.
+/// The case N43 of the simulation's scenarios.
 #[test]
 fn member_that_may_have_lost_data_blocks_high_watermark_and_does_not_count_for_min_isr() {
     guarded(&[Mutation::U2RefutedCounts], || {
@@ -156,7 +156,7 @@ fn leader_forgets_position_of_follower_that_registers_again() {
     });
 }
 
-// N6.
+/// The case N6 of the simulation's scenarios.
 #[test]
 fn fetch_with_another_broker_epoch_does_not_count() {
     guarded(&[Mutation::L3NoReplicaEpoch], || {
@@ -196,7 +196,7 @@ fn fetch_of_broker_without_replica_is_rejected() {
     assert_eq!((isr_of(&change), elr_of(&change)), (vec![1, 7], vec![]));
 }
 
-// N14.
+/// The case N14 of the simulation's scenarios.
 #[test]
 fn member_counts_until_its_removal_is_committed() {
     guarded(&[Mutation::L4ShrinkEarly], || {
@@ -262,7 +262,7 @@ fn leader_proposes_one_change_at_a_time() {
     assert_eq!(isr_of(&world.wants(&leader, NOW).unwrap()), [1, 3]);
 }
 
-// N15.
+/// The case N15 of the simulation's scenarios.
 #[test]
 fn late_outcome_is_not_applied_to_next_change() {
     let (mut world, mut leader) = two_of_three();
@@ -364,7 +364,7 @@ fn acks_all_needs_min_isr() {
     });
 }
 
-// N41.
+/// The case N41 of the simulation's scenarios.
 #[test]
 fn unknown_outcome_is_not_treated_as_rejection() {
     guarded(&[Mutation::E9UnknownIsRejected], || {
@@ -493,7 +493,7 @@ fn raised_min_isr_stops_commits_until_isr_is_large_enough() {
     assert_eq!(world.wants(&leader, NOW), None);
 }
 
-// N46.
+/// The case N46 of the simulation's scenarios.
 #[test]
 fn leader_whose_registration_ended_cannot_change_record() {
     for again in [false, true] {

@@ -16,7 +16,7 @@ impl Process {
             if !held.candidate && self.image.is_registered(me) {
                 held.candidate = true;
                 let (epoch, lease) = (held.epoch, held.lease);
-                let txn = shapes::candidacy(keys(), self.id, epoch, lease);
+                let txn = builders::candidacy(keys(), self.id, epoch, lease);
                 self.ask(Pending::Candidacy, Request::Txn(txn), context);
             }
         }
@@ -46,7 +46,7 @@ impl Process {
             }
             if replica.is_out_of_service() {
                 let change = replica.take_offline(&image, me, context);
-                changes.extend(change.map(|change| (change, Purpose::Withdrawal)));
+                changes.extend(change.map(|change| (change, Purpose::TakeOffline)));
                 continue;
             }
             if let Some(change) = replica.propose(&image, context) {
@@ -96,7 +96,7 @@ impl Process {
         }
         let value = self.live_value(wanted.0, wanted.1);
         let (lease, read) = (held.lease, live.mod_revision);
-        let txn = shapes::change_registration(keys(), self.id, &value, lease, read);
+        let txn = builders::change_registration(keys(), self.id, &value, lease, read);
         self.flags_under_way = true;
         self.ask(Pending::Flags, Request::Txn(txn), context);
     }
@@ -282,7 +282,7 @@ impl Process {
                     leading.handing_over = false;
                 }
             }
-            Purpose::Withdrawal => replica.withdraws_at = now + 20,
+            Purpose::TakeOffline => replica.offline_at = now + 20,
             Purpose::Controller { .. } | Purpose::Asked => {}
         }
     }

@@ -24,10 +24,10 @@ use crate::metadata::image::apply::{self, KeyEvent};
 use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry};
 use crate::metadata::keys::{BrokerImage, Key, Record};
 use crate::metadata::txn::Outcome;
+use crate::metadata::txn::builders::{self, ClusterKey};
 use crate::metadata::txn::partitions::{
     PartitionChange, change_partitions, has_failed_guard, pack, partitions_unchanged,
 };
-use crate::metadata::txn::shapes::{self, ClusterKey};
 use crate::replication::election::{self, ElectionRules};
 use crate::replication::leader::Rules;
 use crate::types::mutation::{Mutation, mutated};
@@ -136,7 +136,7 @@ pub enum Purpose {
     Ballot,
     LeaderTransfer,
     /// The replica's log directory failed, or its log is damaged.
-    Withdrawal,
+    TakeOffline,
     /// As the controller, fenced by its candidate key.
     Controller {
         lease: i64,
@@ -154,7 +154,7 @@ impl Purpose {
             Self::LeaderTransfer => 2,
             Self::Controller { .. } => 3,
             Self::Asked => 4,
-            Self::Withdrawal => 5,
+            Self::TakeOffline => 5,
         }
     }
 }

@@ -31,7 +31,7 @@ impl Process {
         let stopping = self.stop.as_ref().is_some_and(Stop::is_stopping);
         let value = self.live_value(self.draining || self.stop.is_some(), stopping);
         let cluster = ClusterKey::Unchanged(context.cluster_record());
-        let txn = shapes::register(keys(), self.id, &value, lease, self.data_may_be_lost, cluster);
+        let txn = builders::register(keys(), self.id, &value, lease, self.data_may_be_lost, cluster);
         let accepts_rollback = self.accepts || mutated(Mutation::E13Believes);
         let seen = if accepts_rollback { 0 } else { self.seen.max(self.image.revision) };
         self.session = Session::Registering;
@@ -105,7 +105,7 @@ impl Process {
             return;
         }
         let entry = ReplicaEntry { id: broker, epoch: live.epoch };
-        let txn = shapes::end_session(keys(), entry, &self.image);
+        let txn = builders::end_session(keys(), entry, &self.image);
         self.ask(Pending::EndSession(broker), Request::Txn(txn), context);
     }
 

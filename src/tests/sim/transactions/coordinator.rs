@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::network::Caller;
 use super::{GROUPS, IMAGE, TRANSACTIONS};
 use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::runtime::tests::lone::LoneShard;
 use crate::coordinator::runtime::tests::memory::MemoryLog;
+use crate::coordinator::runtime::tests::standalone::StandaloneShard;
 use crate::coordinator::runtime::tests::stepped::{Input, Stepped};
 use crate::coordinator::runtime::{CoordinatorResult, Now, Shard, Ticket};
 use crate::coordinator::transaction::shard::TransactionShard;
@@ -53,7 +53,7 @@ impl<S: SimulatedShard> CoordinatorPartition<S> {
     pub fn new(records: Vec<S::Record>) -> Self {
         let log = MemoryLog::new();
         let result = CoordinatorResult::<S> { records, ..CoordinatorResult::default() };
-        LoneShard::encode(&result, time(0)).iter().for_each(|batch| log.put(batch));
+        StandaloneShard::encode(&result, time(0)).iter().for_each(|batch| log.put(batch));
         log.hold_commits();
         let mut led = Self { leader: None, log, epoch: 1, callers: BTreeMap::new() };
         led.begin(0);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::network::{Caller, Produce};
 use crate::coordinator::group::command::EndTransaction;
-use crate::log::tests::lone::LoneLog;
+use crate::log::tests::standalone::StandaloneLog;
 use crate::log::{AppendError, AppendOptions, Origin, VerificationGuard};
 use crate::protocol::error::ErrorCode;
 use crate::types::{LeaderEpoch, ProducerId};
@@ -20,7 +20,7 @@ pub enum Next {
 pub struct Partition {
     pub index: i32,
     pub epoch: i32,
-    pub log: LoneLog,
+    pub log: StandaloneLog,
     pub high_watermark: i64,
     /// Who gets an answer when the replicas have everything.
     waiting: Vec<Caller>,
@@ -37,7 +37,7 @@ impl Partition {
         Self {
             index,
             epoch: 1,
-            log: LoneLog::default(),
+            log: StandaloneLog::default(),
             high_watermark: 0,
             waiting: Vec::new(),
             lines: BTreeMap::new(),
@@ -55,7 +55,7 @@ impl Partition {
         let committed = batches.iter().take_while(|one| one.header.next_offset() <= self.high_watermark);
         let committed = committed.count();
         batches.truncate(committed + (batches.len() - committed) * more / 100);
-        self.log = LoneLog::recovered(batches);
+        self.log = StandaloneLog::recovered(batches);
     }
 
     /// Handles a batch of a client.

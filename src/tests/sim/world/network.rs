@@ -2,7 +2,7 @@
 
 use super::{Event, World};
 use crate::metadata::keys::Key;
-use crate::metadata::txn::shapes;
+use crate::metadata::txn::builders;
 use crate::tests::sim::etcd::{self, EtcdResponse, Request};
 use crate::tests::sim::keys;
 use crate::tests::sim::message::{ApiError, ClientRequest, ClientResponse, Message};
@@ -89,7 +89,7 @@ impl World {
         };
         let last = self.etcd.changed(&keys().bytes(&Key::BrokerLast(process.id)));
         let incarnation = uuid::Uuid::from_u128(u128::from(life));
-        *txn = shapes::as_last_registration(txn.clone(), keys(), process.id, incarnation, last);
+        *txn = builders::as_last_registration(txn.clone(), keys(), process.id, incarnation, last);
     }
 
     pub(super) fn request(&mut self, node: BrokerId, life: u64, id: u64, request: Request) {

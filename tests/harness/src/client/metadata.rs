@@ -60,8 +60,8 @@ pub async fn ask_on(peer: &mut BrokerConn, topic: &str) -> Result<View, ClientEr
     let topic = MetadataRequestTopic::default().with_name(Some(named(topic)));
     let request =
         MetadataRequest::default().with_allow_auto_topic_creation(false).with_topics(Some(vec![topic]));
-    let answer = peer.call_at(&request, METADATA_VERSION).await?;
-    let brokers = answer.brokers.iter().map(|broker| {
+    let response = peer.call_at(&request, METADATA_VERSION).await?;
+    let brokers = response.brokers.iter().map(|broker| {
         let (host, port) = (broker.host.as_str(), broker.port);
         (
             broker.node_id.0,
@@ -69,7 +69,7 @@ pub async fn ask_on(peer: &mut BrokerConn, topic: &str) -> Result<View, ClientEr
         )
     });
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
-    let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|p| {
+    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| {
         let (replicas, isr) = (ids(&p.replica_nodes), ids(&p.isr_nodes));
         (
             p.partition_index,
@@ -84,7 +84,7 @@ pub async fn ask_on(peer: &mut BrokerConn, topic: &str) -> Result<View, ClientEr
     });
     Ok(View {
         brokers: brokers.collect(),
-        controller: answer.controller_id.0,
+        controller: response.controller_id.0,
         partitions: partitions.collect(),
     })
 }

@@ -21,9 +21,9 @@ const FETCH_VERSION: i16 = 12;
 pub async fn producer_id(peer: &mut BrokerConn) -> Result<Result<i64, ErrorCode>, ClientError> {
     let request =
         InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(60_000);
-    let answer = peer.call(&request).await?;
-    Ok(match code(answer.error_code) {
-        ErrorCode::None => Ok(answer.producer_id.0),
+    let response = peer.call(&request).await?;
+    Ok(match code(response.error_code) {
+        ErrorCode::None => Ok(response.producer_id.0),
         error => Err(error),
     })
 }
@@ -76,8 +76,8 @@ impl Producer {
         let batch = self.batch(records);
         let wait = Wait::until("an acknowledgement");
         loop {
-            let answer = self.attempt(&batch).await;
-            match answer {
+            let response = self.attempt(&batch).await;
+            match response {
                 Ok((ErrorCode::None, offset)) => return self.note(offset, records),
                 // Errors that clients retry while a broker restarts; any other error would end a real producer.
                 Ok((error, _)) => assert!(
@@ -90,7 +90,7 @@ impl Producer {
                 Err(_) => self.peer = None,
             }
             self.retries += 1;
-            wait.again(format!("{}-{}: {answer:?}", self.topic, self.partition)).await;
+            wait.again(format!("{}-{}: {response:?}", self.topic, self.partition)).await;
         }
     }
 
@@ -153,8 +153,8 @@ impl Producer {
         }
         let request = self.request(-1, batch);
         let peer = self.peer.as_mut().expect("just connected");
-        let answer = peer.call_at(&request, PRODUCE_VERSION).await?;
-        let partition = &answer.responses[0].partition_responses[0];
+        let response = peer.call_at(&request, PRODUCE_VERSION).await?;
+        let partition = &response.responses[0].partition_responses[0];
         Ok((code(partition.error_code), partition.base_offset))
     }
 }
@@ -177,8 +177,8 @@ pub async fn fetch_numbered(
 ) -> Result<Result<(Vec<NumberedRecord>, i64), ErrorCode>, ClientError> {
     let request = fetch_request(topic, vec![fetch_partition(partition, offset)])
         .with_max_wait_ms(wait.as_millis() as i32);
-    let answer = peer.call_within(&request, FETCH_VERSION, wait + TIMEOUT).await?;
-    let partition = &answer.responses[0].partitions[0];
+    let response = peer.call_within(&request, FETCH_VERSION, wait + TIMEOUT).await?;
+    let partition = &response.responses[0].partitions[0];
     if partition.error_code != 0 {
         return Ok(Err(code(partition.error_code)));
     }

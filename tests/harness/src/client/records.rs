@@ -60,9 +60,9 @@ pub async fn produce(
 
 /// Produces values, which must succeed; returns their base offset.
 pub async fn produce_values(peer: &mut BrokerConn, topic: &str, partition: i32, values: &[&str]) -> i64 {
-    let answer = produce(peer, topic, partition, batch(values)).await;
-    assert_eq!(answer.error_code, 0, "{answer:?}");
-    answer.base_offset
+    let response = produce(peer, topic, partition, batch(values)).await;
+    assert_eq!(response.error_code, 0, "{response:?}");
+    response.base_offset
 }
 
 /// One partition of a Fetch request, starting at `offset`.

@@ -45,9 +45,12 @@ pub async fn from_earliest(address: &str, group: &str) {
 }
 
 /// The acquired offsets of a response, with their delivery counts.
-pub fn acquired(answer: &ShareFetchResponse) -> Vec<(Range<i64>, i16)> {
-    let all =
-        answer.topics.iter().flat_map(|(_, partitions)| partitions).flat_map(|partition| &partition.acquired);
+pub fn acquired(response: &ShareFetchResponse) -> Vec<(Range<i64>, i16)> {
+    let all = response
+        .topics
+        .iter()
+        .flat_map(|(_, partitions)| partitions)
+        .flat_map(|partition| &partition.acquired);
     all.map(|records| (records.first_offset..records.last_offset + 1, records.deliveries)).collect()
 }
 
@@ -73,12 +76,12 @@ pub async fn join(
         let found = first.call(&find).await.expect("an answer").coordinators.remove(0);
         if found.error_code == 0 {
             let mut coordinator = connect(&format!("{}:{}", found.host, found.port)).await;
-            let answer = coordinator.call(heartbeat).await.expect("an answer");
-            heartbeat.epoch = answer.epoch;
+            let response = coordinator.call(heartbeat).await.expect("an answer");
+            heartbeat.epoch = response.epoch;
             let is_assigned =
-                answer.assignment.as_ref().is_some_and(|assignment| !assignment.partitions.is_empty());
-            if is_assigned || !(answer.error.is_none() || answer.error.retriable()) {
-                return (coordinator, answer);
+                response.assignment.as_ref().is_some_and(|assignment| !assignment.partitions.is_empty());
+            if is_assigned || !(response.error.is_none() || response.error.retriable()) {
+                return (coordinator, response);
             }
         }
         wait.again("").await;
@@ -99,10 +102,10 @@ pub fn heartbeat(group: &str, member: &str, topic: &str) -> ShareGroupHeartbeat 
 impl ShareMember {
     pub async fn join(address: &str, group: &str, member: &str, topic: &str) -> Self {
         let mut heartbeat = heartbeat(group, member, topic);
-        let (mut coordinator, answer) = join(address, &mut heartbeat).await;
-        assert_eq!(answer.error, ErrorCode::None, "{answer:?}");
+        let (mut coordinator, response) = join(address, &mut heartbeat).await;
+        assert_eq!(response.error, ErrorCode::None, "{response:?}");
         let (topic, indexes) =
-            answer.assignment.and_then(|mut it| it.partitions.pop_first()).expect("a topic");
+            response.assignment.and_then(|mut it| it.partitions.pop_first()).expect("a topic");
         let index = *indexes.first().expect("a partition");
         let all = coordinator.call(&MetadataRequest::default().with_topics(None)).await.expect("an answer");
         let partitions =
@@ -150,11 +153,11 @@ impl ShareMember {
     pub async fn fetch_loaded(&mut self, change: impl Fn(&mut ShareFetch)) -> ShareFetchResponse {
         let wait = Wait::until("the share partition is loaded");
         loop {
-            let answer = self.fetch_with(&change).await;
-            if answer.topics.iter().flat_map(|(_, partitions)| partitions).all(|it| !it.error.retriable()) {
-                return answer;
+            let response = self.fetch_with(&change).await;
+            if response.topics.iter().flat_map(|(_, partitions)| partitions).all(|it| !it.error.retriable()) {
+                return response;
             }
-            wait.again(format!("{answer:?}")).await;
+            wait.again(format!("{response:?}")).await;
         }
     }
 
@@ -181,8 +184,8 @@ impl ShareMember {
     pub async fn acknowledge(&mut self, offsets: Range<i64>, kind: i8) -> ErrorCode {
         let ShareFetch { group, member, session_epoch, topics, .. } = self.request(Some(offsets), kind);
         let request = ShareAcknowledge { group, member, session_epoch, renews: false, topics };
-        let answer = self.peer.call(&request).await.expect("an answer");
-        answer.topics.first().map_or(answer.error, |(_, partitions)| partitions[0].error)
+        let response = self.peer.call(&request).await.expect("an answer");
+        response.topics.first().map_or(response.error, |(_, partitions)| partitions[0].error)
     }
 
     /// Leaves the group, and keeps its session.

@@ -25,15 +25,15 @@ pub async fn begin_transaction(
         .with_transaction_timeout_ms(timeout_ms);
     let producer = eventually("a producer id", async || {
         peer.call_at(&find, 4).await.unwrap();
-        let answer = peer.call_at(&init, 4).await.unwrap();
-        assert!(answer.error_code == 0 || code(answer.error_code).retriable(), "{answer:?}");
-        if answer.error_code == 0 { Ok(answer) } else { Err(format!("{answer:?}")) }
+        let response = peer.call_at(&init, 4).await.unwrap();
+        assert!(response.error_code == 0 || code(response.error_code).retriable(), "{response:?}");
+        if response.error_code == 0 { Ok(response) } else { Err(format!("{response:?}")) }
     })
     .await;
     let builder = BatchBuilder::new().producer(producer.producer_id.0, producer.producer_epoch, 0);
     let records = build(builder.attributes(ATTRIBUTE_TRANSACTIONAL), &[(now_ms(), id)]);
     let request = produce_request(topic, 0, -1, Some(records)).with_transactional_id(transactional_id);
-    let answer = peer.call_at(&request, 12).await.unwrap();
-    assert_eq!(code(answer.responses[0].partition_responses[0].error_code), ErrorCode::None);
+    let response = peer.call_at(&request, 12).await.unwrap();
+    assert_eq!(code(response.responses[0].partition_responses[0].error_code), ErrorCode::None);
     producer
 }

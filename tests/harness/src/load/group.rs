@@ -61,8 +61,8 @@ async fn find(bootstrap: &str, kind: Kind, name: &str) -> Result<Option<(i32, St
     let mut peer = BrokerConn::connect(bootstrap, "groups", REQUEST_TIMEOUT).await?;
     let request =
         FindCoordinatorRequest::default().with_key_type(kind as i8).with_coordinator_keys(vec![text(name)]);
-    let answer = peer.call_at(&request, FIND_COORDINATOR_VERSION).await?;
-    let found = &answer.coordinators[0];
+    let response = peer.call_at(&request, FIND_COORDINATOR_VERSION).await?;
+    let found = &response.coordinators[0];
     let address = format!("{}:{}", found.host, found.port);
     Ok((code(found.error_code) == ErrorCode::None).then_some((found.node_id.0, address)))
 }
@@ -122,8 +122,8 @@ async fn committed(coordinator: &str) -> Result<Option<BTreeMap<i32, i64>>, Clie
     let group =
         OffsetFetchRequestGroup::default().with_group_id(GroupId(text(GROUP))).with_topics(Some(vec![topic]));
     let request = OffsetFetchRequest::default().with_groups(vec![group]).with_require_stable(true);
-    let answer = peer.call_at(&request, OFFSET_FETCH_VERSION).await?;
-    let group = &answer.groups[0];
+    let response = peer.call_at(&request, OFFSET_FETCH_VERSION).await?;
+    let group = &response.groups[0];
     if code(group.error_code) != ErrorCode::None {
         return Ok(None);
     }

@@ -217,14 +217,14 @@ impl Producer {
         let request = produce_request(&self.leaders.topic, self.partition, -1, Some(batch.clone()))
             .with_timeout_ms(ACK_TIMEOUT_MS);
         let (_, peer) = self.peer.as_mut().expect("just connected");
-        let answer = match peer.call_at(&request, PRODUCE_VERSION).await {
-            Ok(answer) => answer,
+        let response = match peer.call_at(&request, PRODUCE_VERSION).await {
+            Ok(response) => response,
             Err(error) => {
                 self.peer = None;
                 return Attempt::Unknown(error.to_string());
             }
         };
-        let result = &answer.responses[0].partition_responses[0];
+        let result = &response.responses[0].partition_responses[0];
         match code(result.error_code) {
             ErrorCode::None => Attempt::Acked(result.base_offset),
             // These errors are returned before the append. (NOT_LEADER_OR_FOLLOWER may also follow it, see rule L11.)

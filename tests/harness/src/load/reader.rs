@@ -152,8 +152,8 @@ pub async fn end(
         .with_replica_id(BrokerId(-1))
         .with_isolation_level(isolation as i8)
         .with_topics(vec![topic]);
-    let answer = peer.call_at(&request, LIST_OFFSETS_VERSION).await?;
-    let result = &answer.topics[0].partitions[0];
+    let response = peer.call_at(&request, LIST_OFFSETS_VERSION).await?;
+    let result = &response.topics[0].partitions[0];
     Ok(match code(result.error_code) {
         ErrorCode::None => Ok(result.offset),
         error => Err(error),
@@ -170,8 +170,8 @@ async fn fetch(
 ) -> Result<Result<Vec<Record>, ErrorCode>, ClientError> {
     let partition = fetch_partition(partition, offset).with_current_leader_epoch(epoch);
     let request = fetch_request(topic, vec![partition]).with_max_wait_ms(FETCH_WAIT.as_millis() as i32);
-    let answer = peer.call_within(&request, FETCH_VERSION, FETCH_WAIT + REQUEST_TIMEOUT).await?;
-    let partition = &answer.responses[0].partitions[0];
+    let response = peer.call_within(&request, FETCH_VERSION, FETCH_WAIT + REQUEST_TIMEOUT).await?;
+    let partition = &response.responses[0].partitions[0];
     if partition.error_code != 0 {
         return Ok(Err(code(partition.error_code)));
     }

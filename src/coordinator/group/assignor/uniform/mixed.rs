@@ -15,15 +15,15 @@ const ROUNDS_MAX: usize = 64;
 
 /// Gives free partitions to their least loaded subscribers, starting with topics that have few subscribers. Then moves
 /// partitions of a topic from its most to its least loaded subscriber while that reduces the difference.
-pub(super) fn assign(spec: &GroupSpec<'_>, audience: &Subscriptions) -> Assignment {
-    let layout = Layout::new(spec, |topic| audience.reads(topic));
+pub(super) fn assign(spec: &GroupSpec<'_>, subscriptions: &Subscriptions) -> Assignment {
+    let layout = Layout::new(spec, |topic| subscriptions.reads(topic));
     let mut state = State::new(spec, &layout);
-    for (members, topics) in audience.kinds() {
+    for (members, topics) in subscriptions.kinds() {
         state.fill(topics.iter().flat_map(|topic| layout.topic(*topic)), &members);
     }
     for _ in 0..ROUNDS_MAX {
         let mut moved = 0;
-        for (members, topics) in audience.kinds().filter(|(members, _)| members.len() > 1) {
+        for (members, topics) in subscriptions.kinds().filter(|(members, _)| members.len() > 1) {
             for topic in topics {
                 moved += state.level(layout.topic(*topic), &members);
             }

@@ -20,17 +20,17 @@ pub const NAME: &str = "uniform";
 /// O((partitions + members) log topics) if all members subscribe to the same topics. Otherwise each round costs
 /// O(partitions log members + topics x subscribers); more than two rounds are rare.
 pub fn assign(spec: &GroupSpec<'_>) -> Assignment {
-    let audience = Subscriptions::new(spec.members.values());
-    if audience.is_homogeneous() {
-        assign_homogeneous(spec, &audience)
+    let subscriptions = Subscriptions::new(spec.members.values());
+    if subscriptions.is_homogeneous() {
+        assign_homogeneous(spec, &subscriptions)
     } else {
-        mixed::assign(spec, &audience)
+        mixed::assign(spec, &subscriptions)
     }
 }
 
 /// Assigns when all members subscribe to the same topics.
-fn assign_homogeneous(spec: &GroupSpec<'_>, audience: &Subscriptions) -> Assignment {
-    let layout = Layout::new(spec, |topic| audience.reads(topic));
+fn assign_homogeneous(spec: &GroupSpec<'_>, subscriptions: &Subscriptions) -> Assignment {
+    let layout = Layout::new(spec, |topic| subscriptions.reads(topic));
     let racks = Racks::new(spec, &layout);
     let mut kept = Kept::new(spec, &layout, |_, _| true);
     let quotas = quotas(&kept.owned, layout.len());

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use super::{ClassicGroup, Phase, Waiting};
 use crate::config::GroupConfig;
-use crate::coordinator::group::LoneShard;
+use crate::coordinator::group::StandaloneShard;
 use crate::coordinator::group::command::{
     Command, JoinGroup, LeaveGroup, MemberIdentity, Name, Protocol, Response, SyncGroup,
 };
@@ -24,7 +24,7 @@ const CROWD: u64 = 50_000;
 
 /// A shard and its members.
 struct Crowd {
-    shard: LoneShard,
+    shard: StandaloneShard,
     settings: GroupConfig,
     now: Now,
     tickets: u64,
@@ -32,7 +32,7 @@ struct Crowd {
 
 impl Crowd {
     fn new(settings: GroupConfig) -> Self {
-        let mut shard = LoneShard::default();
+        let mut shard = StandaloneShard::default();
         shard.loaded(Now::default(), &settings, &ClusterImage::default());
         Self { shard, settings, now: Now::default(), tickets: 0 }
     }

@@ -256,7 +256,7 @@ impl Client {
                 }
             }
             ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => self.lose_all(),
-            // As in the Java client: the consumer stops for good. It also does so on GROUP_ID_NOT_FOUND, but that is never
+            // As in the Java client: the consumer stops permanently. It also does so on GROUP_ID_NOT_FOUND, but that is never
             // the answer to a member that is not leaving.
             ErrorCode::UnreleasedInstanceId => self.is_alive = false,
             error => panic!("{} received {error:?} {:?}", self.name, response.message),

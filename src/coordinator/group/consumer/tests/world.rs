@@ -5,7 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::config::{GroupConfig, Range};
-use crate::coordinator::group::LoneShard;
+use crate::coordinator::group::StandaloneShard;
 use crate::coordinator::group::command::{
     Command, DescribedConsumerGroup, DescribedGroup, List, ListedGroup, Name, Response,
 };
@@ -27,7 +27,7 @@ pub(super) fn topic_id(name: &str) -> TopicId {
 }
 
 pub(super) struct World {
-    pub(super) shard: LoneShard,
+    pub(super) shard: StandaloneShard,
     pub(super) settings: GroupConfig,
     pub(super) image: ClusterImage,
     pub(super) now: Now,
@@ -48,7 +48,7 @@ impl World {
             ..GroupConfig::default()
         };
         let mut world = Self {
-            shard: LoneShard::default(),
+            shard: StandaloneShard::default(),
             settings,
             image: ClusterImage::default(),
             now: Now { wall_ms: 1_000_000, elapsed_ms: 0 },
@@ -115,8 +115,8 @@ impl World {
     }
 
     /// A shard replayed from the log.
-    pub(super) fn replayed(&self) -> LoneShard {
-        let mut shard = LoneShard::default();
+    pub(super) fn replayed(&self) -> StandaloneShard {
+        let mut shard = StandaloneShard::default();
         for record in &self.log {
             shard.replay(record.clone());
         }
@@ -160,7 +160,7 @@ impl World {
     }
 }
 
-fn described(shard: &mut LoneShard, world: &World) -> DescribedConsumerGroup {
+fn described(shard: &mut StandaloneShard, world: &World) -> DescribedConsumerGroup {
     let command = Command::DescribeConsumer(Name::from(GROUP));
     let mut result = shard.step(world.now, &world.settings, &world.image, Ticket(0), command);
     assert_eq!(result.records, [], "a read request wrote records");

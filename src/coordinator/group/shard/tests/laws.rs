@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::world::{World, commit_of, heartbeat, member_commit, producer};
-use crate::coordinator::group::LoneShard;
+use crate::coordinator::group::StandaloneShard;
 use crate::coordinator::group::command::{
     Command, GroupState, Heartbeat, LeaveGroup, MemberIdentity, Name, OffsetDelete, Response, SyncGroup,
 };
@@ -336,7 +336,7 @@ impl Model {
                 _ => panic!("{name} is of another kind in the log"),
             }
         }
-        let describe = |shard: &mut LoneShard, world: &World, name: &Name| {
+        let describe = |shard: &mut StandaloneShard, world: &World, name: &Name| {
             let command = Command::DescribeConsumer(name.clone());
             let result = shard.step(world.now, &world.settings, &world.image, Ticket(0), command);
             result.responses
@@ -351,7 +351,7 @@ impl Model {
     }
 }
 
-fn offsets_of(shard: &LoneShard) -> Vec<(Name, Name, i32, i64)> {
+fn offsets_of(shard: &StandaloneShard) -> Vec<(Name, Name, i32, i64)> {
     let mut all: Vec<_> = shard
         .offsets()
         .iter(&ClusterImage::default())
@@ -361,7 +361,7 @@ fn offsets_of(shard: &LoneShard) -> Vec<(Name, Name, i32, i64)> {
     all
 }
 
-fn members_of(shard: &LoneShard, group: &str) -> usize {
+fn members_of(shard: &StandaloneShard, group: &str) -> usize {
     shard.groups().get(group).map_or(0, |group| usize::from(group.state() != GroupState::Empty))
 }
 

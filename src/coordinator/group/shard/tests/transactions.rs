@@ -19,7 +19,7 @@ fn request(producer: Producer, verification: Option<u64>) -> TransactionOffsetCo
 fn needed(world: &mut World, producer: Producer, verification: Option<u64>) -> Option<u64> {
     match world.ask(request(producer, verification)) {
         TransactionOffsetCommitResult::Unverified(number) => Some(number),
-        TransactionOffsetCommitResult::Answered(topics) => {
+        TransactionOffsetCommitResult::Done(topics) => {
             assert_eq!((topics.len(), &*topics[0].0), (1, "t"));
             assert_eq!(topics[0].1, [(0, ErrorCode::None)]);
             None

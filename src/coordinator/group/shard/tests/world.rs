@@ -7,7 +7,7 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::config::GroupConfig;
-use crate::coordinator::group::LoneShard;
+use crate::coordinator::group::StandaloneShard;
 use crate::coordinator::group::command::{
     Command, CommitPartition, CommitTopic, ConsumerGroupHeartbeat, ConsumerHeartbeat, EndTransaction,
     JoinGroup, JoinGroupResponse, List, ListedGroup, Name, OffsetCommit, OffsetFetch, OffsetFetchTopic,
@@ -24,7 +24,7 @@ use crate::protocol::records::marker::EndMarker;
 use crate::types::{BrokerId, Millis, Producer, ProducerEpoch, ProducerId, TopicId, TopicName};
 
 pub(super) struct World {
-    pub(super) shard: LoneShard,
+    pub(super) shard: StandaloneShard,
     pub(super) settings: GroupConfig,
     pub(super) image: ClusterImage,
     pub(super) now: Now,
@@ -41,7 +41,7 @@ pub(super) struct World {
 impl Default for World {
     fn default() -> Self {
         let mut world = Self {
-            shard: LoneShard::default(),
+            shard: StandaloneShard::default(),
             settings: GroupConfig::default(),
             image: ClusterImage::default(),
             now: Now::default(),
@@ -82,7 +82,7 @@ impl World {
 
     /// Checks that every command is answered once.
     fn take(&mut self, result: CoordinatorResult) {
-        self.log.extend(LoneShard::encode(&result, self.now));
+        self.log.extend(StandaloneShard::encode(&result, self.now));
         self.take_answers(result.responses);
         self.tasks.extend(result.tasks);
     }
@@ -121,7 +121,7 @@ impl World {
 
     pub(super) fn tick(&mut self) -> CoordinatorResult {
         let result = self.shard.tick(self.now, &self.settings, &self.image);
-        self.log.extend(LoneShard::encode(&result, self.now));
+        self.log.extend(StandaloneShard::encode(&result, self.now));
         result
     }
 
@@ -166,8 +166,8 @@ impl World {
     }
 
     /// A shard replayed from the log.
-    pub(super) fn replayed(&self) -> LoneShard {
-        let mut shard = LoneShard::default();
+    pub(super) fn replayed(&self) -> StandaloneShard {
+        let mut shard = StandaloneShard::default();
         shard.replay_batches(&self.log);
         shard
     }
@@ -247,7 +247,7 @@ impl World {
             response => response,
         };
         match response {
-            TransactionOffsetCommitResult::Answered(topics) => topics[0].1[0].error,
+            TransactionOffsetCommitResult::Done(topics) => topics[0].1[0].error,
             TransactionOffsetCommitResult::Unverified(_) => panic!("verified but forgotten"),
         }
     }

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::show;
 use crate::config::GroupConfig;
-use crate::coordinator::group::LoneShard;
+use crate::coordinator::group::StandaloneShard;
 use crate::coordinator::group::command::{Command, GroupState, Name, OffsetFetch, Response};
 use crate::coordinator::group::context::{CoordinatorResult, Now, Ticket};
 use crate::coordinator::group::records::Record;
@@ -19,7 +19,7 @@ use crate::types::{BrokerId, Millis, TopicId, TopicName};
 
 /// A shard and its environment.
 pub struct World {
-    pub shard: LoneShard,
+    pub shard: StandaloneShard,
     pub settings: GroupConfig,
     pub image: ClusterImage,
     pub now: Now,
@@ -35,7 +35,7 @@ pub struct World {
 impl Default for World {
     fn default() -> Self {
         let mut world = Self {
-            shard: LoneShard::default(),
+            shard: StandaloneShard::default(),
             settings: GroupConfig::default(),
             image: ClusterImage::default(),
             now: Now::default(),
@@ -119,8 +119,8 @@ impl World {
         self.effects(result)
     }
 
-    fn replayed(&self) -> LoneShard {
-        let mut shard = LoneShard::default();
+    fn replayed(&self) -> StandaloneShard {
+        let mut shard = StandaloneShard::default();
         for record in &self.log {
             shard.replay(record.clone());
         }
@@ -162,7 +162,7 @@ impl World {
 
     /// The state of a shard that is in the log. Excludes classic groups that are rebalancing, in `of` or in this
     /// shard.
-    fn durable_state(&mut self, of: Option<&LoneShard>) -> Vec<String> {
+    fn durable_state(&mut self, of: Option<&StandaloneShard>) -> Vec<String> {
         let groups = of.unwrap_or(&self.shard).groups();
         let states: Vec<(Name, GroupState)> =
             groups.iter().map(|(name, group)| (name.clone(), group.listed(name).state)).collect();

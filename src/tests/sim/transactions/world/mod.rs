@@ -415,7 +415,7 @@ impl World {
             }
             (
                 Caller::Offsets { client, .. },
-                groups::Response::CommitInTransaction(TransactionOffsetCommitResult::Answered(topics)),
+                groups::Response::CommitInTransaction(TransactionOffsetCommitResult::Done(topics)),
             ) => self.respond(*client, Response::Code(topics[0].1[0].error)),
             (caller, groups::Response::EndTransaction(code)) => self.respond(caller, Response::Code(code)),
             (caller, response) => panic!("{caller:?} got {response:?}"),

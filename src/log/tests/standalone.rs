@@ -17,14 +17,14 @@ pub struct Stored {
 
 /// Applies every check and every change of state that an append does.
 #[derive(Debug, Default)]
-pub struct LoneLog {
+pub struct StandaloneLog {
     pub batches: Vec<Stored>,
     pub producers: Producers,
     undecided: OngoingTransactions,
     aborted: Vec<AbortedTransaction>,
 }
 
-impl LoneLog {
+impl StandaloneLog {
     /// The log of a replica that has these batches. All other state comes from them (rule T10).
     pub fn recovered(batches: Vec<Stored>) -> Self {
         let mut log = Self::default();

@@ -166,7 +166,7 @@ pub fn append_audit(keys: &Keys, first: u64, entries: &[Record<AuditValue>], kee
 pub(in crate::metadata) mod tests {
     use super::*;
     use crate::metadata::image::CandidateImage;
-    use crate::metadata::keys::EpochsFrom;
+    use crate::metadata::keys::AssignmentEpochs;
     use crate::metadata::txn::Operation;
     use crate::types::{LeaderEpoch, TopicName};
 
@@ -175,7 +175,7 @@ pub(in crate::metadata) mod tests {
             name: TopicName::new("t").unwrap(),
             created_ms: 1,
             assignment: vec![vec![BrokerId(1)]; 3],
-            epochs: [EpochsFrom { from: 0, brokers: vec![] }].into(),
+            epochs: [AssignmentEpochs { from: 0, brokers: vec![] }].into(),
             leader_epoch: LeaderEpoch(0),
             deleting: false,
             remaining: vec![],

@@ -11,18 +11,18 @@ use crate::protocol::records::compression::Codec;
 use crate::types::{LeaderEpoch, Millis};
 
 /// A shard and its deadlines. The test passes time, settings and image, and receives the turns.
-pub struct LoneShard<S: Shard> {
+pub struct StandaloneShard<S: Shard> {
     shard: S,
     timers: Timers<S::Timer>,
 }
 
-impl<S: Shard> Default for LoneShard<S> {
+impl<S: Shard> Default for StandaloneShard<S> {
     fn default() -> Self {
         Self { shard: S::default(), timers: Timers::default() }
     }
 }
 
-impl<S: Shard> Deref for LoneShard<S> {
+impl<S: Shard> Deref for StandaloneShard<S> {
     type Target = S;
 
     fn deref(&self) -> &S {
@@ -30,12 +30,12 @@ impl<S: Shard> Deref for LoneShard<S> {
     }
 }
 
-impl<S: Shard> LoneShard<S> {
+impl<S: Shard> StandaloneShard<S> {
     pub fn replay(&mut self, record: S::Record) {
         self.shard.replay(record, None);
     }
 
-    /// Replays the batches of [`LoneShard::encode`].
+    /// Replays the batches of [`StandaloneShard::encode`].
     pub fn replay_batches(&mut self, log: &[Bytes]) {
         let mut replayed = Replayed::default();
         for batch in log {

@@ -11,7 +11,7 @@ use crate::cli::prelude::*;
 use crate::config::registry::BROKER_KEYS;
 use crate::config::{self, AlterOp, Change, Config, Dynamic, LoadOptions, Mode, Owner, validate_change};
 use crate::log::adopt::{SourceDirectory, SourceError, SourceLog};
-use crate::log::format::names::KRAFT_DIRECTORY;
+use crate::log::format::file_names::KRAFT_DIRECTORY;
 use crate::metadata::backup::{self, Backup};
 use crate::metadata::image::ConfigEntity;
 use crate::migration::kraft::export::is_exported;
@@ -24,7 +24,7 @@ use crate::types::{Clock, ids};
 
 /// The system that wrote the directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum System {
+pub enum SourceKind {
     /// Apache Kafka.
     Kafka,
     Ketcd,
@@ -33,7 +33,7 @@ pub enum System {
 /// A stopped cluster.
 pub struct SourceCluster {
     /// What wrote the directories.
-    pub system: System,
+    pub system: SourceKind,
     pub cluster_id: String,
     pub directories: Vec<SourceDirectory>,
     /// Its metadata, as ketcd's keys.
@@ -61,7 +61,14 @@ impl SourceCluster {
             let (metadata, differences) = import::import(&kafka.metadata, &cluster_id, now, &check);
             check_logs(&directories, &kafka.metadata)?;
             let age = kafka.end;
-            return Ok(Self { system: System::Kafka, cluster_id, directories, metadata, age, differences });
+            return Ok(Self {
+                system: SourceKind::Kafka,
+                cluster_id,
+                directories,
+                metadata,
+                age,
+                differences,
+            });
         }
         let Some(metadata) = newest_backup(&directories)? else {
             return Err(CliError::failure("none of these directories has the cluster's metadata")
@@ -71,7 +78,14 @@ impl SourceCluster {
         check_all_named(&directories, |broker| metadata.directories_of(broker))?;
         let (generation, revision) = metadata.age();
         let age = (i32::try_from(generation).unwrap_or(i32::MAX), revision);
-        Ok(Self { system: System::Ketcd, cluster_id, directories, metadata, age, differences: Vec::new() })
+        Ok(Self {
+            system: SourceKind::Ketcd,
+            cluster_id,
+            directories,
+            metadata,
+            age,
+            differences: Vec::new(),
+        })
     }
 
     /// Reads and checks every record.
