@@ -8,10 +8,9 @@ use serde_json::json;
 fn topic_is_created_with_values_in_units() {
     let broker = Broker::start_ephemeral(&[]);
     broker.run(&["topic", "create", "t", "-c", "retention.ms=1d"]).ok();
-    assert_eq!(
-        broker.run(&["config", "describe", "--topic", "t", "-o", "json"]).json()[0]["value"],
-        "86400000"
-    );
+    let rows = broker.run(&["config", "describe", "--topic", "t", "-o", "json"]).json();
+    let retention = rows.as_array().unwrap().iter().find(|row| row["key"] == "retention.ms").unwrap();
+    assert_eq!(retention["value"], "86400000");
 }
 
 #[test]
