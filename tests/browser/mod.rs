@@ -20,7 +20,7 @@ fn records_are_found_and_shown_as_text() {
 }
 
 #[test]
-fn token_logins_and_access_rules_hold() {
+fn token_logins_and_acls_hold() {
     run(&["node", "--test-reporter=spec", "access.test.js"]);
 }
 

@@ -23,9 +23,9 @@ const BROKERS_COMPARE: &str = "Brokers compare it with their own copies. Where t
 Examples:
   ketcd meta restore prod.backup        # only checks the file and prints what would change
   ketcd meta restore /var/lib/ketcd --etcd http://etcd-0:2379 --cluster prod --yes
-  # Etcd was restored from a backup: bring the newer metadata back:
+  # After a restore of etcd, bring the newer metadata back:
   ketcd meta restore /var/lib/ketcd --replace --yes
-  # Etcd was restored from a backup: go on with the older metadata:
+  # After a restore of etcd, go on with the older metadata:
   ketcd meta restore --accept --yes
 
 Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the logs of each partition, and the most \
