@@ -238,6 +238,13 @@ impl Load {
         ]
     }
 
+    /// Runs the load for some seconds without measuring.
+    pub fn warm_up(&self, address: &str) {
+        if matches!(self.client, Client::Perf(_)) {
+            self.client.run(address, 5);
+        }
+    }
+
     /// Runs the load once without measuring, so that the broker's code is compiled and its files exist, and once more.
     pub fn run(&self, address: &str, data: &Path) -> Vec<Figure> {
         self.client.run(address, 1);

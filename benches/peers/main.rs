@@ -177,6 +177,10 @@ fn measure_tls(subject: Subject, loads: &[Load], folder: &Path, settings: &[Stri
 }
 
 fn run(subject: Subject, loads: &[Load], broker: &Broker, data: &Path, table: &mut Table) {
+    // A JVM that has just started spends most of its CPU time on compiling, and would lose the first loads for that reason alone.
+    if subject == Subject::Kafka {
+        loads.iter().take(4).for_each(|load| load.warm_up(&broker.bootstrap()));
+    }
     for load in loads {
         for figure in load.run(&broker.bootstrap(), data) {
             table.add(subject.name(), figure);
