@@ -124,7 +124,7 @@ impl Node {
         let listeners = server.listeners().to_vec();
         tasks.spawn(addresses::follow_files(Arc::clone(&broker.cx), listeners, stop.clone()));
         tasks.spawn(addresses::check(Arc::clone(&broker.cx), stop.clone()));
-        info!(node = %broker.id(), cluster = %broker.image().cluster_id, "broker started");
+        info!(node = %broker.id(), cluster = %broker.image().cluster_id, "broker serves");
         Ok(Self { broker, server, admin, embedded, tasks, stop })
     }
 
