@@ -164,7 +164,7 @@ bench: build-needs ## Run the criterion benchmarks
 bench-failover: build-needs etcd ## Measure the gap between acknowledgements at a fault, and the cost of many partitions (three brokers)
 	$(CARGO) bench --locked --bench failover
 
-bench-peers: dist ## Measure ketcd and Apache Kafka in turns, and the costs of the machine itself (45 minutes)
+bench-peers: dist ## Measure ketcd and Apache Kafka in turns, and the costs of the machine itself (an hour)
 	@for peer in python kafka; do $(SETUP)/$$peer.sh || exit 1; done
 	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked --bench peers
 

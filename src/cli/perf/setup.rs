@@ -66,8 +66,8 @@ pub async fn ensure(
             let why = format!("topic {name:?} has partitions without leader");
             return Err(CliError::new(Exit::Temporary, why).at(cluster.address()));
         }
-        // Apache Kafka returns leaders that do not lead yet.
-        cluster.offsets(&topic, END).await?;
+        // Apache Kafka returns leaders that do not lead yet, or do not know the topic yet.
+        cluster.offsets(&topic, END).await.map_err(unknown)?;
         Ok(topic)
     })
     .await
