@@ -2,7 +2,7 @@
 //!
 //! - **Layers**: a file uses only modules of lower layers, or its own module (`src/ARCHITECTURE.md`).
 //! - **Circles**: folders that lie side by side do not import each other.
-//! - **Access rules**: some crates and functions may be used in certain modules only. Tests are exempt. Clippy's `disallowed_methods`
+//! - **Restricted names**: some crates and functions may be used in certain modules only. Tests are exempt. Clippy's `disallowed_methods`
 //!   (`.clippy.toml`) has the rules that also hold for tests: it has one switch for all its entries, so an owner would be free of them all.
 //! - **Words**: no unfinished code.
 //! - **Sizes**: a file has at most 700 lines, and a folder few files.

@@ -10,6 +10,7 @@ use crate::cli::prelude::*;
 use crate::cli::topic::list::is_under_replicated;
 use crate::cli::topic::reassign::running::running;
 use crate::cli::topic::undelete::deleted;
+use crate::client::BrokerConn;
 use crate::client::admin::configs::{Resource, describe_one};
 use crate::client::reports::{DeletedTopic, PROBLEMS_ENTRY, Status, WARNINGS_ENTRY};
 
@@ -140,22 +141,28 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
         seen.disks.insert(id, response.results.iter().map(Disk::of).collect());
     }
     if peer.serves::<DescribeConfigsRequest>() {
-        let described = describe_one(peer, &Resource::Broker(id), Some(&[PROBLEMS_ENTRY])).await;
-        if described.is_err_and(|error| error.is(ErrorCode::ClusterAuthorizationFailed)) {
+        let problems = peer.broker_config_entry(id, PROBLEMS_ENTRY).await?;
+        if problems.is_none() && is_denied(peer, id).await {
             let text = "not checked for problems: this needs the DescribeConfigs permission on the cluster";
             let (kind, text) = ("not_authorized".to_owned(), text.to_owned());
             seen.warnings.push(BrokerProblem { broker: id, kind, count: 1, text });
             return Ok(());
         }
+        let warnings = peer.broker_config_entry(id, WARNINGS_ENTRY).await?;
         // Older brokers and Apache Kafka have no such entries.
-        for (entry, all) in [(PROBLEMS_ENTRY, &mut seen.problems), (WARNINGS_ENTRY, &mut seen.warnings)] {
-            let listed = peer.broker_config_entry(id, entry).await?;
+        for (listed, all) in [(problems, &mut seen.problems), (warnings, &mut seen.warnings)] {
             let listed = listed.map(|value| read_problems(&value)).unwrap_or_default();
             all.extend(listed.into_iter().map(|problem| BrokerProblem { broker: id, ..problem }));
         }
         seen.statuses.extend(status_of(cluster, id).await?.map(|status| (id, status)));
     }
     Ok(())
+}
+
+/// Whether the client lacks the permission to read the broker's configuration.
+async fn is_denied(peer: &mut BrokerConn, id: i32) -> bool {
+    let described = describe_one(peer, &Resource::Broker(id), Some(&[PROBLEMS_ENTRY])).await;
+    described.is_err_and(|error| error.is(ErrorCode::ClusterAuthorizationFailed))
 }
 
 /// Parses a list of problems or warnings. An unknown format becomes one with the raw value as text, so that it is not hidden.
