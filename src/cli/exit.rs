@@ -158,9 +158,9 @@ pub fn check(what: impl fmt::Display, code: i16, message: Option<&str>) -> Outco
 const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
     match error {
         ErrorCode::UnknownTopicOrPartition => Some("list the topics: ketcd topic list"),
-        ErrorCode::TopicAlreadyExists => {
-            Some("show it: ketcd topic describe NAME; or ignore this error: --if-not-exists")
-        }
+        ErrorCode::TopicAlreadyExists => Some(
+            "show it: ketcd topic describe NAME; or ignore this error: ketcd topic create --if-not-exists",
+        ),
         ErrorCode::InvalidReplicationFactor => Some(
             "start the brokers that are offline (ketcd cluster health), or use a lower replication factor",
         ),

@@ -92,10 +92,11 @@ impl Decoder {
         Ok(Self { registry: Registry::new(settings)?, cache: Cache::default(), timeout: SCHEMA_TIMEOUT })
     }
 
-    /// `None` if the bytes do not begin as Confluent's wire format does: with 0 and the four bytes of a schema's id.
+    /// `None` if the bytes do not begin as Confluent's wire format does: with 0 and the four bytes of a schema's id. No
+    /// schema has the id 0, but every small number of Java's `LongSerializer` begins so.
     pub async fn decode(&self, bytes: &[u8]) -> Option<Decoded> {
         let (id, payload) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
-        let schema_id = u32::from_be_bytes(*id);
+        let schema_id = Some(u32::from_be_bytes(*id)).filter(|id| *id > 0)?;
         let content = self.json_of(schema_id, payload).await.map_or_else(Content::Error, Content::Json);
         Some(Decoded { schema_id, content })
     }

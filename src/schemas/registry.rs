@@ -16,6 +16,9 @@ use crate::security::tls::{Pem, TlsSettings};
 pub const REFERENCES_MAX: usize = 100;
 /// The most text of a schema with its references.
 const BYTES_MAX: usize = 1 << 20;
+const CA_SETTING: &str = "schema.registry.ssl.truststore.location (--schema-registry-ca)";
+const LOGIN_SETTING: &str =
+    "schema.registry.basic.auth.user.info (KETCD_SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO)";
 /// What is escaped when a subject is part of a path.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
@@ -74,10 +77,11 @@ impl Registry {
         let tls = TlsSettings { trust: settings.ca_file.clone().map(Pem::File), ..TlsSettings::default() };
         if tls.trust.is_some() {
             let keys = ClientSettings { tls: Some(tls.clone()), credentials: None };
-            ClientSecurity::load(keys).map_err(|error| format!("the CA of the schema registry: {error}"))?;
+            ClientSecurity::load(keys)
+                .map_err(|error| format!("{CA_SETTING} must be a PEM file: {error}"))?;
         }
         let login = settings.login.clone().or(login);
-        let client = HttpClient { tls, login, ca_setting: "the CA file of the schema registry" };
+        let client = HttpClient { tls, login, ca_setting: CA_SETTING, login_setting: Some(LOGIN_SETTING) };
         Ok(Self { url: url.trim_end_matches('/').to_owned(), client })
     }
 

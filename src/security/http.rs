@@ -60,6 +60,10 @@ impl FetchError {
 
     fn of_handshake(error: &io::Error, ca_setting: &str) -> Self {
         match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(
+                rustls::CertificateError::NotValidForName
+                | rustls::CertificateError::NotValidForNameContext { .. },
+            )) => Self::permanent(error),
             Some(rustls::Error::InvalidCertificate(_)) => {
                 Self::Permanent(format!("{error}; {ca_setting} names a private CA"))
             }
@@ -84,6 +88,8 @@ pub struct HttpClient {
     pub login: Option<Secret>,
     /// The setting to recommend if the server's certificate is not trusted.
     pub ca_setting: &'static str,
+    /// The setting to recommend if the server refuses the login.
+    pub login_setting: Option<&'static str>,
 }
 
 impl HttpClient {
@@ -123,7 +129,11 @@ impl HttpClient {
         }
         let request = request.body(Empty::<Bytes>::new()).map_err(FetchError::permanent)?;
         let response = Client::builder(TokioExecutor::new()).build(connector).request(request).await;
-        outcome_of(response.map_err(|error| FetchError::of_client(&error))?).await
+        let response = response.map_err(|error| FetchError::of_client(&error))?;
+        if let (status @ StatusCode::UNAUTHORIZED, Some(setting)) = (response.status(), self.login_setting) {
+            return Err(FetchError::Permanent(format!("status {status}; the login is in {setting}")));
+        }
+        outcome_of(response).await
     }
 }
 

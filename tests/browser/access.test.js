@@ -54,8 +54,10 @@ test("a user needs no token, and sees what the ACLs allow", async () => {
   await broker.run("acl add --user ann --topic orders --operation read");
   await broker.run("acl add --user ann --group shop --operation describe");
   for (const group of ["shop", "payroll"]) await broker.run(`group seek ${group} --topic orders --topic salaries --to-latest --yes`);
-  const page = await open(`${broker.url}/#/topics`);
+  const page = await open(broker.url);
   await logIn(page, "ann", "password");
+  await sees(page, /Topics and Groups show what you may see$/);
+  await page.getByRole("link", { name: "Topics" }).click();
   await eventually(async () => assert.deepEqual(await column(page, "Topics"), ["orders"]));
   await page.getByRole("link", { name: "orders" }).click();
   await eventually(async () => assert.deepEqual(await column(page, "Consumer groups"), ["shop"]));

@@ -8,7 +8,9 @@ import { TIMEOUT_MS, column, dev, eventually, isReadable, open, sees } from "./h
 // A paused broker stays registered, and keeps its partitions, until its session ends.
 const cluster = await dev("--nodes", "3", "--topic", "orders:3,ledger:1", "--set", "etcd.session.ttl=300s");
 await cluster.run("topic create single -p 3 -r 1");
-const spread = (/** @type {string} */ name) => [0, 1, 2].map((partition) => ({ partition, value: `${name} ${partition}` }));
+const NOW_MS = Date.now();
+const spread = (/** @type {string} */ name) =>
+  [0, 1, 2].map((partition) => ({ partition, timestamp: NOW_MS - partition, value: `${name} ${partition}` }));
 for (const topic of ["orders", "single"]) {
   await cluster.produce(topic, spread(topic));
   await cluster.run(`group seek reads-${topic} --topic ${topic} --to-earliest --yes`);
@@ -38,19 +40,20 @@ test("transactions are marked in records, and named where they hold a group back
     records.map((record) => record.transaction),
     ["committed", "aborted", "aborted", "aborted", "open"],
   );
-  const page = await open(`${cluster.url}/#/topics/ledger/records`);
+  const page = await open(`${cluster.url}/#/topics/ledger/records?live=on`);
   await sees(page, /! in an open transaction\s+value\s+pending.*! aborted\s+value\s+dropped.*Z\s+value\s+kept/s);
 
   await cluster.run("group seek audit --topic ledger --to-offset 7 --yes");
   const held = /transaction "payments" is open for [^:]+: read_committed stops at the last stable offset, 7/;
   assert.match(await cluster.run("group lag audit"), held);
-  await page.goto(`${cluster.url}/#/groups/audit`);
-  await sees(page, "ledger-0");
-  await page.clock.fastForward(15_000);
-  await sees(page, held);
+  const group = await open(`${cluster.url}/#/groups/audit`);
+  await sees(group, "ledger-0");
+  await group.clock.fastForward(15_000);
+  await sees(group, held);
   await pending.commit();
   await eventually(async () => assert.equal(await committed(), "kept\npending\n"));
-  await page.close();
+  await sees(page, /Z\s+value\s+pending/);
+  await Promise.all([page.close(), group.close()]);
 });
 
 test("the reads of the page are not the traffic of clients", async () => {
@@ -74,8 +77,8 @@ test("a paused broker leaves gaps with their cause in views and commands", async
   await eventually(async () => assert.deepEqual((await column(page, "Partitions", 6)).sort(), ["! unknown", "1", "1"]));
   await isReadable(page);
   await page.getByRole("link", { name: "Records", exact: true }).click();
-  await sees(page, /2 records.*the records of partition \d are missing: broker 3: /s);
-  await page.close();
+  await page.getByLabel("Live").check();
+  await sees(page, /2 records.*Live.*the records of partition \d are missing: broker 3: /s);
   const commands = { "topic describe single": /PARTITION/, "topic list --size": /orders .* or more/, "group lag": /reads-|^$/ };
   for (const [command, printed] of Object.entries(commands)) {
     const { code, out, errors } = await cluster.attempt(command, "", "3s");
@@ -83,6 +86,11 @@ test("a paused broker leaves gaps with their cause in views and commands", async
     assert.match(out, printed);
     assert.equal(code, 75);
   }
+  process.kill(cluster.pidOf(3), "SIGCONT");
+  await sees(page, /3 records/);
+  const times = (await page.locator("article h2").allInnerTexts()).map((title) => title.split(" · ")[2]);
+  assert.deepEqual(times, times.toSorted().toReversed(), "the old record of the partition that is back is not the newest");
+  await page.close();
 });
 
 test("with two of three brokers dead, every view shows what is known", async () => {

@@ -76,6 +76,21 @@ test("new records come by themselves when the view is live", async () => {
   await page.close();
 });
 
+test("a live view begins again when its topic is created again", async () => {
+  const numbers = (/** @type {number[]} */ ...all) => all.map((n) => ({ value: `number ${n}` }));
+  await broker.run("topic create again -p 1");
+  await broker.produce("again", numbers(1, 2));
+  const page = await open(`${broker.url}/#/topics/again/records?live=on`);
+  await shows(page, [2, 1]);
+  await page.route("**/api/records*", (route) => route.abort());
+  await broker.run("topic delete again --yes");
+  await broker.run("topic create again -p 1");
+  await broker.produce("again", numbers(3, 4, 5));
+  await page.unrouteAll();
+  await shows(page, [5, 4, 3]);
+  await page.close();
+});
+
 test("keys, headers and values stay text, also as JSON and in hex", async () => {
   await broker.produce("odd", [
     { key: MARKUP, value: MARKUP, headers: [{ key: MARKUP, value: MARKUP }] },
@@ -114,17 +129,17 @@ test("records are decoded with the schemas of a registry, and found by a field",
   await once(registry.listen(0, "127.0.0.1"), "listening");
   const { port } = /** @type {import("node:net").AddressInfo} */ (registry.address());
   const decoding = await dev("--topic", "customers:1", "--set", `schema.registry.url=http://127.0.0.1:${port}`);
-  // "ann" with the greatest long, "id" with 7, and an unknown schema.
-  const values = ["000000000106616e6efeffffffffffffffff01", "00000000010469640e", "0000000009ff"];
+  // "ann" with the greatest long, "id" with 7, an unknown schema, and a number without a schema.
+  const values = ["000000000106616e6efeffffffffffffffff01", "00000000010469640e", "0000000009ff", "000000000000002a"];
   const record = (/** @type {string} */ hex) => ({ value: { base64: Buffer.from(hex, "hex").toString("base64") } });
   await decoding.produce("customers", values.map(record));
   const page = await open(`${decoding.url}/#/topics/customers/records?from=start`);
-  await sees(page, /\{"name":"ann","id":9223372036854775807\} · schema 1.*00 00 00 00 09 ff\s+! not decoded: /s);
+  await sees(page, /\{"name":"ann","id":9223372036854775807\} · schema 1.*00 00 00 00 09 ff\s+! not decoded: .*00 2a$/s);
   await isReadable(page);
   await page.getByRole("searchbox").fill("id");
   await page.getByLabel("Field or header").fill("name");
   await page.keyboard.press("Enter");
-  await sees(page, /1 record among 3 searched records.*"name":"id"/s);
+  await sees(page, /1 record among 4 searched records.*searched as bytes: cannot fetch schema 9.*"name":"id"/s);
 });
 
 test("large records come a few at a time, and are cut", async () => {

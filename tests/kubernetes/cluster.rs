@@ -128,6 +128,17 @@ impl Cluster {
     }
 }
 
+/// The Kubernetes is gone by the time somebody reads why a test has failed.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for command in ["get pods,pvc,endpointslices -o wide", "events --types=Warning"] {
+                eprintln!("{}", self.attempt(command).unwrap_or_else(|error| error));
+            }
+        }
+    }
+}
+
 impl Target for Cluster {
     fn bootstraps(&self) -> Vec<String> {
         self.running().into_iter().map(|id| self.bootstrap(id)).collect()

@@ -6,6 +6,7 @@ use crate::cli::prelude::*;
 use crate::client::Request;
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::transaction::STATE_TOPIC;
+use crate::security::authorizer::ResourceType;
 
 /// A little more than the default of `max.poll.interval.ms`.
 const REBALANCE_MAX: Duration = Duration::from_secs(310);
@@ -102,7 +103,9 @@ impl Cluster {
         });
         let mut checked: Vec<_> = checked.collect();
         // The topic may not exist yet, and a client needs no permission for it.
-        let partitions = self.topic(topic).await.map(|topic| topic.partitions).unwrap_or_default();
+        let described =
+            if self.may_describe(ResourceType::Topic, topic) { self.topic(topic).await.ok() } else { None };
+        let partitions = described.map(|topic| topic.partitions).unwrap_or_default();
         let leaderless = partitions.iter().filter(|partition| partition.leader_id.0 < 0).count();
         if leaderless > 0 {
             let cause = format!(

@@ -50,7 +50,8 @@ impl Gaps {
     }
 }
 
-const fn may_pass(error: &CliError) -> bool {
+/// Whether a later attempt may succeed.
+pub const fn may_pass(error: &CliError) -> bool {
     matches!(error.exit, Exit::Temporary | Exit::Unreachable)
 }
 

@@ -7,6 +7,7 @@ use super::committed::{Offsets, committed};
 use super::list::list;
 use super::members::{Group, Member, describe, no_such_group};
 use super::share::{Lags, start_offsets};
+use crate::cli::client::incomplete::may_pass;
 use crate::cli::client::offsets::{ByPartition, END};
 use crate::cli::prelude::*;
 use crate::security::authorizer::ResourceType;
@@ -102,7 +103,7 @@ pub async fn lags(cluster: &mut Cluster, groups: &[String], topics: &[String]) -
             Ok(None) if named => return Err(no_such_group(cluster, &name)),
             // The group was deleted in the meantime.
             Ok(None) => {}
-            Err(error) if groups.len() == 1 => return Err(error),
+            Err(error) if groups.len() == 1 && !may_pass(&error) => return Err(error),
             Err(error) => lags.push(unknown(name, cluster.gaps.note::<()>(Err(error)).err())),
         }
     }

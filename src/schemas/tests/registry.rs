@@ -96,7 +96,7 @@ async fn silent_registry_costs_one_time_limit() {
 async fn cache_forgets_when_it_is_full() {
     let registry = MockRegistry::start().await;
     let decoder = registry.decoder();
-    for id in (0..=IDS_MAX as u32).chain([0]) {
+    for id in (1..=IDS_MAX as u32 + 1).chain([1]) {
         assert_refused(shown(&decoder, id, b"").await, "404");
     }
     assert_eq!(registry.requests().len(), IDS_MAX + 2);

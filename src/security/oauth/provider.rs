@@ -29,7 +29,8 @@ pub struct KeyProvider {
 impl KeyProvider {
     async fn keys(&self) -> Result<KeySet, FetchError> {
         let ca_setting = "ssl.truststore.location among the options of sasl.jaas.config";
-        let text = HttpClient { tls: self.tls.clone(), login: None, ca_setting }.get(&self.url).await?;
+        let text =
+            HttpClient { tls: self.tls.clone(), ca_setting, ..HttpClient::default() }.get(&self.url).await?;
         KeySet::parse(&text).map_err(FetchError::Permanent)
     }
 

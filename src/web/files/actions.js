@@ -28,6 +28,7 @@ function guarded(result, submit) {
   return async (/** @type {Record<string, string>} */ values) => {
     if (isBusy) return;
     isBusy = true;
+    result.append(h("progress", { "aria-label": "waiting for the cluster" }));
     const failed = (/** @type {Error} */ error) => [problems([error.message, ...(error instanceof Failure ? error.help : [])])];
     const children = await (async () => submit(values))().catch(failed);
     result.replaceChildren(h("div", {}, children));

@@ -182,6 +182,7 @@ function partitionColumns(standstills) {
     const ms = standstills.of(partition);
     const open = partition.open_transaction;
     if (partition.error) return state(false, partition.error);
+    if (partition.end === null) return state(false, "the partition has no leader, or is deleted");
     // A busy producer always has a transaction open, which explains nothing while it is young.
     if (open && (ms > 0 || (open.age_ms ?? 0) >= STILL_AFTER_MS)) return state(false, transactionText(open));
     if (ms > 0) return state(false, `has not moved for ${duration(ms)}`);

@@ -1,7 +1,7 @@
 // The cluster with its health, its traffic and its brokers; and one broker.
 
 import { to } from "./address.js";
-import { get } from "./api.js";
+import { Failure, get } from "./api.js";
 import { facts, h, problems, show, state } from "./dom.js";
 import { bytes, number, short, stateLabel } from "./format.js";
 import { plot } from "./plot.js";
@@ -25,17 +25,23 @@ export function overview() {
   let cluster;
   /** @type {Sample[]} */
   let traffic = [];
+  const plots = h("div", { class: "plots" }, records.element, volume.element);
+  const rest = h("div", { hidden: true }, plots, h("h2", {}, "Brokers"), brokers);
   return {
     title: "Overview",
-    elements: [health, h("div", { class: "plots" }, records.element, volume.element), h("h2", {}, "Brokers"), brokers],
+    elements: [health, rest],
     async load() {
-      cluster = await get("cluster");
+      cluster = await get("cluster").catch((/** @type {Error} */ error) => {
+        if (error instanceof Failure && error.status === 403) error.help.push("Topics and Groups show what you may see");
+        throw error;
+      });
       // The health matters more, and names the cause.
       traffic = await get("traffic").catch(() => traffic);
       return pauseFor(cluster.partitions);
     },
     draw() {
       if (!cluster) return;
+      rest.hidden = false;
       const warnings = cluster.warnings.map((text) => `warning: ${text}`);
       show(health, summary(cluster), h("div", { role: "status" }, problems([...cluster.problems, ...warnings])));
       records.set(traffic.map((sample) => [sample.at_ms, sample.records_in, sample.records_out]));

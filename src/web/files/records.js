@@ -38,6 +38,10 @@ class Search {
   newest;
   /** @type {Found | undefined} */
   last;
+  /** @type {Found["undecoded"]} */
+  undecoded = null;
+  /** What it has found does not fit to what would follow. */
+  isOutdated = false;
 
   /** @param {string} topic */
   constructor(topic) {
@@ -71,6 +75,9 @@ class Search {
     const found = await get("records", { ...this.query, ...this.position });
     // Another call was faster.
     if (this.last !== last) return;
+    this.isOutdated = last !== undefined && (found.topic_id !== last.topic_id || (isFollowing && hasPartitionBack(found, last)));
+    if (this.isOutdated) return;
+    this.undecoded ??= found.undecoded;
     const isOlder = this.goesBack && !isFollowing;
     this.records = isOlder ? [...found.records, ...this.records] : [...this.records, ...found.records].slice(-SHOWN);
     if (isOlder || !last) this.oldest = found;
@@ -79,6 +86,19 @@ class Search {
     this.searched += found.searched;
     this.characters += JSON.stringify(found.records).length;
     this.tooLarge = [...new Map([...this.tooLarge, ...found.too_large].map((it) => [String(it), it])).values()].slice(-SHOWN);
+  }
+
+  /** Reads the records of open transactions again, since these may have ended. */
+  async updateTransactions() {
+    const open = this.records.filter((it) => it.transaction === "open");
+    if (open.length === 0) return;
+    // The last entry of a partition counts.
+    const next = [this.newest?.next, ...open.toReversed().map((it) => `${it.partition}:${it.offset}`)].join();
+    const { records } = await get("records", { ...this.query, from: "start", next });
+    for (const record of open) {
+      const again = records.find((it) => it.partition === record.partition && it.offset === record.offset);
+      if (again) record.transaction = again.transaction;
+    }
   }
 
   /** From a position the records stand in their order. */
@@ -92,6 +112,12 @@ class Search {
     const state = !this.isComplete ? ` Reading on, ${count(this.last?.left ?? 0, "record")} left …` : this.live ? " Live." : "";
     return `${count(this.records.length, "record")}${among}${order}.${state}`;
   }
+}
+
+/** The old records of such a partition would pass for new ones. @param {Found} now @param {Found} before */
+function hasPartitionBack(now, before) {
+  const missing = (/** @type {Found} */ found) => [...found.leaderless, ...found.failed.map(([index]) => index)];
+  return missing(before).some((index) => !missing(now).includes(index));
 }
 
 /** @param {string} topic @param {() => void} reload @returns {View} */
@@ -116,6 +142,7 @@ export function records(topic, reload) {
       produce.draw();
       choices.hidden = Boolean(loginHint(""));
       if (choices.hidden) return Infinity;
+      if (search.isComplete && search.live) await search.updateTransactions();
       if (!search.isComplete || search.live) await search.advance();
       return !search.isComplete ? SEARCH_PAUSE_MS : search.live ? LIVE_PAUSE_MS : Infinity;
     },
@@ -124,6 +151,7 @@ export function records(topic, reload) {
         fill(choices);
         return restart();
       }
+      if (search.isOutdated) return restart();
       binary.key ||= search.records.some((it) => !it.key_decoded && isBinary(it.key));
       binary.value ||= search.records.some((it) => !it.value_decoded && isBinary(it.value));
       show(list, loginHint("records") || results(search, binary));
@@ -176,6 +204,7 @@ function results(search, binary) {
     ...last.leaderless.map((index) => `partition ${index} has no leader: its records are missing`),
     ...last.failed.map(([index, cause]) => `the records of partition ${index} are missing: ${cause}`),
     ...search.tooLarge.map(([index, offset]) => `a record is too large for the web UI: ${command} --partition ${index} --from ${offset}`),
+    ...(search.undecoded ? [`records that are not decoded were searched as bytes: ${search.undecoded}`] : []),
   ];
   const pages = search.isComplete && !search.live;
   const links = [

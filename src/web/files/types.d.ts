@@ -219,4 +219,6 @@ interface Found {
   failed: [number, string][];
   leaderless: number[];
   too_large: [number, number][];
+  undecoded: string | null;
+  topic_id: string;
 }

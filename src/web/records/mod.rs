@@ -13,9 +13,9 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use self::filter::{Filter, Part};
 use self::page::{Direction, Page};
+use crate::cli::client::no_such_partition;
 use crate::cli::client::offsets::{END, START};
 use crate::cli::client::start::{Position, Start};
-use crate::cli::client::{no_leader, no_such_partition};
 use crate::cli::prelude::*;
 use crate::cli::topic::consume::format::RecordView;
 use crate::cli::topic::consume::reading::{Sink, TopicReader};
@@ -69,6 +69,10 @@ pub struct Found {
     failed: Vec<(i32, String)>,
     /// Partition and offset of some records that were left out.
     too_large: Vec<(i32, i64)>,
+    /// Why the word may be in records that were not found: they could not be decoded.
+    undecoded: Option<String>,
+    /// Offsets mean nothing in another topic of the same name.
+    topic_id: String,
 }
 
 type Offsets = BTreeMap<i32, i64>;
@@ -97,8 +101,8 @@ impl Search {
         let ways: BTreeMap<_, _> = ways.collect();
         let room = (self.limit.map_or(RECORDS_MAX, |limit| limit.min(RECORDS_MAX)), BYTES_MAX);
         let page = Page::new(direction, ways.clone(), room);
-        let finder = Finder { page, filter, decoder, failed, too_large: Vec::new() };
-        let Finder { page, failed, too_large, .. } = finder.fill(cluster, &topic).await?;
+        let finder = Finder { page, filter, decoder, failed, too_large: Vec::new(), undecoded: None };
+        let Finder { page, failed, too_large, undecoded, .. } = finder.fill(cluster, &topic).await?;
         let finished = page.finish();
         let (ahead, behind) = if direction == Direction::Newer {
             (&mut next, &mut previous)
@@ -124,6 +128,8 @@ impl Search {
                 .collect(),
             failed: failed.into_iter().collect(),
             too_large,
+            undecoded,
+            topic_id: topic.topic_id.to_string(),
         })
     }
 
@@ -197,6 +203,7 @@ struct Finder {
     decoder: Option<Arc<Decoder>>,
     failed: BTreeMap<i32, String>,
     too_large: Vec<(i32, i64)>,
+    undecoded: Option<String>,
 }
 
 impl Finder {
@@ -239,7 +246,10 @@ impl Finder {
         for (index, window) in windows {
             match reader.next.get(&index) {
                 Some(next) if *next >= window.end => finder.page.pass(index, window.start..*next),
-                Some(_) => _ = finder.gives_up(index, &no_leader(&reader.name, index)),
+                Some(next) => {
+                    let cause = format!("its leader returns no record at offset {next}");
+                    finder.gives_up(index, &CliError::new(Exit::Temporary, cause));
+                }
                 None => {}
             }
         }
@@ -280,6 +290,8 @@ impl Sink for Finder {
             let json = to_raw_value(&record)?;
             let bytes = json.get().len();
             self.page.insert(rank, json, bytes);
+        } else if self.undecoded.is_none() {
+            self.undecoded = record.decoding_errors().next().map(|(_, why)| why.to_owned());
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 #   up.sh IMAGE.tar...      then: in.sh kubectl get nodes
 #
 # All of it lives in namespaces of its own (network, mounts, processes): it opens no port of this machine and changes no firewall.
-# There is no registry: pods run the images that are given here. Each node has 40 volumes of 100 GiB, on this machine's disk.
+# There is no registry: pods run the images that are given here. Each node has 80 volumes of 100 GiB on this machine's disk, for one use each.
 . "$(dirname "$0")/lib.sh"
 [ "$(id -u)" = 0 ] || die "needs root"
 [ -x "$k8s" ] || die "no $k8s: tests/setup/kubernetes.sh"
@@ -41,7 +41,7 @@ done
 within 120 kubectl get --raw /readyz
 {
     echo '{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: local, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}, provisioner: kubernetes.io/no-provisioner, volumeBindingMode: WaitForFirstConsumer}'
-    for n in $(seq $nodes); do for v in $(seq 40); do
+    for n in $(seq $nodes); do for v in $(seq 80); do
         mkdir -p "$run/node-$n/volumes/$v"
         cat <<YAML
 ---

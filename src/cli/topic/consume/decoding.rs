@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::format::RecordView;
 use crate::cli::prelude::*;
-use crate::schemas::{Content, Decoder, RegistrySettings};
+use crate::schemas::{Decoder, RegistrySettings};
 
 /// The most different warnings.
 const WARNINGS_MAX: usize = 100;
@@ -45,12 +45,9 @@ impl Decoding {
     /// Decodes a record. Each reason why that fails is printed once.
     pub async fn decode(&mut self, record: &mut RecordView<'_>) {
         record.decode(&self.decoder).await;
-        for (part, decoded) in [("key", &record.key_decoded), ("value", &record.value_decoded)] {
-            if let Some(Content::Error(why)) = decoded.as_ref().map(|decoded| &decoded.content)
-                && self.warned.len() < WARNINGS_MAX
-                && self.warned.insert(why.clone())
-            {
-                let RecordView { topic, partition, offset, .. } = record;
+        for (part, why) in record.decoding_errors() {
+            if self.warned.len() < WARNINGS_MAX && self.warned.insert(why.to_owned()) {
+                let RecordView { topic, partition, offset, .. } = &record;
                 message!(
                     "warning: the {part} at offset {offset} of {topic}-{partition} is not decoded: {why}"
                 );

@@ -49,6 +49,15 @@ impl RecordView<'_> {
         self.key_decoded = decoder.decode(self.key.map_or(&[], |key| key.0)).await;
         self.value_decoded = decoder.decode(self.value.map_or(&[], |value| value.0)).await;
     }
+
+    /// The parts that name a schema and are not decoded, each with the reason.
+    pub fn decoding_errors(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let parts = [("key", &self.key_decoded), ("value", &self.value_decoded)];
+        parts.into_iter().filter_map(|(part, decoded)| match &decoded.as_ref()?.content {
+            Content::Error(why) => Some((part, why.as_str())),
+            Content::Json(_) => None,
+        })
+    }
 }
 
 #[derive(Debug, Clone, Serialize)]
