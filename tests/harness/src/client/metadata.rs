@@ -89,14 +89,18 @@ pub async fn ask_on(peer: &mut BrokerConn, topic: &str) -> Result<View, ClientEr
     })
 }
 
+/// [`ask`] as one attempt of `wait`. A connection to an address that is gone would otherwise use up the whole wait.
+async fn ask_briefly(wait: &Wait, bootstrap: &str, topic: &str) -> Result<View, String> {
+    let asked = tokio::time::timeout(REQUEST_TIMEOUT + wait.elapsed() / 4, ask(bootstrap, topic)).await;
+    asked.map_err(|late| late.to_string())?.map_err(|error| error.to_string())
+}
+
 /// The metadata of a topic from the first broker that answers.
 pub async fn view(bootstraps: &[String], topic: &str) -> View {
     let wait = Wait::until("a broker answers");
     loop {
         for bootstrap in bootstraps {
-            if let Ok(Ok(view)) =
-                tokio::time::timeout(REQUEST_TIMEOUT + wait.elapsed() / 4, ask(bootstrap, topic)).await
-            {
+            if let Ok(view) = ask_briefly(&wait, bootstrap, topic).await {
                 return view;
             }
         }
@@ -126,7 +130,7 @@ pub async fn until_all(bootstraps: &[String], topic: &str, what: &str, holds: im
     let wait = Wait::until(what);
     'all: loop {
         for bootstrap in bootstraps {
-            let view = ask(bootstrap, topic).await;
+            let view = ask_briefly(&wait, bootstrap, topic).await;
             if !view.as_ref().is_ok_and(&holds) {
                 wait.again(format!("{bootstrap}: {view:?}")).await;
                 continue 'all;
