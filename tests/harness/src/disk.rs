@@ -69,6 +69,11 @@ impl Disk {
         Fault { undo: change("-i") }
     }
 
+    /// Writes everything to the device, so that [`Disk::fail`] does not take it back.
+    pub fn sync(&self) {
+        run(command("sync").arg("--file-system").arg(&self.mounted_at)).expect("a mounted disk");
+    }
+
     /// Makes the device work again, with the data that had reached it. The broker must not run.
     pub fn replace(&self) {
         run(command("umount").arg(&self.mounted_at)).expect("no process uses the disk");

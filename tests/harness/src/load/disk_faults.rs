@@ -30,6 +30,8 @@ pub async fn fail_folder(cluster: &Cluster, load: &Load, id: i32, count: &mut In
     cluster.until(TOPIC, &format!("{folder} goes on without {id}"), without).await;
     load.progress(&load.window(&format!("while {folder} of {id} cannot be written"))).await;
     drop(immutable);
+    // Until the journal is committed, a failure of the disk would make the folder immutable again.
+    cluster.disks[&id].sync();
     cluster.until_in_sync(TOPIC).await;
     count.failed_folders += 1;
 }
