@@ -1,23 +1,21 @@
 """Produces or consumes records of 1,000 bytes with librdkafka; prints the seconds that it took.
 
-    librdkafka.py produce|consume BOOTSTRAP RECORDS
+    librdkafka.py produce|consume BOOTSTRAP TOPIC RECORDS
 """
 import sys
 import time
 
 from confluent_kafka import Consumer, Producer
 
-TOPIC = "librdkafka"
 
-
-def produce(bootstrap, records):
+def produce(bootstrap: str, topic: str, records: int) -> float:
     producer = Producer({"bootstrap.servers": bootstrap})
     value = b"x" * 1000
     begun = time.monotonic()
     for _ in range(records):
         while True:
             try:
-                producer.produce(TOPIC, value)
+                producer.produce(topic, value)
                 break
             except BufferError:
                 producer.poll(0.01)
@@ -25,7 +23,7 @@ def produce(bootstrap, records):
     return time.monotonic() - begun
 
 
-def consume(bootstrap, records):
+def consume(bootstrap: str, topic: str, records: int) -> float:
     consumer = Consumer(
         {
             "bootstrap.servers": bootstrap,
@@ -35,8 +33,8 @@ def consume(bootstrap, records):
             "fetch.queue.backoff.ms": 1,
         }
     )
-    consumer.subscribe([TOPIC])
-    begun = read = 0
+    consumer.subscribe([topic])
+    begun, read = 0.0, 0
     while read < records:
         messages = consumer.consume(10_000, timeout=60)
         assert messages, "records arrive"
@@ -49,5 +47,5 @@ def consume(bootstrap, records):
 
 
 if __name__ == "__main__":
-    action, bootstrap, records = sys.argv[1:]
-    print({"produce": produce, "consume": consume}[action](bootstrap, int(records)))
+    action, bootstrap, topic, records = sys.argv[1:]
+    print({"produce": produce, "consume": consume}[action](bootstrap, topic, int(records)))

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use harness::peers;
 use serde_json::Value;
 
 use crate::share::Queue;
@@ -275,7 +276,7 @@ impl Load {
 impl Client {
     fn run(&self, address: &str, seconds: u32) -> Done {
         // Real clients get a number of records: about as many as they send in that time.
-        let records = (300_000 * seconds).to_string();
+        let records = 300_000 * seconds as usize;
         match self {
             Self::Perf(arguments) => {
                 let duration = format!("{seconds}s");
@@ -309,18 +310,14 @@ impl Client {
             }
             Self::Share(fill, queue) => {
                 let records = queue.topic_records();
-                let arguments = format!(
+                ketcd(&format!(
                     "perf produce --topic {} -p 1 --record-size 100 --warmup 0s --records {records} {fill} -b {address}",
                     queue.topic
-                );
-                output(Command::new(env!("CARGO_BIN_EXE_ketcd")).args(arguments.split(' ')));
-                Done::of_records("0", "0")
+                ));
+                Done::of_records(0, 0.0)
             }
             Self::Librdkafka(action) => {
-                let script = format!("{ROOT}/benches/peers/librdkafka.py");
-                let python = peers().join("python/bin/python");
-                let seconds = output(Command::new(python).args([&script, *action, address, &records]));
-                Done::of_records(&records, seconds.trim())
+                Done::of_records(records, librdkafka(action, address, "librdkafka", records))
             }
             Self::JavaProducer => {
                 let arguments = format!(
@@ -332,7 +329,7 @@ impl Client {
                 let last = output.lines().rfind(|line| line.contains("records sent")).expect("a summary");
                 let rate = last.split_whitespace().nth(3).expect("a rate");
                 let rate: f64 = rate.parse().expect("records per second");
-                Done::of_records(&records, &(records.parse::<f64>().expect("a number") / rate).to_string())
+                Done::of_records(records, records as f64 / rate)
             }
             Self::JavaConsumer => {
                 let arguments = format!(
@@ -352,26 +349,26 @@ impl Client {
 }
 
 impl Done {
-    fn of_records(records: &str, seconds: &str) -> Self {
-        let records: f64 = records.parse().expect("a number");
-        Self {
-            gigabytes: records * f64::from(RECORD_BYTES) / 1e9,
-            seconds: seconds.parse().expect("seconds"),
-            report: Value::Null,
-        }
+    fn of_records(records: usize, seconds: f64) -> Self {
+        Self { gigabytes: records as f64 * f64::from(RECORD_BYTES) / 1e9, seconds, report: Value::Null }
     }
 }
 
-/// Where `make peers` installs the clients.
-fn peers() -> std::path::PathBuf {
-    let cache = || {
-        std::env::var("XDG_CACHE_HOME")
-            .or_else(|_| std::env::var("HOME").map(|home| format!("{home}/.cache")))
-    };
-    std::env::var("KETCD_PEERS")
-        .or_else(|_| cache().map(|cache| format!("{cache}/ketcd-peers")))
-        .expect("a home")
-        .into()
+/// Runs a command of ketcd to its end, and returns its output.
+pub fn ketcd(arguments: &str) -> String {
+    output(Command::new(env!("CARGO_BIN_EXE_ketcd")).args(arguments.split_whitespace()))
+}
+
+/// Runs `librdkafka.py`, and returns the seconds that it has measured.
+pub fn librdkafka(action: &str, address: &str, topic: &str, records: usize) -> f64 {
+    let mut python = Command::new(peers().join("python/bin/python"));
+    python.arg(format!("{ROOT}/benches/peers/librdkafka.py")).args([
+        action,
+        address,
+        topic,
+        &records.to_string(),
+    ]);
+    output(&mut python).trim().parse().expect("seconds")
 }
 
 /// A class of Kafka's tools with its arguments.

@@ -2,7 +2,7 @@
 //! Prints a table in markdown and writes it, with every run, to `target/bench-peers`.
 //!
 //! `KETCD_BENCH_ROUNDS` is the number of rounds (5), `KETCD_BENCH_SECONDS` the measured time of each load (3). Names of loads
-//! as arguments select some: `cargo bench --bench peers -- large durable`.
+//! as arguments select some: `cargo bench --bench peers -- large durable`. `KETCD_BENCH_KAFKA=0` leaves Kafka out.
 //!
 //! CPU time is that of the whole machine without the client's. So it includes kernel threads, which write the records to the disk. The
 //! machine must be idle otherwise; its CPU use without load is the first row.
@@ -14,6 +14,7 @@
     clippy::disallowed_methods
 )]
 
+mod behind;
 mod cpu;
 mod loads;
 mod machine;
@@ -93,40 +94,48 @@ fn main() {
     let asked: Vec<String> =
         std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
     let seconds = number("KETCD_BENCH_SECONDS", 3);
+    let is_chosen = |name: &str| asked.is_empty() || asked.iter().any(|asked| asked == name);
     let chosen = |mut loads: Vec<Load>| {
-        loads.retain(|load| asked.is_empty() || asked.iter().any(|name| name == load.name));
+        loads.retain(|load| is_chosen(load.name));
         loads
     };
     let folder = PathBuf::from(ROOT).join("target/bench-peers");
     std::fs::create_dir_all(&folder).expect("a folder for the results");
     machine::fill_page_cache(&folder);
-    let (tls_settings, client_file) = tls_files(&folder);
+    let tls = Tls::write(&folder);
+    let directory = || tempfile::tempdir_in(&folder).expect("a directory");
     let mut table = Table::default();
     for round in 0..number("KETCD_BENCH_ROUNDS", 5) {
-        let data = tempfile::tempdir_in(&folder).expect("a directory");
-        machine::measure(data.path(), &mut table);
+        machine::measure(directory().path(), &mut table);
         // Each broker is first in half of the rounds: the second one finds memory in another state.
-        let mut order = [Subject::Ketcd, Subject::Kafka];
+        let mut order = vec![Subject::Ketcd, Subject::Kafka];
         order.rotate_left((round % 2) as usize);
-        for subject in order {
+        order.retain(|subject| *subject == Subject::Ketcd || number("KETCD_BENCH_KAFKA", 1) != 0);
+        for &subject in &order {
             measure(subject, &chosen(Load::all(seconds, subject.sync_setting())), &folder, &mut table);
         }
-        for subject in order {
+        for &subject in &order {
             measure_tls(
                 subject,
-                &chosen(Load::over_tls(seconds, &client_file)),
+                &chosen(Load::over_tls(seconds, &tls.client_file)),
                 &folder,
-                &tls_settings,
+                &tls.settings,
                 &mut table,
             );
         }
-        for subject in order {
+        for &subject in &order {
             measure_cluster(
                 subject,
                 &chosen(Load::replicated(seconds, subject.sync_setting())),
                 &folder,
                 &mut table,
             );
+        }
+        for load in behind::ALL.into_iter().filter(|load| is_chosen(load.name)) {
+            load.measure_loop(directory().path(), &mut table);
+            for &subject in &order {
+                load.measure(subject, directory().path(), &tls, &mut table);
+            }
         }
         // After every round, so that an interrupted run has results too.
         std::fs::write(folder.join("table.md"), table.markdown()).expect("the table is written");
@@ -149,21 +158,33 @@ fn measure(subject: Subject, loads: &[Load], folder: &Path, table: &mut Table) {
     broker.stop();
 }
 
-/// Writes certificates to `folder`. Returns the settings that switch a broker's listener to TLS, and the file with those of a client.
-fn tls_files(folder: &Path) -> (Vec<String>, PathBuf) {
-    let identity = Authority::new(folder, "ca").identity("broker");
-    let trusted = format!("ssl.truststore.location={}", folder.join("ca.pem").display());
-    let client_file = folder.join("client.properties");
-    std::fs::write(&client_file, format!("security.protocol=SSL\nssl.truststore.type=PEM\n{trusted}\n"))
-        .expect("a file");
-    let fixed = [
-        "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT",
-        "inter.broker.listener.name=PLAINTEXT",
-        "ssl.keystore.type=PEM",
-        "ssl.truststore.type=PEM",
-    ];
-    let files = [format!("ssl.keystore.location={}", identity.display()), trusted];
-    (fixed.map(str::to_owned).into_iter().chain(files).collect(), client_file)
+/// What brokers and clients need for TLS.
+struct Tls {
+    /// The settings that switch a broker's listener to TLS.
+    settings: Vec<String>,
+    /// The settings of a client.
+    client_file: PathBuf,
+    /// The certificate that clients trust.
+    authority: PathBuf,
+}
+
+impl Tls {
+    /// Writes the files to `folder`.
+    fn write(folder: &Path) -> Self {
+        let identity = Authority::new(folder, "ca").identity("broker");
+        let (authority, client_file) = (folder.join("ca.pem"), folder.join("client.properties"));
+        let trusted = format!("ssl.truststore.location={}", authority.display());
+        std::fs::write(&client_file, format!("security.protocol=SSL\nssl.truststore.type=PEM\n{trusted}\n"))
+            .expect("a file");
+        let fixed = [
+            "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT",
+            "inter.broker.listener.name=PLAINTEXT",
+            "ssl.keystore.type=PEM",
+            "ssl.truststore.type=PEM",
+        ];
+        let files = [format!("ssl.keystore.location={}", identity.display()), trusted];
+        Self { settings: fixed.map(str::to_owned).into_iter().chain(files).collect(), client_file, authority }
+    }
 }
 
 fn measure_tls(subject: Subject, loads: &[Load], folder: &Path, settings: &[String], table: &mut Table) {
@@ -195,6 +216,10 @@ fn measure_cluster(subject: Subject, loads: &[Load], folder: &Path, table: &mut 
     let data = tempfile::tempdir_in(folder).expect("a directory");
     let brokers = subject.start_cluster(data.path());
     run(subject, loads, &brokers[0], data.path(), table);
+    stop_cluster(brokers);
+}
+
+fn stop_cluster(brokers: Vec<Broker>) {
     // The first node of Kafka is the controller: the others need it to stop.
     for mut broker in brokers.into_iter().rev() {
         broker.stop();

@@ -5,6 +5,9 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
+/// The subject that is no broker, but a bare `sendfile` loop.
+pub const LOOP: &str = "loop";
+
 /// One measured value.
 #[derive(Debug)]
 pub struct Figure {
@@ -47,7 +50,7 @@ impl Table {
         serde_json::to_string_pretty(self).expect("numbers and text")
     }
 
-    /// Medians, with the smallest and the largest value. The last column has ketcd's value divided by Kafka's of the same round.
+    /// Medians, with the smallest and the largest value. A ratio is ketcd's value divided by the other one of the same round.
     pub fn markdown(&self) -> String {
         let mut text = "| this machine | |\n|---|---|\n".to_owned();
         for row in &self.rows {
@@ -55,20 +58,23 @@ impl Table {
                 let _ = writeln!(text, "| {} | {} {} |", row.name, cell(runs), row.unit);
             }
         }
-        text += "\n| load | ketcd | Kafka | unit | ratio |\n|---|---|---|---|---|\n";
+        text += "\n| load | unit | ketcd | Kafka | ratio | `sendfile` loop | ratio |\n|---|---|---|---|---|---|---|\n";
         for row in &self.rows {
-            if let (Some(ketcd), Some(kafka)) = (row.runs.get("ketcd"), row.runs.get("Kafka")) {
-                let ratios: Vec<f64> = ketcd.iter().zip(kafka).map(|(ketcd, kafka)| ketcd / kafka).collect();
-                let _ = writeln!(
-                    text,
-                    "| {} | {} | {} | {} | {} |",
-                    row.name,
-                    cell(ketcd),
-                    cell(kafka),
-                    row.unit,
-                    cell(&ratios)
-                );
-            }
+            let Some(ketcd) = row.runs.get("ketcd") else { continue };
+            let beside = |subject| {
+                let Some(other) = row.runs.get(subject) else { return "|".to_owned() };
+                let ratios: Vec<f64> = ketcd.iter().zip(other).map(|(ketcd, other)| ketcd / other).collect();
+                format!("{} | {}", cell(other), cell(&ratios))
+            };
+            let _ = writeln!(
+                text,
+                "| {} | {} | {} | {} | {} |",
+                row.name,
+                row.unit,
+                cell(ketcd),
+                beside("Kafka"),
+                beside(LOOP)
+            );
         }
         text
     }
