@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::changes::combined::TopicChanges;
 use super::changes::key_locks::KeyLocks;
 use super::etcd::client::Connector;
 use super::keys::Keys;
@@ -20,6 +21,7 @@ pub(super) struct EtcdContext {
     pub session: Arc<Session>,
     pub counters: Arc<Mutex<MetadataCounters>>,
     pub key_locks: Arc<KeyLocks>,
+    pub topic_changes: Arc<TopicChanges>,
     pub clock: Clock,
 }
 

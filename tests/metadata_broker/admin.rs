@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
 use harness::store::Server;
 use harness::{TIMEOUT, eventually, in_time};
 use ketcd::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry};
@@ -19,6 +20,7 @@ crate::on_every_server!(
     topic_with_unregistered_brokers_or_invalid_assignment_is_refused,
     topic_too_large_for_one_txn_is_refused,
     twenty_writers_create_topics_at_once,
+    concurrent_deletions_share_transactions_and_each_has_its_own_result,
     twenty_concurrent_creations_of_one_name_create_one_topic,
     concurrent_changes_of_one_configuration_through_two_brokers_are_all_kept,
     restarted_broker_sends_ballots_for_all_its_partitions,
@@ -73,6 +75,29 @@ async fn topic_is_created_extended_deleted_and_recreated(server: &mut Server) {
     assert!(matches!(living, Err(MetadataError::Invalid { .. })), "{living:?}");
     let second = Broker::start(&server.endpoint(), 2).await;
     assert_eq!(second.metadata.finish_topic_deletion(topic.id).await, Err(MetadataError::NotController));
+}
+
+async fn concurrent_deletions_share_transactions_and_each_has_its_own_result(server: &mut Server) {
+    let brokers = [Broker::start(&server.endpoint(), 1).await, Broker::start(&server.endpoint(), 2).await];
+    let metadata = &brokers[0].metadata;
+    let topics: Vec<_> = (0..200).map(|number| new_topic(&format!("t{number}"), 1)).collect();
+    let created = join_all(topics.iter().map(|topic| metadata.create_topic(topic.clone()))).await;
+    assert!(created.iter().all(Result::is_ok), "{created:?}");
+    brokers[1].until("all topics", |metadata| metadata.image().topic_names.len() == topics.len()).await;
+    let (kept, deleted) = topics.split_first().unwrap();
+    // One topic is asked for twice, one does not exist, and another broker deletes some at the same time.
+    let own = deleted.iter().map(|topic| topic.id).chain([deleted[198].id, new_topic("none", 1).id]);
+    let others = deleted.iter().step_by(50).map(|topic| brokers[1].metadata.delete_topic(topic.id));
+    let results = join_all(own.map(|id| metadata.delete_topic(id)).chain(others)).await;
+    let revisions: Vec<_> = results.iter().flatten().collect();
+    assert_eq!(revisions.len(), deleted.len(), "each topic is deleted once: {results:?}");
+    assert!(
+        results.iter().all(|result| matches!(result, Ok(_) | Err(MetadataError::NotFound { .. }))),
+        "{results:?}"
+    );
+    assert!(BTreeSet::from_iter(revisions).len() < deleted.len(), "{results:?}");
+    metadata.catch_up().await.unwrap();
+    assert_eq!(metadata.image().topic_names.values().collect::<Vec<_>>(), [&kept.id]);
 }
 
 async fn topic_with_unregistered_brokers_or_invalid_assignment_is_refused(server: &mut Server) {

@@ -34,8 +34,11 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Why a log is kept after a restore.
 const WENT_BACK: &str = "etcd went back to a state in which this broker does not have this partition";
 
-/// The most concurrent reports to etcd.
-const REPORTS_MAX: usize = 32;
+/// The most concurrent reports to etcd: those of four transactions.
+const REPORTS_MAX: usize = 120;
+/// Many reports wait this long: the request that deletes their topics may still need etcd and this broker.
+const MANY_REPORTS_AFTER: Duration = Duration::from_millis(300);
+const MANY_REPORTS: usize = 10;
 
 /// Work that follows from an image and waits for a disk or for etcd.
 pub type Work = BoxFuture<'static, WorkDone>;
@@ -398,6 +401,9 @@ fn confirm(cx: Arc<BrokerContext>, topic: Arc<TopicImage>, records: Vec<(i32, Pa
 /// Reports the progress of topic deletions to etcd.
 fn report(cx: Arc<BrokerContext>, endings: Vec<DeletionStep>) -> Work {
     Box::pin(async move {
+        if endings.len() >= MANY_REPORTS {
+            tokio::time::sleep(MANY_REPORTS_AFTER).await;
+        }
         let metadata = &cx.metadata;
         let write = |ending| async move {
             let (topic, reported) = match ending {

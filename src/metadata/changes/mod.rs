@@ -8,6 +8,7 @@
 
 pub(super) mod audit;
 pub(super) mod brokers;
+pub(super) mod combined;
 pub(super) mod configs;
 pub(super) mod key_locks;
 pub(super) mod partitions;
@@ -102,13 +103,10 @@ impl EtcdContext {
         let (mut attempt, mut read_before) = (0, None);
         while attempt < ATTEMPTS {
             let stored = self.read(&self.keys.bytes(key)).await?.0;
-            let record = stored.as_ref().map(Stored::decode).transpose()?;
             let read = stored.as_ref().map_or(0, |stored| stored.mod_revision);
             let is_retry = read_before.is_some();
             attempt = if read_before.replace(read) == Some(read) { attempt + 1 } else { 1 };
-            let (keys, image) = (self.keys.clone(), self.cell.image());
-            let present = CurrentState { keys, image, stored, record, is_retry };
-            let (txn, is_reservation) = match decide(&present)? {
+            let (txn, is_reservation) = match decide(&self.current(stored, is_retry)?)? {
                 Decision::Unchanged => return Ok(self.visible(read).await?),
                 Decision::Write(txn) => (txn, false),
                 Decision::Reserve(txn) => (txn, true),
@@ -130,14 +128,29 @@ impl EtcdContext {
                     }
                 }
                 Outcome::Unknown { .. } if is_reservation => {}
-                Outcome::Unknown { why } => {
-                    let shown = self.read_back(first).await;
-                    let revision = shown.ok_or(MetadataError::UnknownOutcome { what, why })?;
-                    return Ok(self.visible(revision).await?);
-                }
+                Outcome::Unknown { why } => return Ok(self.after_lost_response(first, what, why).await?),
             }
         }
         Err(error.into())
+    }
+
+    fn current<T>(&self, stored: Option<Stored>, is_retry: bool) -> Result<CurrentState<T>, MetadataError>
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        let record = stored.as_ref().map(Stored::decode).transpose()?;
+        Ok(CurrentState { keys: self.keys.clone(), image: self.cell.image(), stored, record, is_retry })
+    }
+
+    /// The result of the change `what`, whose first operation is `first`, and whose response was lost because of `why`.
+    async fn after_lost_response(
+        &self,
+        first: Option<Operation>,
+        what: String,
+        why: String,
+    ) -> Result<i64, MetadataError> {
+        let revision = self.read_back(first).await.ok_or(MetadataError::UnknownOutcome { what, why })?;
+        self.visible(revision).await
     }
 
     pub async fn catch_up(&self) -> Result<(), MetadataError> {

@@ -74,7 +74,7 @@ impl Metadata {
     /// Begins a topic's deletion: its name is free immediately, its value stays with `deleting` until
     /// [`Metadata::finish_topic_deletion`].
     pub async fn delete_topic(&self, topic: TopicId) -> Result<i64, MetadataError> {
-        self.change(Key::TopicById(topic), move |now| delete(topic, None, now)).await
+        self.change_deletion(topic, move |now| delete(topic, None, now)).await
     }
 
     /// As [`Metadata::delete_topic`], but brokers keep the logs for `undo_ms`, or until [`Metadata::end_undo`].
@@ -87,7 +87,7 @@ impl Metadata {
         self.catch_up().await?;
         let now_ms = self.0.context.clock.now_ms();
         let kept = now_ms..now_ms.saturating_add(undo_ms);
-        self.change(Key::TopicById(topic), move |now| delete(topic, Some(kept.clone()), now)).await
+        self.change_deletion(topic, move |now| delete(topic, Some(kept.clone()), now)).await
     }
 
     /// Records that this broker has kept its logs of a deleted topic. Idempotent.
@@ -106,14 +106,24 @@ impl Metadata {
         self.edit_deletion(topic, |value| value.undo = None).await
     }
 
+    /// A step of a deletion. It shares its transaction with those of other topics.
+    async fn change_deletion(
+        &self,
+        topic: TopicId,
+        decide: impl Fn(&CurrentState<TopicValue>) -> Result<Decision, MetadataError> + Send + Sync + 'static,
+    ) -> Result<i64, MetadataError> {
+        let context = self.0.context.clone();
+        self.run(async move { context.change_topic(topic, Arc::new(decide)).await }).await?
+    }
+
     /// Edits the value of a topic, if there is one.
     async fn edit_deletion(
         &self,
         topic: TopicId,
-        edit: impl Fn(&mut TopicValue) + Send + 'static,
+        edit: impl Fn(&mut TopicValue) + Send + Sync + 'static,
     ) -> Result<i64, MetadataError> {
         let key = Key::TopicById(topic);
-        self.change(key.clone(), move |now: &CurrentState<TopicValue>| {
+        self.change_deletion(topic, move |now| {
             let mut edited = now.record.clone();
             edited.iter_mut().for_each(|record| edit(&mut record.value));
             let Some(record) = edited.as_ref().filter(|_| edited != now.record) else {
@@ -162,7 +172,7 @@ impl Metadata {
     /// Ends a topic's deletion once all brokers removed its logs. Only the controller can do this. Idempotent.
     pub async fn finish_topic_deletion(&self, topic: TopicId) -> Result<i64, MetadataError> {
         let session = Arc::clone(&self.0.context.session);
-        self.change(Key::TopicById(topic), move |now| {
+        self.change_deletion(topic, move |now| {
             let candidacy = session.candidacy().filter(|_| session.controller(&now.image).is_some());
             let (lease, epoch) = candidacy.ok_or(MetadataError::NotController)?;
             finish_deletion(topic, Guard::CreatedAt(now.bytes(&Key::Candidate(lease)), epoch.get()), now)

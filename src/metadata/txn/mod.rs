@@ -215,6 +215,20 @@ impl GuardedTxn {
         self
     }
 
+    /// Whether one Txn can hold this change and `other`.
+    pub fn has_room_for(&self, other: &Self) -> bool {
+        self.operations.len() + other.operations.len() <= OPERATIONS_MAX
+            && self.guards.len() + other.guards.len() <= COMPARES_MAX
+            && self.size_bytes() + other.size_bytes() <= BYTES_MAX
+    }
+
+    /// Adds the guards and operations of another change.
+    pub fn append(&mut self, other: Self) {
+        self.guards.extend(other.guards);
+        self.guards.dedup();
+        self.operations.extend(other.operations);
+    }
+
     /// Checks the limits of one Txn.
     pub fn check(&self) -> Result<(), MetadataError> {
         let bounds = [
@@ -280,17 +294,8 @@ impl GuardedTxn {
 pub(super) fn batches(changes: impl IntoIterator<Item = GuardedTxn>) -> Vec<GuardedTxn> {
     let mut batches: Vec<GuardedTxn> = Vec::new();
     for change in changes {
-        let fits = |batch: &&mut GuardedTxn| {
-            batch.operations.len() + change.operations.len() <= OPERATIONS_MAX
-                && batch.guards.len() + change.guards.len() <= COMPARES_MAX
-                && batch.size_bytes() + change.size_bytes() <= BYTES_MAX
-        };
-        match batches.last_mut().filter(fits) {
-            Some(batch) => {
-                batch.guards.extend(change.guards);
-                batch.guards.dedup();
-                batch.operations.extend(change.operations);
-            }
+        match batches.last_mut().filter(|batch| batch.has_room_for(&change)) {
+            Some(batch) => batch.append(change),
             None => batches.push(change),
         }
     }

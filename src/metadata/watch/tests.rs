@@ -63,6 +63,7 @@ impl Fixture {
             session: Arc::new(Session::new(options.clock.clone(), options.registration.clone(), false)),
             counters: Arc::default(),
             key_locks: Arc::default(),
+            topic_changes: Arc::default(),
             clock: options.clock.clone(),
         };
         let registrar = Registrar::new(Arc::clone(&context.session), options.clone()).unwrap();
