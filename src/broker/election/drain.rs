@@ -26,6 +26,8 @@ const LIMITS_MAX: usize = 12;
 const RETRY: Duration = Duration::from_secs(1);
 /// Pause between two hand-over attempts during shutdown, when other brokers change the same partitions.
 const RETRY_AT_THE_END: Duration = Duration::from_millis(20);
+/// With more idle partitions, a broker stops without waiting to leave their ISRs.
+const IDLE_AWAITED_MAX: usize = 2_048;
 /// How long this broker still responds to clients after it has handed over all leaderships. A client that is between two requests then gets
 /// the new leader; a closed connection would leave a producer in doubt about its last request.
 const REDIRECTED_WITHIN: Duration = Duration::from_millis(300);
@@ -81,7 +83,7 @@ pub(super) fn is_to_be_announced(cx: &BrokerContext) -> bool {
     !announced && cx.config.is_draining(&cx.dynamic(&image))
 }
 
-/// Before the process ends: hands leaderships over, removes this broker from every ISR, and waits until its own image shows it. Clients
+/// Before the process ends: hands leaderships over, removes this broker from the ISRs, and waits until its own image shows it. Clients
 /// still get responses, with the new leaders. Ends when nothing was handed over for `limit`, or immediately if no broker can take over.
 pub async fn leave(elections: &Elections, limit: Duration) {
     elections.leaving.store(true, Ordering::Release);
@@ -99,10 +101,7 @@ pub async fn leave(elections: &Elections, limit: Duration) {
     match while_it_progresses(limit, &progress, leave_in_order(elections, &progress)).await {
         Some(Ok(handed_over)) => {
             let took_ms = elections.cx.clock.elapsed().saturating_sub(begun).as_millis();
-            info!(
-                handed_over,
-                took_ms, "controlled shutdown: handed over all leaderships and left every ISR"
-            );
+            info!(handed_over, took_ms, "controlled shutdown: handed over all leaderships and left the ISRs");
             if handed_over > 0 {
                 tokio::time::sleep(REDIRECTED_WITHIN).await;
             }
@@ -156,29 +155,39 @@ async fn leave_in_order(elections: &Elections, progress: &AtomicUsize) -> Result
             tokio::time::sleep(RETRY_AT_THE_END).await;
         }
     }
-    let mut images = elections.cx.metadata.images();
-    let id = elections.cx.id();
-    let mut joined = replicated_with(move |state| state.isr.iter().any(|entry| entry.id == id));
-    let gone = images.wait_for(|image| {
-        let mut partitions = joined.of(image).flat_map(|topic| &topic.partitions);
-        !partitions.any(|state| relies_on(image, state, elections.cx.replica_entry()))
-    });
-    gone.await.map_err(|_| MetadataError::Closed)?;
+    until_left(&elections.cx).await?;
     let revision = elections.cx.image().revision;
     // Wait until the roles have ended here too, so that every delayed request gets the new leader.
     elections.cx.wait_until_applied(revision, RETRY).await?;
     Ok(handed_over)
 }
 
-/// The topics with a replicated partition in such a state.
-fn replicated_with(is_such: impl Fn(&PartitionImage) -> bool + Send + Sync + 'static) -> SelectedTopics {
-    SelectedTopics::new(move |_, topic| {
-        !topic.deleting && topic.partitions.iter().any(|state| state.replicas.len() > 1 && is_such(state))
-    })
+/// Waits until the leaders have removed this broker from their ISRs. If it has many idle partitions, it does not wait for those: their leaders
+/// remove it later, or before they acknowledge the next record.
+async fn until_left(cx: &BrokerContext) -> Result<(), MetadataError> {
+    let (mut awaited, idle): (Vec<_>, Vec<_>) =
+        cx.partitions.all().into_iter().partition(|one| one.log().is_open());
+    if idle.len() <= IDLE_AWAITED_MAX {
+        awaited.extend(idle);
+    }
+    let (mut images, me) = (cx.metadata.images(), cx.replica_entry());
+    let left = images.wait_for(|image| {
+        awaited.retain(|one| {
+            let state =
+                image.topic_by_id(one.topic_id()).and_then(|topic| topic.partition(one.name().partition));
+            state.is_some_and(|state| relies_on(image, state, me))
+        });
+        awaited.is_empty()
+    });
+    left.await.map(drop).map_err(|_| MetadataError::Closed)
 }
 
+/// The topics with a replicated partition that a broker leads.
 fn led_by(id: BrokerId) -> SelectedTopics {
-    replicated_with(move |state| state.leader.is_some_and(|leader| leader.id == id))
+    let is_led = move |state: &Arc<PartitionImage>| {
+        state.replicas.len() > 1 && state.leader.is_some_and(|leader| leader.id == id)
+    };
+    SelectedTopics::new(move |_, topic| !topic.deleting && topic.partitions.iter().any(is_led))
 }
 
 /// Returns the changes that hand over the partitions that this broker leads and another broker can lead. If it `stops`, it also leaves their ISRs.

@@ -25,6 +25,8 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Most idle partitions in one batch.
 const IDLE_BATCH: usize = 1_024;
+/// Pause after a full batch while a broker stops.
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs until `stop`.
 pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
@@ -66,14 +68,20 @@ impl Checks {
         drop(self.check(busy));
     }
 
-    /// One batch at a time, and none during elections: after the loss of a broker, partitions without a leader need etcd first.
+    /// One batch at a time, and none during elections: after the loss of a broker, partitions without a leader need etcd first. So do those
+    /// that a stopping broker hands over.
     async fn of_idle(&self) {
         loop {
             let partitions = self.replicas.isr_checks.idle.next(IDLE_BATCH).await;
             drop(self.replicas.elections.campaign.lock().await);
-            match self.check(partitions) {
-                Some(batch) => drop(batch.await),
-                None => tokio::task::yield_now().await,
+            let is_full = partitions.len() == IDLE_BATCH;
+            let Some(batch) = self.check(partitions) else {
+                tokio::task::yield_now().await;
+                continue;
+            };
+            drop(batch.await);
+            if is_full && self.replicas.cx.image().brokers.values().any(|live| live.stopping) {
+                tokio::time::sleep(IDLE_PAUSE).await;
             }
         }
     }

@@ -1,5 +1,6 @@
 //! A broker stops gracefully or drains: its leaderships move to other brokers first.
 
+use harness::client::produce_values;
 use harness::eventually;
 
 use super::brokers::{Brokers, Record, all_led_without};
@@ -32,7 +33,7 @@ async fn graceful_stop_hands_over_leaderships_and_leaves_all_isrs() {
     assert_eq!(brokers.live().await, [2, 3], "the lease was revoked");
     let output = brokers.node(1).output();
     assert!(
-        output.contains("controlled shutdown: handed over all leaderships and left every ISR"),
+        output.contains("controlled shutdown: handed over all leaderships and left the ISRs"),
         "{output}"
     );
     let elections = brokers.total(&[2, 3], "ketcd_replication_elections_total{won=\"in_sync\"}");
@@ -47,6 +48,22 @@ async fn graceful_stop_hands_over_leaderships_and_leaves_all_isrs() {
         .records_until("broker 1 is in sync again", |records| records.values().all(|r| r.isr.contains(&1)))
         .await;
     brokers.assert_no_errors_logged();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broker_with_many_idle_partitions_is_removed_from_their_isrs_after_its_stop() {
+    let Some(mut brokers) = Brokers::start(&[]).await else { return };
+    let replicas: &[i32] = &[2, 1];
+    brokers.create_topic(2, "t", &[replicas; 2_100], &[]).await;
+
+    assert!(brokers.at(1).stop().success());
+
+    assert_eq!(brokers.node(1).lines_with(0, "stopping although"), 0, "{}", brokers.node(1).output());
+    assert_eq!(produce_values(&mut brokers.node(2).peer().await, "t", 2_099, &["after the stop"]).await, 0);
+    let has_left = |record: &Record| record.isr == [2];
+    brokers
+        .records_until("no ISR has it", |records| records.len() == 2_100 && records.values().all(has_left))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
