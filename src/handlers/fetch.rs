@@ -34,6 +34,7 @@ use crate::replication::Role;
 use crate::replication::fetch_waiter::{PartitionKey, TopicKey};
 use crate::replication::replica_selector::ClientMetadata;
 use crate::security::authorizer::Operation;
+use crate::sys::FilesOfSlices;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::quota::Quota;
 use crate::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};
@@ -98,12 +99,13 @@ impl RawApi for FetchRequest {
             let near = image.as_ref().map(|image| (place, image.as_ref()));
             let params = FetchParams { near, permissions: permissions.as_ref(), ..params };
             let fetched = fetch::fetch(&context.broker.fetches, &session, params);
-            let (fetched, pause) = match params.follower {
+            let (mut fetched, pause) = match params.follower {
                 None => context.with_thread_time(fetched).await,
                 Some(_) => (fetched.await, Duration::ZERO),
             };
             permissions.iter().for_each(|permissions| context.log_denied("Fetch", permissions));
-            Ok(encode(&context, &respond(&context, &session, fetched, params, pause)))
+            let files = take_files(&mut fetched);
+            Ok(Response { files, ..encode(&context, &respond(&context, &session, fetched, params, pause)) })
         })))
     }
 }
@@ -162,6 +164,15 @@ fn params(context: &RequestContext, request: &FetchRequest, size_bytes: usize) -
         near: None,
         permissions: None,
     }
+}
+
+fn take_files(fetched: &mut [Fetched]) -> FilesOfSlices {
+    let mut files = FilesOfSlices::default();
+    fetched
+        .iter_mut()
+        .flat_map(|one| &mut one.outcome)
+        .for_each(|data| files.extend(std::mem::take(&mut data.files)));
+    files
 }
 
 /// Builds the response. In an incremental session it contains only partitions with something new. The client pauses for at least `pause`.

@@ -92,7 +92,7 @@ fn frame(context: &RequestContext, encoded: Encoded, pause: Duration) -> Result<
         body.advance(size_of::<i32>());
     }
     writer.pieces(&[body]);
-    Ok(Response { chunks: writer.finish_frame(), pause, then_close: None })
+    Ok(Response { chunks: writer.finish_frame(), pause, ..Response::default() })
 }
 
 /// Creates a topic on request. An internal topic is created with the settings that its coordinator needs.

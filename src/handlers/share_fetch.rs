@@ -141,5 +141,9 @@ fn respond(
     };
     body.throttle_time_ms = quotas::millis(pause);
     count_errors(<ShareFetch as Request>::KEY, &body);
-    Response { chunks: body.encode_frame(context.version, context.correlation_id), pause, then_close: None }
+    Response {
+        chunks: body.encode_frame(context.version, context.correlation_id),
+        pause,
+        ..Response::default()
+    }
 }

@@ -22,6 +22,7 @@ mod identify;
 mod lifecycle;
 mod listener;
 pub mod options;
+mod outgoing;
 mod pipeline;
 mod runtimes;
 mod usage;

@@ -2,22 +2,20 @@
 //! ([`Concurrency`]), and responses are sent in the order of the requests.
 //!
 //! A response that is not ready immediately is a future, which the connection's task polls with its own waker: this costs
-//! one small allocation and no task. Consecutive ready responses are sent in one vectored write.
+//! one small allocation and no task. Consecutive ready responses are sent together ([`Outgoing`]).
 
 use std::any::Any;
 use std::collections::VecDeque;
-use std::io::{self, IoSlice};
+use std::io;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, Stream};
-use smallvec::SmallVec;
-use tokio::io::AsyncWrite;
 
+use super::outgoing::{Destination, Outgoing};
 use crate::handlers::{CloseReason, Concurrency, Response};
 use crate::protocol::messages::fetch_response::FETCH_KEY;
 use crate::telemetry::metrics::{self, Flow};
@@ -25,9 +23,6 @@ use crate::types::memory::HeldMemory;
 
 /// The most bytes of one write, and of all writes in one poll of a connection, so that other connections are not starved.
 pub(super) const WRITE_BYTES_MAX: usize = 1 << 20;
-
-/// Maximum number of pieces in one write.
-const WRITE_PIECES_MAX: usize = 64;
 
 /// A request from its start until its response is queued for the socket.
 #[derive(Debug)]
@@ -115,9 +110,8 @@ pub(super) struct Pipeline {
     closing: Option<CloseReason>,
     /// How long the connection is not read.
     pause: Duration,
-    /// The pieces of the responses that are ready to be sent.
-    outgoing: VecDeque<Bytes>,
-    outgoing_bytes: usize,
+    /// The responses that are ready to be sent.
+    outgoing: Outgoing,
     /// Size of the responses in `slots` that wait for an older one.
     waiting_bytes: usize,
     /// The part of `waiting_bytes` that uses memory.
@@ -134,7 +128,7 @@ impl Pipeline {
 
     /// Size of the unsent responses.
     pub(super) const fn response_bytes(&self) -> usize {
-        self.outgoing_bytes + self.waiting_bytes
+        self.outgoing.size_bytes() + self.waiting_bytes
     }
 
     /// Maximum memory of the unsent responses.
@@ -168,12 +162,12 @@ impl Pipeline {
 
     /// Whether data waits for the socket.
     pub(super) fn has_outgoing(&self) -> bool {
-        self.outgoing_bytes > 0
+        self.outgoing.size_bytes() > 0
     }
 
     /// Whether no request or response is left.
     pub(super) fn is_empty(&self) -> bool {
-        self.slots.is_empty() && self.outgoing.is_empty()
+        self.slots.is_empty() && !self.has_outgoing()
     }
 
     /// Adds the next request, with its response.
@@ -253,7 +247,7 @@ impl Pipeline {
 
     /// Queues the responses that are next in order, at most the bytes of one poll.
     fn queue_ready(&mut self, now: Duration) {
-        while self.outgoing_bytes < WRITE_BYTES_MAX {
+        while self.outgoing.size_bytes() < WRITE_BYTES_MAX {
             let Some(slot) = self.slots.front_mut() else { return };
             let Some(response) = slot.response.take() else { return };
             metrics::request_done(slot.api_key, now.saturating_sub(slot.received_at));
@@ -262,90 +256,52 @@ impl Pipeline {
             self.waiting_bytes -= bytes;
             self.waiting_memory_bytes -= memory_bytes;
             self.outgoing_memory_bytes += memory_bytes;
-            self.outgoing_bytes += bytes;
-            self.outgoing.extend(response.chunks.into_iter().filter(|chunk| !chunk.is_empty()));
+            self.outgoing.push(response);
             self.slots.pop_front();
             self.first_number += 1;
         }
     }
 
     /// Writes responses in order until none is left, the socket is full or `allowance` bytes are written.
-    pub(super) fn poll_write<S: AsyncWrite + Unpin>(
+    pub(super) fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
-        stream: &mut S,
+        stream: &mut impl Destination,
         now: Duration,
         allowance: &mut usize,
     ) -> io::Result<Written> {
         loop {
             self.queue_ready(now);
-            if self.outgoing.is_empty() {
+            if !self.has_outgoing() {
                 self.outgoing_memory_bytes = 0;
-                self.rest();
+                self.outgoing.rest();
                 return Ok(Written::All);
             }
             if *allowance == 0 {
                 return Ok(Written::Yielded);
             }
-            let pieces = pieces(&self.outgoing, *allowance);
-            let result = Pin::new(&mut *stream).poll_write_vectored(cx, &pieces);
-            drop(pieces);
-            match result {
-                Poll::Pending => return Ok(Written::Blocked),
-                Poll::Ready(Err(error)) => return Err(error),
-                Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
-                Poll::Ready(Ok(written)) => {
-                    *allowance = allowance.saturating_sub(written);
-                    self.left(written);
-                    metrics::count(Flow::SentBytes, written as u64);
-                }
-            }
+            let Poll::Ready(written) = self.outgoing.poll_write(cx, stream, now, *allowance)? else {
+                return Ok(Written::Blocked);
+            };
+            *allowance = allowance.saturating_sub(written);
+            metrics::count(Flow::SentBytes, written as u64);
         }
     }
-
-    /// Removes `written` bytes from the queue.
-    fn left(&mut self, mut written: usize) {
-        self.outgoing_bytes = self.outgoing_bytes.saturating_sub(written);
-        while written > 0 {
-            let Some(piece) = self.outgoing.front_mut() else { return };
-            if written < piece.len() {
-                piece.advance(written);
-                return;
-            }
-            written -= piece.len();
-            self.outgoing.pop_front();
-        }
-    }
-
-    /// Releases memory after a burst.
-    fn rest(&mut self) {
-        const KEPT_PIECES: usize = 64;
-        if self.outgoing.capacity() > KEPT_PIECES {
-            self.outgoing = VecDeque::new();
-        }
-    }
-}
-
-/// The first pieces, with at most `bytes_max` in total.
-fn pieces(outgoing: &VecDeque<Bytes>, bytes_max: usize) -> SmallVec<[IoSlice<'_>; WRITE_PIECES_MAX]> {
-    let mut left = bytes_max;
-    let mut pieces = SmallVec::new();
-    for piece in outgoing.iter().take(WRITE_PIECES_MAX) {
-        let part = piece.get(..left.min(piece.len())).unwrap_or_default();
-        if part.is_empty() {
-            break;
-        }
-        left -= part.len();
-        pieces.push(IoSlice::new(part));
-    }
-    pieces
 }
 
 #[cfg(test)]
 mod tests {
     use std::task::Waker;
 
+    use bytes::Bytes;
+
     use super::*;
+
+    impl Destination for Vec<u8> {
+        fn plain_socket(&self) -> Option<&tokio::net::TcpStream> {
+            None
+        }
+    }
 
     fn frame() -> RequestFrame {
         RequestFrame { bytes: 10, _memory: None }

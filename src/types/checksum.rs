@@ -1,10 +1,13 @@
-//! Text files that begin with a title and a checksum: a damaged or incomplete one is not mistaken for a whole one.
+//! CRC-32C, and text files that begin with a title and a checksum: a damaged or incomplete one is not mistaken for a whole one.
 //!
 //! Format: a line `<title> <CRC-32C of the rest, 8 hex digits>`, then the contents.
 
+/// The checksum of record batches and of ketcd's files.
+pub use crc_fast::crc32_iscsi as crc32c;
+
 /// The file with this title and these contents.
 pub fn add(title: &str, mut contents: Vec<u8>) -> Vec<u8> {
-    let first_line = format!("{title} {:08x}\n", crc32c::crc32c(&contents));
+    let first_line = format!("{title} {:08x}\n", crc32c(&contents));
     contents.splice(..0, first_line.into_bytes());
     contents
 }
@@ -20,7 +23,7 @@ pub fn add_to_json(title: &str, contents: &impl serde::Serialize) -> Vec<u8> {
 pub fn strip<'a>(title: &str, file: &'a [u8]) -> Option<&'a [u8]> {
     let (sum, contents) = file.strip_prefix(title.as_bytes())?.strip_prefix(b" ")?.split_at_checked(9)?;
     let sum = u32::from_str_radix(std::str::from_utf8(sum).ok()?.strip_suffix('\n')?, 16).ok()?;
-    (sum == crc32c::crc32c(contents)).then_some(contents)
+    (sum == crc32c(contents)).then_some(contents)
 }
 
 #[cfg(test)]

@@ -36,6 +36,8 @@ pub enum MemoryPool {
     DecodedRequest,
     /// The responses that the fetchers of a follower get from one leader.
     ReplicaFetches,
+    /// The page cache with the next records of one reader. With more, Linux would evict them before they are read.
+    ReadAhead,
     FetchSessions,
     ShareSessions,
 }
@@ -46,7 +48,7 @@ impl MemoryPool {
         limit_bytes
             / match self {
                 Self::Requests => 4,
-                Self::Decompression | Self::Cleaner => 8,
+                Self::Decompression | Self::Cleaner | Self::ReadAhead => 8,
                 Self::DecodedRequest | Self::ReplicaFetches | Self::FetchSessions | Self::ShareSessions => 32,
             }
     }

@@ -99,7 +99,7 @@
 //! - **U3** While the ISR is large enough, every replica that could be elected is in the leader's maximal ISR.
 //! - **U4** The preferred leader is elected only if it is in the ISR. A reassignment adds replicas, waits until they are in sync, then
 //!   removes.
-//! - **U5** A broker that shuts down transfers its leaderships and leaves the ISRs first. No leader adds it again (KIP-841).
+//! - **U5** A broker that shuts down transfers its leaderships and leaves the ISRs first, except those of many idle partitions. No leader adds it again (KIP-841).
 //! - **U6** Before that, it waits for a limited time while a partition has enough in-sync replicas only with it. Its announcement compares the
 //!   registrations of all others, so that two brokers do not count on each other. If all were asked to stop and none comes back, the wait ends early.
 //!
@@ -133,7 +133,7 @@
 //!
 //! - **S1** A full disk causes an error of the append. Records stored through a map are no exception: the signal ends only that store.
 //! - **S2** SIGBUS ends the process, with one line that contains the reason.
-//! - **S3** A mapped file is not truncated or reused while it is read.
+//! - **S3** Bytes that a reader holds never change. A truncation that would overwrite them replaces the file by a copy.
 //! - **S4** After the first failed write or sync, nothing is written to a directory before a restart: the kernel may have dropped the
 //!   pages.
 //! - **S5** With `ketcd.flush=ack` only what is synced counts for the HW.

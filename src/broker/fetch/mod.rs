@@ -24,6 +24,7 @@ use crate::replication::follower::{self, FetchPosition};
 use crate::replication::replica_selector::{self, ClientMetadata, FollowerResponse};
 use crate::replication::{Partition, PartitionError, Source};
 use crate::security::authorizer::Operation;
+use crate::sys::FilesOfSlices;
 use crate::types::memory::MemoryPool;
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::throttle::SharedThrottle;
@@ -37,6 +38,8 @@ const UNANSWERED_MAX: usize = 32;
 const BEGINS_WITHIN_MIN: Duration = Duration::from_millis(100);
 /// How long a fetch waits at most for such partitions, also if its `max_wait` is longer. The recovery of a log may take minutes.
 const ROLE_TIMEOUT_MAX: Duration = Duration::from_secs(1);
+/// How many fetches ahead of a reader records are loaded and checked.
+const FETCHES_AHEAD: usize = 8;
 
 /// What the fetches of a broker share.
 pub struct Fetches {
@@ -93,6 +96,8 @@ pub struct Fetched {
 pub struct PartitionData {
     /// Whole batches, borrowed from the mapped segments.
     pub records: SmallVec<[Bytes; 2]>,
+    /// The files from which they may be sent.
+    pub files: FilesOfSlices,
     pub size_bytes: usize,
     /// Aborted transactions among them, for `read_committed`.
     pub aborted: Vec<AbortedTransaction>,
@@ -264,6 +269,8 @@ async fn read_all(
 ) -> (Vec<Fetched>, usize) {
     let mut fetched = Vec::with_capacity(asked.len());
     let mut total = 0;
+    let ahead_bytes =
+        MemoryPool::ReadAhead.of(fetches.cx.broker_config().memory_limit_bytes) / asked.len().max(1);
     let soon = tokio::time::Instant::now() + BEGINS_WITHIN_MIN;
     for asked in asked {
         let found = match params.permissions {
@@ -280,6 +287,7 @@ async fn read_all(
                 // With enough records, the response should not wait for other partitions.
                 let ready_before = if total < params.min_bytes { ready_before.max(soon) } else { soon };
                 let outcome = read_one(fetches, &partition, &asked, params, (total, ready_before)).await;
+                outcome.iter().for_each(|data| read_ahead(&partition, data, ahead_bytes));
                 (Some(partition), outcome)
             }
             Err(error) => (None, Err(error)),
@@ -288,6 +296,15 @@ async fn read_all(
         fetched.push(Fetched { asked, partition, outcome });
     }
     (fetched, total)
+}
+
+/// Prepares the next fetches of a reader that is behind, with at most `bytes_max` of the page cache.
+fn read_ahead(partition: &Partition, data: &PartitionData, bytes_max: usize) {
+    let bytes = data.size_bytes.saturating_mul(FETCHES_AHEAD).min(bytes_max);
+    if let Some((resume, end)) = data.cursor.zip(data.end).filter(|_| data.is_cut && bytes >= data.size_bytes)
+    {
+        partition.log().read_ahead(resume.cursor, end, bytes);
+    }
 }
 
 fn may_read(permissions: &Permissions, topic: &TopicKey) -> bool {
@@ -391,9 +408,10 @@ pub(super) async fn read_one(
         cursor: resume.map(|resume| resume.cursor),
     };
     match read_with_aborted(partition, from, options, params.read_committed).await {
-        Ok((Read { chunks, size_bytes, cursor, .. }, aborted)) => {
+        Ok((Read { chunks, files, size_bytes, cursor }, aborted)) => {
             data.aborted = aborted;
             data.records = chunks;
+            data.files = files;
             data.size_bytes = size_bytes;
             data.is_cut = size_bytes > 0 && cursor.is_none_or(|cursor| cursor.offset() < end);
             data.cursor = cursor.map(|cursor| ResumeAt { topic_id, cursor });

@@ -6,6 +6,7 @@ mod nodes;
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use self::dev_security::DevSecurity;
 use super::config::{load_options, refuse};
@@ -30,6 +31,8 @@ pub type WebUi = fn(Arc<OnceLock<Arc<Broker>>>) -> axum::Router;
 
 /// Defaults of `ketcd dev`.
 pub const DEV_PORT: u16 = 9092;
+/// The time after which the tasks of a broker that is ready have made their first round.
+const START_ENDS_WITHIN: Duration = Duration::from_millis(500);
 const DEV_DATA: &str = "./ketcd-data";
 /// Offset of the admin port and of the embedded etcd's port from the client port.
 pub const ADMIN_PORT_OFFSET: u16 = 100;
@@ -250,6 +253,10 @@ async fn run(config: Config, web_ui: WebUi, ready: impl FnOnce(&Node)) -> Outcom
     };
     started.get_or_init(|| Arc::clone(node.broker()));
     ready(&node);
+    tokio::spawn(async {
+        tokio::time::sleep(START_ENDS_WITHIN).await;
+        sys::program::unmap_code();
+    });
     let signal = stop.recv().await;
     tracing::info!("{signal}: stopping");
     tokio::select! {

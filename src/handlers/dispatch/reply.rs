@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use super::refused_batches::RefusedBatches;
 use crate::broker::share::sessions::ShareConnection;
 use crate::security::sasl::login::Login;
+use crate::sys::FilesOfSlices;
 use crate::types::MaybeFuture;
 
 /// One client connection, with what handlers may use.
@@ -35,6 +36,8 @@ pub struct Connection {
 pub struct Response {
     /// The pieces, in order. Together they are exactly one frame.
     pub chunks: SmallVec<[Bytes; 2]>,
+    /// The files of those pieces that may be sent with `sendfile`.
+    pub files: FilesOfSlices,
     /// Why the connection is closed after this response.
     pub then_close: Option<CloseReason>,
     /// How long the connection is not read after this response, because the client has used up a quota.

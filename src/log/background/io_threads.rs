@@ -1,7 +1,7 @@
 //! The storage threads: they may wait for disks, so that the data runtimes never do.
 //!
 //! Each kind of work ([`Work`]) has a blocking pool of tokio for itself: a sync that takes a second does not delay reads, and a look-up that
-//! decompresses for a second does not delay appends. A pool starts its threads when it needs them. Its queue holds at most one job per log
+//! decompresses for a second does not delay appends. A pool starts its threads when it needs them. Its queue holds at most one job per segment
 //! plus one per read or look-up in flight; the server's memory budget limits the requests, and so the queues.
 //!
 //! Each log directory has its own pools for the work on logs, so that a disk that hangs blocks only its own threads.
@@ -28,6 +28,8 @@ pub(in crate::log) enum Work {
     Check,
     /// Reads of pages that are not in memory.
     Read,
+    /// The same before a reader asks for them.
+    ReadAhead,
     /// Look-ups of offsets by time, which decompress batches.
     LookUp,
     Sync,
@@ -47,12 +49,13 @@ impl Work {
 }
 
 /// Each kind of work, the name of its threads, and their number if `storage.threads` is `threads`.
-const fn kinds(threads: usize) -> [(Work, &'static str, usize); 10] {
+const fn kinds(threads: usize) -> [(Work, &'static str, usize); 11] {
     [
         (Work::Append, "storage", threads),
         (Work::Recover, "recover", threads),
         (Work::Check, "check", threads),
         (Work::Read, "read", threads),
+        (Work::ReadAhead, "read-ahead", threads),
         // Two threads: two disks can sync concurrently, and one slow sync or look-up does not delay all others.
         (Work::Sync, "sync", 2),
         (Work::LookUp, "look-up", 2),

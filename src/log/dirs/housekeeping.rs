@@ -27,7 +27,8 @@ const ROUND: Duration = Duration::from_secs(1);
 const LINES_PER_ROUND: usize = 5_000;
 /// Housekeeping checks that a log still has its active file until this number of seconds after its last append or read.
 const IN_USE_S: u64 = 2;
-/// Rounds between two checks whether too many bytes of files are mapped. Mapping them again costs a third of reading them.
+/// After this many rounds, the files for `sendfile` are closed, and pages are unmapped if there are too many. Mapping them again costs a third
+/// of reading them.
 const UNMAP_ROUNDS: u64 = 10;
 /// If more bytes of files are mapped, the pages of all logs are unmapped.
 const MAPPED_BYTES_MAX: u64 = 64 << 20;
@@ -128,8 +129,11 @@ impl HousekeepingState {
         self.pass_moved_logs_on(&shared.registry, log_dir);
         self.active.extend(shared.registry.take_activated(log_dir));
         self.active.iter().for_each(maintain);
-        if self.number.is_multiple_of(UNMAP_ROUNDS) && mapped_file_bytes() > MAPPED_BYTES_MAX {
-            unmap_pages(&self.active);
+        if self.number.is_multiple_of(UNMAP_ROUNDS) {
+            log_dir.sendable_files.lock().clear();
+            if mapped_file_bytes() > MAPPED_BYTES_MAX {
+                unmap_pages(&self.active);
+            }
         }
         if elapsed_ms >= self.next_expiry {
             self.next_expiry =

@@ -7,6 +7,7 @@ use std::fmt::Write;
 
 use uuid::Uuid;
 
+use crate::types::checksum::crc32c;
 use crate::types::{BrokerId, TopicId, TopicName, TopicPartition, ids};
 
 /// Version line of Kafka's checkpoint files (`CheckpointFile`).
@@ -73,7 +74,7 @@ const METADATA_SUM: &str = "\ncrc32c: ";
 /// to another topic.
 pub fn encode_partition_metadata(topic_id: TopicId) -> String {
     let text = format!("version: 0\ntopic_id: {topic_id}");
-    let sum = crc32c::crc32c(text.as_bytes());
+    let sum = crc32c(text.as_bytes());
     format!("{text}{METADATA_SUM}{sum:08x}\n")
 }
 
@@ -81,7 +82,7 @@ pub fn encode_partition_metadata(topic_id: TopicId) -> String {
 pub fn decode_partition_metadata(bytes: &[u8]) -> Option<TopicId> {
     let text = std::str::from_utf8(bytes).ok()?;
     if let Some((text, sum)) = text.split_once(METADATA_SUM)
-        && u32::from_str_radix(sum.trim_end(), 16) != Ok(crc32c::crc32c(text.as_bytes()))
+        && u32::from_str_radix(sum.trim_end(), 16) != Ok(crc32c(text.as_bytes()))
     {
         return None;
     }

@@ -30,7 +30,7 @@ use super::format::file_names::CANARY;
 use super::segment::Segment;
 use crate::config::CleanerConfig;
 use crate::sys::volume::is_full;
-use crate::sys::{DirectoryLock, Space, Volume};
+use crate::sys::{DirectoryLock, SendableFile, Space, Volume};
 use crate::types::{BrokerId, Clock, Millis, TopicPartition};
 
 /// A disk with less free space than this counts as full: the default of `max.message.bytes`.
@@ -153,6 +153,8 @@ pub(in crate::log) struct LogDir {
     /// Logs with damaged records.
     pub damaged: Mutex<BTreeSet<TopicPartition>>,
     open_sealed: Mutex<VecDeque<Weak<Segment>>>,
+    /// The files that were opened for readers that are behind. Housekeeping closes them, and those that are still needed are opened again.
+    pub sendable_files: Mutex<Vec<Arc<SendableFile>>>,
     /// The offset checkpoints as they are on the disk.
     pub checkpoints: Mutex<OffsetCheckpoints>,
     directory_lock: Mutex<Option<DirectoryLock>>,
@@ -202,6 +204,7 @@ impl LogDir {
             removals: Mutex::new(Removals::default()),
             damaged: Mutex::default(),
             open_sealed: Mutex::new(VecDeque::new()),
+            sendable_files: Mutex::default(),
             checkpoints: Mutex::new(checkpoints),
             directory_lock: Mutex::new(Some(directory_lock)),
         })

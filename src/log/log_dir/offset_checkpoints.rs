@@ -10,6 +10,7 @@ use crate::log::format::file_names::{
 };
 use crate::sys::Volume;
 use crate::types::TopicPartition;
+use crate::types::checksum::crc32c;
 
 /// Clones share what did not change.
 pub type Offsets = imbl::OrdMap<TopicPartition, i64>;
@@ -154,5 +155,5 @@ fn encode(offsets: &Offsets) -> String {
 }
 
 fn sum_of(bytes: &[u8]) -> String {
-    format!("{:08x}", crc32c::crc32c(bytes))
+    format!("{:08x}", crc32c(bytes))
 }

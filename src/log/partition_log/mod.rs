@@ -13,7 +13,7 @@ pub(super) mod writer_queue;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -59,6 +59,8 @@ pub struct Log {
     segments: ArcSwapOption<Vec<Arc<Segment>>>,
     /// Write-locked while segment files are renamed, read-locked while one is opened by name.
     swapping: RwLock<()>,
+    /// See [`Log::has_uncommitted_reads`].
+    uncommitted_reads: AtomicU32,
     epochs: EpochCache,
     undecided: UnstableOffsets,
     writes: Writes,
@@ -107,6 +109,7 @@ impl Log {
             recovered: AtomicBool::new(recovered),
             segments: ArcSwapOption::empty(),
             swapping: RwLock::new(()),
+            uncommitted_reads: AtomicU32::new(0),
             epochs: EpochCache { latest, entries: Mutex::new(epochs), is_dirty: AtomicBool::new(false) },
             undecided: UnstableOffsets::new(end.first_undecided),
             writes: Writes::new(closed),

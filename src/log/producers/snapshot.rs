@@ -11,6 +11,7 @@ use bytes::{Buf as _, BufMut as _};
 
 use super::{Batch, ProducerState, Producers};
 use crate::types::Millis;
+use crate::types::checksum::crc32c;
 
 const VERSION: i16 = 1;
 /// The time within which a client may repeat a batch. `delivery.timeout.ms` is two minutes by default.
@@ -42,15 +43,15 @@ pub fn encode(producers: &Producers, now: Millis) -> Vec<u8> {
         }
     }
     let count = i32::try_from(entries.len() / ENTRY_BYTES).unwrap_or(i32::MAX).to_be_bytes();
-    let crc = crc32c::crc32c_append(crc32c::crc32c(&count), &entries).to_be_bytes();
-    [&VERSION.to_be_bytes()[..], &crc, &count, &entries].concat()
+    let covered = [&count[..], &entries].concat();
+    [&VERSION.to_be_bytes()[..], &crc32c(&covered).to_be_bytes(), &covered].concat()
 }
 
 /// Decodes a snapshot; `None` if it is damaged or has another version: it is then treated as absent.
 pub fn decode(bytes: &[u8]) -> Option<Producers> {
     let mut rest = bytes;
     let (version, crc) = (rest.try_get_i16().ok()?, rest.try_get_u32().ok()?);
-    if version != VERSION || crc != crc32c::crc32c(rest) {
+    if version != VERSION || crc != crc32c(rest) {
         return None;
     }
     let count = usize::try_from(rest.try_get_i32().ok()?).ok()?;

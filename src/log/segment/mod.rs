@@ -7,11 +7,11 @@ pub(super) mod verified_ranges;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{FairMutex, FairMutexGuard, Mutex, RwLock};
 
 use self::scan::{SegmentEnd, next_position};
 use self::verified_ranges::{CheckedRanges, Damage};
@@ -20,7 +20,7 @@ use super::format::index::{OffsetEntry, OffsetIndex, TimeEntry};
 use super::format::offset;
 use super::producers::transactions::AbortedTransaction;
 use crate::protocol::records::batch::BatchHeader;
-use crate::sys::{DataFile, Map};
+use crate::sys::{DataFile, Map, SendableFile};
 use crate::types::Millis;
 
 pub(super) use extension::step;
@@ -55,6 +55,8 @@ pub(super) struct Segment {
     aborted: Mutex<Option<Vec<AbortedTransaction>>>,
     /// Open while the segment is active or has bytes that are not synced.
     file: Mutex<Option<Arc<DataFile>>>,
+    /// Open while a reader is behind in this segment. The log's directory keeps it open.
+    sendable_file: Mutex<Weak<SendableFile>>,
     /// The size of the file: the records, and zeros while the segment is active.
     file_bytes: AtomicU32,
     /// Whether an extension of the file is queued or running.
@@ -64,9 +66,21 @@ pub(super) struct Segment {
     /// Used since the last check of the map budget.
     used: AtomicBool,
     checked: Mutex<CheckedRanges>,
+    checking: FairMutex<()>,
+    /// Whether a job that reads ahead is queued or running.
+    reads_ahead: AtomicBool,
     /// Whether the index was rebuilt from the batches since it was loaded.
     index_checked: AtomicBool,
     damage: OnceLock<Damage>,
+}
+
+/// See [`Segment::begin_read_ahead`].
+pub(super) struct ReadAheadGuard(Arc<Segment>);
+
+impl Drop for ReadAheadGuard {
+    fn drop(&mut self) {
+        self.0.reads_ahead.store(false, Ordering::Release);
+    }
 }
 
 /// Work for a storage thread that a reader has to wait for.
@@ -170,10 +184,35 @@ impl Segment {
         self.damage.set(damage).is_ok()
     }
 
-    /// Whether the batches in `range` may be read: appended by this process to the active segment, or checked.
-    pub fn is_checked(&self, range: &Range<u32>) -> bool {
+    /// The batches in `range` from the first one that must be checked before it is read; `None` if all were appended by this process to the
+    /// active segment, or checked.
+    pub fn unchecked(&self, range: Range<u32>) -> Option<Range<u32>> {
         let end = range.end.min(self.written_from.load(Ordering::Relaxed));
-        range.start >= end || self.checked.lock().contains(&(range.start..end))
+        let start = if range.start < end { self.checked.lock().end_from(range.start) } else { end };
+        (start < end).then_some(start..range.end)
+    }
+
+    /// Waits until no other thread checks batches of this segment: it may check the same ones.
+    pub fn begin_check(&self) -> FairMutexGuard<'_, ()> {
+        self.checking.lock()
+    }
+
+    /// Whether nothing is left to prepare for a read of `range`. Only its last page is probed. A range that continues in the next segment is
+    /// not ready.
+    pub fn is_ready(&self, range: Range<u32>) -> bool {
+        let end = range.end.min(self.size_bytes());
+        let last_byte = end.saturating_sub(1) as usize..end as usize;
+        let is_active = self.written_from.load(Ordering::Relaxed) != u32::MAX && self.file.lock().is_some();
+        self.is_hot(range.start)
+            || ((is_active || end == range.end)
+                && self.sendable_file().is_some()
+                && self.unchecked(range.start..end).is_none()
+                && self.map.load().as_deref().is_some_and(|map| map.is_resident(last_byte)))
+    }
+
+    /// `None` if a job reads ahead in this segment. Otherwise the caller's job does, until it drops the result.
+    pub fn begin_read_ahead(self: &Arc<Self>) -> Option<ReadAheadGuard> {
+        (!self.reads_ahead.swap(true, Ordering::Acquire)).then(|| ReadAheadGuard(Arc::clone(self)))
     }
 
     /// Marks the batches in `range` as checked.
@@ -184,6 +223,14 @@ impl Segment {
     /// The open file, if the segment is active or not synced.
     pub fn file(&self) -> Option<Arc<DataFile>> {
         self.file.lock().clone()
+    }
+
+    pub fn sendable_file(&self) -> Option<Arc<SendableFile>> {
+        self.sendable_file.lock().upgrade()
+    }
+
+    pub fn set_sendable_file(&self, file: &Arc<SendableFile>) {
+        *self.sendable_file.lock() = Arc::downgrade(file);
     }
 
     /// Closes the file, when all its bytes are synced.
@@ -300,7 +347,7 @@ impl Segment {
     }
 
     /// Whether the bytes from `position` on were written so recently that they are in memory.
-    fn is_hot(&self, position: u32) -> bool {
+    pub fn is_hot(&self, position: u32) -> bool {
         position >= self.written_from.load(Ordering::Relaxed)
             && position.saturating_add(HOT_BYTES) >= self.size_bytes()
     }
@@ -365,7 +412,7 @@ impl Segment {
         let is_certain = if is_sealed {
             self.index_checked.load(Ordering::Acquire)
         } else {
-            self.is_checked(&(0..end_position))
+            self.unchecked(0..end_position).is_none()
         };
         match (is_certain, is_sealed) {
             (false, _) => Err(BlockingIo::Check(Arc::clone(self), 0..end_position)),

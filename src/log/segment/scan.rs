@@ -240,7 +240,11 @@ fn stopped(mut found: Scan, reason: String) -> Scan {
 }
 
 /// Checks that `header` continues the log: offsets are contiguous, epochs do not decrease (rule S8).
-fn continues(found: &Scan, header: &BatchHeader, options: ScanOptions) -> Result<(), String> {
+pub(in crate::log) fn continues(
+    found: &Scan,
+    header: &BatchHeader,
+    options: ScanOptions,
+) -> Result<(), String> {
     let expected = found.end.offset;
     let is_in_order = header.base_offset == expected || (options.gaps && header.base_offset > expected);
     if !is_in_order || header.next_offset() > options.end_offset {

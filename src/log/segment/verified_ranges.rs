@@ -49,8 +49,9 @@ impl CheckedRanges {
         self.0.push(range);
     }
 
-    pub fn contains(&self, range: &Range<u32>) -> bool {
-        self.0.iter().rev().any(|known| known.start <= range.start && range.end <= known.end)
+    /// The first position from `start` on that is not checked.
+    pub fn end_from(&self, start: u32) -> u32 {
+        self.0.iter().rev().find(|known| known.contains(&start)).map_or(start, |known| known.end)
     }
 }
 
@@ -64,8 +65,7 @@ mod tests {
         for range in [0..10, 20..30, 40..50, 10..20] {
             checked.add(range);
         }
-        assert!(checked.contains(&(0..30)) && checked.contains(&(45..50)));
-        assert!(!checked.contains(&(0..31)) && !checked.contains(&(30..40)));
+        assert_eq!([0, 29, 30, 35, 45].map(|start| checked.end_from(start)), [30, 30, 30, 35, 50]);
     }
 
     #[test]
@@ -74,7 +74,7 @@ mod tests {
         for at in 0..1_000 {
             let range = at * 100..at * 100 + 99 - at % 90;
             checked.add(range.clone());
-            assert!(checked.contains(&range));
+            assert_eq!(checked.end_from(range.start), range.end);
             assert!(checked.0.len() <= RANGES_MAX);
         }
     }

@@ -8,6 +8,7 @@ mod guards;
 mod model;
 mod moving;
 mod reading;
+mod reading_behind;
 mod recovery;
 mod retaining;
 pub mod standalone;

@@ -16,6 +16,7 @@
 
 use bytes::Bytes;
 
+use crate::types::checksum::crc32c;
 use crate::types::{Producer, ProducerEpoch, ProducerId};
 
 use super::compression::Codec;
@@ -201,7 +202,7 @@ impl BatchHeader {
     pub fn verify_crc(&self, batch: &[u8]) -> Result<(), BatchError> {
         let need = self.size_bytes();
         let covered = batch.get(CRC_FROM..need).ok_or(BatchError::Truncated { have: batch.len(), need })?;
-        let computed = crc32c::crc32c(covered);
+        let computed = crc32c(covered);
         if computed == self.crc { Ok(()) } else { Err(BatchError::BadCrc { stored: self.crc, computed }) }
     }
 
@@ -209,8 +210,7 @@ impl BatchHeader {
     /// (`message.timestamp.type=LogAppendTime`). Updates the CRC without reading the records (`crc_shift`): a wrong CRC
     /// stays wrong.
     pub fn set_max_timestamp(&mut self, max_timestamp: i64, log_append_time: bool) {
-        let header_crc =
-            |header: &Self| crc32c::crc32c(header.to_bytes().get(CRC_FROM..).unwrap_or_default());
+        let header_crc = |header: &Self| crc32c(header.to_bytes().get(CRC_FROM..).unwrap_or_default());
         let before = header_crc(self);
         self.max_timestamp = max_timestamp;
         if log_append_time {
@@ -227,9 +227,10 @@ impl BatchHeader {
     pub fn write(&mut self, records: &[u8]) -> Vec<u8> {
         let length = BATCH_HEADER_BYTES - LOG_OVERHEAD_BYTES + records.len();
         self.batch_length = i32::try_from(length).unwrap_or(i32::MAX);
-        let crc = crc32c::crc32c(self.to_bytes().get(CRC_FROM..).unwrap_or_default());
-        self.crc = crc32c::crc32c_append(crc, records);
-        [self.to_bytes().as_slice(), records].concat()
+        let mut batch = [self.to_bytes().as_slice(), records].concat();
+        self.crc = crc32c(batch.get(CRC_FROM..).unwrap_or_default());
+        batch.splice(..BATCH_HEADER_BYTES, self.to_bytes());
+        batch
     }
 
     /// Size of the whole batch, header included.
@@ -340,7 +341,7 @@ pub fn split(records: &Bytes) -> impl Iterator<Item = Result<(BatchHeader, Bytes
 ///
 /// Errors: [`BatchError::Truncated`] if there are fewer than 61 bytes; nothing is changed.
 pub fn patch_crc(batch: &mut [u8]) -> Result<(), BatchError> {
-    let crc = crc32c::crc32c(batch.get(CRC_FROM..).unwrap_or_default());
+    let crc = crc32c(batch.get(CRC_FROM..).unwrap_or_default());
     let truncated = BatchError::Truncated { have: batch.len(), need: BATCH_HEADER_BYTES };
     set(batch.first_chunk_mut().ok_or(truncated)?, 17, crc.to_be_bytes());
     Ok(())

@@ -3,7 +3,7 @@
 //! A CRC is linear: with `A` and `A'` of equal length, `crc(A'B) = crc(AB) ^ shift(crc(A) ^ crc(A'), len(B))`, where `shift`
 //! multiplies by `x^(8 len(B))` modulo the polynomial. The powers `x^(2^k)` are computed at compile time.
 //!
-//! The crate `crc32c` has a function for this too. It squares matrices in every call and takes ten times as long.
+//! The crate `crc-fast` has a function for this too, but it squares matrices in every call.
 
 /// Castagnoli's polynomial, bits reversed: the coefficient of `x^0` is the highest bit.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
@@ -63,6 +63,7 @@ const fn powers() -> [u32; 40] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::checksum::crc32c;
 
     #[test]
     fn crc_after_a_changed_beginning_matches_the_full_crc() {
@@ -71,20 +72,21 @@ mod tests {
             let before = [b"once upon a time".as_slice(), &rest].concat();
             let after = [b"long, long ago..".as_slice(), &rest].concat();
             let crc = replace_beginning(
-                crc32c::crc32c(&before),
-                crc32c::crc32c(&before[..16]),
-                crc32c::crc32c(&after[..16]),
+                crc32c(&before),
+                crc32c(&before[..16]),
+                crc32c(&after[..16]),
                 rest_bytes as u32,
             );
-            assert_eq!(crc, crc32c::crc32c(&after), "{rest_bytes}");
+            assert_eq!(crc, crc32c(&after), "{rest_bytes}");
         }
     }
 
     #[test]
     fn lengths_up_to_the_largest_batch_agree_with_the_crc_crate() {
         for bytes in [1u32 << 20, (1 << 28) + 12_345, (1 << 31) - 1, u32::MAX] {
-            let expected = crc32c::crc32c_combine(0xdead_beef, 0, bytes as usize);
-            assert_eq!(shift(0xdead_beef, bytes), expected, "{bytes}");
+            let expected =
+                crc_fast::checksum_combine(crc_fast::CrcAlgorithm::Crc32Iscsi, 0xdead_beef, 0, bytes.into());
+            assert_eq!(u64::from(shift(0xdead_beef, bytes)), expected, "{bytes}");
         }
     }
 }

@@ -7,14 +7,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use memmap2::{Advice, MmapOptions};
-use rustix::param::page_size;
 
-use crate::sys::blocking::may_block;
-
-/// Bytes per `mincore` call. A multiple of every page size.
-const PROBE_BYTES: usize = 4 << 20;
-/// The smallest size of a page. Linux on Arm also has pages of 16 and 64 KiB.
-const PAGE_BYTES_MIN: usize = 4096;
+use super::pages;
 
 /// The first bytes of a file, mapped for reading. The map may be longer than the file: only written bytes may be read, and the file
 /// is never truncated below a byte that a slice may refer to (rule S3). Cheap to clone; the file is unmapped when the last clone and
@@ -30,8 +24,8 @@ impl Map {
             return Ok(Self { bytes: Bytes::new() });
         }
         // SAFETY: the file belongs to a directory that this process has locked; we never cut it below bytes that were handed out
-        // (rule S3), and bytes below the log's end are never rewritten while a reader may hold them, except by truncation of a
-        // follower, which keeps the size. A disk error while touching a page ends the process (rule S2).
+        // (rule S3), and bytes below the log's end are never rewritten while a reader may hold them.
+        // A disk error while touching a page ends the process (rule S2).
         let map = unsafe { MmapOptions::new().len(length).map(file)? };
         // Otherwise Linux counts each page that was read twice as active, and a container's working set, which decides about evictions,
         // grows by everything that consumers read. A failure has no other effect.
@@ -64,53 +58,25 @@ impl Map {
         self.bytes.get(range)
     }
 
-    /// Whether all pages of `range` are in memory, so that touching them does not wait for a disk. Costs about 1 us per 64 pages.
-    pub fn is_resident(&self, range: Range<usize>) -> bool {
-        let Some((start, end)) = self.pages(&range) else { return true };
-        let mut seen = [0u8; PROBE_BYTES / PAGE_BYTES_MIN];
-        let mut at = start;
-        while at < end {
-            let step = (end - at).min(PROBE_BYTES);
-            let pages = step.div_ceil(page_size());
-            // SAFETY: at..at+step lies in the map and begins at a page; `seen` has a byte per page.
-            let status = unsafe {
-                libc::mincore(self.bytes.as_ptr().add(at).cast_mut().cast(), step, seen.as_mut_ptr().cast())
-            };
-            // An error (an old kernel, an unsupported file system) counts as resident: a retry would not help.
-            if status == 0 && seen.iter().take(pages).any(|page| page & 1 == 0) {
-                return false;
-            }
-            at += step;
-        }
-        true
+    /// Where in the file a slice of this map begins; `None` if it is not one.
+    pub fn position_of(&self, slice: &[u8]) -> Option<usize> {
+        let position = slice.as_ptr().addr().checked_sub(self.bytes.as_ptr().addr())?;
+        (position + slice.len() <= self.bytes.len()).then_some(position)
     }
 
-    /// Reads all pages of `range` into memory. Waits for the disk.
+    /// See [`pages::are_resident`].
+    pub fn is_resident(&self, range: Range<usize>) -> bool {
+        pages::are_resident(self.part(range))
+    }
+
+    /// See [`pages::populate`].
     pub fn populate(&self, range: Range<usize>) -> io::Result<()> {
-        may_block("populate");
-        let Some((start, end)) = self.pages(&range) else { return Ok(()) };
-        // The call below counts as a use of each page, and Linux keeps pages with two uses longer than others.
-        if self.is_resident(range) {
-            return Ok(());
-        }
-        // SAFETY: start..end lies in the map and begins at a page; the advice changes no contents.
-        let status = unsafe {
-            let address = self.bytes.as_ptr().add(start).cast_mut();
-            libc::madvise(address.cast(), end - start, libc::MADV_POPULATE_READ)
-        };
-        if status == 0 {
-            return Ok(());
-        }
-        let error = io::Error::last_os_error();
-        match error.raw_os_error() {
-            // Before Linux 5.14: touch a byte of every page.
-            Some(libc::EINVAL) => {
-                let touched = self.bytes.get(start..end).unwrap_or_default().iter().step_by(page_size());
-                std::hint::black_box(touched.fold(0u8, |sum, byte| sum.wrapping_add(*byte)));
-                Ok(())
-            }
-            _ => Err(error),
-        }
+        pages::populate(self.part(range))
+    }
+
+    /// See [`pages::deactivate`].
+    pub(super) fn deactivate(&self, range: Range<usize>) {
+        pages::deactivate(self.part(range));
     }
 
     /// Unmaps all pages. They stay in the page cache but no longer count as memory of this process; the next access maps them again.
@@ -124,10 +90,8 @@ impl Map {
         }
     }
 
-    /// `range` widened to whole pages and cut to the map; `None` if nothing is left.
-    fn pages(&self, range: &Range<usize>) -> Option<(usize, usize)> {
-        let start = range.start / page_size() * page_size();
-        let end = range.end.min(self.bytes.len());
-        (start < end).then_some((start, end))
+    /// The bytes of `range` that the map covers.
+    fn part(&self, range: Range<usize>) -> &[u8] {
+        self.bytes.get(range.start..range.end.min(self.bytes.len())).unwrap_or_default()
     }
 }

@@ -3,7 +3,9 @@
 pub mod lock;
 pub mod map;
 pub mod owner;
+pub mod pages;
 pub mod read;
 pub mod scratch;
+pub mod sendfile;
 pub mod small_file;
 pub mod text_file;

@@ -48,8 +48,8 @@ impl Volume {
 
     /// Replaces a file by a copy of its first `length` bytes. Readers and other names keep the old file. The name is not synced.
     pub fn keep_start(&self, path: &str, length: u64) -> io::Result<()> {
-        may_block("write");
-        self.faults().before_write()?;
+        let _call = self.pending().begin_bulk("write");
+        self.faults().before_data_write()?;
         replace_by_copy(&self.root().join(path), length)
     }
 

@@ -17,6 +17,7 @@ use self::faults::Faults;
 use self::pending::PendingCalls;
 use super::blocking::may_block;
 use super::files::small_file::{self, if_present};
+use crate::sys::files::sendfile::SendableFile;
 
 /// Access to the files of one log directory. Paths are relative to it. Every method may wait for a disk.
 #[derive(Debug)]
@@ -97,6 +98,12 @@ impl Volume {
         self.faults.before_open()?;
         let file = File::open(self.root.join(path))?;
         Ok(DataFile::new(file, Arc::clone(self)))
+    }
+
+    /// Opens an existing file for `sendfile`. `None` if that fails, or too many are open: its bytes can also be sent from a map.
+    pub fn open_to_send(&self, path: &str) -> Option<SendableFile> {
+        let _call = self.pending.begin("open");
+        SendableFile::open(&self.root.join(path))
     }
 
     /// Opens an existing file for reading and writing. If the file has other names (hard links), it is replaced by a copy first: another

@@ -1,14 +1,20 @@
 //! Reads slices of mapped segments, located by cursor or by index. The calling thread never waits for a disk.
+//!
+//! For a reader that is behind, `ahead.rs` loads and checks the records, and `may_send_from_file` chooses how they are sent.
 
+mod ahead;
 pub(in crate::log) mod by_timestamp;
 pub(super) mod read_committed;
+mod uncommitted;
 
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use self::uncommitted::UncommittedRead;
 use super::Log;
 use super::recovery::replay::load_aborted;
 use crate::log::background::io_threads::Work;
@@ -21,10 +27,13 @@ use crate::log::format::offset;
 use crate::log::segment::scan::{index_of, next_position};
 use crate::log::segment::verified_ranges::Damage;
 use crate::log::segment::{BlockingIo, Segment};
+use crate::sys::{FilesOfSlices, Map, MappedFile};
 use crate::types::{MaybeFuture, Offset};
 
 /// Attempts of a read that must first open segments or load pages.
 const ATTEMPTS: usize = 64;
+/// Fewer bytes are cheaper to copy together with the rest of a response than to send with a call of their own.
+const SENDFILE_BYTES_MIN: usize = 64 << 10;
 
 /// What to read.
 #[derive(Debug, Clone, Copy)]
@@ -54,13 +63,21 @@ impl ReadCursor {
     pub fn offset(&self) -> Offset {
         offset(self.offset)
     }
+
+    /// The index of its segment, unless that is gone or replaced.
+    fn segment_in(&self, segments: &[Arc<Segment>]) -> Option<usize> {
+        let at = segments.binary_search_by_key(&self.segment, |segment| segment.base_offset()).ok()?;
+        (segments.get(at)?.id() == self.id).then_some(at)
+    }
 }
 
 /// The result of a read: whole batches, in order.
 #[derive(Debug, Clone, Default)]
 pub struct Read {
-    /// Slices of mapped segments. They keep the segments mapped.
+    /// Slices of mapped segments. They keep the segments mapped, and never change (rule S3).
     pub chunks: SmallVec<[Bytes; 2]>,
+    /// The files of those `chunks` that may be sent with `sendfile`.
+    pub files: FilesOfSlices,
     /// Total size of `chunks`.
     pub size_bytes: usize,
     /// The start of the next read. `None` if it is unknown, or if nothing was read and there was no cursor.
@@ -80,10 +97,16 @@ impl Log {
         from: Offset,
         options: ReadOptions,
     ) -> MaybeFuture<Result<Read, ReadError>> {
-        match self.read_now(from.get(), &options) {
+        let uncommitted = UncommittedRead::begin(self, options.end);
+        let attempt = move |log: &Self| {
+            let mut read = log.read_now(from.get(), &options)?;
+            uncommitted.iter().for_each(|uncommitted| uncommitted.extend_to(&mut read));
+            Ok(read)
+        };
+        match attempt(self) {
             Ok(read) => MaybeFuture::Ready(Ok(read)),
             Err(BlockingIo::Failed(error)) => MaybeFuture::Ready(Err(error)),
-            Err(_) => self.when_open(Work::Read, move |log| log.retry(|| log.read_now(from.get(), &options))),
+            Err(_) => self.when_open(Work::Read, move |log| log.retry(|| attempt(log))),
         }
     }
 
@@ -233,14 +256,9 @@ impl Log {
         }
         let segments = self.segments_ref();
         let segments = segments.as_ref().ok_or(BlockingIo::Open)?;
-        let (mut at, mut position) = match options.cursor {
-            Some(cursor) if cursor.offset == from => {
-                let found = segments.binary_search_by_key(&cursor.segment, |segment| segment.base_offset());
-                let same = found.ok().filter(|at| segments.get(*at).is_some_and(|s| s.id() == cursor.id));
-                same.map_or_else(|| (segment_of(segments, from), None), |at| (at, Some(cursor.position)))
-            }
-            _ => (segment_of(segments, from), None),
-        };
+        let cursor = options.cursor.filter(|cursor| cursor.offset == from);
+        let resumed = cursor.and_then(|cursor| Some((cursor.segment_in(segments)?, Some(cursor.position))));
+        let (mut at, mut position) = resumed.unwrap_or_else(|| (segment_of(segments, from), None));
         let mut read = Read { cursor: options.cursor, ..Read::default() };
         while let Some(segment) = segments.get(at) {
             let is_last = at + 1 == segments.len();
@@ -272,6 +290,8 @@ impl Log {
         options: &ReadOptions,
         read: &mut Read,
     ) -> Result<ReadOn, BlockingIo> {
+        // ORDER: a truncation lowers the end before it replaces the file, so this file has everything before the end.
+        let file = segment.sendable_file();
         let (end_offset, end_position) = segment.tail();
         let damage = segment.damage();
         if let Some(damage) = damage
@@ -295,6 +315,9 @@ impl Log {
         };
         let left = options.max_bytes.saturating_sub(read.size_bytes);
         let limit = u32::try_from((position as usize).saturating_add(left)).unwrap_or(u32::MAX);
+        // Before the search for a boundary, which begins at the limit: Linux reads large pieces only if pages are used in their order.
+        let probed = bound.min(limit);
+        segment.probe(&map, position..probed)?;
         let (mut cut, mut next_offset) = if bound <= limit {
             (bound.max(position), (bound == end_position).then_some(end_offset).or(Some(end)))
         } else {
@@ -306,13 +329,17 @@ impl Log {
             next_offset = Some(header.next_offset());
         }
         if cut > position {
-            segment.probe(&map, position..cut)?;
-            if !segment.is_checked(&(position..cut)) {
-                return Err(BlockingIo::Check(Arc::clone(segment), position..cut));
+            segment.probe(&map, probed.max(position)..cut)?;
+            if let Some(unchecked) = segment.unchecked(position..cut) {
+                return Err(BlockingIo::Check(Arc::clone(segment), unchecked));
             }
             let chunk = map
                 .slice(position as usize..cut as usize)
                 .ok_or_else(|| BlockingIo::Segment(Arc::clone(segment)))?;
+            if let Some(file) = file.filter(|_| self.may_send_from_file(segment, position..cut, next_offset))
+            {
+                read.files.add(&chunk, MappedFile { file, map: Map::clone(&map) });
+            }
             read.size_bytes += chunk.len();
             read.chunks.push(chunk);
             read.cursor = next_offset.map(|offset| ReadCursor {
@@ -327,6 +354,14 @@ impl Log {
             && end > end_offset
             && read.size_bytes < options.max_bytes;
         Ok(if wants_more { ReadOn::More } else { ReadOn::Done })
+    }
+
+    /// Whether the checked batches in `range`, which end at `next_offset`, are sent with `sendfile` instead of from the map. Only committed
+    /// records are never overwritten. The map is as cheap for readers at the end of the log, which share its pages.
+    fn may_send_from_file(&self, segment: &Segment, range: Range<u32>, next_offset: Option<i64>) -> bool {
+        range.len() >= SENDFILE_BYTES_MIN
+            && !segment.is_hot(range.start)
+            && next_offset.is_some_and(|next| next <= self.high_watermark().get())
     }
 }
 

@@ -14,7 +14,7 @@ use crate::log::format::offset;
 use crate::log::partition_log::Log;
 use crate::log::partition_log::writer_queue::WriterState;
 use crate::log::segment::Segment;
-use crate::log::segment::scan::{ScanOptions, SegmentEnd, next_position, scan, scan_from};
+use crate::log::segment::scan::{ScanOptions, SegmentEnd, continues, scan, scan_from};
 use crate::log::segment::verified_ranges::Damage;
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use crate::sys::Map;
@@ -90,8 +90,7 @@ impl Log {
             ..ScanOptions::known(segment.base_offset())
         };
         let failed = |error| self.log_dir().fail_unless_temporary("read", error);
-        if range != (0..end_position) && is_sound(&map, &range, options).map_err(failed)? {
-            segment.note_checked(range);
+        if range != (0..end_position) && check_part(segment, &map, range, options).map_err(failed)? {
             return Ok(());
         }
         // Check from the start of the segment, to find its first damage.
@@ -155,24 +154,34 @@ impl Log {
     }
 }
 
-/// Whether all batches in `range` of a segment are good, and the one after them: no checksum covers base offsets, but the next batch shows
-/// whether the last one has the right one. `options` are those for the whole segment.
-fn is_sound(map: &Map, range: &Range<u32>, options: ScanOptions) -> io::Result<bool> {
+/// Checks the batches in `range`, unless another thread does so meanwhile. Returns whether they are good.
+fn check_part(segment: &Segment, map: &Map, range: Range<u32>, options: ScanOptions) -> io::Result<bool> {
+    // Before the lock, so that readers at other positions do not wait for this one's disk.
     map.populate(range.start as usize..(range.end as usize + BATCH_HEADER_BYTES).min(map.len()))?;
+    let _alone = segment.begin_check();
+    let Some(range) = segment.unchecked(range) else { return Ok(true) };
+    let is_sound = is_sound(map, &range, options)?;
+    if is_sound {
+        segment.note_checked(range);
+    }
+    Ok(is_sound)
+}
+
+/// Whether all batches in `range` of a segment are good, and the header after them continues them: no checksum covers base offsets, but that
+/// header shows whether the last batch has the right one. `options` are those for the whole segment.
+fn is_sound(map: &Map, range: &Range<u32>, options: ScanOptions) -> io::Result<bool> {
     let header = |at: u32| BatchHeader::parse(map.get(at as usize..map.len()).unwrap_or_default());
     let base_offset = match (range.start, header(range.start)) {
         (0, _) => options.base_offset,
         (_, Ok(first)) if first.base_offset >= options.base_offset => first.base_offset,
         _ => return Ok(false),
     };
-    let is_last = range.end as usize == map.len();
-    let end = match header(range.end) {
-        _ if is_last => range.end,
-        Ok(after) => next_position(range.end, &after),
-        Err(_) => return Ok(false),
-    };
     let options = ScanOptions { base_offset, ..options };
-    let found = scan_from(&map.first(end as usize), range.start, options, |_, _| {})?;
-    let misses_records = is_last && !options.gaps && found.end.offset != options.end_offset;
-    Ok(found.stopped_by.is_none() && found.end.position == end && !misses_records)
+    let found = scan_from(&map.first(range.end as usize), range.start, options, |_, _| {})?;
+    let is_continued = if range.end as usize == map.len() {
+        options.gaps || found.end.offset == options.end_offset
+    } else {
+        header(range.end).is_ok_and(|after| continues(&found, &after, options).is_ok())
+    };
+    Ok(found.stopped_by.is_none() && found.end.position == range.end && is_continued)
 }

@@ -20,6 +20,7 @@ use crate::log::producers::transactions::OngoingTransactions;
 use crate::log::segment::Segment;
 use crate::log::segment::listing::Listing;
 use crate::log::segment::scan::{ScanOptions, scan};
+use crate::sys::DataFile;
 use crate::types::{MaybeFuture, Offset};
 
 impl Log {
@@ -27,7 +28,7 @@ impl Log {
     /// that batch begins. An `end` at or after the log's end only removes epochs without records (`UnifiedLog.truncateTo`). An `end` before
     /// the log's start leaves the log empty, beginning at `end`.
     ///
-    /// Bytes that readers hold become zeros and stay readable. After a crash the disk has the old log, the new log, or an
+    /// Bytes that readers hold do not change. After a crash the disk has the old log, the new log, or an
     /// intermediate state that recovery cuts to a batch boundary.
     pub(in crate::log) fn truncate(
         self: &Arc<Self>,
@@ -54,6 +55,7 @@ impl Log {
             return self.restart(writer, end.min(start));
         };
         let new_end = cut.end_offset;
+        let is_committed = new_end < self.high_watermark().get();
         // ORDER: first the recovery point on the disk moves below the cut; then the cut; then the epochs. Only the cut finds the
         // end of the last batch before it.
         let recovery_point = self.recovery_point().get().min(new_end);
@@ -63,7 +65,7 @@ impl Log {
         self.store_offset(Checkpoint::RecoveryPoint, offset(certain))?;
         // New records after the cut are neither cleaned nor committed: after a crash the checkpoints must not cover them.
         self.limit_checkpoints(new_end)?;
-        let last = self.cut(writer, &cut)?;
+        let last = self.cut(writer, &cut, is_committed)?;
         let sync =
             |writer: &Writer| writer.file.sync().map_err(|error| self.log_dir().fail("truncation", &error));
         sync(writer)?;
@@ -189,30 +191,31 @@ impl Log {
         Ok(())
     }
 
-    /// Truncates the segments. Returns the end offset of the last remaining batch.
-    fn cut(self: &Arc<Self>, writer: &mut Writer, cut: &TruncationPoint) -> io::Result<i64> {
+    /// Truncates the segments. Returns the end offset of the last remaining batch. `is_committed`: committed records are removed.
+    fn cut(
+        self: &Arc<Self>,
+        writer: &mut Writer,
+        cut: &TruncationPoint,
+        is_committed: bool,
+    ) -> io::Result<i64> {
         let Some(segments) = self.segments() else { return Ok(cut.end_offset) };
         let TruncationPoint { at, ref target, position, .. } = *cut;
         // ORDER: an extension may be queued for the old segment. It must not change the file of the new one.
         target.end_extensions();
-        let old_end = u64::from(target.size_bytes());
+        let old_end = target.size_bytes();
         // ORDER: readers must not take removed files and zeros for damage.
         target.publish(cut.end_offset, position);
         self.set_segments(Some(segments.iter().take(at + 1).cloned().collect()));
         for later in segments.iter().skip(at + 1).rev() {
             remove_segment(self, later.base_offset())?;
         }
-        let path = SegmentFile::Log.path(&self.directory(), target.base_offset());
-        let (file, end) = match target.file() {
-            Some(file) => (file, old_end),
-            None => {
-                let file = Arc::new(self.log_dir().volume.open_to_change(&path)?);
-                // If the log was adopted, the old broker may have appended to the file.
-                let end = file.size()?.max(old_end);
-                (file, end)
-            }
+        // Readers of committed records are not counted: only an unclean election or a restore removes those. If the copy fails, as on a
+        // full disk, the high watermark is lowered already, and the next attempt needs no space.
+        let file = if position < old_end && (is_committed || self.has_uncommitted_reads()) {
+            self.cut_copy(target, position)?
+        } else {
+            self.cut_in_place(target, position, old_end)?
         };
-        file.write_zeros(u64::from(position), end - u64::from(position))?;
         let map = file.map(position as usize)?;
         let interval_bytes = self.config_ref().index_interval_bytes;
         let options = ScanOptions { interval_bytes, ..ScanOptions::known(target.base_offset()) };
@@ -227,6 +230,32 @@ impl Log {
         all.push(Arc::clone(&writer.segment));
         self.set_segments(Some(all));
         Ok(last)
+    }
+
+    /// Replaces the file of a segment by a copy that ends at `position`. Readers keep the old file.
+    fn cut_copy(&self, segment: &Segment, position: u32) -> io::Result<Arc<DataFile>> {
+        let (directory, volume) = (self.directory(), &self.log_dir().volume);
+        let path = SegmentFile::Log.path(&directory, segment.base_offset());
+        volume.keep_start(&path, u64::from(position))?;
+        // ORDER: the name is synced before the epochs are cut, and before the copy gets records.
+        volume.sync_directory(&directory)?;
+        volume.open_to_change(&path).map(Arc::new)
+    }
+
+    /// Overwrites the records of a segment from `position` to `end` with zeros. This costs nothing for the records before them.
+    fn cut_in_place(&self, segment: &Segment, position: u32, end: u32) -> io::Result<Arc<DataFile>> {
+        let (file, end) = match segment.file() {
+            Some(file) => (file, u64::from(end)),
+            None => {
+                let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
+                let file = Arc::new(self.log_dir().volume.open_to_change(&path)?);
+                // If the log was adopted, the old broker may have appended to the file.
+                let end = file.size()?.max(u64::from(end));
+                (file, end)
+            }
+        };
+        file.write_zeros(u64::from(position), end - u64::from(position))?;
+        Ok(file)
     }
 
     /// Finds where the batch with offset `end` begins; `None` if the log has no segments.

@@ -1,0 +1,66 @@
+//! Loads and checks the next records of a reader that is behind, while its last ones are sent. The next read then waits for nothing.
+
+use std::sync::Arc;
+
+use super::{ReadCursor, ReadOptions};
+use crate::log::background::io_threads::Work;
+use crate::log::format::file_names::SegmentFile;
+use crate::log::partition_log::Log;
+use crate::log::segment::Segment;
+use crate::types::Offset;
+
+/// The most that is loaded and checked in one step. A reader that has caught up waits for one step.
+const STEP_BYTES: usize = 2 << 20;
+
+impl Log {
+    /// Prepares the `bytes` after `cursor` and before `end` on a storage thread, unless half of them are ready. Returns immediately. The
+    /// records stay in the page cache, and use no memory of this process.
+    pub fn read_ahead(self: &Arc<Self>, cursor: ReadCursor, end: Offset, bytes: usize) {
+        let segments = self.segments_ref();
+        let Some(segment) = segments.as_ref().and_then(|all| all.get(cursor.segment_in(all)?)) else {
+            return;
+        };
+        let half = u32::try_from(bytes / 2).unwrap_or(u32::MAX);
+        if segment.is_ready(cursor.position..cursor.position.saturating_add(half)) {
+            return;
+        }
+        let Some(only_job) = segment.begin_read_ahead() else { return };
+        let (log, segment) = (Arc::clone(self), Arc::clone(segment));
+        self.log_dir().storage.run(Work::ReadAhead, move || {
+            log.open_to_send(&segment);
+            log.read_and_drop(cursor, end, bytes);
+            drop(only_job);
+        });
+    }
+
+    /// Opens the file of a segment for `sendfile`, if that is needed and possible.
+    fn open_to_send(&self, segment: &Arc<Segment>) {
+        if segment.sendable_file().is_some() {
+            return;
+        }
+        let (_no_swap, log_dir) = (self.swapping.read(), self.log_dir());
+        let file =
+            log_dir.volume.open_to_send(&SegmentFile::Log.path(&self.directory(), segment.base_offset()));
+        // Otherwise the name may belong to another file by now.
+        if let Some(file) = file.filter(|_| !segment.is_replaced() && self.has_segment(segment)).map(Arc::new)
+        {
+            segment.set_sendable_file(&file);
+            log_dir.sendable_files.lock().push(file);
+        }
+    }
+
+    /// Makes the reads that the reader will make. It gets their errors itself.
+    fn read_and_drop(&self, mut cursor: ReadCursor, end: Offset, mut bytes: usize) {
+        while bytes > 0 {
+            let options = ReadOptions {
+                max_bytes: bytes.min(STEP_BYTES),
+                min_one_batch: true,
+                end,
+                cursor: Some(cursor),
+            };
+            let Ok(read) = self.retry(|| self.read_now(cursor.offset, &options)) else { return };
+            let Some(next) = read.cursor.filter(|_| read.size_bytes > 0) else { return };
+            (cursor, bytes) = (next, bytes.saturating_sub(read.size_bytes));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Whether the pages of a slice are in memory, and how they get there. Those of a mapped file may be only on the disk.
+#![allow(unsafe_code)]
+
+use std::io;
+
+use rustix::param::page_size;
+
+use crate::sys::blocking::may_block;
+
+/// Bytes per `mincore` call. A multiple of every page size.
+const PROBE_BYTES: usize = 4 << 20;
+/// The smallest size of a page. Linux on Arm also has pages of 16 and 64 KiB.
+const PAGE_BYTES_MIN: usize = 4096;
+
+/// Whether all pages of `bytes` are in memory, so that touching them does not wait for a disk. Costs about 1 us per 64 pages.
+pub fn are_resident(bytes: &[u8]) -> bool {
+    let (start, length) = from_page(bytes);
+    let mut seen = [0u8; PROBE_BYTES / PAGE_BYTES_MIN];
+    (0..length).step_by(PROBE_BYTES).all(|at| {
+        let step = (length - at).min(PROBE_BYTES);
+        // SAFETY: the range begins at a page, and all its pages are mapped; `seen` has a byte per page.
+        let status = unsafe { libc::mincore(start.wrapping_byte_add(at), step, seen.as_mut_ptr().cast()) };
+        // An error (an old kernel, an unsupported file system) counts as resident: a retry would not help.
+        status != 0 || seen.iter().take(step.div_ceil(page_size())).all(|page| page & 1 != 0)
+    })
+}
+
+/// Reads all pages of `bytes` into memory. Waits for the disk.
+pub fn populate(bytes: &[u8]) -> io::Result<()> {
+    may_block("populate");
+    // The call below counts as a use of each page, and Linux keeps pages with two uses longer than others.
+    if are_resident(bytes) {
+        return Ok(());
+    }
+    match advise(bytes, libc::MADV_POPULATE_READ) {
+        // Before Linux 5.14: touch a byte of every page.
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+            let touched = bytes.iter().step_by(page_size()).chain(bytes.last());
+            std::hint::black_box(touched.fold(0u8, |sum, byte| sum.wrapping_add(*byte)));
+            Ok(())
+        }
+        populated => populated,
+    }
+}
+
+/// Makes the mapped pages of `bytes` inactive: Linux evicts them before others, and they are not in a container's working set, which decides
+/// about the eviction of pods. A failure has no effect.
+pub(super) fn deactivate(bytes: &[u8]) {
+    if !bytes.is_empty() {
+        let _ = advise(bytes, libc::MADV_COLD);
+    }
+}
+
+/// Only for advice that changes no contents.
+fn advise(bytes: &[u8], advice: libc::c_int) -> io::Result<()> {
+    let (start, length) = from_page(bytes);
+    // SAFETY: the range begins at a page, and all its pages are mapped; the advice changes no contents.
+    if unsafe { libc::madvise(start, length, advice) } == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
+    }
+}
+
+/// The start of the first page of `bytes`, and the length from there to their end; 0 if they are empty.
+fn from_page(bytes: &[u8]) -> (*mut libc::c_void, usize) {
+    let before = bytes.as_ptr().addr() % page_size();
+    let length = if bytes.is_empty() { 0 } else { before + bytes.len() };
+    (bytes.as_ptr().wrapping_sub(before).cast_mut().cast(), length)
+}

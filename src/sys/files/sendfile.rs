@@ -1,0 +1,92 @@
+//! Sends slices of maps with `sendfile`: the socket takes the pages of the file instead of a copy, and nothing has to be mapped. It keeps
+//! them after the call has returned, so the bytes must never be overwritten (rule S3).
+
+use std::collections::BTreeMap;
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use rustix::process::{Resource, getrlimit};
+
+use super::map::Map;
+
+/// These files may use this part of the limit of open files. Connections have a half, and logs a quarter.
+const OPEN_FILES_DIVISOR: u64 = 16;
+/// The largest group of pages that Linux keeps as one (a folio), with pages of 4 KiB. Advice for a part of one would split it.
+const FOLIO_BYTES_MAX: usize = 2 << 20;
+
+/// The number of [`SendableFile`]s.
+static OPEN: AtomicU64 = AtomicU64::new(0);
+
+/// A file that is open only to be sent.
+#[derive(Debug)]
+pub struct SendableFile(File);
+
+impl SendableFile {
+    /// `None` if too many are open, or it cannot be opened.
+    pub(in crate::sys) fn open(path: &Path) -> Option<Self> {
+        let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / OPEN_FILES_DIVISOR;
+        if OPEN.load(Ordering::Relaxed) >= most {
+            return None;
+        }
+        // A new access time would make a send wait for the journal of the file system. Only the file's owner may ask for this.
+        let file = OpenOptions::new().read(true).custom_flags(libc::O_NOATIME).open(path).ok()?;
+        OPEN.fetch_add(1, Ordering::Relaxed);
+        Some(Self(file))
+    }
+}
+
+impl Drop for SendableFile {
+    fn drop(&mut self) {
+        OPEN.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A file and its map.
+#[derive(Debug, Clone)]
+pub struct MappedFile {
+    pub file: Arc<SendableFile>,
+    pub map: Map,
+}
+
+impl MappedFile {
+    /// Sends as much of `slice`, a part of the map, as the socket takes. Returns the number of bytes.
+    ///
+    /// Errors: [`io::ErrorKind::Unsupported`] if the file system cannot do that; otherwise as a write.
+    pub fn send(&self, slice: &[u8], socket: impl AsFd) -> io::Result<usize> {
+        let start = self.map.position_of(slice).ok_or(io::ErrorKind::Unsupported)?;
+        let sent = match rustix::fs::sendfile(socket, &self.file.0, Some(&mut (start as u64)), slice.len()) {
+            Err(rustix::io::Errno::INVAL) => return Err(io::ErrorKind::Unsupported.into()),
+            sent => sent?,
+        };
+        // Linux counts each call as a use, and so takes pages that are sent in two calls for ones that are used often.
+        let folio = |position: usize| position / FOLIO_BYTES_MAX * FOLIO_BYTES_MAX;
+        self.map.deactivate(folio(start)..folio(start + sent));
+        Ok(sent)
+    }
+}
+
+/// The files of those among some slices that may be sent with `sendfile`. A slice is known by its address, so it can pass as any other
+/// through code that encodes a response.
+#[derive(Debug, Clone, Default)]
+pub struct FilesOfSlices(BTreeMap<usize, MappedFile>);
+
+impl FilesOfSlices {
+    pub fn add(&mut self, slice: &Bytes, file: MappedFile) {
+        self.0.insert(slice.as_ptr().addr(), file);
+    }
+
+    pub fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    /// Removes and returns the file of a slice.
+    pub fn take(&mut self, slice: &Bytes) -> Option<MappedFile> {
+        self.0.remove(&slice.as_ptr().addr())
+    }
+}
