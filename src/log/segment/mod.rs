@@ -57,6 +57,8 @@ pub(super) struct Segment {
     file: Mutex<Option<Arc<DataFile>>>,
     /// Open while a reader is behind in this segment. The log's directory keeps it open.
     sendable_file: Mutex<Weak<SendableFile>>,
+    /// The log's high watermark on the disk, when this segment was last read ahead.
+    pub stored_high_watermark: AtomicI64,
     /// The size of the file: the records, and zeros while the segment is active.
     file_bytes: AtomicU32,
     /// Whether an extension of the file is queued or running.

@@ -102,6 +102,10 @@ fn only_committed_records_that_are_not_new_are_sent_from_their_file() {
     append_values(&log, "b", 1);
     log.update_high_watermark(log.log_end_offset());
     read_ahead(&log, 8);
+    assert!(!has_file(read(&log, BATCHES - 1)), "after a crash, it would count as uncommitted");
+    fixture.clock.advance(Duration::from_secs(61));
+    (0..10).for_each(|_| fixture.dirs().housekeep());
+    read_ahead(&log, 8);
     assert_eq!([BATCHES - 1, BATCHES].map(|offset| has_file(read(&log, offset))), [true, false]);
 }
 
@@ -129,6 +133,19 @@ fn stalled_socket_keeps_its_bytes_through_a_truncation_and_new_appends() {
     let log = fixture.log(large(config()));
     append_values(&log, "c", 1);
     assert_eq!(values(&log).iter().map(|value| value[0]).collect::<Vec<_>>(), b"abbc");
+}
+
+#[test]
+fn stalled_socket_keeps_its_bytes_through_a_crash_and_a_truncation() {
+    let mut fixture = Fixture::new();
+    let log = old_log(&mut fixture, config(), BATCHES);
+    assert_socket_keeps_its_bytes(&log, || {
+        fixture.crash();
+        fixture.open();
+        let log = fixture.log(large(config()));
+        log.truncate_to(at(1)).wait_blocking().unwrap();
+        append_values(&log, "b", 2);
+    });
 }
 
 #[test]

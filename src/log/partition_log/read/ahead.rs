@@ -1,10 +1,12 @@
 //! Loads and checks the next records of a reader that is behind, while its last ones are sent. The next read then waits for nothing.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::{ReadCursor, ReadOptions};
 use crate::log::background::io_threads::Work;
 use crate::log::format::file_names::SegmentFile;
+use crate::log::log_dir::offset_checkpoints::Checkpoint;
 use crate::log::partition_log::Log;
 use crate::log::segment::Segment;
 use crate::types::Offset;
@@ -33,12 +35,15 @@ impl Log {
         });
     }
 
-    /// Opens the file of a segment for `sendfile`, if that is needed and possible.
+    /// Notes how much of a segment may be sent with `sendfile`, and opens its file for that, if that is needed and possible.
     fn open_to_send(&self, segment: &Arc<Segment>) {
+        let log_dir = self.log_dir();
+        let stored = log_dir.checkpoints.lock().get(Checkpoint::HighWatermark, self.partition());
+        segment.stored_high_watermark.store(stored, Ordering::Relaxed);
         if segment.sendable_file().is_some() {
             return;
         }
-        let (_no_swap, log_dir) = (self.swapping.read(), self.log_dir());
+        let _no_swap = self.swapping.read();
         let file =
             log_dir.volume.open_to_send(&SegmentFile::Log.path(&self.directory(), segment.base_offset()));
         // Otherwise the name may belong to another file by now.

@@ -10,6 +10,7 @@ mod uncommitted;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -357,11 +358,14 @@ impl Log {
     }
 
     /// Whether the checked batches in `range`, which end at `next_offset`, are sent with `sendfile` instead of from the map. Only committed
-    /// records are never overwritten. The map is as cheap for readers at the end of the log, which share its pages.
+    /// records are never overwritten. A socket keeps their pages even if this process is killed, so the next one must know that they are
+    /// committed. The map is as cheap for readers at the end of the log, which share its pages.
     fn may_send_from_file(&self, segment: &Segment, range: Range<u32>, next_offset: Option<i64>) -> bool {
+        let committed =
+            self.high_watermark().get().min(segment.stored_high_watermark.load(Ordering::Relaxed));
         range.len() >= SENDFILE_BYTES_MIN
             && !segment.is_hot(range.start)
-            && next_offset.is_some_and(|next| next <= self.high_watermark().get())
+            && next_offset.is_some_and(|next| next <= committed)
     }
 }
 
