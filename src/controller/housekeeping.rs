@@ -3,31 +3,21 @@
 //! A deleted topic keeps its key until every broker that may have logs of it has deleted them and removed itself from `remaining`. A
 //! broker that is not running does so after its next start; an unregistered broker is ignored.
 
+use crate::metadata::DeletionStep;
 use crate::metadata::image::ClusterImage;
 use crate::types::{BrokerId, TopicId};
-
-/// A change of a deleted topic's key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DeletionStep {
-    /// This broker has deleted its logs of the topic: remove it from `remaining`.
-    Removed(TopicId),
-    /// The deletion can be undone, and this broker has kept its logs as strays: add it to `kept_by`.
-    Kept(TopicId),
-    /// As controller: all brokers have deleted their logs, so delete the key.
-    Finish(TopicId),
-}
 
 /// The change that `me` has to write for a topic of which it has no log; `None` also if the topic is not being deleted.
 pub fn ending(image: &ClusterImage, topic: TopicId, me: BrokerId) -> Option<DeletionStep> {
     let remaining = &image.topic_values.get(&topic).filter(|value| value.deleting)?.remaining;
     if let Some(undo) = image.undo(topic) {
-        return (remaining.contains(&me) && !undo.kept_by.contains(&me)).then_some(DeletionStep::Kept(topic));
+        return (remaining.contains(&me) && !undo.kept_by.contains(&me)).then_some(DeletionStep::Kept);
     }
     let controls = image.controller.is_some_and(|(controller, _)| controller == me);
     if controls && !remaining.iter().any(|id| *id != me && image.knows(*id)) {
-        return Some(DeletionStep::Finish(topic));
+        return Some(DeletionStep::Finish);
     }
-    remaining.contains(&me).then_some(DeletionStep::Removed(topic))
+    remaining.contains(&me).then_some(DeletionStep::Removed)
 }
 
 #[cfg(test)]
@@ -72,11 +62,11 @@ mod tests {
 
     #[test]
     fn brokers_report_deleted_logs_and_controller_deletes_key() {
-        assert_eq!(endings_of(&[1, 2, 3], 2), [DeletionStep::Removed(id())]);
+        assert_eq!(endings_of(&[1, 2, 3], 2), [DeletionStep::Removed]);
         assert_eq!(endings_of(&[1, 3], 2), []);
-        assert_eq!(endings_of(&[1, 2], 1), [DeletionStep::Removed(id())]);
-        assert_eq!(endings_of(&[1], 1), [DeletionStep::Finish(id())]);
-        assert_eq!(endings_of(&[], 1), [DeletionStep::Finish(id())]);
+        assert_eq!(endings_of(&[1, 2], 1), [DeletionStep::Removed]);
+        assert_eq!(endings_of(&[1], 1), [DeletionStep::Finish]);
+        assert_eq!(endings_of(&[], 1), [DeletionStep::Finish]);
     }
 
     #[test]
@@ -92,7 +82,7 @@ mod tests {
         };
         Arc::make_mut(&mut image.topic_values[&id()]).undo = Some(Box::new(undo));
         let endings = [1, 2, 3].map(|me| ending(&image, id(), BrokerId(me)));
-        assert_eq!(endings, [None, Some(DeletionStep::Kept(id())), None]);
+        assert_eq!(endings, [None, Some(DeletionStep::Kept), None]);
     }
 
     #[test]
@@ -104,7 +94,7 @@ mod tests {
 
     #[test]
     fn unregistered_broker_does_not_delay_deletion() {
-        assert_eq!(endings_of(&[9], 1), [DeletionStep::Finish(id())]);
+        assert_eq!(endings_of(&[9], 1), [DeletionStep::Finish]);
         assert_eq!(endings_of(&[3], 1), [], "a broker that is not running is waited for");
     }
 }

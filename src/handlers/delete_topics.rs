@@ -2,7 +2,8 @@
 //!
 //! - The id of a topic that etcd does not contain, or whose deletion can be undone, deletes the logs that brokers still have for it.
 
-use futures_util::future::join_all;
+use std::collections::BTreeMap;
+
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
@@ -35,15 +36,17 @@ impl AsyncApi for DeleteTopicsRequest {
         let request = Deletions { timeout, who, are_many, ..Deletions::default() };
         let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let image = context.broker.image();
-        let deleted = all.into_iter().map(|topic| {
-            let found = find(&image, &access, &topic);
+        let check = |topic: &DeleteTopicState| {
+            let found = find(&image, &access, topic);
             let existing = found.as_ref().ok().and_then(|id| image.topics.get(id));
             let counted = mutations.count(existing.map_or(0, |topic| topic.partitions.len()));
-            let once = check_once(&repeated, &(topic.name.clone(), topic.topic_id), "topic");
-            delete(&context, topic, once.and(counted).and(found), &request)
-        });
-        let deleted: Vec<_> = deleted.collect();
-        let results = join_all(deleted).await;
+            check_once(&repeated, &(topic.name.clone(), topic.topic_id), "topic").and(counted).and(found)
+        };
+        let found: Vec<_> = all.iter().map(check).collect();
+        let deleted =
+            context.broker.admin.delete_topics(found.iter().flatten().copied().collect(), &request).await;
+        let results = all.into_iter().zip(found).map(|(asked, found)| result(&image, asked, found, &deleted));
+        let results: Vec<_> = results.collect();
         let deleted = results.iter().filter(|topic| are_many && topic.error_code == 0);
         log_many(&context, "deleted", deleted.filter_map(|topic| topic.name.as_ref()));
         let response = DeleteTopicsResponse::default().with_responses(results);
@@ -51,23 +54,19 @@ impl AsyncApi for DeleteTopicsRequest {
     }
 }
 
-async fn delete(
-    context: &RequestContext,
+fn result(
+    image: &ClusterImage,
     asked: DeleteTopicState,
     found: Result<TopicId, ApiError>,
-    request: &Deletions,
+    deleted: &BTreeMap<TopicId, Result<(), ApiError>>,
 ) -> DeletableTopicResult {
-    let image = context.broker.image();
-    let deleted = async {
-        let id = found?;
-        match context.broker.admin.delete_topic(id, request).await {
+    let deleted =
+        found.and_then(|id| match deleted.get(&id).cloned().unwrap_or_else(|| Err(not_found(id))) {
             Err(error) if error.code == ErrorCode::UnknownTopicOrPartition && asked.name.is_none() => {
                 Err(ApiError::new(ErrorCode::UnknownTopicId, format!("no topic has the id {id}")))
             }
             deleted => deleted.map(|()| id),
-        }
-    };
-    let deleted = deleted.await;
+        });
     let result = DeletableTopicResult::default().with_name(asked.name).with_topic_id(asked.topic_id);
     match deleted {
         Ok(id) => {

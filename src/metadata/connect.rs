@@ -42,7 +42,6 @@ impl Metadata {
             session: Arc::new(session),
             counters: Arc::default(),
             key_locks: Arc::default(),
-            topic_changes: Arc::default(),
             clock: options.clock.clone(),
         };
         let (maintenance_options, members) = (options.maintenance, Members::new(&options.connection)?);

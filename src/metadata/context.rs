@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::changes::combined::TopicChanges;
 use super::changes::key_locks::KeyLocks;
 use super::etcd::client::Connector;
 use super::keys::Keys;
@@ -21,7 +20,6 @@ pub(super) struct EtcdContext {
     pub session: Arc<Session>,
     pub counters: Arc<Mutex<MetadataCounters>>,
     pub key_locks: Arc<KeyLocks>,
-    pub topic_changes: Arc<TopicChanges>,
     pub clock: Clock,
 }
 

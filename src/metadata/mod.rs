@@ -34,7 +34,7 @@ pub use changes::audit::KEPT as AUDIT_ENTRIES_KEPT;
 pub use changes::partitions::PartitionOutcome;
 #[cfg(test)]
 pub use changes::producer_ids::next_block as next_producer_ids;
-pub use changes::topics::NewTopic;
+pub use changes::topics::{DeletionStep, NewTopic};
 pub use context::MetadataCounters;
 pub use error::{MetadataError, Remedy};
 pub use etcd::maintenance::EtcdDatabase;

@@ -9,7 +9,7 @@ use ketcd::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry};
 use ketcd::metadata::inspect::{Entry, StoredCluster};
 use ketcd::metadata::txn::partitions::{PartitionChange, Precondition};
 use ketcd::metadata::{
-    AUDIT_ENTRIES_KEPT, ConnectionOptions, Metadata, MetadataError, NewTopic, PartitionOutcome,
+    AUDIT_ENTRIES_KEPT, ConnectionOptions, DeletionStep, Metadata, MetadataError, NewTopic, PartitionOutcome,
 };
 use ketcd::types::{BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicName};
 
@@ -20,7 +20,8 @@ crate::on_every_server!(
     topic_with_unregistered_brokers_or_invalid_assignment_is_refused,
     topic_too_large_for_one_txn_is_refused,
     twenty_writers_create_topics_at_once,
-    concurrent_deletions_share_transactions_and_each_has_its_own_result,
+    deletions_share_transactions_and_each_has_its_own_result,
+    topics_that_two_brokers_delete_at_once_are_deleted_once,
     twenty_concurrent_creations_of_one_name_create_one_topic,
     concurrent_changes_of_one_configuration_through_two_brokers_are_all_kept,
     restarted_broker_sends_ballots_for_all_its_partitions,
@@ -56,11 +57,11 @@ async fn topic_is_created_extended_deleted_and_recreated(server: &mut Server) {
     let stale = metadata.create_partitions(topic.id, 3, vec![vec![BrokerId(1)]]).await;
     assert!(matches!(stale, Err(MetadataError::Conflict { .. })), "{stale:?}");
 
-    metadata.delete_topic(topic.id).await.unwrap();
+    broker.advance_deletion(topic.id, DeletionStep::Begin).await.unwrap();
     let image = metadata.image();
     assert!(image.topic("t").is_none() && image.topics[&topic.id].deleting);
     assert_eq!(image.config(&entity), None);
-    let again = metadata.delete_topic(topic.id).await;
+    let again = broker.advance_deletion(topic.id, DeletionStep::Begin).await;
     assert!(matches!(again, Err(MetadataError::NotFound { .. })), "{again:?}");
     // The name can be reused while the logs of the old topic are still being deleted.
     let recreated = new_topic("t", 1);
@@ -68,36 +69,61 @@ async fn topic_is_created_extended_deleted_and_recreated(server: &mut Server) {
     assert_eq!(metadata.image().topic("t").unwrap().id, recreated.id);
 
     broker.until("the controller's role", |metadata| metadata.session().is_controller()).await;
-    metadata.finish_topic_deletion(topic.id).await.unwrap();
+    broker.advance_deletion(topic.id, DeletionStep::Finish).await.unwrap();
     assert!(!metadata.image().topics.contains_key(&topic.id));
-    metadata.finish_topic_deletion(topic.id).await.unwrap();
-    let living = metadata.finish_topic_deletion(recreated.id).await;
+    broker.advance_deletion(topic.id, DeletionStep::Finish).await.unwrap();
+    let living = broker.advance_deletion(recreated.id, DeletionStep::Finish).await;
     assert!(matches!(living, Err(MetadataError::Invalid { .. })), "{living:?}");
     let second = Broker::start(&server.endpoint(), 2).await;
-    assert_eq!(second.metadata.finish_topic_deletion(topic.id).await, Err(MetadataError::NotController));
+    assert_eq!(
+        second.advance_deletion(topic.id, DeletionStep::Finish).await,
+        Err(MetadataError::NotController)
+    );
 }
 
-async fn concurrent_deletions_share_transactions_and_each_has_its_own_result(server: &mut Server) {
-    let brokers = [Broker::start(&server.endpoint(), 1).await, Broker::start(&server.endpoint(), 2).await];
-    let metadata = &brokers[0].metadata;
-    let topics: Vec<_> = (0..200).map(|number| new_topic(&format!("t{number}"), 1)).collect();
-    let created = join_all(topics.iter().map(|topic| metadata.create_topic(topic.clone()))).await;
+/// Creates topics through the first broker, and waits until all brokers know them.
+async fn created_topics(brokers: &[Broker], count: usize) -> Vec<TopicId> {
+    let topics: Vec<_> = (0..count).map(|number| new_topic(&format!("t{number}"), 1)).collect();
+    let created = join_all(topics.iter().map(|topic| brokers[0].metadata.create_topic(topic.clone()))).await;
     assert!(created.iter().all(Result::is_ok), "{created:?}");
-    brokers[1].until("all topics", |metadata| metadata.image().topic_names.len() == topics.len()).await;
-    let (kept, deleted) = topics.split_first().unwrap();
-    // One topic is asked for twice, one does not exist, and another broker deletes some at the same time.
-    let own = deleted.iter().map(|topic| topic.id).chain([deleted[198].id, new_topic("none", 1).id]);
-    let others = deleted.iter().step_by(50).map(|topic| brokers[1].metadata.delete_topic(topic.id));
-    let results = join_all(own.map(|id| metadata.delete_topic(id)).chain(others)).await;
-    let revisions: Vec<_> = results.iter().flatten().collect();
-    assert_eq!(revisions.len(), deleted.len(), "each topic is deleted once: {results:?}");
-    assert!(
-        results.iter().all(|result| matches!(result, Ok(_) | Err(MetadataError::NotFound { .. }))),
-        "{results:?}"
+    for broker in brokers {
+        broker.until("all topics", |metadata| metadata.image().topic_names.len() == count).await;
+    }
+    topics.iter().map(|topic| topic.id).collect()
+}
+
+fn deletions(topics: &[TopicId]) -> BTreeMap<TopicId, DeletionStep> {
+    topics.iter().map(|id| (*id, DeletionStep::Begin)).collect()
+}
+
+async fn deletions_share_transactions_and_each_has_its_own_result(server: &mut Server) {
+    let brokers = [Broker::start(&server.endpoint(), 1).await];
+    let (metadata, mut topics) = (&brokers[0].metadata, created_topics(&brokers, 90).await);
+    let unknown = new_topic("none", 1).id;
+    let kept = std::mem::replace(&mut topics[0], unknown);
+    let mut results = metadata.advance_deletions(deletions(&topics)).await;
+    assert!(matches!(results.remove(&unknown), Some(Err(MetadataError::NotFound { .. }))));
+    let revisions: BTreeSet<_> = results.into_values().map(Result::unwrap).collect();
+    assert_eq!(revisions.len(), 3);
+    assert_eq!(metadata.image().topic_names.values().collect::<Vec<_>>(), [&kept]);
+}
+
+async fn topics_that_two_brokers_delete_at_once_are_deleted_once(server: &mut Server) {
+    let brokers = [Broker::start(&server.endpoint(), 1).await, Broker::start(&server.endpoint(), 2).await];
+    let topics = created_topics(&brokers, 90).await;
+    let (all, some) = tokio::join!(
+        brokers[0].metadata.advance_deletions(deletions(&topics)),
+        brokers[1].metadata.advance_deletions(deletions(&topics[..40]))
     );
-    assert!(BTreeSet::from_iter(revisions).len() < deleted.len(), "{results:?}");
-    metadata.catch_up().await.unwrap();
-    assert_eq!(metadata.image().topic_names.values().collect::<Vec<_>>(), [&kept.id]);
+    let mut deleted = Vec::new();
+    for (id, result) in all.into_iter().chain(some) {
+        match result {
+            Ok(_) => deleted.push(id),
+            Err(error) => assert!(matches!(error, MetadataError::NotFound { .. }), "{error}"),
+        }
+    }
+    deleted.sort();
+    assert_eq!(deleted, Vec::from_iter(BTreeSet::from_iter(topics)));
 }
 
 async fn topic_with_unregistered_brokers_or_invalid_assignment_is_refused(server: &mut Server) {

@@ -7,7 +7,8 @@ use harness::store::{CASE_TIMEOUT, Kind, Server};
 use harness::{TIMEOUT, block_on, directory, eventually, skip};
 use ketcd::metadata::image::{BrokerImage, ClusterImage, Endpoint};
 use ketcd::metadata::{
-    ConnectionOptions, Metadata, MetadataError, MetadataOptions, NewTopic, REQUEST_TIMEOUT, SESSION_TTL,
+    ConnectionOptions, DeletionStep, Metadata, MetadataError, MetadataOptions, NewTopic, REQUEST_TIMEOUT,
+    SESSION_TTL,
 };
 use ketcd::types::{BrokerId, TopicId, TopicName, random};
 use tempfile::TempDir;
@@ -88,6 +89,10 @@ pub struct Broker {
 impl Broker {
     pub async fn start(endpoint: &str, id: i32) -> Self {
         Self::start_with(endpoint, id, |_| {}).await
+    }
+
+    pub async fn advance_deletion(&self, topic: TopicId, step: DeletionStep) -> Result<i64, MetadataError> {
+        self.metadata.advance_deletions([(topic, step)].into()).await.remove(&topic).unwrap()
     }
 
     pub async fn start_with(endpoint: &str, id: i32, change: impl FnOnce(&mut MetadataOptions)) -> Self {

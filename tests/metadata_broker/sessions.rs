@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use harness::store::Server;
 use harness::{Ports, TIMEOUT, directory, in_time};
-use ketcd::metadata::{Metadata, MetadataError, REQUEST_TIMEOUT, SESSION_TTL};
+use ketcd::metadata::{DeletionStep, Metadata, MetadataError, REQUEST_TIMEOUT, SESSION_TTL};
 use ketcd::types::{BrokerEpoch, BrokerId};
 
 use crate::metadata_broker::proxy::Proxy;
@@ -50,7 +50,7 @@ async fn graceful_stop_ends_session_at_once(server: &mut Server) {
     broker.metadata.close().await;
     watcher.sees("its end", |image| !image.brokers.contains_key(&BrokerId(1))).await;
     assert!(broker.metadata.is_fenced());
-    let late = broker.metadata.delete_topic("ASNFZ4mrze_-3LqYdlQyEA".parse().unwrap()).await;
+    let late = broker.advance_deletion("ASNFZ4mrze_-3LqYdlQyEA".parse().unwrap(), DeletionStep::Begin).await;
     assert_eq!(late, Err(MetadataError::Closed));
 }
 

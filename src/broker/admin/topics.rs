@@ -7,6 +7,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
+
 use super::Admin;
 use super::adoption::TOPIC_ID_CONFIG;
 use crate::broker::errors::ApiError;
@@ -16,7 +19,7 @@ use crate::controller::placement::{self, Candidate};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::{share, transaction};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
-use crate::metadata::{Metadata, MetadataError, NewTopic};
+use crate::metadata::{DeletionStep, Metadata, MetadataError, NewTopic};
 use crate::migration::kraft_records;
 use crate::protocol::error::ErrorCode;
 use crate::types::{BrokerId, TopicId, TopicName, random};
@@ -267,27 +270,50 @@ impl Admin {
         Ok(added)
     }
 
-    /// Marks a topic for deletion and waits until this broker has removed its logs. If the topic is not in etcd, or was deleted and can be
+    /// Marks topics for deletion and waits until this broker has removed their logs. If a topic is not in etcd, or was deleted and can be
     /// undeleted, deletes the logs of it that brokers still have.
-    pub async fn delete_topic(&self, id: TopicId, request: &Deletions) -> Result<(), ApiError> {
+    pub async fn delete_topics(
+        &self,
+        ids: BTreeSet<TopicId>,
+        request: &Deletions,
+    ) -> BTreeMap<TopicId, Result<(), ApiError>> {
+        let image = self.cx.image();
+        let planned: Vec<_> = ids.into_iter().map(|id| (id, self.deletion_step(&image, id))).collect();
+        let steps = planned.iter().filter_map(|(id, step)| Some((*id, (*step.as_ref().ok()?)?)));
+        let mut written = self.cx.metadata.advance_deletions(steps.collect()).await;
+        let complete = planned.into_iter().map(|(id, step)| {
+            let (written, topic) = (written.remove(&id), image.topics.get(&id));
+            async move {
+                let (Some(step), Some(written), Some(topic)) = (step?, written, topic) else {
+                    return self.delete_strays(id, request).await;
+                };
+                let (revision, what) = (written?, format!("deleted topic {}", topic.name));
+                match step {
+                    DeletionStep::EndUndo => self.cx.audit(&request.who, what + " permanently", revision),
+                    _ => self.audit_topic(&request.who, request.are_many, &what, revision),
+                }
+                Ok(self.cx.wait_until_applied(revision, request.timeout).await?)
+            }
+            .map(move |result| (id, result))
+        });
+        join_all(complete).await.into_iter().collect()
+    }
+
+    /// What a request to delete a topic writes; `None` if the topic is not in etcd.
+    fn deletion_step(&self, image: &ClusterImage, id: TopicId) -> Result<Option<DeletionStep>, ApiError> {
         if !self.cx.broker_config().delete_topic_enable {
             let message = "topic deletion is disabled: set delete.topic.enable=true";
             return Err(ApiError::new(ErrorCode::TopicDeletionDisabled, message));
         }
-        let image = self.cx.image();
-        let Some(topic) = image.topics.get(&id) else {
-            return self.delete_strays(id, request).await;
-        };
+        let Some(topic) = image.topics.get(&id) else { return Ok(None) };
         if image.undo(id).is_some() {
-            let revision = self.cx.metadata.end_undo(id).await?;
-            self.cx.audit(&request.who, format!("deleted topic {} permanently", topic.name), revision);
-            return Ok(self.cx.wait_until_applied(revision, request.timeout).await?);
+            return Ok(Some(DeletionStep::EndUndo));
         }
         if topic.deleting {
             return Err(not_found(id));
         }
         if is_internal(topic.name.as_str())
-            && !self.cx.config.may_delete_internal_topics(&self.cx.dynamic(&image))
+            && !self.cx.config.may_delete_internal_topics(&self.cx.dynamic(image))
         {
             return Err(ApiError::invalid(format!(
                 "{} is an internal topic: it holds state of the cluster, such as the offsets of all groups. \
@@ -295,14 +321,10 @@ impl Admin {
                 topic.name
             )));
         }
-        let revision = match self.cx.config.delete_undo_ms(&self.cx.dynamic(&image)) {
-            undo_ms @ 1.. if !is_internal(topic.name.as_str()) => {
-                self.cx.metadata.delete_topic_with_undo(id, undo_ms).await?
-            }
-            _ => self.cx.metadata.delete_topic(id).await?,
-        };
-        self.audit_topic(&request.who, request.are_many, &format!("deleted topic {}", topic.name), revision);
-        Ok(self.cx.wait_until_applied(revision, request.timeout).await?)
+        Ok(Some(match self.cx.config.delete_undo_ms(&self.cx.dynamic(image)) {
+            undo_ms @ 1.. if !is_internal(topic.name.as_str()) => DeletionStep::BeginWithUndo(undo_ms),
+            _ => DeletionStep::Begin,
+        }))
     }
 
     async fn delete_strays(&self, id: TopicId, request: &Deletions) -> Result<(), ApiError> {

@@ -19,6 +19,7 @@ use crate::broker::errors::ApiError;
 use crate::client::reports::{DeletedTopic, KeptLogs, StrayLog};
 use crate::controller::kept_logs;
 use crate::log::DirectoryInfo;
+use crate::metadata::DeletionStep;
 use crate::metadata::image::{ClusterImage, SelectedTopics};
 use crate::metadata::keys::{TopicValue, UndeleteInfo};
 use crate::types::{BrokerId, LeaderEpoch, TopicId};
@@ -51,29 +52,33 @@ pub async fn run(admin: Arc<Admin>, stop: CancellationToken) {
             deleted.of(&image).filter_map(|topic| Some((topic.id, image.undo(topic.id)?))).collect();
         pause = (!undos.is_empty()).then_some(Duration::ZERO);
         if admin.cx.is_acting_controller() {
-            for (id, _) in undos.iter().filter(|(_, undo)| undo.until_ms <= admin.cx.clock.now_ms()) {
-                end(&admin.cx, &image, *id, "delete.undo.ms is over").await;
-            }
+            let now_ms = admin.cx.clock.now_ms();
+            let over: Vec<_> =
+                undos.iter().filter(|(_, undo)| undo.until_ms <= now_ms).map(|(id, _)| *id).collect();
+            end(&admin.cx, &image, over, "delete.undo.ms is over").await;
         }
         if !undos.is_empty() {
             let here = Arc::clone(&admin);
             let in_the_way = admin.cx.log_dirs.on_storage_thread(move || on_filling_disks(&here)).await;
             let oldest = in_the_way.into_iter().filter_map(|id| Some((undos.get(&id)?.deleted_ms, id))).min();
             if let Some((_, id)) = oldest {
-                end(&admin.cx, &image, id, "a disk fills up").await;
+                end(&admin.cx, &image, [id], "a disk fills up").await;
             }
         }
         images.rest(PAUSE).await;
     }
 }
 
-async fn end(cx: &BrokerContext, image: &ClusterImage, id: TopicId, why: &str) {
-    let name = image.topics.get(&id).map_or("", |topic| topic.name.as_str());
-    match cx.metadata.end_undo(id).await {
-        Ok(revision) => {
-            cx.audit("delete.undo.ms", format!("deleted topic {name} permanently: {why}"), revision)
+async fn end(cx: &BrokerContext, image: &ClusterImage, topics: impl IntoIterator<Item = TopicId>, why: &str) {
+    let steps = topics.into_iter().map(|id| (id, DeletionStep::EndUndo)).collect();
+    for (id, result) in cx.metadata.advance_deletions(steps).await {
+        let name = image.topics.get(&id).map_or("", |topic| topic.name.as_str());
+        match result {
+            Ok(revision) => {
+                cx.audit("delete.undo.ms", format!("deleted topic {name} permanently: {why}"), revision)
+            }
+            Err(cause) => debug!(topic = name, %cause, "a deletion cannot be made final yet"),
         }
-        Err(cause) => debug!(topic = name, %cause, "a deletion cannot be made final yet"),
     }
 }
 

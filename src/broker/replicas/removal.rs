@@ -13,15 +13,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tracing::{error, info, warn};
 
 use crate::broker::context::BrokerContext;
 use crate::broker::context::partitions::PartitionId;
 use crate::broker::election::after_restore::AfterRestore;
 use crate::broker::strays::StrayLogs;
-use crate::controller::housekeeping::{self, DeletionStep};
+use crate::controller::housekeeping;
 use crate::log::{MAY_COME_BACK, Unusable};
+use crate::metadata::DeletionStep;
 use crate::metadata::image::{ClusterImage, PartitionImage, SelectedTopics, TopicImage};
 use crate::metadata::keys::Key;
 use crate::replication::Partition;
@@ -34,8 +34,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Why a log is kept after a restore.
 const WENT_BACK: &str = "etcd went back to a state in which this broker does not have this partition";
 
-/// The most concurrent reports to etcd: those of four transactions.
-const REPORTS_MAX: usize = 120;
 /// Many reports wait this long: the request that deletes their topics may still need etcd and this broker.
 const MANY_REPORTS_AFTER: Duration = Duration::from_millis(300);
 const MANY_REPORTS: usize = 10;
@@ -273,12 +271,12 @@ impl ReplicaRemover {
     }
 
     /// The deletions whose progress etcd must be told. The others are dropped, because they may wait for another broker for days.
-    fn endings(&mut self, image: &ClusterImage) -> Vec<DeletionStep> {
-        let mut endings = Vec::new();
+    fn endings(&mut self, image: &ClusterImage) -> BTreeMap<TopicId, DeletionStep> {
+        let mut endings = BTreeMap::new();
         self.unreported.retain(|id| {
             let has_logs = self.deletions.contains_key(id) || self.cx.partitions.topic_by_id(*id).is_some();
             let ending = housekeeping::ending(image, *id, self.cx.id()).filter(|_| !has_logs);
-            endings.extend(ending);
+            endings.extend(ending.map(|step| (*id, step)));
             ending.is_some()
         });
         endings
@@ -399,22 +397,13 @@ fn confirm(cx: Arc<BrokerContext>, topic: Arc<TopicImage>, records: Vec<(i32, Pa
 }
 
 /// Reports the progress of topic deletions to etcd.
-fn report(cx: Arc<BrokerContext>, endings: Vec<DeletionStep>) -> Work {
+fn report(cx: Arc<BrokerContext>, endings: BTreeMap<TopicId, DeletionStep>) -> Work {
     Box::pin(async move {
         if endings.len() >= MANY_REPORTS {
             tokio::time::sleep(MANY_REPORTS_AFTER).await;
         }
-        let metadata = &cx.metadata;
-        let write = |ending| async move {
-            let (topic, reported) = match ending {
-                DeletionStep::Removed(id) => (id, metadata.note_topic_removed(id).await),
-                DeletionStep::Kept(id) => (id, metadata.note_topic_kept(id).await),
-                DeletionStep::Finish(id) => (id, metadata.finish_topic_deletion(id).await),
-            };
-            reported.map(drop).map_err(|cause| (topic, cause))
-        };
-        let written = stream::iter(endings).map(Ok).try_for_each_concurrent(REPORTS_MAX, write);
-        if let Err((topic, cause)) = written.await {
+        let mut results = cx.metadata.advance_deletions(endings).await.into_iter();
+        if let Some((topic, Err(cause))) = results.find(|(_, result)| result.is_err()) {
             warn!(%topic, %cause, "deletion of a topic could not be finished: trying again");
             tokio::time::sleep(RETRY_AFTER).await;
         }

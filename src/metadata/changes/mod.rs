@@ -8,7 +8,7 @@
 
 pub(super) mod audit;
 pub(super) mod brokers;
-pub(super) mod combined;
+mod combined;
 pub(super) mod configs;
 pub(super) mod key_locks;
 pub(super) mod partitions;

@@ -35,6 +35,23 @@ pub struct NewTopic {
     pub replaces_revision: i64,
 }
 
+/// A step in the deletion of a topic. All but the first two are idempotent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeletionStep {
+    /// The topic's name is free immediately; its value stays with `deleting` until [`DeletionStep::Finish`].
+    Begin,
+    /// As [`DeletionStep::Begin`], but brokers keep the logs for this time, or until [`DeletionStep::EndUndo`].
+    BeginWithUndo(Millis),
+    /// The deletion can be undone, and this broker has kept its logs as strays: it is added to `kept_by`.
+    Kept,
+    /// The deletion is final, and goes on like any other. Does nothing if the topic has come back.
+    EndUndo,
+    /// This broker has deleted its logs of the topic: it is removed from `remaining`.
+    Removed,
+    /// All brokers have deleted their logs: the key is deleted. Only the controller can do this.
+    Finish,
+}
+
 impl Metadata {
     /// Creates a topic with the given assignment. Like all changes, the call returns the etcd revision once this broker's image contains
     /// the change, completes even if the caller stops waiting, and fails within about 2 s while etcd does not respond.
@@ -71,68 +88,41 @@ impl Metadata {
         .await
     }
 
-    /// Begins a topic's deletion: its name is free immediately, its value stays with `deleting` until
-    /// [`Metadata::finish_topic_deletion`].
-    pub async fn delete_topic(&self, topic: TopicId) -> Result<i64, MetadataError> {
-        self.change_deletion(topic, move |now| delete(topic, None, now)).await
-    }
-
-    /// As [`Metadata::delete_topic`], but brokers keep the logs for `undo_ms`, or until [`Metadata::end_undo`].
-    pub async fn delete_topic_with_undo(
+    /// Makes one step in the deletion of each topic. The steps share transactions, but each has its own result.
+    pub async fn advance_deletions(
         &self,
-        topic: TopicId,
-        undo_ms: Millis,
-    ) -> Result<i64, MetadataError> {
-        // The replicas and ISRs come from the image. Outdated ones would name brokers that lack records.
-        self.catch_up().await?;
-        let now_ms = self.0.context.clock.now_ms();
-        let kept = now_ms..now_ms.saturating_add(undo_ms);
-        self.change_deletion(topic, move |now| delete(topic, Some(kept.clone()), now)).await
-    }
-
-    /// Records that this broker has kept its logs of a deleted topic. Idempotent.
-    pub async fn note_topic_kept(&self, topic: TopicId) -> Result<i64, MetadataError> {
-        let me = self.broker_id();
-        self.edit_deletion(topic, move |value| {
-            if let Some(undo) = value.undo.as_mut().filter(|undo| !undo.kept_by.contains(&me)) {
-                undo.kept_by.push(me);
+        steps: BTreeMap<TopicId, DeletionStep>,
+    ) -> BTreeMap<TopicId, Result<i64, MetadataError>> {
+        let topics: Vec<_> = steps.keys().copied().collect();
+        let (context, me, steps) = (self.0.context.clone(), self.broker_id(), Vec::from_iter(steps));
+        let advance = async move {
+            // The replicas and ISRs come from the image. Outdated ones would name brokers that lack records.
+            if steps.iter().any(|(_, step)| matches!(step, DeletionStep::BeginWithUndo(_))) {
+                context.catch_up().await?;
             }
-        })
-        .await
-    }
-
-    /// Makes a deletion final: it goes on like any other. Idempotent; does nothing if the topic has come back.
-    pub async fn end_undo(&self, topic: TopicId) -> Result<i64, MetadataError> {
-        self.edit_deletion(topic, |value| value.undo = None).await
-    }
-
-    /// A step of a deletion. It shares its transaction with those of other topics.
-    async fn change_deletion(
-        &self,
-        topic: TopicId,
-        decide: impl Fn(&CurrentState<TopicValue>) -> Result<Decision, MetadataError> + Send + Sync + 'static,
-    ) -> Result<i64, MetadataError> {
-        let context = self.0.context.clone();
-        self.run(async move { context.change_topic(topic, Arc::new(decide)).await }).await?
-    }
-
-    /// Edits the value of a topic, if there is one.
-    async fn edit_deletion(
-        &self,
-        topic: TopicId,
-        edit: impl Fn(&mut TopicValue) + Send + Sync + 'static,
-    ) -> Result<i64, MetadataError> {
-        let key = Key::TopicById(topic);
-        self.change_deletion(topic, move |now| {
-            let mut edited = now.record.clone();
-            edited.iter_mut().for_each(|record| edit(&mut record.value));
-            let Some(record) = edited.as_ref().filter(|_| edited != now.record) else {
-                return Ok(Decision::Unchanged);
+            let (session, now_ms) = (Arc::clone(&context.session), context.clock.now_ms());
+            let decide = move |topic, step, now: &CurrentState<TopicValue>| match step {
+                DeletionStep::Begin => delete(topic, None, now),
+                DeletionStep::BeginWithUndo(ms) => {
+                    delete(topic, Some(now_ms..now_ms.saturating_add(ms)), now)
+                }
+                DeletionStep::Kept => Ok(edit(topic, now, |value| note_kept(value, me))),
+                DeletionStep::EndUndo => Ok(edit(topic, now, |value| value.undo = None)),
+                DeletionStep::Removed => Ok(edit(topic, now, |value| value.remaining.retain(|id| *id != me))),
+                DeletionStep::Finish => {
+                    let candidacy = session.candidacy().filter(|_| session.controller(&now.image).is_some());
+                    let (lease, epoch) = candidacy.ok_or(MetadataError::NotController)?;
+                    finish_deletion(
+                        topic,
+                        Guard::CreatedAt(now.bytes(&Key::Candidate(lease)), epoch.get()),
+                        now,
+                    )
+                }
             };
-            let txn = GuardedTxn::new(format!("deletion of topic {topic}"));
-            Ok(Decision::Write(txn.put(now.bytes(&key), record.encode())))
-        })
-        .await
+            Ok(context.change_topics(&steps, &decide).await)
+        };
+        let results = self.run(advance).await.and_then(|results| results);
+        results.unwrap_or_else(|error| topics.into_iter().map(|topic| (topic, Err(error.clone()))).collect())
     }
 
     /// Begins the deletion of a topic that is not in etcd, but has logs on the brokers `holders`. It continues like any other deletion.
@@ -162,22 +152,22 @@ impl Metadata {
         })
         .await
     }
+}
 
-    /// Records that this broker has no log of a topic that is being deleted. Idempotent.
-    pub async fn note_topic_removed(&self, topic: TopicId) -> Result<i64, MetadataError> {
-        let me = self.broker_id();
-        self.edit_deletion(topic, move |value| value.remaining.retain(|broker| *broker != me)).await
+/// Edits the value of a topic, if there is one.
+fn edit(topic: TopicId, now: &CurrentState<TopicValue>, edit: impl FnOnce(&mut TopicValue)) -> Decision {
+    let Some(mut record) = now.record.clone() else { return Decision::Unchanged };
+    edit(&mut record.value);
+    if now.record.as_ref() == Some(&record) {
+        return Decision::Unchanged;
     }
+    let txn = GuardedTxn::new(format!("deletion of topic {topic}"));
+    Decision::Write(txn.put(now.bytes(&Key::TopicById(topic)), record.encode()))
+}
 
-    /// Ends a topic's deletion once all brokers removed its logs. Only the controller can do this. Idempotent.
-    pub async fn finish_topic_deletion(&self, topic: TopicId) -> Result<i64, MetadataError> {
-        let session = Arc::clone(&self.0.context.session);
-        self.change_deletion(topic, move |now| {
-            let candidacy = session.candidacy().filter(|_| session.controller(&now.image).is_some());
-            let (lease, epoch) = candidacy.ok_or(MetadataError::NotController)?;
-            finish_deletion(topic, Guard::CreatedAt(now.bytes(&Key::Candidate(lease)), epoch.get()), now)
-        })
-        .await
+fn note_kept(value: &mut TopicValue, by: BrokerId) {
+    if let Some(undo) = value.undo.as_mut().filter(|undo| !undo.kept_by.contains(&by)) {
+        undo.kept_by.push(by);
     }
 }
 

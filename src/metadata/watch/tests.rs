@@ -63,7 +63,6 @@ impl Fixture {
             session: Arc::new(Session::new(options.clock.clone(), options.registration.clone(), false)),
             counters: Arc::default(),
             key_locks: Arc::default(),
-            topic_changes: Arc::default(),
             clock: options.clock.clone(),
         };
         let registrar = Registrar::new(Arc::clone(&context.session), options.clone()).unwrap();
