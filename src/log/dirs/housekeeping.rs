@@ -1,4 +1,4 @@
-//! Periodic work: retention, checkpoints, timed syncs, closing idle logs, unmapping pages, expiring producers, the canary file.
+//! Periodic work: retention, checkpoints, timed syncs, closing idle logs, unmapping pages, expiring checks and producers, the canary file.
 //!
 //! Each directory has a thread, so that a disk that hangs stops only its own work. It decides what is due; work on a log goes through the log's
 //! queue. One more thread verifies sealed segments, and one detects disks that hang.
@@ -18,6 +18,7 @@ use crate::log::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log::partition_log::Log;
 use crate::log::partition_log::registry::LogRegistry;
 use crate::log::partition_log::writer_queue::WriterState;
+use crate::log::segment::Segment;
 use crate::sys::host::mapped_file_bytes;
 use crate::types::Millis;
 
@@ -30,6 +31,9 @@ const IN_USE_S: u64 = 2;
 /// After this many rounds, the files for `sendfile` are closed, and pages are unmapped if there are too many. Mapping them again costs a third
 /// of reading them.
 const UNMAP_ROUNDS: u64 = 10;
+/// Batches that were checked or appended are trusted for this time, the latter for up to twice as long. Readers that follow each other
+/// closely share a check.
+const CHECKS_LAST: Duration = Duration::from_secs(60);
 /// If more bytes of files are mapped, the pages of all logs are unmapped.
 const MAPPED_BYTES_MAX: u64 = 64 << 20;
 
@@ -94,6 +98,8 @@ pub(in crate::log) struct HousekeepingState {
     next_high_watermarks: Duration,
     /// The same for the recovery points.
     next_recovery_points: Duration,
+    /// The same for [`Segment::expire_checks`].
+    next_check_expiry: Duration,
     /// Logs with open files, or with offsets that a checkpoint lacks. A round costs nothing for the others.
     active: Vec<Arc<Log>>,
 }
@@ -132,8 +138,13 @@ impl HousekeepingState {
         if self.number.is_multiple_of(UNMAP_ROUNDS) {
             log_dir.sendable_files.lock().clear();
             if mapped_file_bytes() > MAPPED_BYTES_MAX {
-                unmap_pages(&self.active);
+                // Otherwise everything that consumers ever read counts as memory of this process.
+                for_each_segment(&self.active, Segment::unmap_pages);
             }
+        }
+        if shared.clock.elapsed() >= self.next_check_expiry {
+            self.next_check_expiry = shared.clock.elapsed() + CHECKS_LAST;
+            for_each_segment(&self.active, Segment::expire_checks);
         }
         if elapsed_ms >= self.next_expiry {
             self.next_expiry =
@@ -193,10 +204,9 @@ fn retain(shared: &LogDirsInner, log_dir: &Arc<LogDir>, now: Millis) {
     }
 }
 
-/// Without this, everything that consumers ever read counts as memory of this process.
-fn unmap_pages(logs: &[Arc<Log>]) {
+fn for_each_segment(logs: &[Arc<Log>], call: fn(&Segment)) {
     for log in logs {
-        log.segments().iter().flat_map(|segments| segments.iter()).for_each(|segment| segment.unmap_pages());
+        log.segments().iter().flat_map(|segments| segments.iter()).for_each(|segment| call(segment));
     }
 }
 

@@ -7,7 +7,7 @@ pub(super) mod verified_ranges;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -46,6 +46,8 @@ pub(super) struct Segment {
     /// Positions from here on were written recently by this process. `u32::MAX` once the segment is sealed, because it may be read
     /// weeks later.
     written_from: AtomicU32,
+    /// See [`Segment::expire_checks`].
+    size_at_last_expiry: AtomicU32,
     map: ArcSwapOption<Map>,
     /// `None` for a sealed segment whose index is not loaded.
     index: RwLock<Option<OffsetIndex>>,
@@ -73,7 +75,7 @@ pub(super) struct Segment {
     reads_ahead: AtomicBool,
     /// Whether the index was rebuilt from the batches since it was loaded.
     index_checked: AtomicBool,
-    damage: OnceLock<Damage>,
+    damage: ArcSwapOption<Damage>,
 }
 
 /// See [`Segment::begin_read_ahead`].
@@ -177,21 +179,47 @@ impl Segment {
     }
 
     /// The start of the damage, if any was found.
-    pub fn damage(&self) -> Option<&Damage> {
-        self.damage.get()
+    pub fn damage(&self) -> Option<Arc<Damage>> {
+        self.damage.load_full()
     }
 
-    /// Stores the first damage. Returns whether it is the first.
+    /// Stores damage, unless it begins at or after known damage. Returns whether it is stored.
     pub fn set_damage(&self, damage: Damage) -> bool {
-        self.damage.set(damage).is_ok()
+        let damage = Arc::new(damage);
+        let is_earlier =
+            |known: &Option<Arc<Damage>>| known.as_ref().is_none_or(|known| damage.position < known.position);
+        is_earlier(
+            &self
+                .damage
+                .rcu(|known| if is_earlier(known) { Some(Arc::clone(&damage)) } else { known.clone() }),
+        )
     }
 
-    /// The batches in `range` from the first one that must be checked before it is read; `None` if all were appended by this process to the
+    /// The batches in `range` from the first one that must be checked before it is read; `None` if all were recently appended to the
     /// active segment, or checked.
     pub fn unchecked(&self, range: Range<u32>) -> Option<Range<u32>> {
         let end = range.end.min(self.written_from.load(Ordering::Relaxed));
         let start = if range.start < end { self.checked.lock().end_from(range.start) } else { end };
         (start < end).then_some(start..range.end)
+    }
+
+    /// To be called periodically. All batches must be checked again, except those that were appended since the last call.
+    pub fn expire_checks(&self) {
+        self.forget_checks(self.size_at_last_expiry.swap(self.size_bytes(), Ordering::Relaxed));
+    }
+
+    /// To be called before `range` is loaded. If a part of it needs no check but was evicted, the disk may return other bytes than those
+    /// that were checked. Then all batches must be checked again, because Linux loads more than it is asked for.
+    pub fn forget_checks_if_evicted(&self, map: &Map, range: Range<u32>) {
+        let end = self.unchecked(range.clone()).map_or(range.end, |unchecked| unchecked.start);
+        if !map.is_resident(range.start as usize..end as usize) {
+            self.forget_checks(self.size_bytes());
+        }
+    }
+
+    fn forget_checks(&self, written_before: u32) {
+        *self.checked.lock() = CheckedRanges::default();
+        self.written_from.fetch_max(written_before, Ordering::Relaxed);
     }
 
     /// Waits until no other thread checks batches of this segment: it may check the same ones.

@@ -1,4 +1,4 @@
-//! What is known about the records of a segment: the ranges that were checked since it was opened, and its damage.
+//! What is known about the records of a segment: the ranges that were checked recently, and its damage.
 
 use std::ops::Range;
 use std::sync::Arc;

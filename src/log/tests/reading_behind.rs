@@ -1,10 +1,13 @@
 //! Readers that are behind: records are loaded and checked ahead, and may be sent from their file. What a reader has got never changes.
 
+use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
+
+use rustix::fs::{FallocateFlags, fallocate};
 
 use super::compacting::{clean, compacted, put, roll};
 use super::support::*;
@@ -56,6 +59,21 @@ fn has_file(read: MaybeFuture<Result<Read, ReadError>>) -> bool {
     read.files.take(&read.chunks[0]).is_some()
 }
 
+fn first_segment(fixture: &Fixture) -> File {
+    File::options().write(true).open(fixture.file(FIRST_SEGMENT)).unwrap()
+}
+
+/// Changes a byte in the value at `offset`.
+fn damage_batch(fixture: &Fixture, offset: i64) {
+    first_segment(fixture).write_all_at(b"b", offset as u64 * VALUE_BYTES as u64 + 10_000).unwrap();
+}
+
+fn assert_served_up_to(log: &Arc<Log>, damaged: i64) {
+    assert!(matches!(read(log, damaged).wait_blocking(), Err(ReadError::Damaged { .. })));
+    assert!(read(log, damaged - 1).wait_blocking().unwrap().size_bytes > VALUE_BYTES);
+    assert_eq!(log.damaged_records().unwrap().from, at(damaged));
+}
+
 /// Sends the batch at offset 1 from its file to a socket, which is read only after `change`.
 fn assert_socket_keeps_its_bytes(log: &Arc<Log>, change: impl FnOnce()) {
     read_ahead(log, 0);
@@ -85,12 +103,46 @@ fn reads_after_read_ahead_do_not_wait_also_in_the_next_segment() {
 fn damage_that_is_read_ahead_is_not_served_but_the_records_before_it_are() {
     let mut fixture = Fixture::in_memory();
     let log = old_log(&mut fixture, config(), BATCHES);
-    let segment = std::fs::OpenOptions::new().write(true).open(fixture.file(FIRST_SEGMENT)).unwrap();
-    segment.write_all_at(b"b", 3 * VALUE_BYTES as u64 + 10_000).unwrap();
+    damage_batch(&fixture, 3);
     read_ahead(&log, 0);
     assert_eq!(log.damaged_records().unwrap().from, at(3));
-    assert!(read(&log, 2).wait_blocking().unwrap().size_bytes > VALUE_BYTES);
-    assert!(matches!(read(&log, 3).wait_blocking(), Err(ReadError::Damaged { .. })));
+    assert_served_up_to(&log, 3);
+}
+
+#[test]
+fn damage_after_a_check_is_not_served_once_the_check_has_expired() {
+    let mut fixture = Fixture::in_memory();
+    let log = old_log(&mut fixture, config(), BATCHES);
+    read_ahead(&log, 0);
+    // The second damage is before the one that is known by then.
+    for offset in [5, 2] {
+        damage_batch(&fixture, offset);
+        fixture.dirs().housekeep();
+        assert_served_up_to(&log, offset);
+    }
+}
+
+#[test]
+fn damage_after_an_append_is_not_served_once_the_batch_is_old() {
+    let fixture = Fixture::in_memory();
+    let log = fixture.log(large(config()));
+    append_values(&log, "a", 4);
+    fixture.dirs().housekeep();
+    assert!(matches!(read(&log, 2), MaybeFuture::Ready(Ok(_))), "new batches need no check");
+    damage_batch(&fixture, 2);
+    fixture.dirs().housekeep();
+    assert_served_up_to(&log, 2);
+}
+
+#[test]
+fn checked_batch_that_was_evicted_is_checked_again() {
+    let mut fixture = Fixture::in_memory();
+    let log = old_log(&mut fixture, config(), BATCHES);
+    read_ahead(&log, 0);
+    // The pages of a hole leave the page cache, and return as zeros. This one begins in the batch at offset 3.
+    let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    fallocate(first_segment(&fixture), hole, 256 << 10, 64 << 10).unwrap();
+    assert_served_up_to(&log, 3);
 }
 
 #[test]
@@ -104,7 +156,7 @@ fn only_committed_records_that_are_not_new_are_sent_from_their_file() {
     read_ahead(&log, 8);
     assert!(!has_file(read(&log, BATCHES - 1)), "after a crash, it would count as uncommitted");
     fixture.clock.advance(Duration::from_secs(61));
-    (0..10).for_each(|_| fixture.dirs().housekeep());
+    fixture.dirs().housekeep();
     read_ahead(&log, 8);
     assert_eq!([BATCHES - 1, BATCHES].map(|offset| has_file(read(&log, offset))), [true, false]);
 }
@@ -114,7 +166,7 @@ fn housekeeping_closes_the_files_that_were_opened_to_be_sent() {
     let mut fixture = Fixture::in_memory();
     let log = old_log(&mut fixture, config(), BATCHES);
     read_ahead(&log, 0);
-    (0..10).for_each(|_| fixture.dirs().housekeep());
+    fixture.dirs().housekeep();
     assert!(!has_file(read(&log, 1)));
 }
 

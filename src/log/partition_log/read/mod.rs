@@ -148,6 +148,7 @@ impl Log {
             },
             BlockingIo::Pages(segment, range) => {
                 let Ok(map) = segment.map(range.end, range.end) else { return Ok(()) };
+                segment.forget_checks_if_evicted(&map, range.clone());
                 let log_dir = self.log_dir();
                 let _call = log_dir.volume.pending().begin("read");
                 map.populate(range.start as usize..range.end as usize)
@@ -295,6 +296,7 @@ impl Log {
         let file = segment.sendable_file();
         let (end_offset, end_position) = segment.tail();
         let damage = segment.damage();
+        let damage = damage.as_deref();
         if let Some(damage) = damage
             && position.map_or(from >= damage.offset, |position| position >= damage.position)
         {

@@ -1,7 +1,7 @@
 //! Damage in segments (rules C6, S8, S9): detected before a reader gets damaged bytes, recorded, and truncated.
 //!
-//! Batches that this process appended to an active segment are trusted. All other batches are checked at their first read, and by the
-//! scrub (`dirs/scrub.rs`): checksums, continuous offsets, epochs that do not decrease, and an end at the start of the next segment. A
+//! Batches that were recently appended to an active segment, or recently checked, are trusted. All others are checked before they are read,
+//! and by the scrub (`dirs/scrub.rs`): checksums, continuous offsets, epochs that do not decrease, and an end at the start of the next segment. A
 //! damaged segment is served up to its first bad batch.
 
 use std::io;
