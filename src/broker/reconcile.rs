@@ -165,7 +165,7 @@ impl Reconciler {
                 self.apply(image, topic, &held, me);
             }
         }
-        self.cx.partitions.change(put, &removed);
+        self.change_partitions(put, &removed);
         if let partitions @ 1.. = std::mem::take(&mut self.missing_logs) {
             warn!(
                 partitions,
@@ -190,6 +190,20 @@ impl Reconciler {
         work
     }
 
+    /// Changes the partitions that this broker holds. Those that it loses are not fetched any more.
+    fn change_partitions(&self, put: Vec<Arc<Topic>>, removed: &[TopicId]) {
+        let changed =
+            put.iter().map(|topic| (topic.id, Some(topic))).chain(removed.iter().map(|id| (*id, None)));
+        for (id, now) in changed {
+            let Some(held) = self.cx.partitions.topic_by_id(id) else { continue };
+            let indexes = held.partitions().map(|partition| partition.name().partition);
+            for index in indexes.filter(|index| now.and_then(|now| now.partition(*index)).is_none()) {
+                self.broker.replicas.fetchers.forget((id, index));
+            }
+        }
+        self.cx.partitions.change(put, removed);
+    }
+
     /// Passes the broker registrations to the next batch of partitions that this broker leads. It works in batches because, when a broker
     /// has died, the elections for its partitions need this thread.
     fn sweep_next(&mut self) {
@@ -210,7 +224,7 @@ impl Reconciler {
         renamed.retain(|held| image.topic_by_id(held.id).is_some_and(|topic| topic.name != held.name));
         let ids: Vec<TopicId> = renamed.iter().map(|held| held.id).collect();
         renamed.iter().flat_map(|held| held.partitions()).for_each(|partition| self.remover.add(partition));
-        self.cx.partitions.change(Vec::new(), &ids);
+        self.change_partitions(Vec::new(), &ids);
         self.not_opened.extend(&ids);
         self.remover.keep(|id| ids.contains(&id))
     }

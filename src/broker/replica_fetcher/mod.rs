@@ -4,8 +4,8 @@
 //! Each has one connection, one fetch session ([`session`]) and one long poll that a change interrupts. [`response`] applies a response to a
 //! partition, and the [`Partition`] decides what is allowed in a leader epoch.
 //!
-//! Reconciliation sets the leaders to follow ([`Fetchers::follow`]) and the addresses of brokers ([`Fetchers::set_brokers`]). A partition
-//! whose role ends needs no notification: it refuses everything that belongs to an earlier epoch.
+//! Reconciliation sets the leaders to follow ([`Fetchers::follow`], [`Fetchers::forget`]) and the addresses of brokers
+//! ([`Fetchers::set_brokers`]). A partition whose role has ended refuses everything that belongs to an earlier epoch.
 
 mod failures;
 mod response;
@@ -168,6 +168,15 @@ impl Fetchers {
             in_sync: !record.recovering && is_in_isr,
             is_throttled: !is_in_isr && (record.adding.contains(&me) || is_listed()),
         });
+        self.set_followed(key, now);
+    }
+
+    /// Stops following a partition that this broker no longer holds.
+    pub fn forget(&self, key: PartitionId) {
+        self.set_followed(key, None);
+    }
+
+    fn set_followed(&self, key: PartitionId, now: Option<Followed>) {
         let mut state = self.state.lock();
         if state.stopped || state.followed.get(&key) == now.as_ref() {
             return;

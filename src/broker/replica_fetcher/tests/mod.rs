@@ -214,6 +214,36 @@ async fn failing_partition_does_not_delay_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_partition_leaves_the_session() {
+    let config = topic_config();
+    let (first, mut follower) = (Replica::new(0, 3, &config), Replica::new(ME, 3, &config));
+    let served = Leader::new(first.partitions.clone());
+    let socket = served.serve().await;
+    let (state, image) = (record(0, 1, &[0, ME]), image(&[(0, &socket.address)]));
+    first.take(&image, &state);
+    let fetchers = Fetchers::new(BrokerId(ME), keys(), Arc::default());
+    follow(&fetchers, &follower, &image, &state);
+    lead(&first.partitions[2], 1, &["a"]);
+    equal(&first, &follower, 2).await;
+    // The fetcher is told about one partition, and finds the other one gone.
+    fetchers.forget((topic(), 1));
+    let gone = Arc::downgrade(&follower.partitions.remove(2));
+    eventually("nothing holds the partition", async || gone.strong_count() == 0).await;
+    served.faults.lock().insert(2, Fault::Error(ErrorCode::UnknownTopicId));
+    let rounds = async || {
+        for _ in 0..5 {
+            lead(&first.partitions[0], 1, &["others go on"]);
+            equal(&first, &follower, 0).await;
+        }
+    };
+    rounds().await;
+    served.asked.lock().clear();
+    rounds().await;
+    assert_eq!(served.asked.lock().iter().find(|(index, ..)| *index > 0), None);
+    assert_eq!(fetchers.state.lock().followed.get(&(topic(), 1)).map(|_| ()), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_switches_to_next_leader_at_once_and_ignores_previous_one() {
     let config = topic_config();
     let (first, second) = (Replica::new(0, 2, &config), Replica::new(2, 2, &config));

@@ -437,7 +437,8 @@ impl Worker {
         // Ignore a response that belongs to an earlier position.
         let Some(asked) = self.session.asked(key) else { return };
         let Some(part) = self.parts.get(&key) else { return };
-        let Some(partition) = part.followed.partition.upgrade() else { return };
+        // If it stayed in the session, the leader would respond to every request immediately with an error.
+        let Some(partition) = part.followed.partition.upgrade() else { return self.leave(key) };
         let is_current = part.state == FetchState::Ready
             && asked.current_leader_epoch == part.followed.epoch.get()
             && asked.fetch_offset == partition.log().log_end_offset().get();
