@@ -265,6 +265,8 @@ async fn run(config: Config, web_ui: WebUi, ready: impl FnOnce(&Node)) -> Outcom
     }
     node.stop().await;
     tracing::info!("stopped");
+    // The process ends now. Freeing 100,000 topics one by one would take half a second.
+    std::mem::forget(started);
     Ok(())
 }
 
