@@ -269,7 +269,7 @@ async fn write_run_markers(cx: Arc<BrokerContext>, stop: CancellationToken) {
     }
 }
 
-/// Logs a warning about logs whose topics are not in etcd. They are never removed automatically: an operator decides.
+/// Logs a warning about logs whose topics are not in etcd, or that were set aside. They are never removed automatically: an operator decides.
 fn warn_of_strays(broker: &Broker) {
     let strays = broker.strays.strays();
     if strays.is_empty() {
@@ -282,6 +282,6 @@ fn warn_of_strays(broker: &Broker) {
         logs = strays.len(),
         bytes,
         first = first.join(", "),
-        "etcd does not know the topics of some logs: they are kept and not served"
+        "some logs belong to no partition in etcd: they are kept as strays and not served"
     );
 }

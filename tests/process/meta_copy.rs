@@ -58,7 +58,7 @@ async fn development_broker_keeps_topics_records_and_groups_in_new_cluster() {
     }
     let settings = ["cluster.name=prod"];
     let mut first = Broker::on_etcd(&data, &endpoint, &settings).started();
-    assert_eq!(first.lines_with(0, "does not know the topics"), 0, "{}", first.output());
+    assert_eq!(first.lines_with(0, "belong to no partition"), 0, "{}", first.output());
     let found = client::read_all(&first.bootstrap(), "t", 0, 0).await;
     assert_eq!(found.len(), 100);
     let (_, text) = ketcd(&["topic", "describe", "t", "-b", &first.bootstrap()]);
