@@ -8,9 +8,10 @@ mod sendfile;
 
 use std::fs::File;
 use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
 
-use harness::{Broker, disk};
+use harness::{Broker, disk, eventually_blocking};
 use rustix::fs::{Advice, fadvise};
 use serde_json::Value;
 
@@ -215,7 +216,12 @@ fn restart(broker: &mut Broker, data: &Path, connect: &str) {
     broker.stop();
     evict(data);
     broker.start();
-    ketcd(&format!("topic describe {TOPIC} {connect}"));
+    let mut describe = Command::new(env!("CARGO_BIN_EXE_ketcd"));
+    describe.args(["topic", "describe", TOPIC]).args(connect.split_whitespace());
+    // Kafka responds before it leads all of its partitions.
+    eventually_blocking("all partitions have offsets", || {
+        describe.output().expect("ketcd runs").status.success()
+    });
 }
 
 /// Removes the segments below `data` from the page cache.
