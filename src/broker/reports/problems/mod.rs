@@ -192,7 +192,8 @@ fn damaged_records(damaged: &[DamagedLog]) -> Option<Problem> {
     let first = damaged.first()?;
     let text = format!(
         "records of {} partitions are damaged and not served, the first are {} from offset {} to {} ({}): they are fetched again as soon \
-         as another replica is in sync; without one, restore the log from a backup",
+         as another replica is in sync; without one, restore the log from a backup, or stop the broker and remove the \
+         damaged batches with `ketcd log repair`",
         damaged.len(),
         first.partition,
         first.from,
