@@ -158,7 +158,7 @@ seeded: build-needs etcd ## Test that the cluster tests detect brokers with one 
 	$(CARGO) test --locked --features seeded-bugs --test system -- seeded
 
 peers: ## Install the clients and servers that the tests use
-	@for peer in kcat strace python node browser java kafka apicurio go deploy; do $(SETUP)/$$peer.sh || exit 1; done
+	@for peer in kcat strace python node browser java kafka apicurio go deploy s3; do $(SETUP)/$$peer.sh || exit 1; done
 
 etcd:
 	@[ ! -x $(SETUP)/etcd.sh ] || $(SETUP)/etcd.sh || echo "setup: tests that need a missing etcd version will be skipped"

@@ -3,10 +3,11 @@
 # KETCD_TEST_BROKER=tests/setup/kafka-node.sh the client tests run against Kafka, which checks the tests themselves.
 # `--kafka 3.9` starts that version. `--node N --controller PORT` starts node N of a cluster; node 1 is the controller, on that port.
 # `--quick-start` is for tests: Kafka starts with a fraction of the processor time, and is slower under load.
+# `--tiered` turns tiered storage on, with the folder DIR/remote as its store.
 # shellcheck source=tests/setup/lib.sh
 . "$(dirname "$0")/lib.sh"
 
-port=9092 controller=9093 data='' settings='' peer=kafka node=1 is_quick=false
+port=9092 controller=9093 data='' settings='' peer=kafka node=1 is_quick=false is_tiered=false
 while [ $# -gt 0 ]; do
     case $1 in
         --port) port=$2; shift 2 ;;
@@ -15,6 +16,7 @@ while [ $# -gt 0 ]; do
         --node) node=$2; shift 2 ;;
         --controller) controller=$2; shift 2 ;;
         --quick-start) is_quick=true; shift ;;
+        --tiered) is_tiered=true; shift ;;
         --set) settings+=$2$'\n'; shift 2 ;;
         *) shift ;;
     esac
@@ -28,6 +30,19 @@ if $is_quick; then
     options=("${quick[@]}")
     # The cleaner fills its buffer of 128 MB with zeros.
     settings=log.cleaner.dedupe.buffer.size=4194304$'\n'$settings
+fi
+jars="$peers/$peer/lib/*"
+if $is_tiered; then
+    jars+=":$peers/kafka-tiered/lib/*"
+    mkdir -p "$data/remote"
+    settings="remote.log.storage.system.enable=true
+remote.log.storage.manager.class.name=org.apache.kafka.server.log.remote.storage.LocalTieredStorage
+rsm.config.dir=$data/remote
+remote.log.metadata.manager.listener.name=PLAINTEXT
+rlmm.config.remote.log.metadata.topic.replication.factor=1
+rlmm.config.remote.log.metadata.topic.min.isr=1
+rlmm.config.remote.log.metadata.topic.num.partitions=1
+$settings"
 fi
 
 roles=broker listeners=PLAINTEXT://127.0.0.1:$port
@@ -56,7 +71,7 @@ appender.out.name=out
 appender.out.layout.type=PatternLayout
 appender.out.layout.pattern=%p %c{1} %m%n
 END
-java=(java -cp "$peers/$peer/lib/*" "-Dlog4j2.configurationFile=file:$data/log4j2.properties")
+java=(java -cp "$jars" "-Dlog4j2.configurationFile=file:$data/log4j2.properties")
 [ -e "$data/log/meta.properties" ] ||
     "${java[@]}" "${quick[@]}" kafka.tools.StorageTool format -t 5L6g3nShT-eMCtK--X86sw -c "$data/server.properties" >"$data/format.out" 2>&1
 

@@ -42,11 +42,12 @@ archive_classes() {
     rm -rf "$work"
 }
 
-hash=$(inputs_hash "$0" "$repository/tests/setup/java.options" <(java -version 2>&1) "$from/pom.xml" "$from/3.9/pom.xml" "$from"/*.java)
+hash=$(inputs_hash "$0" "$repository/tests/setup/java.options" <(java -version 2>&1) "$from/pom.xml" "$from"/*/pom.xml "$from"/*.java)
 is_installed kafka "$hash" && { say "kafka: ready"; exit 0; }
 
 fetch kafka "$from/pom.xml" "Apache Kafka's broker and tools (140 MB)"
 fetch kafka-3.9 "$from/3.9/pom.xml" "the broker of Kafka 3.9 (50 MB)"
+fetch kafka-tiered "$from/tiered/pom.xml" "Kafka's store in a folder"
 say "kafka: compiling the tool runner"
 rm -rf "$peers/kafka/classes"
 javac -nowarn -cp "$peers/kafka/lib/*" -d "$peers/kafka/classes" "$from"/*.java
