@@ -39,6 +39,7 @@ pub mod sys;
 pub mod telemetry;
 #[cfg(test)]
 mod tests;
+pub mod tier;
 pub mod types;
 pub mod web;
 

@@ -10,7 +10,8 @@ use super::key::{Key, Kind, Support, Update};
 use super::load::Config;
 use super::merge::{key_of_listener, why_ignored};
 use super::registry::{
-    BROKER_KEYS, DEAD_LETTER_TOPIC, DeadLetterTopic, GROUP_KEYS, Scope, TOPIC_KEYS, connection_overrides,
+    BROKER_KEYS, DEAD_LETTER_TOPIC, DeadLetterTopic, GROUP_KEYS, Scope, TOPIC_KEYS, TopicConfig,
+    connection_overrides,
 };
 use super::value::{self, Value};
 use crate::types::{TopicName, enumeration};
@@ -145,7 +146,10 @@ pub fn validate_change(
     let after = apply(owner, current, changes, under)?;
     let diff = Diff { current, after: &after };
     match owner {
-        Owner::Topic => check_topic(config, dynamic, diff)?,
+        Owner::Topic => {
+            check_topic(config, dynamic, diff)?;
+            check_tiering(config, dynamic, diff)?;
+        }
         Owner::Group => check_group(config, dynamic, diff)?,
         Owner::Broker | Owner::AllBrokers => {
             check_broker(changes, diff)?;
@@ -335,6 +339,58 @@ fn check_topic(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Result
     if topic.min_compaction_lag_ms > topic.max_compaction_lag_ms {
         let (min, max) = (topic.min_compaction_lag_ms, topic.max_compaction_lag_ms);
         return Err(AlterError::contradiction("min.compaction.lag.ms", min, "max.compaction.lag.ms", max));
+    }
+    Ok(())
+}
+
+const TIERED: &str = "remote.storage.enable";
+
+/// The rules for a topic that is or was tiered (`LogConfig.validateRemoteStorage...`).
+fn check_tiering(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Result<(), AlterError> {
+    let is_tiered = |values: &BTreeMap<String, String>| {
+        values.contains_key(TIERED) && config.topic_config(values, dynamic).remote_storage_enable
+    };
+    let (before, after) = (is_tiered(diff.current), is_tiered(diff.after));
+    if !before && !after {
+        return Ok(());
+    }
+    // With this key, the configuration would not show that it asks for compaction.
+    let mut others = diff.after.clone();
+    others.remove(TIERED);
+    let topic = config.topic_config(&others, dynamic);
+    let rule = match (before, after) {
+        (_, false) if topic.remote_delete_on_disable => return Ok(()),
+        (_, false) => {
+            "deletes the records in the store, so it needs remote.log.delete.on.disable=true; to keep them and copy no more, \
+             set remote.log.copy.disable=true instead"
+        }
+        (false, true) if config.broker().store.url.is_none() => "needs remote.storage.url on all brokers",
+        _ if topic.cleanup_compact && (!before || diff.changes("cleanup.policy")) => {
+            "cannot be combined with cleanup.policy=compact"
+        }
+        _ => return check_local_retention(&topic, diff),
+    };
+    Err(AlterError::invalid(TIERED, &after.to_string(), rule))
+}
+
+fn check_local_retention(topic: &TopicConfig, diff: Diff<'_>) -> Result<(), AlterError> {
+    let signed = |bytes: Option<u64>| bytes.map(u64::cast_signed);
+    for (total_key, total, local) in [
+        ("retention.ms", topic.retention_ms, topic.local_retention_ms),
+        ("retention.bytes", signed(topic.retention_bytes), signed(topic.local_retention_bytes)),
+    ] {
+        let key = format!("local.{total_key}");
+        let rule = if total.is_some_and(|total| local.is_none_or(|local| local > total)) {
+            "must not keep more than"
+        } else if topic.remote_copy_disable && local != total {
+            "must, with remote.log.copy.disable=true, be -2 or equal to"
+        } else {
+            continue;
+        };
+        if [TIERED, "remote.log.copy.disable", total_key, &key].iter().any(|name| diff.changes(name)) {
+            let rule = format!("{rule} {total_key} = {}", total.unwrap_or(-1));
+            return Err(AlterError::invalid(&key, &local.unwrap_or(-1).to_string(), &rule));
+        }
     }
     Ok(())
 }

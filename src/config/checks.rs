@@ -2,7 +2,7 @@
 
 use super::merge::Settings;
 use super::problem::Problem;
-use super::registry::{BrokerConfig, GroupConfig, Range};
+use super::registry::{BrokerConfig, GroupConfig, Range, StoreConfig};
 use super::sources::origin::Origin;
 
 /// Adds the conflicts between the values of keys to `problems`.
@@ -11,6 +11,7 @@ pub fn run(keys: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>
     replication(settings, problems);
     sizes(settings, problems);
     groups(&keys.groups, settings, problems);
+    store(&keys.store, settings, problems);
 }
 
 /// The error for a `process.roles` that does not include `broker`.
@@ -157,6 +158,25 @@ fn groups(keys: &GroupConfig, settings: &Settings, problems: &mut Vec<Problem>) 
         let codec = settings.integer(name);
         if !(0..=4).contains(&codec) {
             error(name, format!("= {codec} is not a codec"), "0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd");
+        }
+    }
+}
+
+/// Kafka's switch for tiered storage. It follows `remote.storage.url`.
+pub(super) const TIERED: &str = "remote.log.storage.system.enable";
+
+fn store(keys: &StoreConfig, settings: &Settings, problems: &mut Vec<Problem>) {
+    let help = "set remote.storage.url=s3://BUCKET/PREFIX, or remove this key";
+    if keys.url.is_some() && !settings.boolean(TIERED) {
+        problems.push(
+            settings.error(TIERED, "= false contradicts remote.storage.url").help("remove one of them"),
+        );
+    } else if keys.url.is_none() && settings.boolean(TIERED) {
+        problems.push(settings.error(TIERED, "= true needs remote.storage.url").help(help));
+    }
+    for name in ["remote.storage.endpoint", "remote.storage.credentials.file"] {
+        if keys.url.is_none() && settings.text(name).is_some() {
+            problems.push(settings.warning(name, "has no effect without remote.storage.url").help(help));
         }
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::key::{Key, Synonym};
 use super::load::Config;
 use super::registry::{
-    BROKER_KEYS, Balancing, CleanerConfig, ConnectionLimits, DeadLetterConfig, GroupConfig, TOPIC_KEYS,
-    TopicConfig, TransactionConfig,
+    BROKER_KEYS, Balancing, CleanerConfig, ConnectionLimits, DeadLetterConfig, GroupConfig, RemoteLimits,
+    TOPIC_KEYS, TopicConfig, TransactionConfig,
 };
 use super::value::{self, Value};
 use crate::types::memory::MemoryPool;
@@ -20,6 +20,14 @@ pub const KEEP_ALL_RECORDS: [(&str, &str); 3] =
 /// The same for all topics without their own values.
 pub const KEEP_ALL_RECORDS_BY_DEFAULT: [(&str, &str); 3] =
     [("log.cleanup.policy", "delete"), ("log.retention.ms", "-1"), ("log.retention.bytes", "-1")];
+
+/// Replaces a local retention in etcd that cannot be parsed.
+const KEEP_LOCAL_RECORDS: [(&str, &str); 4] = [
+    ("local.retention.ms", "-1"),
+    ("local.retention.bytes", "-1"),
+    ("log.local.retention.ms", "-1"),
+    ("log.local.retention.bytes", "-1"),
+];
 
 /// The dynamic configuration of a broker: its own, and that of all brokers. Either may be absent.
 #[derive(Debug, Clone, Copy, Default)]
@@ -44,7 +52,7 @@ impl Dynamic<'_> {
 /// Parses a value from etcd. An invalid one is replaced by that in `instead`, if the key is there.
 fn parse(key: &Key, text: &str, instead: &[(&str, &str)]) -> Option<Value> {
     value::parse(key, text).ok().or_else(|| {
-        let (_, safe) = instead.iter().find(|(name, _)| *name == key.name)?;
+        let (_, safe) = instead.iter().chain(&KEEP_LOCAL_RECORDS).find(|(name, _)| *name == key.name)?;
         value::parse(key, safe).ok()
     })
 }
@@ -104,6 +112,11 @@ impl Config {
     /// The limits for new connections.
     pub fn connection_limits(&self, dynamic: &Dynamic<'_>) -> ConnectionLimits {
         ConnectionLimits::new(&|name| self.effective(name, dynamic))
+    }
+
+    /// How fast the store of tiered topics is used, and how long ListOffsets waits for it.
+    pub fn remote_limits(&self, dynamic: &Dynamic<'_>) -> RemoteLimits {
+        RemoteLimits::new(&|name| self.effective(name, dynamic))
     }
 
     /// Which topics share groups may use for dead letters.

@@ -62,6 +62,8 @@ pub enum Check {
     ThrottledReplicas,
     /// A value of `share.auto.offset.reset`.
     OffsetReset,
+    /// Nothing, or a URL with one of these schemes and without credentials.
+    Url(Vec<&'static str>),
 }
 
 impl fmt::Display for Check {
@@ -78,6 +80,7 @@ impl fmt::Display for Check {
                 write!(f, "one of {}: others would need a JVM, which ketcd does not have", texts.join(", "))
             }
             Self::ListOf(texts, _) => write!(f, "a list of {}, each at most once", texts.join(", ")),
+            Self::Url(schemes) => write!(f, "a URL that begins with {}://", schemes.join(":// or ")),
             Self::NonEmpty => f.write_str("not empty"),
             Self::OffsetReset => f.write_str("earliest, latest, or by_duration: and a duration such as PT1H"),
             Self::ThrottledReplicas => f.write_str("* or a list of partition:broker pairs"),

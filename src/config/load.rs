@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use super::checks::TIERED;
 use super::key::Support;
 use super::merge::{Merger, Setting, Settings};
 use super::problem::{ConfigErrors, Problem, Severity};
@@ -111,6 +112,10 @@ fn merge(options: &LoadOptions) -> Merger<'_> {
                     .help("--set num.partitions=3"),
             ),
         }
+    }
+    if merger.settings.text("remote.storage.url").is_some() && !merger.settings.is_set_by_user(TIERED) {
+        let origin = merger.settings.origin("remote.storage.url");
+        merger.add(vec![Entry::new(TIERED, "true", origin)], true);
     }
     merger
 }

@@ -294,8 +294,8 @@ const LISTENER_PREFIX: &str = "listener.name.";
 /// Prefixes of keys whose names contain a part that users choose, and why these keys have no effect.
 const IGNORED_PREFIXES: &[(&str, &str)] = &[
     (LISTENER_PREFIX, "only keys of TLS and SASL can differ between listeners"),
-    ("rsm.config.", "tiered storage is not implemented"),
-    ("rlmm.config.", "tiered storage is not implemented"),
+    ("rsm.config.", "it configures a plug-in of Kafka; see remote.storage.url"),
+    ("rlmm.config.", "it configures a plug-in of Kafka; see remote.storage.url"),
     ("config.providers.", "placeholders of env, file and directory are built in"),
     ("confluent.", "it belongs to Confluent's server"),
     ("zookeeper.", "Kafka 4 has no ZooKeeper"),
@@ -314,7 +314,12 @@ pub(super) fn why_ignored(name: &str) -> Option<&'static str> {
 
 /// `name = "value"`, without the value of a secret. `name` is that of `key`, or that for a single listener.
 pub(super) fn shown(name: &str, key: &Key, value: &str) -> String {
-    if key.sensitive() { format!("{name} = (hidden)") } else { format!("{name} = {value:?}") }
+    // A URL that is refused may have a password in it.
+    if key.sensitive() || matches!(key.check, Check::Url(_)) {
+        format!("{name} = (hidden)")
+    } else {
+        format!("{name} = {value:?}")
+    }
 }
 
 fn invalid(key: &Key, entry: &Entry, rule: &str) -> Problem {

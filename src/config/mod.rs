@@ -23,6 +23,7 @@ mod security;
 pub mod sources;
 #[cfg(test)]
 mod tests;
+pub mod url;
 pub mod value;
 
 pub use alter::{AlterError, AlterOp, Change, Owner, validate_change, validate_topic_configs};
@@ -34,7 +35,7 @@ pub use problem::{ConfigErrors, Problem};
 pub use registry::{
     AdvertisedListener, Balancing, BrokerConfig, CleanerConfig, CompressionType, ConnectionLimits,
     DEAD_LETTER_TOPIC, DeadLetterConfig, DeadLetterTopic, DeliveryRules, EtcdConfig, EtcdEndpoints,
-    GroupConfig, ListenerConfig, OffsetReset, Range, ReplicationConfig, ShareConfig, TopicConfig,
-    TransactionConfig,
+    GroupConfig, ListenerConfig, OffsetReset, Range, RemoteLimits, ReplicationConfig, ShareConfig,
+    StoreConfig, TopicConfig, TransactionConfig,
 };
 pub use sources::origin::{Entry, Mode, Origin, ReadText};

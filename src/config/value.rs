@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::key::{Check, Key, Kind, Unit, short_class};
 use super::registry::OffsetReset;
+use super::url::Url;
 use crate::security::Secret;
 
 /// A value of a key, typed and checked.
@@ -247,6 +248,10 @@ fn check(key: &Key, value: &Value) -> Result<(), String> {
         }
         (Check::NonEmpty, Value::Text(text)) => !text.is_empty(),
         (Check::NonEmpty, Value::List(entries)) => !entries.is_empty(),
+        (Check::Url(schemes), Value::Text(text)) if !text.is_empty() => {
+            text.split_once("://").is_some_and(|(scheme, _)| schemes.contains(&scheme))
+                && Url::parse(text).map(|_| true)?
+        }
         (Check::OffsetReset, Value::Text(text)) => OffsetReset::parse(text).is_some(),
         (Check::ThrottledReplicas, Value::List(entries)) => throttled_replicas(entries),
         _ => true,

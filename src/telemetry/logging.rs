@@ -7,7 +7,7 @@ use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_serde::fields::AsMap as _;
 use tracing_subscriber::field::{RecordFields, VisitOutput as _};
-use tracing_subscriber::filter::EnvFilter;
+use tracing_subscriber::filter::{EnvFilter, filter_fn};
 use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
@@ -72,6 +72,8 @@ pub fn start(format: LogFormat, level: &str, colours: bool) -> Result<LogLevel, 
     let (filter, handle) = reload::Layer::new(parse_level(level)?);
     tracing_subscriber::registry()
         .with(filter)
+        // This crate logs each repeated call. Its callers report what fails in the end.
+        .with(filter_fn(|event| !event.target().starts_with("object_store")))
         .with(lines(format, std::io::stderr, colours))
         .try_init()
         .map_err(|_| LoggingError::AlreadySetUp)?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::groups::GroupConfig;
 use super::quotas::QuotaConfig;
 use super::replication::ReplicationConfig;
+use super::store::StoreConfig;
 use super::table::{keys, set_later};
 use super::transactions::TransactionConfig;
 use crate::config::initial_topics::InitialTopic;
@@ -128,6 +129,8 @@ keys! {
         quotas: QuotaConfig, QuotaConfig::new;
         /// `transaction.*`.
         transactions: TransactionConfig, TransactionConfig::new;
+        /// `remote.storage.*`.
+        store: StoreConfig, StoreConfig::new;
 
         ["SASL"]
         /// Delay before a connection is closed after a failed authentication.

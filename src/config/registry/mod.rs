@@ -10,6 +10,7 @@ mod groups;
 mod quotas;
 mod replication;
 mod share;
+mod store;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ pub use replication::{Balancing, ReplicationConfig};
 pub use share::{
     DEAD_LETTER_TOPIC, DeadLetterConfig, DeadLetterTopic, DeliveryRules, OffsetReset, ShareConfig,
 };
+pub use store::{RemoteLimits, StoreConfig};
 pub use topic::{CompressionType, TopicConfig};
 pub use transactions::TransactionConfig;
 
@@ -89,6 +91,8 @@ pub static BROKER_KEYS: LazyLock<Scope> = LazyLock::new(|| {
             ShareConfig::KEYS,
             DeadLetterConfig::KEYS,
             TransactionConfig::KEYS,
+            StoreConfig::KEYS,
+            RemoteLimits::KEYS,
             include_str!("broker.txt"),
         ],
     );

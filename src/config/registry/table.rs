@@ -16,7 +16,7 @@
 //!
 //! - `>=1`, `1..9`, `1..9|-1`: range of a number
 //! - `none|ack`: the valid texts, or the valid entries of a list; `any-case=A|B`: the same in any case; `class=A|B`: built-in Java classes
-//! - `not-empty`, `offset-reset`, `throttled-replicas`: other checks
+//! - `not-empty`, `offset-reset`, `throttled-replicas`, `url=SCHEME|SCHEME`: other checks
 //! - `high`, `low`: the importance, if it is not medium
 //! - `per-broker`, `cluster-wide`: the key can change at run time
 //! - `internal`: the key is listed only if it is set
@@ -160,6 +160,7 @@ fn read_word(key: &mut Key, word: &'static str) -> Option<()> {
         ">" => key.check = Check::AtLeast(value.parse().ok()?),
         "any-case" => key.check = Check::OneOfAnyCase(texts()),
         "class" => key.check = Check::BuiltInClass(texts()),
+        "url" => key.check = Check::Url(texts()),
         "not-empty" => match &mut key.check {
             Check::ListOf(_, may_be_empty) => *may_be_empty = false,
             check => *check = Check::NonEmpty,

@@ -1,6 +1,6 @@
 //! The configuration of a topic.
 
-use super::table::keys;
+use super::table::{Values, keys};
 use crate::config::value::Value;
 use crate::types::{BrokerId, Millis};
 
@@ -13,8 +13,9 @@ keys! {
         /// can be combined.
         cleanup_delete: bool = "cleanup.policy = delete (list compact|delete from=log.cleanup.policy)",
             |policy| policy.includes("delete");
-        /// `cleanup.policy` contains `compact`.
-        cleanup_compact: bool, |values| values("cleanup.policy").includes("compact");
+        /// `cleanup.policy` contains `compact`. A tiered topic is never compacted, even if the cluster's default changes to that.
+        cleanup_compact: bool,
+            |values| values("cleanup.policy").includes("compact") && !bool::from(values("remote.storage.enable"));
         /// Compression of stored batches. producer: as the producer sent them.
         compression: CompressionType =
             "compression.type = producer (string uncompressed|zstd|lz4|snappy|gzip|producer from=compression.type)";
@@ -77,6 +78,16 @@ keys! {
         retention_ms: Option<Millis> =
             "retention.ms = 604800000 (long >=-1 from=log.retention.ms,log.retention.minutes,log.retention.hours)",
             |ms| ms.unless(|ms| ms < 0);
+        /// Copy closed segments to the store of remote.storage.url, so that local.retention.ms and local.retention.bytes can free the disks.
+        remote_storage_enable: bool = "remote.storage.enable = false (boolean see=remote.storage.url,local.retention.ms)";
+        /// Copy no more segments to the store. Those that are there stay readable until they expire.
+        remote_copy_disable: bool = "remote.log.copy.disable = false (boolean see=remote.storage.enable)";
+        /// Allow remote.storage.enable to be turned off, which deletes the topic's records in the store.
+        remote_delete_on_disable: bool = "remote.log.delete.on.disable = false (boolean see=remote.storage.enable)";
+        /// `local.retention.bytes`, with the total retention for -2. `None`: no limit.
+        local_retention_bytes: Option<u64>, |values| local_retention(values, "local.retention.bytes");
+        /// `local.retention.ms`, with the total retention for -2. `None`: no limit.
+        local_retention_ms: Option<Millis>, |values| local_retention(values, "local.retention.ms");
         /// Maximum size of a segment file.
         segment_bytes: u32 = "segment.bytes = 1073741824 (int >=1048576 from=log.segment.bytes)";
         /// Maximum size of an index file.
@@ -96,6 +107,11 @@ keys! {
         flush_ack: bool = "ketcd.flush = none (string none|ack ketcd see=flush.messages,flush.ms)",
             |flush| flush.includes("ack");
     }
+}
+
+fn local_retention<T: From<Value>>(values: Values<'_>, name: &str) -> Option<T> {
+    let name = if values(name).integer() == -2 { name.trim_start_matches("local.") } else { name };
+    values(name).unless(|limit| limit < 0)
 }
 
 impl TopicConfig {

@@ -401,7 +401,7 @@ fn rejected_changes_report_key_value_and_rule() {
         ),
         (
             set("remote.storage.enable", "true"),
-            "configuration remote.storage.enable is refused: tiered storage is not implemented: records stay on local disks",
+            "invalid value true for configuration remote.storage.enable: it needs remote.storage.url on all brokers",
         ),
         (
             set("max.compaction.lag.ms", "${file:/etc/passwd}"),

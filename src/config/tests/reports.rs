@@ -74,7 +74,7 @@ fn incomplete_and_unsupported_security_is_rejected() {
     );
     for headline in [
         "error: ssl.engine.factory.class = \"x\" is refused\n  --> server.properties:5\nhelp: ketcd runs no Java classes",
-        "error: remote.log.storage.system.enable = \"true\" is refused\n  --> server.properties:6\n",
+        "error: remote.log.storage.system.enable = true needs remote.storage.url\n  --> server.properties:6\n",
         "error: listener SASL_SSL has no certificate\n",
         "error: ssl.principal.mapping.rules is malformed: \"CN\" begins neither with RULE: nor with DEFAULT\n  --> server.properties:8\n",
         "error: sasl.enabled.mechanisms has GSSAPI, which ketcd does not support\n  --> server.properties:7\nhelp: supported are SCRAM-SHA-512, SCRAM-SHA-256, OAUTHBEARER, PLAIN\n",

@@ -1,0 +1,230 @@
+//! Makes the client for `remote.storage.url`, and turns its errors into lines that can be shown.
+//!
+//! Without credentials, `object_store` asks the cloud's metadata address. So the function for each cloud repeats the conditions under which
+//! the crate's builder chooses another source, and builds no client if none holds, unless `remote.storage.instance.credentials` is set.
+
+mod credentials;
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
+// This dependency only chooses the TLS of `object_store`.
+use reqwest as _;
+
+use self::credentials::Entries;
+use crate::config::StoreConfig;
+use crate::config::url::{Url, is_name};
+use crate::security::Secret;
+use crate::sys::files::read;
+use crate::types::text::{printable, shortened};
+
+/// Callers repeat their work anyway, and a lasting failure should be reported soon.
+const RETRY: RetryConfig = RetryConfig {
+    backoff: BackoffConfig {
+        init_backoff: Duration::from_millis(50),
+        max_backoff: Duration::from_millis(500),
+        base: 2.0,
+    },
+    max_retries: 2,
+    retry_timeout: Duration::from_secs(5),
+};
+
+/// A client of the store. It has no `Debug`, because that of `object_store` shows credentials.
+pub struct Connection {
+    /// The objects below the URL's prefix.
+    pub objects: Arc<dyn ObjectStore>,
+    secrets: Vec<Secret>,
+}
+
+impl Connection {
+    /// The cause of an error in one short line, without credentials.
+    pub fn describe(&self, error: &object_store::Error) -> String {
+        shown(cause(error), &self.secrets)
+    }
+}
+
+/// Reads files and the environment, but does not call the store.
+pub fn connect(config: &StoreConfig) -> Result<Connection, String> {
+    let url = config.url.as_deref().ok_or("remote.storage.url is not set")?;
+    let url = Url::parse(url).map_err(|rule| format!("remote.storage.url {rule}"))?;
+    let (variables, build): (_, fn(&Cloud<'_>) -> Built) = match url.scheme {
+        "s3" => ("AWS_", s3),
+        "gs" => ("GOOGLE_", gcs),
+        "az" => ("AZURE_", azure),
+        "file" => return folder(&format!("/{}", url.path)),
+        _ => return Err("remote.storage.url must begin with s3://, gs://, az:// or file://".to_owned()),
+    };
+    // This fails only if the provider is installed already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let cloud = Cloud { config, bucket: url.host, entries: entries(config, variables)? };
+    let secrets = cloud.secrets();
+    let bucket = build(&cloud).map_err(|error| shown(cause(&*error), &secrets))?;
+    let prefix = Path::parse(&url.path).map_err(|error| error.to_string())?;
+    Ok(Connection { objects: Arc::new(PrefixStore::new(bucket, prefix)), secrets })
+}
+
+/// The folder is not created: if a volume is not mounted, records must not go to the disk below it.
+fn folder(path: &str) -> Result<Connection, String> {
+    let failed = |error: &(dyn Error + 'static)| format!("folder {path} cannot be used: {}", cause(error));
+    read::directory(path.as_ref()).map_err(|error| failed(&error))?;
+    let folder = LocalFileSystem::new_with_prefix(path).map_err(|error| failed(&error))?;
+    Ok(Connection {
+        objects: Arc::new(folder.with_fsync(true).with_automatic_cleanup(true)),
+        secrets: Vec::new(),
+    })
+}
+
+/// The cloud's variables, and then the entries of the file, whose credentials replace all of the environment.
+fn entries(config: &StoreConfig, variables: &str) -> Result<Entries, String> {
+    let env: BTreeMap<String, String> = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect();
+    let mut entries = credentials::of_environment(&env, variables);
+    if let Some(path) = &config.credentials_file {
+        let profile = entries.iter().find(|(name, _)| name == "aws_profile").map(|(_, profile)| &**profile);
+        let of_file = read::text(path)
+            .map_err(|error| format!("cannot be read: {error}"))
+            .and_then(|text| credentials::of_file(&text, profile))
+            .map_err(|why| format!("remote.storage.credentials.file {} {why}", path.display()))?;
+        entries.retain(|(name, _)| !credentials::is_identity(name));
+        entries.extend(of_file);
+    }
+    Ok(entries)
+}
+
+type Built = Result<Box<dyn ObjectStore>, Box<dyn Error>>;
+
+/// What the clients of all clouds are built from.
+struct Cloud<'a> {
+    config: &'a StoreConfig,
+    bucket: &'a str,
+    entries: Entries,
+}
+
+impl Cloud<'_> {
+    fn options(&self) -> ClientOptions {
+        let is_plain = self.config.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
+        // On a system without CA certificates the client cannot be built otherwise, even if it never uses TLS.
+        let lacks_authorities = is_plain && rustls_native_certs::load_native_certs().certs.is_empty();
+        ClientOptions::new()
+            .with_allow_http(is_plain)
+            .with_no_system_certificates(lacks_authorities)
+            .with_timeout(self.config.request_timeout)
+    }
+
+    /// Gives a builder the entries that it knows, and then the endpoint.
+    fn configure<B, K: FromStr>(&self, builder: B, set: fn(B, K, String) -> B, endpoint: K) -> B {
+        let known = self.entries.iter().filter_map(|(name, value)| Some((name.parse().ok()?, &**value)));
+        let endpoint = self.config.endpoint.as_ref().map(|url| (endpoint, url.trim_end_matches('/')));
+        known.chain(endpoint).fold(builder, |builder, (key, value)| set(builder, key, value.to_owned()))
+    }
+
+    fn require_credentials(&self, are_given: bool, wanted: &str) -> Result<(), String> {
+        match &self.config.credentials_file {
+            _ if are_given => Ok(()),
+            Some(path) => {
+                Err(format!("remote.storage.credentials.file {} must have {wanted}", path.display()))
+            }
+            None if self.config.instance_credentials => Ok(()),
+            None => Err("there are no credentials: set remote.storage.credentials.file, or \
+                         remote.storage.instance.credentials=true to ask the cloud's metadata address"
+                .to_owned()),
+        }
+    }
+
+    /// The longest comes first, because it may contain another one.
+    fn secrets(&self) -> Vec<Secret> {
+        let values =
+            self.entries.iter().filter(|(name, _)| credentials::is_secret(name)).map(|(_, value)| &**value);
+        let signatures =
+            values.clone().flat_map(|sas| sas.split(['?', '&'])).filter_map(|part| part.strip_prefix("sig="));
+        let mut secrets: Vec<&str> = values.chain(signatures).filter(|secret| secret.len() > 2).collect();
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        secrets.into_iter().map(|secret| secret.to_owned().into()).collect()
+    }
+}
+
+fn s3(cloud: &Cloud<'_>) -> Built {
+    use AmazonS3ConfigKey::{
+        AccessKeyId, Region, RoleArn, S3Endpoint, SecretAccessKey, Token, WebIdentityTokenFile,
+    };
+    // Batches and manifests have checksums of their own, and not every relative of S3 can delete in bulk.
+    let builder = AmazonS3Builder::new().with_unsigned_payload(true).with_disable_bulk_delete(true);
+    let builder = builder.with_client_options(cloud.options()).with_retry(RETRY);
+    let builder = cloud.configure(builder, AmazonS3Builder::with_config, S3Endpoint);
+    let builder = cloud.config.region.iter().fold(builder, AmazonS3Builder::with_region);
+    let value = |key| builder.get_config_value(&key);
+    let has = |key| value(key).is_some();
+    let are_given = (has(AccessKeyId) && has(SecretAccessKey)) || (has(WebIdentityTokenFile) && has(RoleArn));
+    cloud.require_credentials(are_given, "aws_access_key_id and aws_secret_access_key")?;
+    // These go into headers, where the crate does not expect other characters.
+    let is_odd = |key| value(key).is_some_and(|text| !text.bytes().all(|byte| byte.is_ascii_graphic()));
+    if is_odd(AccessKeyId) || is_odd(Token) || value(Region).is_some_and(|region| !is_name(&region)) {
+        return Err(
+            "the access key id, the session token or the region has a space or a special character".into()
+        );
+    }
+    Ok(Box::new(builder.with_bucket_name(cloud.bucket).build()?))
+}
+
+fn gcs(cloud: &Cloud<'_>) -> Built {
+    use GoogleConfigKey::{ApplicationCredentials, BaseUrl, ServiceAccount, ServiceAccountKey};
+    let builder = GoogleCloudStorageBuilder::new().with_disable_bulk_delete(true);
+    let builder = builder.with_client_options(cloud.options()).with_retry(RETRY);
+    let builder = cloud.configure(builder, GoogleCloudStorageBuilder::with_config, BaseUrl);
+    let has = |key| builder.get_config_value(&key).is_some();
+    let are_given = has(ServiceAccountKey) || has(ServiceAccount) || has(ApplicationCredentials);
+    cloud.require_credentials(are_given, "the JSON key of a service account")?;
+    let built = builder.with_bucket_name(cloud.bucket).build();
+    Ok(Box::new(
+        built.map_err(|error| format!("the key of the service account cannot be used: {}", cause(&error)))?,
+    ))
+}
+
+fn azure(cloud: &Cloud<'_>) -> Built {
+    use AzureConfigKey::{
+        AccessKey, AccountName, AuthorityId, ClientId, ClientSecret, Endpoint, FederatedTokenFile, SasKey,
+    };
+    let builder = MicrosoftAzureBuilder::new().with_client_options(cloud.options()).with_retry(RETRY);
+    let builder = cloud.configure(builder, MicrosoftAzureBuilder::with_config, Endpoint);
+    let has = |key| builder.get_config_value(&key).is_some();
+    let is_application = has(ClientId) && has(AuthorityId) && (has(FederatedTokenFile) || has(ClientSecret));
+    cloud.require_credentials(has(AccessKey) || has(SasKey) || is_application, "account_key or sas_token")?;
+    if !builder.get_config_value(&AccountName).is_some_and(|name| is_name(&name)) {
+        return Err(
+            "name the storage account: account_name in remote.storage.credentials.file, or the variable \
+                    AZURE_STORAGE_ACCOUNT_NAME"
+                .into(),
+        );
+    }
+    // Another type, which a variable can set, could choose the metadata address although there is a key.
+    let built = builder.with_credential_type("auto").with_container_name(cloud.bucket).build();
+    Ok(Box::new(
+        built.map_err(|error| format!("the credentials for Azure cannot be used: {}", cause(&error)))?,
+    ))
+}
+
+/// The innermost error. The outer ones have URLs and times, and most of a response's body repeats the request with its credentials.
+fn cause(error: &(dyn Error + 'static)) -> String {
+    let text =
+        std::iter::successors(Some(error), |error| (*error).source()).last().unwrap_or(error).to_string();
+    let Some((_, response)) = text.split_once("Server returned ") else { return text };
+    let status = response.trim_start_matches("non-2xx status code: ").split(':').next();
+    let element = |tag| response.split_once(tag)?.1.split(['<', '\n']).next();
+    [status, element("<Code>"), element("<Message>")].into_iter().flatten().collect::<Vec<_>>().join(": ")
+}
+
+fn shown(text: String, secrets: &[Secret]) -> String {
+    let text = secrets.iter().fold(text, |text, secret| text.replace(secret.reveal(), "(hidden)"));
+    printable(&shortened(&text, 300)).into_owned()
+}
