@@ -12,3 +12,4 @@ mod clients;
 mod cluster;
 mod deploy;
 mod process;
+mod tiered;

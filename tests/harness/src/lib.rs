@@ -3,6 +3,7 @@
 //! | to | use |
 //! |---|---|
 //! | run a broker, an etcd, or both as a cluster | [`Broker`], [`Etcd`], [`Cluster`]; [`store`] for the embedded store and etcd alike |
+//! | give brokers an S3 server with faults | [`Bucket`] |
 //! | run a command of ketcd, or another program | [`program`], [`Process`], [`Java`] |
 //! | send requests | [`client`]; [`load`] for many clients whose results are checked |
 //! | wait | [`eventually`], with the one [`TIMEOUT`] |
@@ -16,6 +17,7 @@
 
 pub mod bodies;
 mod broker;
+pub mod bucket;
 pub mod certificates;
 mod cleanup;
 pub mod client;
@@ -44,6 +46,7 @@ mod weight;
 use std::path::PathBuf;
 
 pub use broker::Broker;
+pub use bucket::Bucket;
 pub use cleanup::{directory, directory_in_memory};
 pub use cluster::Cluster;
 pub use etcd::Etcd;

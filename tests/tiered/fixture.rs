@@ -1,0 +1,233 @@
+//! A cluster with a bucket.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use harness::bucket::{Call, Kind};
+use harness::cluster::Options;
+use harness::program::{self, CommandOutput};
+use harness::{Bucket, Cluster, Wait, block_on, client, eventually_blocking, pause_blocking, skip};
+use ketcd::client::messages::BrokerId;
+use ketcd::client::messages::create_topics_request::CreatableReplicaAssignment;
+use serde_json::Value;
+
+use super::partition::Partition;
+
+/// The interval of rounds and of retention.
+const ROUND_MS: u64 = 100;
+
+/// Copied segments stay on disk.
+pub const KEEP_LOCAL: (&str, &str) = ("local.retention.bytes", "-2");
+
+pub struct Tiered {
+    pub cluster: Cluster,
+    pub bucket: Bucket,
+}
+
+/// Runs a test on brokers with the ids from 1 on, and with more settings. It is skipped if etcd or MinIO is missing.
+pub fn run(brokers: i32, settings: &[&str], test: impl AsyncFnOnce(&mut Tiered)) {
+    block_on(async {
+        let mut tiered = match Tiered::start(brokers, settings).await {
+            Ok(tiered) => tiered,
+            Err(why) => return skip(&why),
+        };
+        test(&mut tiered).await;
+        for (id, broker) in &tiered.cluster.brokers {
+            assert_eq!(broker.lines_with(0, "panicked at"), 0, "broker {id} panicked:\n{}", broker.output());
+        }
+    });
+}
+
+/// The settings of a tiered topic with tiny segments that keeps its records for ever, unless `more` says otherwise.
+pub fn topic_settings<'a>(more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+    let mut settings = BTreeMap::from([
+        ("remote.storage.enable", "true"),
+        ("internal.segment.bytes", "1024"),
+        ("local.retention.bytes", "1"),
+        ("retention.ms", "-1"),
+        ("file.delete.delay.ms", "0"),
+    ]);
+    settings.extend(more.iter().copied());
+    settings.into_iter().collect()
+}
+
+/// Lets ten rounds pass, in which something must not happen.
+pub fn pause_for_rounds() {
+    pause_blocking(std::time::Duration::from_millis(10 * ROUND_MS));
+}
+
+/// Whether a call is for a partition, and not for the marker or a backup.
+pub fn is_for_partition(call: &Call) -> bool {
+    call.name.starts_with("topics/")
+}
+
+pub fn reads_records(call: &Call) -> bool {
+    call.kind == Kind::Get && call.name.ends_with(".log")
+}
+
+pub fn writes_manifest(call: &Call) -> bool {
+    call.kind == Kind::Put && call.name.contains("/manifests/")
+}
+
+/// The first offset of the piece to which an object belongs.
+fn piece_of(name: &str) -> Option<i64> {
+    Some(name.split_once("/pieces/")?.1.split('-').next()?.parse().expect("an offset"))
+}
+
+impl Tiered {
+    pub async fn start(brokers: i32, more: &[&str]) -> Result<Self, String> {
+        let bucket = Bucket::start()?;
+        let mut settings = bucket.settings();
+        settings.extend([
+            format!("remote.log.manager.task.interval.ms={ROUND_MS}"),
+            format!("log.retention.check.interval.ms={ROUND_MS}"),
+            format!("default.replication.factor={brokers}"),
+            format!("offsets.topic.replication.factor={brokers}"),
+            format!("transaction.state.log.replication.factor={brokers}"),
+            format!("share.coordinator.state.topic.replication.factor={brokers}"),
+        ]);
+        let constant = [
+            "min.insync.replicas=1",
+            "transaction.state.log.min.isr=1",
+            "share.coordinator.state.topic.min.isr=1",
+            "share.coordinator.state.topic.num.partitions=1",
+            "group.initial.rebalance.delay.ms=0",
+            "auto.leader.rebalance.enable=false",
+            // A call that hangs does so for longer than any wait of a test.
+            "remote.storage.request.timeout.ms=600000",
+        ];
+        settings.extend(constant.iter().chain(more).map(ToString::to_string));
+        let cluster = Cluster::start(Options { brokers, settings, ..Options::default() }).await?;
+        Ok(Self { cluster, bucket })
+    }
+
+    /// Creates the topic `t` with one partition and [`topic_settings`]. The first replica leads.
+    pub async fn create(&self, replicas: &[i32], settings: &[(&str, &str)]) -> Partition {
+        let replicas = replicas.iter().copied().map(BrokerId).collect();
+        let topic = client::new_topic("t", -1, -1, &topic_settings(settings))
+            .with_assignments(vec![CreatableReplicaAssignment::default().with_broker_ids(replicas)]);
+        client::create_on(&self.cluster.answering(), topic).await;
+        self.cluster.until_in_sync("t").await;
+        self.partition("t", 0)
+    }
+
+    /// [`Tiered::create`] with seven records, of which only the last is still on the leader's disk.
+    pub async fn create_evicted(&self, replicas: &[i32]) -> Partition {
+        let partition = self.create(replicas, &[]).await;
+        partition.write(0..7).await;
+        partition.until_local_start(6).await;
+        partition
+    }
+
+    pub fn partition(&self, topic: &str, index: i32) -> Partition {
+        Partition { brokers: self.cluster.bootstraps(), topic: topic.to_owned(), index }
+    }
+
+    /// Runs a command of `ketcd`, whose words are separated by spaces.
+    pub fn command(&self, words: &str) -> CommandOutput {
+        let brokers = self.cluster.answering().join(",");
+        program::run(&words.split(' ').chain(["-b", &brokers]).collect::<Vec<_>>())
+    }
+
+    /// Stops a broker and starts it again, with an empty cache and without its manifests.
+    pub async fn restart(&mut self, id: i32) {
+        assert!(self.cluster.stop(id).success());
+        self.cluster.restart(id).await;
+    }
+
+    /// Waits until all brokers that answer show this leader of `t`.
+    pub async fn until_leader(&self, id: i32) {
+        let leads = |view: &client::View| view.led_by(id) == [0];
+        client::until_all(&self.cluster.answering(), "t", &format!("broker {id} leads"), leads).await;
+    }
+
+    /// Waits until `cluster health` has this problem, and returns its text.
+    pub fn until_problem(&self, kind: &str) -> String {
+        let wait = Wait::until(&format!("health has the problem {kind}"));
+        loop {
+            let health = self.command("cluster health -o json");
+            let report: Value = serde_json::from_str(&health.stdout).unwrap_or_default();
+            if let Some(found) =
+                report["problems"].as_array().into_iter().flatten().find(|it| it["kind"] == kind)
+            {
+                assert_ne!(health.code, 0);
+                return found["text"].as_str().unwrap().to_owned();
+            }
+            wait.again_blocking(report);
+        }
+    }
+
+    pub fn until_healthy(&self) {
+        eventually_blocking("health is good", || {
+            let health = self.command("cluster health");
+            (health.code == 0).then_some(()).ok_or(health.stdout)
+        });
+    }
+
+    /// The objects of all partitions.
+    pub fn objects(&self) -> Vec<String> {
+        self.bucket.list("topics")
+    }
+
+    pub fn manifests(&self) -> Vec<String> {
+        self.objects().into_iter().filter(|name| name.contains("/manifests/")).collect()
+    }
+
+    /// The name of the `.log` or the `.meta` of the piece that begins at `start`.
+    pub fn piece(&self, start: i64, suffix: &str) -> String {
+        let is_it = |name: &String| piece_of(name) == Some(start) && name.ends_with(suffix);
+        self.objects().into_iter().find(is_it).expect("the piece is in the bucket")
+    }
+
+    /// Whether the bucket has the pieces with these first offsets, one manifest, and nothing else of a partition.
+    pub fn has_only(&self, pieces: &[i64]) -> Result<(), String> {
+        let objects = self.objects();
+        let starts = |suffix| {
+            let named = objects.iter().filter(|name| name.ends_with(suffix));
+            let mut starts: Vec<_> = named.filter_map(|name| piece_of(name)).collect();
+            starts.sort_unstable();
+            starts
+        };
+        let is_so =
+            starts(".log") == pieces && starts(".meta") == pieces && objects.len() == 2 * pieces.len() + 1;
+        is_so.then_some(()).ok_or_else(|| objects.join("\n"))
+    }
+
+    #[track_caller]
+    pub fn until_only(&self, pieces: &[i64]) {
+        eventually_blocking(&format!("the bucket has only the pieces {pieces:?}"), || self.has_only(pieces));
+    }
+
+    #[track_caller]
+    pub fn until_no_objects(&self) {
+        eventually_blocking("the objects are deleted", || self.objects().pop().map_or(Ok(()), Err));
+    }
+
+    /// The number of the chosen calls so far.
+    pub fn count(&self, is_chosen: impl Fn(&Call) -> bool) -> usize {
+        self.bucket.calls().into_iter().filter(is_chosen).count()
+    }
+
+    /// The sorted files of a broker's replica of `t` that have this extension.
+    pub fn files(&self, id: i32, extension: &str) -> Vec<PathBuf> {
+        let entries = std::fs::read_dir(self.cluster.data_of(id).join("t-0")).into_iter().flatten().flatten();
+        let mut files: Vec<_> = entries.map(|entry| entry.path()).collect();
+        files.retain(|file| file.extension().is_some_and(|it| it == extension));
+        files.sort();
+        files
+    }
+
+    /// The base offsets of the segments of a broker's replica of `t`.
+    pub fn segments(&self, id: i32) -> Vec<i64> {
+        let base = |file: &PathBuf| file.file_stem().unwrap().to_str().unwrap().parse().unwrap();
+        self.files(id, "log").iter().map(base).collect()
+    }
+
+    #[track_caller]
+    pub fn until_segments(&self, id: i32, wanted: &[i64]) {
+        eventually_blocking(&format!("broker {id} has the segments {wanted:?}"), || {
+            let segments = self.segments(id);
+            (segments == wanted).then_some(()).ok_or(format!("{segments:?}"))
+        });
+    }
+}
