@@ -97,6 +97,10 @@ sim-transactions: build-needs ## Simulate transactions, with the variables of si
 	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \
 	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release --lib -- --nocapture sim::transactions::seeds::$${test:-long::many_seeds}
 
+sim-tiering: build-needs ## Simulate the leaders of a tiered partition and their bucket, with the variables of sim
+	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \
+	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release --lib -- --nocapture sim::tiering::$${test:-long::many_seeds}
+
 sim-bugs: build-needs ## Measure how soon the simulation detects each seeded bug (BUG=.. for one)
 	@KETCD_SIM_FROM=0 KETCD_SIM_BUG=$$BUG $(CARGO) test --release --lib -- --nocapture --test-threads=1 every_seeded_bug_is_found
 

@@ -80,6 +80,7 @@ pub fn of_partition(error: &PartitionError) -> ErrorCode {
         PartitionError::NotFollowing { .. } | PartitionError::Follower(_) => ErrorCode::NotLeaderOrFollower,
         PartitionError::Append(error) => of_append(error),
         PartitionError::Read(error) => of_read(error),
+        PartitionError::Remote(_) => ErrorCode::KafkaStorageError,
     }
 }
 

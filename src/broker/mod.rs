@@ -9,6 +9,7 @@
 //! | [`auth`] | [`Auth`] | who may do what, and how much |
 //! | [`fetch`], [`replica_fetcher`] | [`Fetches`], `Fetchers` | the leader's and the follower's side of Fetch |
 //! | [`strays`] | [`StrayLogs`] | logs whose topic is not in etcd |
+//! | [`tiering`] | [`Tiering`] | connects tiered partitions to the bucket, and deletes what topics have left there |
 //! | [`election`] | [`Elections`], [`AfterRestore`] | takes leaderships and hands them over |
 //! | [`admin`] | [`Admin`] | changes that clients request |
 //! | [`coordinators`] | [`Coordinators`] | connects the coordinators to their logs |
@@ -37,6 +38,7 @@ pub mod share;
 pub mod strays;
 #[cfg(test)]
 mod tests;
+pub mod tiering;
 pub mod transactions;
 
 use std::sync::{Arc, Weak};
@@ -60,6 +62,7 @@ use self::replicas::{Replicas, failed_disks, isr, repair};
 use self::reports::{Reports, status};
 use self::share::ShareGroups;
 use self::strays::StrayLogs;
+use self::tiering::Tiering;
 use self::transactions::Transactions;
 use crate::config::BrokerConfig;
 use crate::metadata::image::ClusterImage;
@@ -73,6 +76,7 @@ pub struct Broker {
     pub auth: Auth,
     pub fetches: Arc<Fetches>,
     pub strays: Arc<StrayLogs>,
+    pub tiering: Arc<Tiering>,
     pub elections: Arc<Elections>,
     pub restore: Arc<AfterRestore>,
     pub admin: Arc<Admin>,
@@ -111,6 +115,7 @@ impl Broker {
             Self {
                 auth: Auth::new(cx.clone()),
                 fetches: Fetches::new(cx.clone()),
+                tiering: Tiering::new(cx.clone()),
                 transactions: Transactions::new(cx.clone(), peers.clone(), coordinators.clone()),
                 reports: Reports::new(
                     cx.clone(),

@@ -125,6 +125,7 @@ impl Reconciler {
             || is_restore;
         self.me = me;
         self.broker.replicas.fetchers.set_brokers(image, me);
+        self.broker.tiering.configure(image);
         let defaults_changed = !self.seen.has_same_defaults(image, me.id);
         if defaults_changed {
             configure(&self.broker, &self.cx.dynamic(image));
@@ -155,7 +156,9 @@ impl Reconciler {
                 continue;
             }
             let entity = ConfigEntity::Topic(topic.name.clone());
-            let config_changed = defaults_changed || !self.seen.has_same_config(image, &entity);
+            let is_same = |entity| self.seen.has_same_config(image, &entity);
+            let config_changed =
+                defaults_changed || !is_same(entity) || !is_same(ConfigEntity::Tier(topic.id));
             if (before != Some(topic) || config_changed || all_changed)
                 && let Some(held) = self.cx.partitions.topic_by_id(topic.id)
             {
@@ -323,6 +326,7 @@ impl Reconciler {
 
     /// Gives the held partitions of `topic` their roles.
     fn apply(&self, image: &Arc<ClusterImage>, topic: &TopicImage, held: &Topic, me: ReplicaEntry) {
+        self.broker.tiering.attach(image, topic, held);
         let rules = Rules {
             min_insync_replicas: usize::try_from(held.config().min_insync_replicas).unwrap_or(usize::MAX),
             lag_max: self.cx.broker_config().replication.lag_max,

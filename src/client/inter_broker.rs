@@ -100,12 +100,12 @@ impl BrokerConn {
     /// The offset ranges of partitions that this broker leads. Other partitions are left out.
     pub async fn ranges(&mut self, of: &Partitions) -> Result<BTreeMap<(String, i32), Range>, ClientError> {
         let starts = self.offsets(of, START).await?;
-        let mut ends = self.offsets(of, END).await?;
-        let range = |(partition, start)| {
-            let end = ends.remove(&partition)?;
-            Some((partition, Range { start, end }))
+        let range = |(partition, end)| {
+            // The start of a tiered partition may be unknown while its store is away.
+            let start = starts.get(&partition).copied().unwrap_or(0);
+            (partition, Range { start, end })
         };
-        Ok(starts.into_iter().filter_map(range).collect())
+        Ok(self.offsets(of, END).await?.into_iter().map(range).collect())
     }
 
     /// The offsets at a timestamp of partitions that this broker leads. Other partitions are left out.

@@ -1,6 +1,6 @@
 //! The names and types of ketcd's reports: read-only entries of DescribeConfigs whose values are JSON. `ARCHITECTURE.md` says how they may change.
 //!
-//! All but the last one are entries of a broker, and all but the first one are returned only if they are requested by name.
+//! All but the last two are entries of a broker, and all but the first one are returned only if they are requested by name.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +26,8 @@ pub const PREVIEW_ENTRY: &str = "ketcd.rebalance.plan";
 pub const RESTORED_LOGS_ENTRY: &str = "ketcd.restored.report";
 /// What earlier versions use instead: an array with the log of each replica whose record comes from a backup.
 pub const RESTORED_REPLICAS_ENTRY: &str = "ketcd.restored";
+/// The entry of a topic with an array of the tiers of the partitions that the broker leads. Earlier versions lack this entry.
+pub const TIERS_ENTRY: &str = "ketcd.tiers";
 /// Followed by a partition index, the entry of a topic that says why the partition has its leader.
 pub const WHY_ENTRY: &str = "ketcd.why.";
 
@@ -104,6 +106,10 @@ enumeration! {
         ShareStateLost => "share_state_lost",
         /// Records of share groups wait for dead-letter topics that cannot be written.
         DeadLettersNotWritten => "dead_letters_not_written",
+        /// The store of tiered storage is away or wrong, or manifests in it cannot be used.
+        RemoteStorageFailing => "remote_storage_failing",
+        /// Records that only the bucket should have are missing or damaged there.
+        RemoteRecordsUnreadable => "remote_records_unreadable",
     }
 }
 
@@ -143,6 +149,12 @@ enumeration! {
         CertificateExpires => "certificate_expires",
         /// Certificate files have changed and cannot be used, so the old certificates stay.
         CertificateNotReloaded => "certificate_not_reloaded",
+        /// Sealed segments have waited long to be copied to the bucket.
+        RemoteCopyBehind => "remote_copy_behind",
+        /// The manifests of tiered partitions are large.
+        RemotePiecesMany => "remote_pieces_many",
+        /// The cluster is the rehearsal of a restore, and does not change the bucket.
+        RemoteStorageReadOnly => "remote_storage_read_only",
         /// A TLS handshake of this broker with itself fails on the listener between brokers, but no other broker is known to suffer.
         InterBrokerTls => "inter_broker_tls",
     }
@@ -173,6 +185,27 @@ pub struct Sample {
     pub bytes_in: f64,
     pub records_out: f64,
     pub bytes_out: f64,
+}
+
+/// The two tiers of a partition, as of its leader's last round.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TierReport {
+    pub partition: i32,
+    pub local_start: Offset,
+    /// `None` while the manifest is unknown.
+    pub remote: Option<RemoteExtent>,
+    pub uncopied_bytes: u64,
+    /// The timestamp of the first record that is not copied.
+    pub oldest_uncopied_ms: Option<Millis>,
+}
+
+/// What a partition has in the bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoteExtent {
+    pub start: Offset,
+    pub end: Offset,
+    pub size_bytes: u64,
+    pub pieces: usize,
 }
 
 /// A stray log, as brokers report it to each other and to the command line.

@@ -18,6 +18,7 @@ use super::list_offsets::ROLE_TIMEOUT;
 use crate::broker::Broker;
 use crate::broker::errors::ApiError;
 use crate::protocol::error::ErrorCode;
+use crate::replication::PartitionError;
 use crate::types::Offset;
 
 const TO_HIGH_WATERMARK: i64 = -1;
@@ -70,10 +71,15 @@ async fn delete(
     let before = before.filter(|offset| *offset <= high_watermark).ok_or_else(|| {
         ApiError::new(ErrorCode::OffsetOutOfRange, format!("offset {} is outside of the log", asked.offset))
     })?;
+    // ORDER: first the bucket. Otherwise the records would only seem evicted.
+    if let Some(tier) = partition.tier_leader()? {
+        let deleted = tokio::time::timeout(timeout, tier.delete_before(before)).await;
+        deleted.map_err(|_| ErrorCode::RequestTimedOut)?.map_err(PartitionError::from)?;
+    }
     log.delete_records_before(before).await?;
     let low_watermark = partition.deleted_everywhere(before, timeout).await.ok_or_else(|| {
         ApiError::new(ErrorCode::RequestTimedOut, "not all replicas have deleted the records yet")
     })?;
     partition.check_leader(None)?;
-    Ok(low_watermark)
+    Ok(low_watermark.min(partition.start_or_zero()))
 }

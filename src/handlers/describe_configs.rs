@@ -15,14 +15,15 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::wire::{config_entity, keep_first, text};
-use crate::broker::Broker;
 use crate::broker::admin::configs::entries;
 use crate::broker::admin::topics::not_found;
 use crate::broker::errors::ApiError;
 use crate::broker::reports::why;
+use crate::broker::{Broker, tiering};
 use crate::client::reports::{
     DELETED_TOPICS_ENTRY, NODES_ENTRY, PREVIEW_ENTRY, PROBLEMS_ENTRY, RESTORED_LOGS_ENTRY,
-    RESTORED_REPLICAS_ENTRY, RebalancePreview, STATUS_ENTRY, STRAYS_ENTRY, WARNINGS_ENTRY, WHY_ENTRY,
+    RESTORED_REPLICAS_ENTRY, RebalancePreview, STATUS_ENTRY, STRAYS_ENTRY, TIERS_ENTRY, WARNINGS_ENTRY,
+    WHY_ENTRY,
 };
 use crate::config::key::Kind;
 use crate::config::{ConfigRow, ConfigSource};
@@ -199,11 +200,13 @@ fn rows(
         ConfigEntity::ClientMetrics(_)
         | ConfigEntity::User(_)
         | ConfigEntity::Token(_)
+        | ConfigEntity::Tier(_)
+        | ConfigEntity::RemoteStore
         | ConfigEntity::Quota(_) => Err(ApiError::invalid("client metrics have no configuration here")),
     }
 }
 
-/// The entries whose names are not in the registry of keys: what was applied, and the report about one partition.
+/// The entries whose names are not in the registry of keys: what was applied, the report about one partition, and the tiers of a topic.
 async fn without_keys(
     context: &RequestContext,
     access: &Access,
@@ -229,6 +232,11 @@ async fn without_keys(
             let trail = context.broker.cx.metadata.audit_trail().await.unwrap_or_default();
             let report = serde_json::to_string(&why::report(&image, topic, index, state, &trail));
             Ok(vec![(key.to_string(), report.unwrap_or_default())])
+        }
+        (ConfigEntity::Topic(name), None) if is_named(resource, TIERS_ENTRY) => {
+            let held = context.broker.cx.partitions.topic(name.as_str());
+            let tiers = held.map(|topic| tiering::reports(&topic)).unwrap_or_default();
+            Ok(vec![(TIERS_ENTRY.to_owned(), serde_json::to_string(&tiers).unwrap_or_default())])
         }
         _ => Ok(Vec::new()),
     }

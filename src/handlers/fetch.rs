@@ -105,7 +105,9 @@ impl RawApi for FetchRequest {
             };
             permissions.iter().for_each(|permissions| context.log_denied("Fetch", permissions));
             let files = take_files(&mut fetched);
-            Ok(Response { files, ..encode(&context, &respond(&context, &session, fetched, params, pause)) })
+            let remote_bytes = fetched.iter().map(Fetched::remote_bytes).sum();
+            let body = respond(&context, &session, fetched, params, pause);
+            Ok(Response { files, remote_bytes, ..encode(&context, &body) })
         })))
     }
 }

@@ -2,25 +2,28 @@
 //!
 //! - timestamp -1 latest (the high watermark, or the last stable offset for `read_committed`), -2 earliest, -3 offset of the
 //!   largest timestamp (v7+, KIP-734), -4 earliest local (v8+).
-//! - Nothing is tiered: the latest tiered offset (-5, v9+) and the earliest that is still to be tiered (-6, v11+) are -1.
+//! - -5 the last offset in the bucket (v9+), -6 the one after it (v11+); -1 if the bucket has no record.
 //! - v4+ leader epochs are checked.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
+use tokio::time::timeout;
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::wire::{NONE, leader_epoch};
 use crate::broker::Broker;
 use crate::broker::errors::ApiError;
-use crate::log::{FoundOffset, ReadError};
+use crate::log::FoundOffset;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListedOffset, ListedOffsets,
 };
 use crate::replication::{Partition, PartitionError};
-use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
+use crate::tier::Manifest;
+use crate::types::{LeaderEpoch, Millis, Offset};
 
 /// How long the response waits for partitions whose role has not begun, e.g. because the log is being recovered. Shared with
 /// OffsetForLeaderEpoch and DeleteRecords.
@@ -37,13 +40,12 @@ impl AsyncApi for ListOffsetsRequest {
     const VERSIONS: Versions = 1..=11;
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
-        let committed = self.isolation_level == READ_COMMITTED;
         let topics = self.topics.iter().map(|topic| async {
             let allowed = access.topic(Operation::Describe, &topic.name);
             let asked = topic.partitions.iter().map(|partition| async {
                 let found = async {
                     allowed?;
-                    look_up(&context.broker, context.version, &topic.name, partition, committed).await
+                    look_up(&context.broker, context.version, &topic.name, partition, &self).await
                 };
                 let failed = |error: ApiError| ListedOffset::with_error(error.code);
                 ListedOffset { index: partition.index, ..found.await.unwrap_or_else(failed) }
@@ -65,7 +67,7 @@ async fn look_up(
     version: i16,
     topic: &str,
     asked: &ListOffsetsPartition,
-    read_committed: bool,
+    request: &ListOffsetsRequest,
 ) -> Result<ListedOffset, ApiError> {
     let partition = broker.cx.replica(topic, asked.index)?;
     let epoch = partition.check_leader(leader_epoch(asked.current_leader_epoch))?;
@@ -77,18 +79,27 @@ async fn look_up(
         if is_early { ApiError { code: ErrorCode::LeaderNotAvailable, ..cause } } else { cause }
     })?;
     let log = partition.log();
-    let end = if read_committed { log.last_stable_offset() } else { log.high_watermark() };
+    let end = if request.isolation_level == READ_COMMITTED {
+        log.last_stable_offset()
+    } else {
+        log.high_watermark()
+    };
     // A later response could return a lower offset (rule C2, KIP-207).
     let is_early = partition.latest().is_none();
     let found = match asked.timestamp {
         LATEST if is_early => None,
         LATEST => Some(listed(-1, end, Some(epoch))),
-        EARLIEST => Some(start_of(&partition)),
-        EARLIEST_LOCAL if version >= 8 => Some(start_of(&partition)),
-        LATEST_TIERED if version >= 9 => return Ok(ListedOffset::default()),
-        EARLIEST_PENDING_UPLOAD if version >= 11 => return Ok(ListedOffset::default()),
-        MAX_TIMESTAMP if version >= 7 => by_time(log.max_timestamp_offset(end)).await?,
-        timestamp if timestamp >= 0 => by_time(log.offset_for_timestamp(timestamp, end)).await?,
+        EARLIEST => Some(at(&partition, start_of(&partition).await?)),
+        EARLIEST_LOCAL if version >= 8 => Some(at(&partition, log.log_start_offset())),
+        LATEST_TIERED if version >= 9 => return after_last_copied(&partition, 0).await,
+        EARLIEST_PENDING_UPLOAD if version >= 11 => return after_last_copied(&partition, 1).await,
+        MAX_TIMESTAMP if version >= 7 => {
+            by_time(broker, request, &partition, Box::pin(partition.max_timestamp_offset(end))).await?
+        }
+        timestamp if timestamp >= 0 => {
+            by_time(broker, request, &partition, Box::pin(partition.offset_for_timestamp(timestamp, end)))
+                .await?
+        }
         unknown => {
             let message = format!("timestamp {unknown} has no meaning in v{version}");
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
@@ -102,13 +113,43 @@ async fn look_up(
     Ok(found.unwrap_or_default())
 }
 
-fn start_of(partition: &Partition) -> ListedOffset {
-    let start = partition.log().log_start_offset();
-    listed(-1, start, partition.log().epoch_of(start))
+fn at(partition: &Partition, offset: Offset) -> ListedOffset {
+    listed(-1, offset, partition.epoch_of(offset))
 }
 
+async fn start_of(partition: &Partition) -> Result<Offset, ApiError> {
+    if partition.start().is_none() {
+        manifest_of(partition).await?;
+    }
+    Ok(partition.start().ok_or(ErrorCode::LeaderNotAvailable)?)
+}
+
+/// The last offset in the bucket, plus `records`.
+async fn after_last_copied(partition: &Partition, records: u32) -> Result<ListedOffset, ApiError> {
+    let last = manifest_of(partition).await?.and_then(|manifest| manifest.last_offset());
+    Ok(last.map(|last| at(partition, last.advance(records))).unwrap_or_default())
+}
+
+/// `None` if the topic is not tiered. A new leader waits only briefly, because later requests of the connection wait too (rule R5).
+async fn manifest_of(partition: &Partition) -> Result<Option<Arc<Manifest>>, ApiError> {
+    let Some(tier) = partition.tier_leader()? else { return Ok(None) };
+    let loaded =
+        timeout(ROLE_TIMEOUT, Box::pin(tier.loaded())).await.map_err(|_| ErrorCode::LeaderNotAvailable)?;
+    Ok(Some(loaded.map_err(PartitionError::from)?))
+}
+
+/// Waits for a `search`: in a tiered partition, for a limited time.
 async fn by_time(
-    found: MaybeFuture<Result<Option<FoundOffset>, ReadError>>,
+    broker: &Broker,
+    request: &ListOffsetsRequest,
+    partition: &Partition,
+    search: BoxFuture<'_, Result<Option<FoundOffset>, PartitionError>>,
 ) -> Result<Option<ListedOffset>, ApiError> {
-    Ok(found.await?.map(|found| listed(found.timestamp, found.offset, found.leader_epoch)))
+    let limit = match u64::try_from(request.timeout_ms) {
+        _ if partition.tier().is_none() => Duration::MAX,
+        Ok(ms @ 1..) => Duration::from_millis(ms),
+        _ => broker.cx.config.remote_limits(&broker.cx.dynamic(&broker.image())).list_offsets_timeout,
+    };
+    let found = timeout(limit, search).await.map_err(|_| ErrorCode::RequestTimedOut)??;
+    Ok(found.map(|found| listed(found.timestamp, found.offset, found.leader_epoch)))
 }

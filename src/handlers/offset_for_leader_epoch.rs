@@ -50,5 +50,5 @@ async fn end_of(
     let partition = broker.cx.replica(topic, asked.partition)?;
     partition.check_leader(leader_epoch(asked.current_leader_epoch))?;
     partition.ready_before(tokio::time::Instant::now() + ROLE_TIMEOUT).await?;
-    Ok(leader_epoch(asked.leader_epoch).and_then(|epoch| partition.log().end_offset_for_epoch(epoch)))
+    Ok(leader_epoch(asked.leader_epoch).and_then(|epoch| partition.end_offset_for_epoch(epoch)))
 }

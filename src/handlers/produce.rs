@@ -39,7 +39,7 @@ use crate::replication::{Acks, Appended, Partition, PartitionError};
 use crate::security::authorizer::Operation;
 use crate::telemetry::metrics::{self, Flow};
 use crate::types::quota::Quota;
-use crate::types::{BrokerId, MaybeFuture, TopicId};
+use crate::types::{BrokerId, MaybeFuture, Offset, TopicId};
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_THAT_ADDS_PARTITIONS: i16 = 12;
@@ -319,14 +319,18 @@ fn append(
 
 /// Counts an append in the metrics.
 fn counted(outcome: Appended, partition: &Partition) -> Outcome {
-    let info = outcome.map_err(|error| {
+    let mut info = outcome.map_err(|error| {
         let is_of_log = matches!(error, PartitionError::Append(_));
         let mut response = refused_by_partition(error);
         if is_of_log {
-            response.log_start_offset = partition.log().log_start_offset().get();
+            response.log_start_offset = partition.start_or_zero().get();
         }
         response
     })?;
+    if info.log_start_offset > Offset::ZERO {
+        // The bucket may have earlier records than the log.
+        info.log_start_offset = partition.start_or_zero();
+    }
     if !info.duplicate {
         let records = info.last_offset.distance_from(info.first_offset).unwrap_or(0) + 1;
         metrics::count(Flow::ProducedRecords, records);

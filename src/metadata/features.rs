@@ -27,6 +27,9 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// Kafka's feature for share groups. Versions that do not know it skip their records, and do not serve their requests.
 pub const SHARE_VERSION: &str = "share.version";
 
+/// The feature for tiered storage. Versions that do not know it would take the records in the bucket for deleted.
+pub const TIERED_VERSION: &str = "tiered.version";
+
 /// From this level of [`KETCD_VERSION`] on, logs without a topic can be adopted and deleted: brokers list them to each other
 /// (`ketcd.strays`), and a topic's value contains the first leader epoch of its partitions.
 pub const STRAY_LOGS: i16 = 2;
@@ -77,6 +80,13 @@ pub static FEATURES: &[Feature] = &[
         level_before: 0,
         objection: |image, level| if level < DEAD_LETTERS { dead_letters(image) } else { None },
     },
+    Feature {
+        name: TIERED_VERSION,
+        supported: Levels(0, 1),
+        supported_before: Levels(0, 0),
+        level_before: 0,
+        objection: |image, level| if level < 1 { remote_records(image) } else { None },
+    },
     // Clients read it: from level 2 on, each transaction has its own epoch (KIP-890).
     Feature {
         name: TRANSACTION_VERSION,
@@ -91,7 +101,11 @@ pub static FEATURES: &[Feature] = &[
         supported_before: Levels(1, 1),
         level_before: 1,
         objection: |image, level| {
-            if level < STRAY_LOGS { adopted_logs(image).or_else(|| transactions(image)) } else { None }
+            if level < STRAY_LOGS {
+                adopted_logs(image).or_else(|| remote_records(image)).or_else(|| transactions(image))
+            } else {
+                None
+            }
         },
     },
 ];
@@ -172,6 +186,23 @@ fn transactions(image: &ClusterImage) -> Option<LevelConflict> {
     let why = "Transactions were used: a version without them returns the records of aborted ones to all consumers, and counts their \
                offsets as committed.";
     Some(LevelConflict::Loss(why.to_owned()))
+}
+
+/// Finds a topic with objects in the bucket.
+fn remote_records(image: &ClusterImage) -> Option<LevelConflict> {
+    let why = match image.first_tiered() {
+        Some(topic) if topic.deleting => {
+            format!("The deleted topic {} is tiered, and can still come back.", topic.name)
+        }
+        Some(topic) => {
+            format!("Topic {} is tiered: earlier versions cannot read its records in the bucket.", topic.name)
+        }
+        None => format!(
+            "The objects of topic {} are still being deleted from the bucket.",
+            image.tiers_to_empty().next()?.0
+        ),
+    };
+    Some(LevelConflict::Final(why))
 }
 
 /// Finds a group with a dead-letter topic.

@@ -27,6 +27,7 @@ mod options;
 pub mod restore;
 mod session;
 mod state_file;
+pub mod tiers;
 pub mod txn;
 mod watch;
 

@@ -177,6 +177,11 @@ impl FetchWaiters {
         );
     }
 
+    /// Records of the bucket have arrived, or will not: wakes the consumers.
+    pub fn downloaded(&self) {
+        self.changed(|of| of == Readable::Committed, FetchWaiter::wake_next);
+    }
+
     /// The role changed: wakes every fetch.
     pub fn role_changed(&self) {
         self.changed(|_| true, FetchWaiter::wake_next);

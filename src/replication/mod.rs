@@ -3,7 +3,8 @@
 //! The core modules are pure functions and state machines without I/O: [`leader`] (high watermark, ISR), [`follower`] (fetch
 //! position, truncation), [`election`] (ballots, leadership transfers), [`offline`] (replicas with damaged or offline logs),
 //! [`restored`] (elections after a restore of etcd), [`reassignment`] (replicas that move), [`members`] (ISR and ELR of a record),
-//! [`record`] (its changes), [`replica_selector`] (the replica that consumers read from), [`stop_order`] (brokers that stop together).
+//! [`record`] (its changes), [`replica_selector`] (the replica that consumers read from), [`stop_order`] (brokers that stop together),
+//! [`recovering`] (leaders that may be behind their bucket).
 //! Their input is the metadata image and offsets, so the simulation runs the same code. [`partition`] connects them to I/O: it holds
 //! one partition of this broker, its log, its role and the core of that role under one lock.
 //!
@@ -19,6 +20,7 @@ pub mod offline;
 pub mod partition;
 pub mod reassignment;
 pub mod record;
+pub mod recovering;
 pub mod replica_selector;
 pub mod restored;
 pub mod stop_order;

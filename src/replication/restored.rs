@@ -103,6 +103,8 @@ pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) ->
         value.isr = vec![leader];
         value.elr = Vec::new();
         value.last_known_leader = None;
+        // The bucket may have more than any log (rule R6).
+        value.recovering |= image.is_tiered(topic);
         value.why = format!("broker {} elected: etcd was restored, its log is the most complete", leader.id);
     })
 }

@@ -33,9 +33,9 @@ struct InFlightRequest {
     response: Option<Response>,
 }
 
-/// Memory used by a response. Fetched records are slices of mapped files, which the system can evict.
-const fn memory_bytes(api_key: i16, size_bytes: usize) -> usize {
-    if api_key == FETCH_KEY { 0 } else { size_bytes }
+/// Memory used by a response. Fetched records are slices of mapped files, which the system can evict, unless they come from the bucket.
+fn memory_bytes(api_key: i16, response: &Response) -> usize {
+    if api_key == FETCH_KEY { response.remote_bytes } else { response.size_bytes() }
 }
 
 /// A panic of a handler.
@@ -176,7 +176,7 @@ impl Pipeline {
         self.pause = self.pause.max(response.pause);
         let bytes = response.size_bytes();
         self.waiting_bytes += bytes;
-        self.waiting_memory_bytes += memory_bytes(api_key, bytes);
+        self.waiting_memory_bytes += memory_bytes(api_key, &response);
         let concurrency = Concurrency::Exclusive;
         self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, response: Some(response) });
     }
@@ -230,7 +230,7 @@ impl Pipeline {
                 self.pause = self.pause.max(response.pause);
                 let bytes = response.size_bytes();
                 self.waiting_bytes += bytes;
-                self.waiting_memory_bytes += memory_bytes(slot.api_key, bytes);
+                self.waiting_memory_bytes += memory_bytes(slot.api_key, &response);
                 slot.response = Some(response);
             }
             Err(reason) => {
@@ -238,7 +238,7 @@ impl Pipeline {
                     let Some(response) = slot.response else { continue };
                     let bytes = response.size_bytes();
                     self.waiting_bytes -= bytes;
-                    self.waiting_memory_bytes -= memory_bytes(slot.api_key, bytes);
+                    self.waiting_memory_bytes -= memory_bytes(slot.api_key, &response);
                 }
                 self.closing = Some(reason);
             }
@@ -252,7 +252,7 @@ impl Pipeline {
             let Some(response) = slot.response.take() else { return };
             metrics::request_done(slot.api_key, now.saturating_sub(slot.received_at));
             let bytes = response.size_bytes();
-            let memory_bytes = memory_bytes(slot.api_key, bytes);
+            let memory_bytes = memory_bytes(slot.api_key, &response);
             self.waiting_bytes -= bytes;
             self.waiting_memory_bytes -= memory_bytes;
             self.outgoing_memory_bytes += memory_bytes;

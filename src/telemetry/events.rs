@@ -54,6 +54,14 @@ metrics! {
     HANDLER_PANICS = counter ketcd_server_handler_panics;
     /// Requests with bytes after their last field, which were ignored
     TRAILING_BYTES_REQUESTS = counter ketcd_server_trailing_bytes_requests;
+    /// Calls to the store of tiered storage
+    REMOTE_REQUESTS = counter ketcd_remote_requests;
+    /// Calls to that store that failed or took too long
+    REMOTE_ERRORS = counter ketcd_remote_errors;
+    /// Bytes of record batches that were copied to the bucket (kafka.server:type=BrokerTopicMetrics,name=RemoteCopyBytesPerSec)
+    REMOTE_COPIED_BYTES = counter ketcd_remote_copied_bytes;
+    /// Bytes of record batches that were read from the bucket (kafka.server:type=BrokerTopicMetrics,name=RemoteFetchBytesPerSec)
+    REMOTE_FETCHED_BYTES = counter ketcd_remote_fetched_bytes;
     /// Cleanings of compacted logs that completed
     CLEANER_RUNS = counter ketcd_log_cleaner_runs;
     /// Cleanings that were aborted because the log changed or the broker is stopping

@@ -1,3 +1,45 @@
-//! Tiered storage: the older records of a topic in a bucket.
+//! Tiered storage: old records of a partition in a bucket.
+//!
+//! The local log, its recovery and its replication do not know about the bucket. The leader copies sealed segments there, and then raises
+//! the start of its log as DeleteRecords does. Followers adopt that start, so a new replica fetches only the local part. The list of what is
+//! copied lies in the bucket too: etcd's load does not grow with the records, and tiering goes on without etcd.
+//!
+//! ```text
+//! store/<cluster id>.<store id>                    empty; shows that this is the cluster's bucket
+//! topics/<topic id>/<generation>/<partition>/      for the generation see `metadata::tiers`
+//!     manifests/<term>-<number>                    the list of the pieces; number 0 is a leader's claim
+//!     pieces/<first offset>-<term>-<number>.log    batches, unchanged
+//!     pieces/<first offset>-<term>-<number>.meta   their index and checksums, aborted transactions, producers
+//! ```
+//!
+//! | module | subject |
+//! |---|---|
+//! | [`connect`], `store` | the client of S3, GCS, Azure or a folder; calls with deadlines |
+//! | `manifest`, `piece` | the formats |
+//! | [`fence`] | how a leader changes the manifest, although an earlier leader may still run |
+//! | [`plan`] | what is copied, evicted and deleted. Pure |
+//! | `storage`, `cache` | what the partitions of a broker share: threads, rates, downloaded blocks |
+//! | `leader` | one leadership of one partition: its rounds, uploads and reads |
+//! | `replica` | the tier of a replica, whatever its role |
+//!
+//! Read first: [`fence`], [`plan`], then `leader/round.rs`. The rules are R1 to R8 of [`crate::types::rules`].
 
+mod cache;
 pub mod connect;
+mod error;
+pub mod fence;
+mod leader;
+mod manifest;
+mod piece;
+pub mod plan;
+mod replica;
+mod storage;
+mod store;
+
+pub use error::TierError;
+pub use fence::newest_manifest;
+pub use leader::{Failure, Status, TierLeader};
+pub use manifest::{Manifest, Piece, Term, Version};
+pub use replica::Tier;
+pub use storage::RemoteStorage;
+pub use store::{Bucket, Marker, Store, prefix_of, prefix_of_generation};

@@ -38,6 +38,8 @@ pub enum MemoryPool {
     ReplicaFetches,
     /// The page cache with the next records of one reader. With more, Linux would evict them before they are read.
     ReadAhead,
+    /// Blocks of records from the bucket, unless `remote.storage.cache.bytes` is set.
+    RemoteCache,
     FetchSessions,
     ShareSessions,
 }
@@ -49,6 +51,7 @@ impl MemoryPool {
             / match self {
                 Self::Requests => 4,
                 Self::Decompression | Self::Cleaner | Self::ReadAhead => 8,
+                Self::RemoteCache => 16,
                 Self::DecodedRequest | Self::ReplicaFetches | Self::FetchSessions | Self::ShareSessions => 32,
             }
     }

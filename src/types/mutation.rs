@@ -158,6 +158,26 @@ pub enum Mutation {
     T10NotRebuilt,
     /// After an accepted restore of etcd, producer ids continue at its outdated counter.
     T11Repeated,
+    /// Records are copied to the bucket before they are committed and their transactions decided.
+    R1Unstable,
+    /// Records are evicted by a manifest that is not confirmed.
+    R2Unconfirmed,
+    /// A new leader reads the manifest without a claim.
+    R2NoClaim,
+    /// A manifest counts as confirmed although a later leader has claimed the partition.
+    R2NoFence,
+    /// Objects are deleted before a manifest without them is confirmed.
+    R3Unconfirmed,
+    /// A leader takes the pieces of a later one for orphans.
+    R3LaterTerm,
+    /// Without its manifest, a partition begins at its local start.
+    R4UnknownIsDeleted,
+    /// A leader continues a log that has other records than the bucket.
+    R6AnyEpoch,
+    /// A leader continues a log that ends before the bucket does.
+    R6ShortLog,
+    /// Pieces without a manifest count as an empty tier.
+    R7AbsentIsEmpty,
     /// A consumer beyond the high watermark gets OFFSET_OUT_OF_RANGE.
     C3OutOfRange,
     /// A follower serves consumers before its log agrees with the new leader's.

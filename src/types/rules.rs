@@ -9,7 +9,7 @@
 //! Gustafson and Jack Vanlightly.
 //!
 //! The rules, by subject: E etcd, L leaders, F followers, B brokers and their identity, U elections, C reads of clients, T producers and
-//! transactions, G groups, S storage, X untrusted input.
+//! transactions, G groups, S storage, R remote storage, X untrusted input.
 //!
 //! - **E1** Every change of a partition is one transaction that compares the record's revision with the one that was read. The leader epoch
 //!   grows by one with each change of the leader, also to none, and with the removal of a replica; a change of the ISR alone leaves it
@@ -148,6 +148,17 @@
 //! - **S11** Compaction replaces segments in steps, and the next start can continue after each of them (KAFKA-6264).
 //! - **S12** A nearly full disk refuses records of clients, and can still be read.
 //! - **S13** Open files and memory maps are counted: a partition that would not fit is not created.
+//!
+//! - **R1** Only committed records of decided transactions are copied to the bucket.
+//! - **R2** A local record is evicted only when a confirmed manifest has it.
+//! - **R3** An object is deleted only if the leader's latest manifest is confirmed, does not list it, and the object's term is not higher.
+//! - **R4** `OFFSET_OUT_OF_RANGE` means deleted. A store that is unknown, slow or damaged never causes it, nor a share group's skip.
+//! - **R5** Produce requests and local fetches never wait for the store, except under rule R6.
+//! - **R6** A leader whose log may lack committed records begins its role only with a confirmed manifest. If the log ends before the manifest
+//!   does, or has another epoch there, the bucket wins: the log restarts at the manifest's end, and other records are kept as a stray.
+//! - **R7** Absence deletes nothing. A wrong bucket, a wrong checksum, pieces without a manifest or an unknown format stop the tiering of a
+//!   partition, and health says so. A gap is kept and reported.
+//! - **R8** Batches from the store are checked before they are served.
 //!
 //! - **X1** A length or a count in a request allocates nothing before that many bytes are there.
 //! - **X2** The buffer of a request grows as its bytes arrive.

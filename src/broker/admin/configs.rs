@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Admin;
 use super::leaving::{LEAVING, check_leaving, is_leaving};
-use super::topics::not_found;
+use super::topics::{check_tiering, not_found};
 use crate::broker::context::dynamic;
 use crate::broker::errors::ApiError;
 use crate::config::{
@@ -138,6 +138,9 @@ impl Admin {
         {
             let why = "dead-letter topics need share.version 2: when all brokers run this version, run ketcd cluster features share.version=2";
             return Err(ApiError::new(ErrorCode::InvalidConfig, why));
+        }
+        if let ConfigEntity::Topic(name) = &entity {
+            check_tiering(&image, name, &altered)?;
         }
         if validate_only || altered == *current {
             return Ok(());

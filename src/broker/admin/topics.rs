@@ -19,7 +19,7 @@ use crate::controller::placement::{self, Candidate};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::{share, transaction};
 use crate::metadata::image::{ClusterImage, PartitionImage, TopicImage};
-use crate::metadata::{DeletionStep, Metadata, MetadataError, NewTopic};
+use crate::metadata::{DeletionStep, Metadata, MetadataError, NewTopic, tiers};
 use crate::migration::kraft_records;
 use crate::protocol::error::ErrorCode;
 use crate::types::{BrokerId, TopicId, TopicName, random};
@@ -108,6 +108,7 @@ impl Admin {
         configs.append(&mut spec.configs);
         let entries = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
         let configs = validate_topic_configs(&self.cx.config, &self.cx.dynamic(&image), entries)?;
+        check_tiering(&image, &name, &configs)?;
         let replaces_revision = adoption.as_ref().map_or(0, |adoption| adoption.replaces_revision);
         let adopts_logs_from = adoption.map(|adoption| adoption.leader_epoch);
         let mut created =
@@ -337,6 +338,23 @@ impl Admin {
         self.cx.audit(who, what, revision);
         Ok(self.cx.wait_until_applied(revision, *timeout).await?)
     }
+}
+
+/// Refuses `settings` that make a topic tiered, if the topic or the cluster does not allow that.
+pub(super) fn check_tiering(
+    image: &ClusterImage,
+    name: &TopicName,
+    settings: &BTreeMap<String, String>,
+) -> Result<(), ApiError> {
+    if !tiers::is_enabled(settings) || image.topic(name.as_str()).is_some_and(|topic| image.is_tiered(topic))
+    {
+        return Ok(());
+    }
+    if is_internal(name.as_str()) {
+        let why = format!("{name} cannot be tiered: its coordinators need all of its records on the disk");
+        return Err(ApiError::new(ErrorCode::InvalidConfig, why));
+    }
+    image.check_tiering().map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error))
 }
 
 fn exists(name: &TopicName) -> ApiError {

@@ -30,6 +30,16 @@ impl Health {
         }
     }
 
+    /// As [`Health::set_warning`], for a text that changes all the time: only its beginning is logged.
+    pub fn set_lasting_warning(&self, kind: WarningKind, found: Option<(usize, String)>) {
+        if let Some((count, text)) = &found
+            && let Some(known) = self.warnings.lock().iter_mut().find(|warning| warning.kind == kind)
+        {
+            (known.count, known.text) = (*count, text.clone());
+        }
+        self.set_warning(kind, found);
+    }
+
     /// Keeps a warning that a task has found, with its count and text, and logs it when it begins or changes. `None`: it has ended.
     pub fn set_warning(&self, kind: WarningKind, found: Option<(usize, String)>) {
         let found = found.map(|(count, text)| Warning { kind, count, text });

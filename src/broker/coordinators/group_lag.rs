@@ -133,8 +133,8 @@ impl Coordinators {
     /// `None` unless this broker leads the partition.
     fn own_range(&self, (topic, index): &(String, i32)) -> Option<Range> {
         let topic = self.cx.partitions.topic(topic)?;
-        let log = topic.partition(*index).filter(|partition| partition.check_leader(None).is_ok())?.log();
-        Some(Range { start: log.log_start_offset().get(), end: log.high_watermark().get() })
+        let led = topic.partition(*index).filter(|partition| partition.check_leader(None).is_ok())?;
+        Some(Range { start: led.start_or_zero().get(), end: led.log().high_watermark().get() })
     }
 }
 

@@ -189,5 +189,6 @@ fn refused(error: &PartitionError, epoch: LeaderEpoch) -> ShardLogError {
         | PartitionError::TimedOut { .. } => ShardLogError::NotEnoughReplicas,
         PartitionError::Append(error) => unusable(error),
         PartitionError::Read(error) => unusable(error),
+        PartitionError::Remote(error) => unusable(error),
     }
 }

@@ -131,6 +131,13 @@ impl Fetched {
         next.map_or(0, |next| next.get().saturating_sub(self.asked.fetch_offset).max(0).unsigned_abs())
     }
 
+    /// The size of the records, if they come from the bucket.
+    pub fn remote_bytes(&self) -> usize {
+        let is_remote = |it: &Arc<Partition>| self.asked.fetch_offset < it.log().log_start_offset().get();
+        let data = self.outcome.as_ref().ok().filter(|_| self.partition.as_ref().is_some_and(is_remote));
+        data.map_or(0, |data| data.size_bytes)
+    }
+
     /// High watermark and log start, if the partition was read.
     pub fn offsets(&self) -> Option<(Offset, Offset)> {
         self.outcome.as_ref().ok().map(|data| (data.high_watermark, data.log_start_offset))
@@ -154,7 +161,7 @@ impl Fetched {
     /// Whether the response must be sent immediately, even with fewer than `min_bytes`.
     fn is_due(&self) -> bool {
         let is_due = |data: &PartitionData| data.diverging.is_some() || data.nearest.is_some() || data.is_cut;
-        self.outcome.as_ref().map_or(true, is_due)
+        self.outcome.as_ref().map_or_else(|error| !error.can_wait, is_due)
     }
 
     /// Whether readable records did not fit into the response.
@@ -172,11 +179,13 @@ pub struct FetchError {
     pub leader: Option<(BrokerId, LeaderEpoch)>,
     /// Start and end of the log, if the requested offset is outside of it.
     pub bounds: Option<(Offset, Offset)>,
+    /// The error does not end the wait of the fetch. The store may be away for long, and clients would repeat their fetches without a pause.
+    pub can_wait: bool,
 }
 
 impl From<ErrorCode> for FetchError {
     fn from(code: ErrorCode) -> Self {
-        Self { code, leader: None, bounds: None }
+        Self { code, leader: None, bounds: None, can_wait: false }
     }
 }
 
@@ -190,6 +199,7 @@ impl From<PartitionError> for FetchError {
             PartitionError::Read(ReadError::OffsetOutOfRange { start, end, .. }) => {
                 Self { bounds: Some((start, end)), ..code }
             }
+            PartitionError::Remote(_) => Self { can_wait: true, ..code },
             _ => code,
         }
     }
@@ -352,6 +362,10 @@ pub(super) async fn read_one(
     let from = Offset::new(asked.fetch_offset).ok_or_else(|| out_of_range(log.log_end_offset()))?;
     if let Source::Follower { in_sync } = source {
         let held = partition.offsets(in_sync);
+        if from < held.start {
+            // Only the leader knows what the bucket has (rule R4).
+            partition.tier_leader()?;
+        }
         match replica_selector::as_follower(held, from) {
             FollowerResponse::Records => {}
             // The leader may have the offset, and this error makes the consumer fetch from there.
@@ -369,13 +383,13 @@ pub(super) async fn read_one(
         None if source != Source::Leader && from > log.high_watermark() => None,
         None => follower::divergence(log.as_ref(), position),
     };
-    let mut data = offsets_of(partition);
+    let mut data = offsets_of(partition, params.follower.is_some());
     data.is_from_follower = source != Source::Leader;
     if diverging.is_some() {
         data.diverging = diverging;
         return Ok(data);
     }
-    if let Some((place, image)) = params.near.filter(|_| from >= data.log_start_offset) {
+    if let Some((place, image)) = params.near.filter(|_| from >= log.log_start_offset()) {
         data.nearest = partition.nearest(image, place, from);
         if data.nearest.is_some() {
             return Ok(data);
@@ -407,7 +421,11 @@ pub(super) async fn read_one(
         end,
         cursor: resume.map(|resume| resume.cursor),
     };
-    match read_with_aborted(partition, from, options, params.read_committed).await {
+    let read = match params.follower {
+        Some(_) => log.read(from, options).await.map(|read| (read, Vec::new())).map_err(Into::into),
+        None => read_with_aborted(partition, from, options, params.read_committed).await,
+    };
+    match read {
         Ok((Read { chunks, files, size_bytes, cursor }, aborted)) => {
             data.aborted = aborted;
             data.records = chunks;
@@ -417,22 +435,27 @@ pub(super) async fn read_one(
             data.cursor = cursor.map(|cursor| ResumeAt { topic_id, cursor });
             Ok(data)
         }
-        Err(ReadError::OffsetOutOfRange { .. }) => Err(out_of_range(log.log_end_offset())),
-        Err(error) => Err(PartitionError::from(error).into()),
+        Err(error) => Err(error.into()),
     }
 }
 
-/// Reads records and, for `read_committed`, the aborted transactions among them.
+/// Reads records of either tier and, for `read_committed`, the aborted transactions among them.
 pub(super) async fn read_with_aborted(
     partition: &Partition,
     from: Offset,
     options: ReadOptions,
     read_committed: bool,
-) -> Result<(Read, Vec<AbortedTransaction>), ReadError> {
+) -> Result<(Read, Vec<AbortedTransaction>), PartitionError> {
     let log = partition.log();
     loop {
         let seen = log.segments_version();
-        let read = log.read(from, options).await?;
+        let read = log.read(from, options).await;
+        // ORDER: after the local read, which an eviction may overtake (rule R4).
+        if from < log.log_start_offset() && partition.tier().is_some() {
+            let (read, aborted) = partition.read_remote(from, options)?;
+            return Ok((read, if read_committed { aborted } else { Vec::new() }));
+        }
+        let read = read?;
         if !read_committed || read.size_bytes == 0 {
             return Ok((read, Vec::new()));
         }
@@ -445,12 +468,13 @@ pub(super) async fn read_with_aborted(
     }
 }
 
-fn offsets_of(partition: &Partition) -> PartitionData {
+/// Followers get the start of the local log, and evict what the leader has evicted.
+fn offsets_of(partition: &Partition, is_follower: bool) -> PartitionData {
     let log = partition.log();
     PartitionData {
         high_watermark: log.high_watermark(),
         last_stable_offset: log.last_stable_offset(),
-        log_start_offset: log.log_start_offset(),
+        log_start_offset: if is_follower { log.log_start_offset() } else { partition.start_or_zero() },
         ..PartitionData::default()
     }
 }

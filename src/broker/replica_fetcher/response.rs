@@ -180,6 +180,25 @@ fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> R
     })
 }
 
+/// Empties the log, which then begins at `at`. A tiered one gets the state of its producers from the bucket.
+fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> ResponseApplied {
+    let Some(tier) = partition.tier() else {
+        return partition
+            .follow(epoch, |log| log.restart_at(at))
+            .map(|done| done.map_err(FetchFailure::from));
+    };
+    let (partition, position) = (Arc::clone(partition), partition.position());
+    MaybeFuture::Pending(Box::pin(async move {
+        let snapshot = tier.producer_snapshot(at).await;
+        // Another fetcher may have taken the partition over meanwhile.
+        if partition.position() == position {
+            partition.follow(epoch, |log| log.restart_at(at)).await?;
+            partition.follow(epoch, |log| log.restore_producers(at, snapshot)).await?;
+        }
+        Ok(())
+    }))
+}
+
 /// Handles OFFSET_OUT_OF_RANGE (rule F8). A ketcd leader sends its log start offset with it, and its log end offset as high watermark.
 fn out_of_range(
     partition: &Arc<Partition>,
@@ -200,9 +219,7 @@ fn out_of_range(
                 failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange))
             }
         }
-        OutOfRange::StartAt(start) => partition
-            .follow(follows.epoch, |log| log.restart_at(start))
-            .map(|restarted| restarted.map_err(FetchFailure::from)),
+        OutOfRange::StartAt(start) => restart(partition, follows.epoch, start),
         OutOfRange::TruncateTo(end) => truncate(partition, follows, end),
         OutOfRange::Retry => failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange)),
     }

@@ -110,9 +110,10 @@ impl Checks {
 type SentChange = (Arc<Partition>, LeaderEpoch, PartitionChange);
 
 fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentChange> {
-    let image = cx.image();
+    let (image, me) = (cx.image(), cx.replica_entry());
     let take = |partition: &Arc<Partition>| {
-        let (change, epoch) = partition.take_isr_change(&image)?;
+        let (change, epoch) =
+            partition.take_isr_change(&image).or_else(|| partition.take_recovery_change(&image, me))?;
         debug!(partition = %partition.name(), why = change.value.value.why, "ISR change");
         Some((Arc::clone(partition), epoch, change))
     };

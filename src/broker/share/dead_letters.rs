@@ -24,7 +24,7 @@ use crate::log::{AppendOptions, ReadOptions};
 use crate::metadata::image::TopicImage;
 use crate::protocol::error::ErrorCode;
 use crate::protocol::records::batch::split;
-use crate::replication::{Acks, election};
+use crate::replication::{Acks, PartitionError, election};
 use crate::telemetry::events;
 use crate::types::Offset;
 
@@ -178,14 +178,18 @@ impl ShareGroups {
 
 /// Reads batches from the offset `from` on. Also returns the offset below which the log has no other records.
 async fn read(source: &LeaderPartition, from: i64) -> Result<(Vec<Bytes>, i64), ApiError> {
-    let log = source.partition.log();
-    let Some(from) = Offset::new(from).filter(|from| *from >= log.log_start_offset()) else {
-        return Ok((Vec::new(), log.log_start_offset().get()));
+    let (log, start) = (source.partition.log(), source.partition.start_or_zero());
+    let Some(from) = Offset::new(from).filter(|from| *from >= start) else {
+        return Ok((Vec::new(), start.get()));
     };
     // The high watermark of a new leader may still be below records that were delivered.
     let options =
         ReadOptions { max_bytes: READ_BYTES, min_one_batch: true, end: log.log_end_offset(), cursor: None };
-    let chunks = log.read(from, options).await?.chunks.to_vec();
+    let read = match source.partition.tier_leader()?.filter(|_| from < log.log_start_offset()) {
+        Some(tier) => tier.wait(|| tier.read(from, options)).await.map_err(PartitionError::from)?.0,
+        None => log.read(from, options).await?,
+    };
+    let chunks = read.chunks.to_vec();
     let last = chunks.last().and_then(|chunk| split(chunk).map_while(Result::ok).last());
     let end = last.map_or(i64::MAX, |(header, _)| header.next_offset());
     Ok((chunks, end))

@@ -142,7 +142,7 @@ impl LeaderPartition {
     }
 
     fn next_to_read(&self, steps: &mut PendingWrites<'_>, acquisition: &Acquisition) -> Option<i64> {
-        let log_start = self.partition.log().log_start_offset().get();
+        let log_start = self.partition.start_or_zero().get();
         steps.take(self, |core, step| {
             core.skip_to(log_start);
             core.next_to_read(step, acquisition)
@@ -167,8 +167,8 @@ async fn read(
     let options = ReadOptions { max_bytes, min_one_batch: true, end, cursor: None };
     match read_with_aborted(partition, from, options, step.rules.read_committed).await {
         // The log start has just moved.
-        Err(ReadError::OffsetOutOfRange { .. }) => Ok(Default::default()),
-        read => Ok(read?),
+        Err(PartitionError::Read(ReadError::OffsetOutOfRange { .. })) => Ok(Default::default()),
+        read => read,
     }
 }
 

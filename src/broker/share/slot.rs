@@ -201,7 +201,7 @@ impl ShareGroups {
         let (log, has_gone_back) = (partition.log(), stored.leader_epoch > epoch.get());
         let delivered_in = if has_gone_back { epoch.get() - 1 } else { stored.leader_epoch };
         let epoch_end =
-            log.end_offset_for_epoch(LeaderEpoch(delivered_in)).filter(|_| stored.leader_epoch >= 0);
+            partition.end_offset_for_epoch(LeaderEpoch(delivered_in)).filter(|_| stored.leader_epoch >= 0);
         let end = epoch_end.map_or(log.log_end_offset(), |(_, end)| end).get();
         if has_gone_back || stored.start_offset > end {
             // A leader that does not know of its successor would find the same.
@@ -227,11 +227,11 @@ impl ShareGroups {
     async fn first_offset(&self, partition: &Partition, reset: OffsetReset) -> Result<i64, ApiError> {
         let latest = partition.latest().ok_or(ErrorCode::OffsetNotAvailable);
         let offset = match reset {
-            OffsetReset::Earliest => partition.log().log_start_offset(),
+            OffsetReset::Earliest => partition.start_or_zero(),
             OffsetReset::Latest => latest?,
             OffsetReset::Age(age_ms) => {
                 let (since_ms, latest) = (self.cx.clock.now_ms().saturating_sub(age_ms).max(0), latest?);
-                let found = partition.log().offset_for_timestamp(since_ms, latest).await?;
+                let found = partition.offset_for_timestamp(since_ms, latest).await?;
                 found.map_or(latest, |found| found.offset)
             }
         };

@@ -38,6 +38,8 @@ pub struct Response {
     pub chunks: SmallVec<[Bytes; 2]>,
     /// The files of those pieces that may be sent with `sendfile`.
     pub files: FilesOfSlices,
+    /// The bytes of fetched records that were read from the bucket.
+    pub remote_bytes: usize,
     /// Why the connection is closed after this response.
     pub then_close: Option<CloseReason>,
     /// How long the connection is not read after this response, because the client has used up a quota.

@@ -3,7 +3,8 @@
 use crate::types::{LeaderEpoch, Offset};
 
 /// The epochs with records in the log, and those that its leader began, ascending in epoch and start offset. Usually a few entries.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(transparent)]
 pub struct Epochs {
     entries: Vec<(i32, i64)>,
 }

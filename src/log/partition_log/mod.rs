@@ -7,6 +7,7 @@ pub(super) mod failing;
 pub(super) mod read;
 pub(super) mod recovery;
 pub(super) mod registry;
+pub(super) mod tiering;
 pub(super) mod write;
 pub(super) mod writer;
 pub(super) mod writer_queue;
@@ -135,7 +136,8 @@ impl Log {
         self.log_dir().directory_id
     }
 
-    /// Offset of the first record that may be read. Grows by retention and DeleteRecords.
+    /// Offset of the first record that may be read here. Grows by retention, DeleteRecords and tiering: a tiered partition has earlier
+    /// records in the bucket.
     pub fn log_start_offset(&self) -> Offset {
         offset(self.log_start.load(Ordering::Acquire))
     }

@@ -317,6 +317,11 @@ impl Producers {
         count - self.entries.len()
     }
 
+    /// Drops all open transactions.
+    pub fn forget_transactions(&mut self) {
+        self.entries.values_mut().for_each(|state| state.transaction_start = None);
+    }
+
     pub fn len(&self) -> usize {
         self.entries.len()
     }

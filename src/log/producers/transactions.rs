@@ -22,7 +22,7 @@ pub(in crate::log) enum Change {
 }
 
 /// An aborted transaction (`AbortedTxn`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct AbortedTransaction {
     pub producer_id: i64,
     /// Offset of its first record.

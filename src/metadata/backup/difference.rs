@@ -9,6 +9,7 @@ use std::fmt::Display;
 use crate::metadata::features::FEATURES;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::{Key, Setting, UndeleteInfo};
+use crate::metadata::tiers;
 use crate::security::authorizer::{AclEntry, Permission, ResourcePattern};
 use crate::types::{TopicId, TopicName};
 
@@ -54,10 +55,13 @@ enum SaferValues {
     Fewer,
     /// `false`.
     Off,
+    /// `true`.
+    On,
 }
 
 /// The settings that can make brokers lose records: the topic's key, the broker's key, and which values are safer.
-const DATA_LOSS_SETTINGS: [(&str, &str, SaferValues); 8] = [
+const DATA_LOSS_SETTINGS: [(&str, &str, SaferValues); 9] = [
+    (tiers::ENABLE, tiers::ENABLE, SaferValues::On),
     ("retention.ms", "log.retention.ms", SaferValues::Larger),
     ("retention.bytes", "log.retention.bytes", SaferValues::Larger),
     ("cleanup.policy", "log.cleanup.policy", SaferValues::Fewer),
@@ -71,6 +75,7 @@ const DATA_LOSS_SETTINGS: [(&str, &str, SaferValues); 8] = [
 impl SaferValues {
     /// Whether `after` may keep fewer records than `before`. `None`: the value is unknown.
     fn is_lost(self, before: Option<&str>, after: Option<&str>) -> bool {
+        let is_on = |text: &str| text.trim().eq_ignore_ascii_case("true");
         match self {
             Self::Larger => {
                 let limit = |text: &str| {
@@ -85,10 +90,8 @@ impl SaferValues {
                 };
                 !words(after.unwrap_or("compact,delete")).is_subset(&words(before.unwrap_or_default()))
             }
-            Self::Off => {
-                let is_on = |text: &str| text.trim().eq_ignore_ascii_case("true");
-                after.is_none_or(is_on) && !before.is_some_and(is_on)
-            }
+            Self::Off => after.is_none_or(is_on) && !before.is_some_and(is_on),
+            Self::On => before.is_some_and(is_on) && !after.is_some_and(is_on),
         }
     }
 }

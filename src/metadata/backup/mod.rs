@@ -151,11 +151,11 @@ impl Backup {
         if is_newer {
             // With earlier owners, `--prune` would delete what was released since. And elections would wait for a broker that has left.
             self.retain(|key| {
-                !key.is_owners_key() && !matches!(key, Key::BrokerMeta(id) if !present.knows(*id))
+                !key.is_never_rolled_back() && !matches!(key, Key::BrokerMeta(id) if !present.knows(*id))
             });
             for (entity, entries) in &present.configs {
                 let key = Key::Config(entity.clone());
-                if key.is_owners_key() {
+                if key.is_never_rolled_back() {
                     self.put(&key, ConfigValue { entries: entries.as_ref().clone() });
                 }
             }

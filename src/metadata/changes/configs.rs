@@ -11,9 +11,10 @@ use crate::metadata::features::{Direction, Update, UpdateError, check_update};
 use crate::metadata::handle::Metadata;
 use crate::metadata::image::ConfigEntity;
 use crate::metadata::keys::{AclsValue, ClusterValue, ConfigValue, Key, Record};
+use crate::metadata::tiers;
 use crate::metadata::txn::{Guard, GuardedTxn};
 use crate::security::authorizer::{AclEntry, ResourcePattern};
-use crate::types::{BrokerId, TopicId};
+use crate::types::{BrokerId, TopicId, TopicName};
 
 impl Metadata {
     /// Replaces the dynamic configuration of `entity` with the result of `change` on the current one. After a conflict with another writer,
@@ -27,7 +28,12 @@ impl Metadata {
     ) -> Result<i64, E> {
         let key = Key::Config(entity.clone());
         self.change(key.clone(), move |now| {
-            let next = |value: &ConfigValue| change(&value.entries).map(|entries| ConfigValue { entries });
+            let mut tiered = (false, false);
+            let next = |value: &ConfigValue| {
+                let entries = change(&value.entries)?;
+                tiered = (tiers::is_enabled(&value.entries), tiers::is_enabled(&entries));
+                Ok::<_, E>(ConfigValue { entries })
+            };
             let decision = replace(&key, now, next)?;
             match (&entity, decision) {
                 (ConfigEntity::Topic(name), Decision::Write(txn)) => {
@@ -35,8 +41,7 @@ impl Metadata {
                     if now.is_retry && !now.image.topic_names.contains_key(name) {
                         return Err(MetadataError::NotFound { what: format!("topic {name}") }.into());
                     }
-                    let by_name = now.bytes(&Key::TopicByName(name.clone()));
-                    Ok(Decision::Write(txn.when(Guard::Exists(by_name))))
+                    Ok(of_topic(txn, name, tiered, now)?)
                 }
                 (_, decision) => Ok(decision),
             }
@@ -85,6 +90,27 @@ impl Metadata {
         })
         .await
     }
+}
+
+/// Completes the change of a topic's settings. `tiered`: whether it is tiered before and after.
+fn of_topic(
+    txn: GuardedTxn,
+    name: &TopicName,
+    tiered: (bool, bool),
+    now: &CurrentState<ConfigValue>,
+) -> Result<Decision, MetadataError> {
+    let by_name = now.bytes(&Key::TopicByName(name.clone()));
+    let txn = txn.when(Guard::Exists(by_name.clone()));
+    Ok(match (tiered, now.image.topic_names.get(name)) {
+        ((false, true), _) => Decision::Write(tiers::with_levels(txn, &now.keys, &now.image)?),
+        ((true, false), Some(id)) => {
+            // The name must still be that of this id.
+            let txn = txn.when(Guard::ChangedBefore(by_name, now.image.revision + 1));
+            Decision::Write(tiers::end_generation(txn, &now.keys, &now.image, *id))
+        }
+        ((true, false), None) => Decision::Wait(MetadataError::NotFound { what: format!("topic {name}") }),
+        _ => Decision::Write(txn),
+    })
 }
 
 /// Replaces the value of `key`. A value that equals the default has no key, unless it has fields of later versions.

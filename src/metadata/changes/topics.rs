@@ -12,6 +12,7 @@ use crate::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry, TopicImag
 use crate::metadata::keys::{
     AssignmentEpochs, ConfigValue, Key, Record, TopicNameValue, TopicValue, UndeleteInfo,
 };
+use crate::metadata::tiers;
 use crate::metadata::txn::{Guard, GuardedTxn, builders};
 use crate::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
 
@@ -107,7 +108,7 @@ impl Metadata {
                     delete(topic, Some(now_ms..now_ms.saturating_add(ms)), now)
                 }
                 DeletionStep::Kept => Ok(edit(topic, now, |value| note_kept(value, me))),
-                DeletionStep::EndUndo => Ok(edit(topic, now, |value| value.undo = None)),
+                DeletionStep::EndUndo => Ok(end_undo(topic, now)),
                 DeletionStep::Removed => Ok(edit(topic, now, |value| value.remaining.retain(|id| *id != me))),
                 DeletionStep::Finish => {
                     let candidacy = session.candidacy().filter(|_| session.controller(&now.image).is_some());
@@ -165,6 +166,25 @@ fn edit(topic: TopicId, now: &CurrentState<TopicValue>, edit: impl FnOnce(&mut T
     Decision::Write(txn.put(now.bytes(&Key::TopicById(topic)), record.encode()))
 }
 
+fn end_undo(topic: TopicId, now: &CurrentState<TopicValue>) -> Decision {
+    let undo = now.record.as_ref().and_then(|record| record.value.undo.as_ref());
+    match edit(topic, now, |value| value.undo = None) {
+        Decision::Write(txn) => Decision::Write(end_tier(txn, topic, undo.map(|undo| &undo.configs), now)),
+        unchanged => unchanged,
+    }
+}
+
+/// Adds to the final deletion of a topic with these `settings` that its objects in the bucket are deleted too.
+fn end_tier(
+    txn: GuardedTxn,
+    topic: TopicId,
+    settings: Option<&BTreeMap<String, String>>,
+    now: &CurrentState<TopicValue>,
+) -> GuardedTxn {
+    let has_tier = settings.is_some_and(tiers::is_enabled) || now.image.tier_generation(topic) > 0;
+    if has_tier { tiers::end_generation(txn, &now.keys, &now.image, topic) } else { txn }
+}
+
 fn note_kept(value: &mut TopicValue, by: BrokerId) {
     if let Some(undo) = value.undo.as_mut().filter(|undo| !undo.kept_by.contains(&by)) {
         undo.kept_by.push(by);
@@ -215,6 +235,9 @@ impl NewTopic {
         if self.adopts_logs_from.is_some() {
             now.image.check_level(STRAY_LOGS, &what)?;
         }
+        if tiers::is_enabled(&self.configs) {
+            now.image.check_tiering()?;
+        }
         now.write_with_brokers(&self.assignment, |brokers| {
             let value = Record::new(TopicValue {
                 name: self.name.clone(),
@@ -232,7 +255,7 @@ impl NewTopic {
                 let key = Key::Config(ConfigEntity::Topic(self.name.clone()));
                 txn = txn.put(now.bytes(&key), configs.encode());
             }
-            if self.adopts_logs_from.is_some() {
+            if self.adopts_logs_from.is_some() || tiers::is_enabled(&self.configs) {
                 // The feature level must not change before this is applied.
                 txn = txn.when(Guard::ChangedBefore(now.bytes(&Key::Cluster), now.image.revision + 1));
             }
@@ -302,14 +325,15 @@ pub(super) fn delete(
         record.value.undo = Some(Box::new(undo(&now.image, last, kept)));
     }
     let by_name = now.bytes(&Key::TopicByName(name.clone()));
-    Ok(Decision::Write(
-        GuardedTxn::new(format!("deletion of topic {name}"))
-            .when(Guard::ChangedBefore(by_name.clone(), now.image.revision + 1))
-            .delete(by_name)
-            .put(now.bytes(&Key::TopicById(topic)), record.encode())
-            .delete_prefix(now.keys.family(&Key::Partition(topic, 0)))
-            .delete(now.bytes(&Key::Config(ConfigEntity::Topic(name)))),
-    ))
+    let entity = ConfigEntity::Topic(name.clone());
+    let settings = now.image.config(&entity).map(AsRef::as_ref);
+    let txn = GuardedTxn::new(format!("deletion of topic {name}"))
+        .when(Guard::ChangedBefore(by_name.clone(), now.image.revision + 1))
+        .delete(by_name)
+        .put(now.bytes(&Key::TopicById(topic)), record.encode())
+        .delete_prefix(now.keys.family(&Key::Partition(topic, 0)))
+        .delete(now.bytes(&Key::Config(entity)));
+    Ok(Decision::Write(if record.value.undo.is_some() { txn } else { end_tier(txn, topic, settings, now) }))
 }
 
 fn undo(image: &ClusterImage, topic: &TopicImage, kept: Range<Millis>) -> UndeleteInfo {

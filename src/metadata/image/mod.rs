@@ -208,6 +208,7 @@ impl ClusterImage {
         let topics = before.topics.diff(&self.topics).map(|change| *changed_key(&change));
         let configured = before.configs.diff(&self.configs).filter_map(|change| match changed_key(&change) {
             ConfigEntity::Topic(name) => self.topic_names.get(name).copied(),
+            ConfigEntity::Tier(topic) => Some(*topic),
             _ => None,
         });
         topics.chain(configured).collect()

@@ -66,9 +66,10 @@ pub enum Key {
 }
 
 impl Key {
-    /// Whether this key stores the owners of an object that `ketcd apply` manages.
-    pub fn is_owners_key(&self) -> bool {
+    /// Whether a restore keeps the newer value: that of the owners of an object that `ketcd apply` manages, or of a tier's generation.
+    pub fn is_never_rolled_back(&self) -> bool {
         matches!(self, Self::Config(ConfigEntity::Applied(name)) if !name.is_empty())
+            || matches!(self, Self::Config(ConfigEntity::Tier(_)))
     }
 }
 
@@ -99,6 +100,8 @@ impl fmt::Display for Key {
             }
             Self::Config(ConfigEntity::Group(name)) => write!(f, "config/groups/{}", encode(name)),
             Self::Config(ConfigEntity::User(name)) => write!(f, "config/users/{}", encode(name)),
+            Self::Config(ConfigEntity::Tier(topic)) => write!(f, "config/tiers/{topic}"),
+            Self::Config(ConfigEntity::RemoteStore) => f.write_str("config/tiers/store"),
             Self::Config(ConfigEntity::Token(id)) => write!(f, "config/tokens/{}", encode(id)),
             Self::Config(ConfigEntity::Applied(owner)) => write!(f, "config/applied/{}", encode(owner)),
             Self::Config(ConfigEntity::Quota(QuotaEntity { user, client_id, ip })) => {
@@ -146,6 +149,8 @@ fn parse(text: &str) -> Option<Key> {
             "groups" => ConfigEntity::Group(decode(name)?),
             "users" => ConfigEntity::User(decode(name)?),
             "applied" => ConfigEntity::Applied(decode(name)?),
+            "tiers" if name == "store" => ConfigEntity::RemoteStore,
+            "tiers" => ConfigEntity::Tier(topic_id(name)?),
             "tokens" => ConfigEntity::Token(decode(name)?),
             _ => return None,
         }),

@@ -52,6 +52,10 @@ pub enum ConfigEntity {
     Token(String),
     /// What `ketcd apply` remembers under this name: the owners of one object, or an earlier version's list for one owner.
     Applied(String),
+    /// The generation of a topic's remote tier: see [`crate::metadata::tiers`].
+    Tier(TopicId),
+    /// The bucket of tiered storage. This must follow `Tier`.
+    RemoteStore,
     /// Clients with quotas. This must stay the last variant: see [`ClusterImage::quotas`](crate::metadata::image::ClusterImage::quotas).
     Quota(QuotaEntity),
 }
@@ -67,6 +71,8 @@ impl fmt::Display for ConfigEntity {
             Self::User(name) => write!(f, "user {name}"),
             Self::Token(_) => f.write_str("a delegation token"),
             Self::Applied(owner) => write!(f, "what was applied for {owner}"),
+            Self::Tier(topic) => write!(f, "the remote tier of topic {topic}"),
+            Self::RemoteStore => f.write_str("the remote store"),
             Self::Quota(entity) => write!(f, "quotas of {entity}"),
         }
     }

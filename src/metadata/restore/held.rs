@@ -46,8 +46,9 @@ fn replacement((known, fresh): (&ClusterImage, &ClusterImage), lost: &Difference
         }
         // Elections must wait for the logs of a broker that is newer than the backup.
         (Key::BrokerMeta(id), _) => Some(Some(Record::new(known.broker_meta.get(id)?.clone()).encode())),
-        // A restore never brings back earlier owners of `ketcd apply`.
-        (key, _) => key.is_owners_key().then(|| known.setting(key).and_then(|setting| setting.encode())),
+        (key, _) => {
+            key.is_never_rolled_back().then(|| known.setting(key).and_then(|setting| setting.encode()))
+        }
     }
 }
 
@@ -80,7 +81,7 @@ fn held_values(
                 }
             }
             (Key::BrokerMeta(_), ..) => {}
-            (_, Some(harm), Some(restored)) if !key.is_owners_key() => {
+            (_, Some(harm), Some(restored)) if !key.is_never_rolled_back() => {
                 let value = held.entry(key.clone()).or_insert_with(|| {
                     match fresh.held.get(key).filter(|it| it.safer == restored) {
                         Some(earlier) => HeldValue { source: source.to_owned(), ..HeldValue::clone(earlier) },

@@ -2,6 +2,7 @@
 
 mod groups;
 mod replication;
+mod tiers;
 mod topics;
 
 use crate::broker::Broker;
@@ -31,6 +32,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     report_metadata(scrape, broker);
     groups::write(scrape, broker);
     replication::write(scrape, broker);
+    tiers::write(scrape, broker);
     topics::write(scrape, broker);
     report! { scrape =>
         /// Calls on data threads that could have waited for a disk: anything but 0 is a defect

@@ -13,7 +13,7 @@ use crate::telemetry::metrics::{Scrape, report};
 /// A broker with more partitions reports only topics: a scrape would otherwise take megabytes.
 const PARTITIONS_MAX: usize = 5_000;
 /// A broker with more topics reports those with the most bytes since its start, at most this many.
-const TOPICS_MAX: usize = 5_000;
+pub(super) const TOPICS_MAX: usize = 5_000;
 
 /// Reports all metrics of single topics and partitions.
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
@@ -95,7 +95,7 @@ fn report_led(scrape: &mut Scrape<'_>, broker: &Broker, held: &[(&Partition, Str
         /// The high watermark
         gauge kafka_topic_partition_current_offset each logs(|one| one.log().high_watermark().get());
         /// The first offset
-        gauge kafka_topic_partition_oldest_offset each logs(|one| one.log().log_start_offset().get());
+        gauge kafka_topic_partition_oldest_offset each logs(|one| one.start_or_zero().get());
         /// The broker that leads
         gauge kafka_topic_partition_leader each
             states(&|state| state.leader.map_or(-1.0, |leader| f64::from(leader.id.get())));

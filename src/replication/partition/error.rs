@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::log::{AppendError, ReadError, Unusable};
 use crate::replication::leader::FollowerFetchError;
+use crate::tier::TierError;
 use crate::types::{BrokerId, LeaderEpoch, TopicPartition};
 
 /// Why a partition refuses an append or a read.
@@ -76,6 +77,18 @@ pub enum PartitionError {
     /// The log refused the read.
     #[error(transparent)]
     Read(#[from] ReadError),
+    /// The records are in the bucket, and cannot be read or deleted now.
+    #[error("remote storage: {0}")]
+    Remote(Box<TierError>),
+}
+
+impl From<TierError> for PartitionError {
+    fn from(error: TierError) -> Self {
+        match error {
+            TierError::Log(error) => Self::Read(error),
+            error => Self::Remote(Box::new(error)),
+        }
+    }
 }
 
 impl From<Unusable> for PartitionError {

@@ -10,6 +10,7 @@ mod reading;
 mod roles;
 #[cfg(test)]
 mod tests;
+mod tiered;
 mod transition;
 
 use std::fmt;
@@ -17,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use arc_swap::ArcSwapOption;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
@@ -31,6 +33,7 @@ use super::leader::{Leader, UnsettledChange};
 use super::offline::OfflineReason;
 use super::traffic::Traffic;
 use crate::log::{AppendInfo, Log, Missing};
+use crate::tier::{Tier, TierLeader};
 use crate::types::mutation::{Mutation, mutated};
 use crate::types::{BrokerId, Clock, LeaderEpoch, Offset, PartitionEpoch, TopicId, TopicPartition};
 
@@ -86,6 +89,7 @@ pub struct Partition {
     name: TopicPartition,
     topic_id: TopicId,
     log: Arc<Log>,
+    tier: ArcSwapOption<Tier>,
     clock: Clock,
     /// Lock order: this one, then the log's locks, then `active`, then those of the waiting requests.
     assigned: RwLock<Assigned>,
@@ -144,6 +148,8 @@ struct Start {
     id: Arc<transition::RoleTransition>,
     /// `None`: it follows.
     leads: Option<Box<Applied>>,
+    /// The role begins only when the log continues the manifest of this one (rule R6).
+    waits_for: Option<Arc<TierLeader>>,
 }
 
 impl Partition {
@@ -175,6 +181,7 @@ impl Partition {
                 name,
                 topic_id,
                 log,
+                tier: ArcSwapOption::empty(),
                 clock,
                 assigned: RwLock::new(Assigned {
                     role: Role::NotLeader { leader: None, epoch: LeaderEpoch(-1) },

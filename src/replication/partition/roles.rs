@@ -106,6 +106,13 @@ impl Partition {
         assigned.in_sync = partition.isr.iter().any(|entry| entry.id == me.id);
         let leads_alone = single && matches!(role, Role::Leader { .. });
         if assigned.role == role && self.active.lock().is_single() == leads_alone {
+            // Tiering may have been enabled.
+            if matches!(role, Role::Leader { .. })
+                && let Some(leader) = self.lead_tier(applied)
+                && self.starting().is_none()
+            {
+                leader.begin();
+            }
             self.observe(applied);
             return false;
         }
@@ -147,7 +154,11 @@ impl Partition {
     /// Replaces the role by `role`, which begins now, or when all appends of the earlier role are done. `leads` is set for a leader.
     fn take_role(&self, mut assigned: RwLockWriteGuard<'_, Assigned>, role: Role, leads: Option<Applied>) {
         // The old epoch ends first: its waiting requests fail from here on (rule L11).
-        let start = Start { id: Arc::default(), leads: leads.map(Box::new) };
+        self.tier().inspect(|tier| tier.resign());
+        let waits_for =
+            leads.as_ref().and_then(|it| self.lead_tier(it).filter(|_| self.may_be_behind_bucket(it)));
+        let is_ready = waits_for.is_none();
+        let start = Start { id: Arc::default(), leads: leads.map(Box::new), waits_for };
         let id = Arc::clone(&start.id);
         let before = std::mem::replace(&mut *self.active.lock(), ActiveRole::Starting(start));
         if let ActiveRole::Leader(leader) = before {
@@ -155,7 +166,7 @@ impl Partition {
         }
         assigned.role = role;
         drop(assigned);
-        if self.log.is_recovered() && self.is_settled() {
+        if is_ready && self.log.is_recovered() && self.is_settled() {
             self.begin(&id);
         }
         self.end_waits();
@@ -186,8 +197,8 @@ impl Partition {
         if is_busy { &self.isr_checks.busy } else { &self.isr_checks.idle }.add(self);
     }
 
-    /// Waits until the role has begun: the log is recovered after an unclean shutdown (rule B3), and all appends of an earlier role
-    /// are done. Usually returns immediately.
+    /// Waits until the role has begun: the log is recovered after an unclean shutdown (rule B3), all appends of an earlier role
+    /// are done, and the log continues the records in the bucket (rule R6). Usually returns immediately.
     pub fn ready(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
         let Some(mut id) = self.starting() else { return MaybeFuture::Ready(Ok(())) };
         let mut settled = match self.settle(&id) {
@@ -215,10 +226,18 @@ impl Partition {
         }
     }
 
-    fn settle(&self, id: &RoleTransition) -> MaybeFuture<Result<(), Unusable>> {
+    fn settle(self: &Arc<Self>, id: &Arc<RoleTransition>) -> MaybeFuture<Result<(), Unusable>> {
+        let waits_for = match &*self.active.lock() {
+            ActiveRole::Starting(start) if Arc::ptr_eq(&start.id, id) => start.waits_for.clone(),
+            _ => None,
+        };
         // Until the role has begun, every caller waits for the appends of the earlier role: no caller may begin the role while others
         // still wait.
-        id.join(|| if self.is_settled() { self.log.ready() } else { self.log.settled() })
+        id.join(|| match waits_for {
+            Some(leader) => MaybeFuture::Pending(Box::pin(Arc::clone(self).catch_up_with_bucket(leader))),
+            None if self.is_settled() => self.log.ready(),
+            None => self.log.settled(),
+        })
     }
 
     /// Whether all appends of earlier roles are done. The log queued them under the lock of their role, and a storage thread may
@@ -240,6 +259,7 @@ impl Partition {
             tracing::error!(partition = %self.name, %seen, %now, "{ROLLED_BACK}");
             self.isr_checks.troubled.add(self);
             assigned.role = Role::NotLeader { leader: None, epoch };
+            self.tier().inspect(|tier| tier.resign());
             leads = None;
         }
         if leads.is_some() {
@@ -265,7 +285,8 @@ impl Partition {
                 ActiveRole::Leader(Box::new(leader))
             }
         };
-        if matches!(*active, ActiveRole::Leader(_)) {
+        let tier_leader = self.tier().and_then(|tier| tier.leader()).inspect(|leader| leader.begin());
+        if matches!(*active, ActiveRole::Leader(_)) || tier_leader.is_some() {
             self.request_isr_check();
         }
     }

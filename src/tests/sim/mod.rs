@@ -23,6 +23,7 @@
 //! - [`checker`] and [`records`] check the invariants of replication after every step, [`clients`] checks what clients observe;
 //! - [`schedule`] derives faults from a seed; [`seeds`] runs many seeds, finds seeded bugs, and replays one seed.
 //! - [`transactions`] is a simulation of its own, of producers with transactions and their coordinators.
+//! - [`tiering`] is another one, of the leaders of a tiered partition and their bucket.
 //!
 //! `make sim SEEDS=n` runs n seeds; `make sim SEED=x` replays one with its trace; `make sim-bugs` runs the seeded bugs.
 
@@ -43,6 +44,7 @@ mod scripts;
 mod seeds;
 pub mod stopping;
 pub mod storage;
+mod tiering;
 mod transactions;
 pub mod world;
 

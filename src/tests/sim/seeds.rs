@@ -103,7 +103,11 @@ pub fn seeded_bug() -> Option<Mutation> {
 
 /// The bugs of both simulations.
 fn all_bugs() -> impl Iterator<Item = Mutation> {
-    MUTATIONS.iter().chain(super::transactions::seeds::MUTATIONS).map(|(bug, _)| *bug)
+    MUTATIONS
+        .iter()
+        .chain(super::transactions::seeds::MUTATIONS)
+        .chain(super::tiering::MUTATIONS)
+        .map(|(bug, _)| *bug)
 }
 
 /// The seeds that the variables select, or else `default`.

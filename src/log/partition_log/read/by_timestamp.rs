@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use crate::config::TopicConfig;
 use crate::log::background::io_threads::Work;
 use crate::log::error::ReadError;
 use crate::log::format::offset;
@@ -152,8 +153,7 @@ impl Log {
         self.find_in_batch(segment, &map, position, &header, timestamp, from)
     }
 
-    /// The first record of a batch at or after offset `from` with at least `timestamp`; if none has, that with the largest timestamp. If the
-    /// records decompress to more than the log allows, the first record: a reader that starts there misses nothing.
+    /// [`find_in_batch`] for the batch at `position`.
     fn find_in_batch(
         &self,
         segment: &Segment,
@@ -166,40 +166,49 @@ impl Log {
         map.populate(position as usize..next_position(position, header) as usize)
             .map_err(|error| self.log_dir().fail_unless_temporary("read", error))?;
         let Some((header, bytes)) = segment.batch_at(map, position) else { return Ok(None) };
-        let found = |timestamp: Millis, at: i64| FoundOffset {
-            timestamp,
-            offset: offset(at),
-            leader_epoch: (header.partition_leader_epoch >= 0)
-                .then_some(LeaderEpoch(header.partition_leader_epoch)),
-        };
-        let first = || found(header.max_timestamp, header.base_offset.max(from));
-        if header.has_log_append_time() {
-            return Ok(Some(first()));
-        }
-        let damaged = |reason: String| ReadError::Damaged {
-            segment: offset(segment.base_offset()),
-            position,
-            reason: reason.into(),
-        };
-        let codec = header.codec().ok_or_else(|| damaged("the codec is unknown".to_owned()))?;
-        let body = bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
-        let plain = match compression::decompress(codec, body, plain_bytes_max(&self.config_ref())) {
-            Ok(plain) => plain,
-            Err(CompressionError::TooLarge { .. }) => return Ok(Some(first())),
-            Err(error) => return Err(damaged(error.to_string())),
-        };
-        let mut largest: Option<(Millis, i64)> = None;
-        for record in records::walk(&plain, header.record_count) {
-            let record = record.map_err(|error| damaged(error.to_string()))?;
-            let at = header.base_offset + i64::from(record.offset_delta);
-            let time = header.base_timestamp.wrapping_add(record.timestamp_delta);
-            if at >= from && largest.is_none_or(|(largest, _)| time > largest) {
-                largest = Some((time, at));
-                if time >= timestamp {
-                    break;
-                }
+        find_in_batch(&header, &bytes, timestamp, from, &self.config_ref()).map_err(|reason| {
+            ReadError::Damaged { segment: offset(segment.base_offset()), position, reason: reason.into() }
+        })
+    }
+}
+
+/// The first record of a batch at or after offset `from` with at least `timestamp`; if none has, that with the largest timestamp. If the
+/// records decompress to more than the log allows, the first record: a reader that starts there misses nothing.
+pub fn find_in_batch(
+    header: &BatchHeader,
+    bytes: &[u8],
+    timestamp: Millis,
+    from: i64,
+    config: &TopicConfig,
+) -> Result<Option<FoundOffset>, String> {
+    let found = |timestamp: Millis, at: i64| FoundOffset {
+        timestamp,
+        offset: offset(at),
+        leader_epoch: (header.partition_leader_epoch >= 0)
+            .then_some(LeaderEpoch(header.partition_leader_epoch)),
+    };
+    let first = || found(header.max_timestamp, header.base_offset.max(from));
+    if header.has_log_append_time() {
+        return Ok(Some(first()));
+    }
+    let codec = header.codec().ok_or("the codec is unknown")?;
+    let body = bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
+    let plain = match compression::decompress(codec, body, plain_bytes_max(config)) {
+        Ok(plain) => plain,
+        Err(CompressionError::TooLarge { .. }) => return Ok(Some(first())),
+        Err(error) => return Err(error.to_string()),
+    };
+    let mut largest: Option<(Millis, i64)> = None;
+    for record in records::walk(&plain, header.record_count) {
+        let record = record.map_err(|error| error.to_string())?;
+        let at = header.base_offset + i64::from(record.offset_delta);
+        let time = header.base_timestamp.wrapping_add(record.timestamp_delta);
+        if at >= from && largest.is_none_or(|(largest, _)| time > largest) {
+            largest = Some((time, at));
+            if time >= timestamp {
+                break;
             }
         }
-        Ok(largest.map(|(time, at)| found(time, at)))
     }
+    Ok(largest.map(|(time, at)| found(time, at)))
 }

@@ -60,6 +60,11 @@ pub struct ReadCursor {
 }
 
 impl ReadCursor {
+    /// A cursor outside of all segments, which only knows its offset.
+    pub const fn at(offset: Offset) -> Self {
+        Self { segment: -1, id: 0, position: 0, offset: offset.get() }
+    }
+
     /// The offset of the next read.
     pub fn offset(&self) -> Offset {
         offset(self.offset)

@@ -1,4 +1,6 @@
 //! Deletes old records: by age, by size, by DeleteRecords. Never above the high watermark, never bytes that a reader holds (rule S3).
+//!
+//! A tiered log deletes only what lies before its start. Its leader applies the retention to both tiers, and raises that start (rule R2).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -55,6 +57,10 @@ impl Log {
         self.writer(state)?;
         self.set_log_start(start.get());
         self.change_epochs(|epochs| epochs.truncate_from_start(start.get()));
+        if self.config_ref().remote_storage_enable {
+            // The disk may be small. After a failure, the next retention check tries again.
+            let _ = self.retain(state, self.log_dir().clock.now_ms());
+        }
         Ok(())
     }
 
@@ -77,7 +83,7 @@ impl Log {
         let has_records = self.log_end_offset() > self.log_start_offset();
         self.is_recovered()
             && (self.has_deleted_segments()
-                || (config.cleanup_delete && has_records && (is_too_large || is_too_old)))
+                || (applies_retention(&config) && has_records && (is_too_large || is_too_old)))
     }
 
     /// Stores the first segment's largest timestamp for [`Log::is_retention_due`]. Waits for the disk.
@@ -137,7 +143,7 @@ impl Log {
         let start = self.log_start_offset().get();
         let high_watermark = self.high_watermark().get();
         let excess = config.retention_bytes.map_or(0, |most| self.size_bytes().saturating_sub(most));
-        let mut excess = if config.cleanup_delete { excess } else { 0 };
+        let mut excess = if applies_retention(config) { excess } else { 0 };
         let mut count = 0;
         for (at, segment) in segments.iter().enumerate() {
             let size = u64::from(segment.size_bytes());
@@ -146,11 +152,11 @@ impl Log {
                 continue; // lost records have no age: they are deleted with the next segment
             }
             // A segment that compaction emptied has no records to keep.
-            let is_hollow = size == 0 && !is_active && config.cleanup_delete;
+            let is_hollow = size == 0 && !is_active && applies_retention(config);
             if (size == 0 && !is_hollow) || segment.end_offset() > high_watermark {
                 break;
             }
-            let before_start = !is_active && segment.end_offset() <= start;
+            let before_start = (!is_active || config.remote_storage_enable) && segment.end_offset() <= start;
             let too_large = excess > 0 && excess >= size;
             if !before_start && !too_large && !is_hollow && !self.is_too_old(segment, config, now) {
                 break;
@@ -162,13 +168,15 @@ impl Log {
     }
 
     fn is_too_old(&self, segment: &Arc<Segment>, config: &TopicConfig, now: Millis) -> bool {
-        let Some(retention_ms) = config.retention_ms.filter(|_| config.cleanup_delete) else { return false };
+        let Some(retention_ms) = config.retention_ms.filter(|_| applies_retention(config)) else {
+            return false;
+        };
         now.saturating_sub(self.last_written_of(segment)) > retention_ms
     }
 
     /// The time from which a segment ages: its largest timestamp or, if its records have no timestamps, the last write of its file
     /// (`LogSegment.largestTimestamp`). Waits for the disk.
-    fn last_written_of(&self, segment: &Arc<Segment>) -> Millis {
+    pub(in crate::log) fn last_written_of(&self, segment: &Arc<Segment>) -> Millis {
         let largest = self.largest_timestamp_of(segment);
         if largest >= 0 {
             return largest;
@@ -207,4 +215,9 @@ impl Log {
             Some(index_of(&map, base, end_position, self.config_ref().index_interval_bytes).1)
         })
     }
+}
+
+/// Whether the log itself deletes segments by age and size.
+const fn applies_retention(config: &TopicConfig) -> bool {
+    config.cleanup_delete && !config.remote_storage_enable
 }

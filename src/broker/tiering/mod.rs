@@ -1,0 +1,97 @@
+//! Connects tiered partitions to the bucket. Its threads and tasks start only if the broker has a store, or holds a tiered topic.
+
+mod bucket;
+mod health;
+
+use std::sync::{Arc, OnceLock};
+
+use super::context::BrokerContext;
+use super::context::partitions::Topic;
+use crate::client::reports::{RemoteExtent, TierReport};
+use crate::metadata::image::{ClusterImage, TopicImage};
+use crate::replication::Partition;
+use crate::tier::{Marker, RemoteStorage, Tier, prefix_of};
+use crate::types::memory::MemoryPool;
+
+pub struct Tiering {
+    cx: Arc<BrokerContext>,
+    storage: OnceLock<Arc<RemoteStorage>>,
+}
+
+impl Tiering {
+    pub fn new(cx: Arc<BrokerContext>) -> Arc<Self> {
+        Arc::new(Self { cx, storage: OnceLock::new() })
+    }
+
+    /// Starts tiered storage at the first call. Without `remote.storage.url` all calls to the store fail, and health says why.
+    pub fn storage(&self) -> &Arc<RemoteStorage> {
+        self.storage.get_or_init(|| {
+            let (cx, keys) = (&self.cx, self.cx.broker_config());
+            let cache_bytes =
+                keys.store.cache_bytes.unwrap_or(MemoryPool::RemoteCache.of(keys.memory_limit_bytes));
+            let storage = RemoteStorage::start(keys.store.clone(), cache_bytes, cx.clock.clone());
+            let (cx, shared) = (Arc::clone(cx), Arc::clone(&storage));
+            storage.runtime.spawn(async move {
+                let failure = Default::default();
+                let both = async {
+                    tokio::join!(bucket::run(&cx, &shared.store, &failure), health::run(&cx, &failure))
+                };
+                cx.stopping.run_until_cancelled(both).await;
+            });
+            storage
+        })
+    }
+
+    /// `None` where tiering is off.
+    pub fn started(&self) -> Option<&Arc<RemoteStorage>> {
+        self.storage.get()
+    }
+
+    /// Gives the store what `image` says about it.
+    pub(super) fn configure(&self, image: &ClusterImage) {
+        if self.cx.broker_config().store.url.is_some() {
+            let storage = self.storage();
+            storage.store.set_owner(marker(image), image.is_store_read_only());
+            storage.set_limits(&self.cx.config.remote_limits(&self.cx.dynamic(image)));
+        }
+    }
+
+    /// Gives the held partitions of `topic` the tier that they have in `image`, or none.
+    pub(super) fn attach(&self, image: &ClusterImage, topic: &TopicImage, held: &Topic) {
+        let is_tiered = held.config().remote_storage_enable
+            || (!image.unreadable.is_empty() && image.is_tier_unknown(topic));
+        for partition in held.partitions() {
+            let prefix = is_tiered
+                .then(|| prefix_of(topic.id, image.tier_generation(topic.id), partition.name().partition));
+            if partition.tier().as_deref().map(Tier::prefix) != prefix.as_deref() {
+                partition.set_tier(prefix.map(|prefix| Tier::new(Arc::clone(self.storage()), prefix)));
+            }
+        }
+    }
+}
+
+fn marker(image: &ClusterImage) -> Option<Marker> {
+    Some(Marker { cluster_id: image.cluster_id.to_string(), store_id: image.store_id()?.to_owned() })
+}
+
+/// The tiers of the partitions of `topic` that this broker leads.
+pub fn reports(topic: &Topic) -> Vec<TierReport> {
+    topic.partitions().filter_map(|partition| report(partition)).collect()
+}
+
+fn report(partition: &Partition) -> Option<TierReport> {
+    let leader = partition.tier()?.leader()?;
+    let (status, start) = (leader.status(), partition.start_or_zero());
+    Some(TierReport {
+        partition: partition.name().partition,
+        local_start: partition.log().log_start_offset(),
+        remote: leader.manifest().map(|manifest| RemoteExtent {
+            start,
+            end: manifest.end.max(start),
+            size_bytes: manifest.size_bytes(),
+            pieces: manifest.pieces.len(),
+        }),
+        uncopied_bytes: status.uncopied_bytes,
+        oldest_uncopied_ms: status.oldest_uncopied_ms,
+    })
+}

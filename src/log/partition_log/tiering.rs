@@ -1,0 +1,99 @@
+//! What tiered storage needs of a log: the sizes and ages of its segments, a roll on request, and the state of its producers.
+
+use std::sync::Arc;
+
+use super::Log;
+use crate::log::background::io_threads::Work;
+use crate::log::error::{ReadError, Unusable};
+use crate::log::format::file_names::SegmentFile;
+use crate::log::format::offset;
+use crate::log::producers::snapshot;
+use crate::log::segment::Segment;
+use crate::types::{MaybeFuture, Millis, Offset};
+
+/// A segment, or its records from some offset on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SegmentSummary {
+    pub end: Offset,
+    pub size_bytes: u64,
+    /// The time from which it ages.
+    pub last_written_ms: Millis,
+    pub is_sealed: bool,
+}
+
+/// Segments, and the time of their first batch.
+type Summary = (Vec<SegmentSummary>, Option<Millis>);
+
+impl Log {
+    /// Describes the records from the offset `from` on. Segments without any are left out.
+    pub fn summarize(self: &Arc<Self>, from: Offset) -> MaybeFuture<Result<Summary, ReadError>> {
+        self.when_open(Work::LookUp, move |log| {
+            let segments = log.segments().ok_or_else(|| log.why_closed())?;
+            let (mut summaries, mut first_ms) = (Vec::new(), None);
+            for (count, segment) in (1..).zip(segments.iter()) {
+                let (end, mut size_bytes) = segment.tail();
+                if end <= from.get() || size_bytes == 0 {
+                    continue;
+                }
+                let last_written_ms = log.last_written_of(segment);
+                if summaries.is_empty() {
+                    let Some((position, timestamp)) = log.batch_with(segment, from)? else { continue };
+                    size_bytes = size_bytes.saturating_sub(position);
+                    first_ms = Some(if timestamp < 0 { last_written_ms } else { timestamp });
+                }
+                let (size_bytes, is_sealed) = (size_bytes.into(), count < segments.len());
+                summaries.push(SegmentSummary { end: offset(end), size_bytes, last_written_ms, is_sealed });
+            }
+            Ok((summaries, first_ms))
+        })
+    }
+
+    /// The position and the timestamp of the first batch of `segment` that ends after `from`.
+    fn batch_with(&self, segment: &Arc<Segment>, from: Offset) -> Result<Option<(u32, Millis)>, ReadError> {
+        self.retry(|| {
+            let size_bytes = segment.size_bytes();
+            let map = segment.map(size_bytes, self.config_ref().segment_bytes)?;
+            let position = segment.position_of(&map, from.get())?;
+            let header = (position < size_bytes).then(|| segment.header_at(&map, position, size_bytes));
+            Ok(header.transpose()?.map(|header| (position, header.max_timestamp)))
+        })
+    }
+
+    /// Seals the active segment, unless it is empty.
+    pub fn roll(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
+        self.submit(|log, state| log.writer(state)?.roll(log, &log.config()))
+    }
+
+    /// The file with the state of the producers at the end of a segment, unless it is missing or damaged.
+    pub fn producer_snapshot_at(
+        self: &Arc<Self>,
+        end: Offset,
+    ) -> MaybeFuture<Result<Option<Vec<u8>>, ReadError>> {
+        self.when_open(Work::LookUp, move |log| {
+            let file = log.log_dir().volume.read(&SegmentFile::Snapshot.path(&log.directory(), end.get()));
+            Ok(file.ok().flatten().filter(|file| snapshot::decode(file).is_some()))
+        })
+    }
+
+    /// Gives a log that has just restarted at `at` the producers of such a file.
+    ///
+    /// Their transactions do not stay open: the marker may be lost, and the bucket knows the outcome for its own records.
+    pub fn restore_producers(
+        self: &Arc<Self>,
+        at: Offset,
+        file: Option<Vec<u8>>,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        let Some(mut producers) = file.and_then(|file| snapshot::decode(&file)) else {
+            return MaybeFuture::Ready(Ok(()));
+        };
+        producers.forget_transactions();
+        self.submit(move |log, state| {
+            let writer = log.writer(state)?;
+            if (log.log_start_offset(), log.log_end_offset()) != (at, at) {
+                return Ok(());
+            }
+            writer.producers = producers;
+            writer.write_snapshot(log).map_err(|error| log.log_dir().write_error("producer snapshot", error))
+        })
+    }
+}

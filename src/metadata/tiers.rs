@@ -1,0 +1,133 @@
+//! What etcd knows of tiered storage: the id of the store, and the *generation* of a topic's tier. Pure.
+//!
+//! A topic's objects lie in a folder for its generation, which begins at 0. The transaction that disables tiering, or makes the topic's
+//! deletion final, begins the next one. That is the proof with which the controller empties the earlier folders, and it keeps their records
+//! from coming back. Enabling changes nothing here, so a topic finds its records again after a restore has lost its settings.
+
+use std::collections::BTreeMap;
+
+use super::error::MetadataError;
+use super::features::{self, STRAY_LOGS, TIERED_VERSION};
+use super::image::{ClusterImage, ConfigEntity, TopicImage};
+use super::keys::{Key, Keys, Setting};
+use super::txn::{Guard, GuardedTxn};
+use crate::types::TopicId;
+
+/// The setting of a topic.
+pub const ENABLE: &str = "remote.storage.enable";
+/// An entry of [`ConfigEntity::RemoteStore`]: the id in the bucket's marker.
+pub const STORE_ID: &str = "id";
+/// Another one: `true` in the rehearsal of a restore, whose brokers must not change the bucket.
+pub const READ_ONLY: &str = "read.only";
+/// An entry of [`ConfigEntity::Tier`].
+const GENERATION: &str = "generation";
+/// Another one, until the earlier generations are empty.
+const DELETING: &str = "deleting";
+
+type Entries = BTreeMap<String, String>;
+
+/// Whether a topic with these settings of its own is tiered.
+pub fn is_enabled(settings: &Entries) -> bool {
+    settings.get(ENABLE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+fn generation_in(entries: &Entries) -> u32 {
+    entries.get(GENERATION).and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// Notes in the entries of a tier that the generations before `generation` are empty.
+pub fn note_emptied(entries: &mut Entries, generation: u32, is_topic_gone: bool) {
+    if generation_in(entries) == generation {
+        entries.retain(|name, _| name != DELETING && !is_topic_gone);
+    }
+}
+
+/// Adds the end of a topic's present generation to `txn`.
+pub(super) fn end_generation(
+    txn: GuardedTxn,
+    keys: &Keys,
+    image: &ClusterImage,
+    topic: TopicId,
+) -> GuardedTxn {
+    let (key, next) =
+        (Key::Config(ConfigEntity::Tier(topic)), image.tier_generation(topic).saturating_add(1));
+    let entries = [(GENERATION.to_owned(), next.to_string()), (DELETING.to_owned(), true.to_string())];
+    txn.when(Guard::ChangedAt(keys.bytes(&key), image.revision_of(&key).unwrap_or(0)))
+        .set(keys.bytes(&key), Setting::Config(entries.into()).encode())
+}
+
+/// Makes `txn`, which enables tiering, depend on the feature levels.
+pub(super) fn with_levels(
+    txn: GuardedTxn,
+    keys: &Keys,
+    image: &ClusterImage,
+) -> Result<GuardedTxn, MetadataError> {
+    image.check_tiering()?;
+    Ok(txn.when(Guard::ChangedBefore(keys.bytes(&Key::Cluster), image.revision + 1)))
+}
+
+impl ClusterImage {
+    pub fn is_tiered(&self, topic: &TopicImage) -> bool {
+        !topic.deleting
+            && self.config(&ConfigEntity::Topic(topic.name.clone())).is_some_and(|own| is_enabled(own))
+    }
+
+    /// Whether a value that cannot be read hides if, or where, the topic has records in the bucket.
+    pub fn is_tier_unknown(&self, topic: &TopicImage) -> bool {
+        let is_unreadable = |entity| self.unreadable.contains(&Key::Config(entity));
+        match self.is_tiered(topic) {
+            true => is_unreadable(ConfigEntity::Tier(topic.id)),
+            false => is_unreadable(ConfigEntity::Topic(topic.name.clone())) && self.store_id().is_some(),
+        }
+    }
+
+    pub fn tier_generation(&self, topic: TopicId) -> u32 {
+        self.config(&ConfigEntity::Tier(topic)).map_or(0, |entries| generation_in(entries))
+    }
+
+    /// The topics whose earlier generations may have objects, each with its present one.
+    pub fn tiers_to_empty(&self) -> impl Iterator<Item = (TopicId, u32)> {
+        let tiers = self.configs.range(ConfigEntity::Tier(TopicId::ZERO)..ConfigEntity::RemoteStore);
+        tiers.filter_map(|(entity, entries)| match entity {
+            ConfigEntity::Tier(topic) if entries.contains_key(DELETING) => {
+                Some((*topic, generation_in(entries)))
+            }
+            _ => None,
+        })
+    }
+
+    pub fn store_id(&self) -> Option<&str> {
+        self.config(&ConfigEntity::RemoteStore)?.get(STORE_ID).map(String::as_str)
+    }
+
+    pub fn is_store_read_only(&self) -> bool {
+        self.config(&ConfigEntity::RemoteStore)
+            .and_then(|entries| entries.get(READ_ONLY))
+            .is_some_and(|it| it != "false")
+    }
+
+    /// A topic that is tiered, or was when it was deleted and can come back.
+    pub(super) fn first_tiered(&self) -> Option<&TopicImage> {
+        let was_tiered =
+            |topic: &TopicImage| self.undo(topic.id).is_some_and(|undo| is_enabled(&undo.configs));
+        self.topics.values().map(AsRef::as_ref).find(|topic| self.is_tiered(topic) || was_tiered(topic))
+    }
+
+    /// Whether the bucket may have records of this cluster.
+    pub fn uses_remote_storage(&self) -> bool {
+        self.first_tiered().is_some() || self.tiers_to_empty().next().is_some()
+    }
+
+    /// Fails unless the feature levels keep out all versions that would take evicted records for deleted ones.
+    pub fn check_tiering(&self) -> Result<(), MetadataError> {
+        // The first version checks no other feature.
+        self.check_level(STRAY_LOGS, ENABLE)?;
+        if features::find(TIERED_VERSION).is_some_and(|feature| self.level(feature) > 0) {
+            return Ok(());
+        }
+        let why = format!(
+            "tiered storage needs {TIERED_VERSION} 1: when all brokers run this version, run ketcd cluster features {TIERED_VERSION}=1"
+        );
+        Err(MetadataError::Invalid { what: ENABLE.to_owned(), why })
+    }
+}

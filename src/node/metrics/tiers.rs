@@ -1,0 +1,33 @@
+//! Metrics of tiered storage. Only leaders report their partitions, so that the metrics of all brokers can be summed.
+
+use super::topics::TOPICS_MAX;
+use crate::broker::{Broker, tiering};
+use crate::client::reports::TierReport;
+use crate::telemetry::metrics::{Scrape, report};
+
+pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
+    let Some(storage) = broker.tiering.started() else { return };
+    let topics = broker.cx.partitions.topics();
+    let tiered = topics.iter().map(|topic| ([("topic", topic.name.as_str())], tiering::reports(topic)));
+    let tiered: Vec<_> = tiered.filter(|(_, tiers)| !tiers.is_empty()).take(TOPICS_MAX).collect();
+    let sums = |value: fn(&TierReport) -> u64| {
+        tiered.iter().map(move |(topic, tiers)| (*topic, tiers.iter().map(value).sum::<u64>() as f64))
+    };
+    let now = broker.cx.clock.now_ms();
+    let ages = tiered.iter().map(|(topic, tiers)| {
+        let oldest = tiers.iter().filter_map(|tier| tier.oldest_uncopied_ms).fold(now, i64::min);
+        (*topic, now.saturating_sub(oldest) as f64 / 1000.0)
+    });
+    report! { scrape =>
+        /// Bytes of record batches in the bucket (kafka.server:type=BrokerTopicMetrics,name=RemoteLogSizeBytes)
+        gauge ketcd_remote_size_bytes each sums(|tier| tier.remote.map_or(0, |remote| remote.size_bytes));
+        /// Bytes that are not in the bucket yet, also those of active segments
+        gauge ketcd_remote_uncopied_bytes each sums(|tier| tier.uncopied_bytes);
+        /// Age of the oldest record that is not in the bucket yet
+        gauge ketcd_remote_oldest_uncopied_seconds each ages;
+        /// Memory that downloaded records hold
+        gauge ketcd_remote_cache_bytes = storage.cache_bytes();
+        /// The limit of that memory
+        gauge ketcd_remote_cache_max_bytes = storage.cache_max_bytes;
+    }
+}

@@ -1,0 +1,167 @@
+//! A partition with a remote tier: its offsets across both tiers, and the beginning of its leadership (rule R6).
+
+use std::sync::Arc;
+use std::task::Poll;
+
+use tracing::warn;
+
+use super::{ActiveRole, Applied, Partition, PartitionError, Start};
+use crate::log::{AbortedTransaction, FoundOffset, Read, ReadOptions, Unusable};
+use crate::metadata::image::{ClusterImage, ReplicaEntry};
+use crate::metadata::txn::partitions::PartitionChange;
+use crate::replication::recovering;
+use crate::tier::plan::{self, Comparison};
+use crate::tier::{Manifest, Tier, TierError, TierLeader};
+use crate::types::{LeaderEpoch, Millis, Offset};
+
+impl Partition {
+    /// `None` unless the topic is tiered.
+    pub fn tier(&self) -> Option<Arc<Tier>> {
+        self.tier.load_full()
+    }
+
+    /// To be called before [`Partition::apply`].
+    pub fn set_tier(&self, tier: Option<Arc<Tier>>) {
+        self.tier.swap(tier).inspect(|earlier| earlier.resign());
+        self.end_waits();
+    }
+
+    /// `None` unless this broker leads a tiered partition, and has loaded its manifest.
+    pub fn manifest(&self) -> Option<Arc<Manifest>> {
+        self.tier()?.leader()?.manifest()
+    }
+
+    /// The first offset that clients can read, in either tier. `None` while that is unknown (rule R4).
+    pub fn start(&self) -> Option<Offset> {
+        // ORDER: the manifest has all that was evicted before.
+        let local_start = self.log.log_start_offset();
+        if self.tier.load().is_none() {
+            return Some(local_start);
+        }
+        plan::start(self.manifest().as_deref(), local_start)
+    }
+
+    /// A lower bound of [`Partition::start`], for responses that do not wait for the store.
+    pub fn start_or_zero(&self) -> Offset {
+        self.start().unwrap_or_default()
+    }
+
+    /// What reads and changes the bucket; `None` if the topic is not tiered.
+    pub fn tier_leader(&self) -> Result<Option<Arc<TierLeader>>, PartitionError> {
+        let Some(tier) = self.tier() else { return Ok(None) };
+        self.check_leader(None)?;
+        Ok(Some(tier.leader().ok_or(TierError::ManifestUnknown)?))
+    }
+
+    /// Reads at an offset before the local log. There are no records while they are downloaded: fetches that watch the partition are woken.
+    pub fn read_remote(
+        &self,
+        from: Offset,
+        options: ReadOptions,
+    ) -> Result<(Read, Vec<AbortedTransaction>), PartitionError> {
+        match self.tier_leader()?.map(|leader| leader.read(from, options)) {
+            Some(Poll::Ready(read)) => Ok(read?),
+            _ => Ok(Default::default()),
+        }
+    }
+
+    /// The leader epoch of the record at `offset`.
+    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.log.epoch_of(offset).or_else(|| self.manifest()?.epoch_of(offset))
+    }
+
+    /// As [`Log::end_offset_for_epoch`](crate::log::Log::end_offset_for_epoch). Without the manifest, an evicted epoch seems to end at the
+    /// local start: too late, which makes no consumer go back.
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        let local = self.log.end_offset_for_epoch(epoch)?;
+        let remote = self.manifest().and_then(|manifest| manifest.epochs.end_offset_for(epoch, local.1));
+        Some(remote.filter(|(_, end)| *end < local.1).unwrap_or(local))
+    }
+
+    /// The first record before `end` whose timestamp is at least `timestamp`.
+    pub async fn offset_for_timestamp(
+        &self,
+        timestamp: Millis,
+        end: Offset,
+    ) -> Result<Option<FoundOffset>, PartitionError> {
+        // ORDER: what is evicted during the search of the log is found in the bucket.
+        let local = self.log.offset_for_timestamp(timestamp, end).await?;
+        let Some((leader, local_start)) = self.evicted()? else { return Ok(local) };
+        let remote = leader.offset_for_timestamp(timestamp, local_start).await?;
+        Ok(remote.filter(|found| found.offset < end).or(local))
+    }
+
+    /// The first record with the largest timestamp among those before `end`.
+    pub async fn max_timestamp_offset(&self, end: Offset) -> Result<Option<FoundOffset>, PartitionError> {
+        let local = self.log.max_timestamp_offset(end).await?;
+        let Some((leader, local_start)) = self.evicted()? else { return Ok(local) };
+        let remote = leader.max_timestamp_offset(local.map_or(0, |it| it.timestamp), local_start).await?;
+        Ok(remote.filter(|found| found.offset < end).or(local))
+    }
+
+    /// The leader of the tier and the local start, if there may be records before that.
+    fn evicted(&self) -> Result<Option<(Arc<TierLeader>, Offset)>, PartitionError> {
+        Ok(self.tier_leader()?.zip(Some(self.log.log_start_offset()).filter(|start| *start > Offset::ZERO)))
+    }
+
+    /// Begins to lead the tier, if there is one without a leader. The caller holds the lock of the role.
+    pub(super) fn lead_tier(&self, applied: &Applied) -> Option<Arc<TierLeader>> {
+        let tier = self.tier().filter(|tier| tier.leader().is_none())?;
+        applied.image.topic_by_id(self.topic_id).filter(|topic| !applied.image.is_tier_unknown(topic))?;
+        let epochs = (applied.image.restore_generation, applied.state.leader_epoch, applied.me.epoch);
+        let partition = self.downgrade();
+        let wake = move || partition.upgrade().iter().for_each(|partition| partition.watches.downloaded());
+        self.request_isr_check();
+        Some(tier.lead(Arc::clone(&self.log), epochs, wake))
+    }
+
+    /// Whether the log may lack records that the bucket has.
+    pub(super) fn may_be_behind_bucket(&self, applied: &Applied) -> bool {
+        self.lost().is_some() || recovering::may_lack_records(&applied.image, &applied.state, applied.me.id)
+    }
+
+    /// Waits for the manifest, and makes the log continue it. Otherwise the leader would use offsets again that the bucket has.
+    pub(super) async fn catch_up_with_bucket(
+        self: Arc<Self>,
+        leader: Arc<TierLeader>,
+    ) -> Result<(), Unusable> {
+        self.log.settled().await?;
+        let (Some(tier), Some(manifest)) = (self.tier(), leader.claimed().await) else { return Ok(()) };
+        let (comparison, at) = (leader.compare_log(&manifest), manifest.end);
+        if comparison == Comparison::Continues {
+            return Ok(());
+        }
+        let snapshot = tier.producer_snapshot(at).await;
+        let restarted = {
+            // The log queues the change under the lock of the role, as an append (rule L11).
+            let _assigned = self.assigned.read();
+            if leader.has_resigned() || leader.has_begun() {
+                return Ok(());
+            }
+            warn!(partition = %self.name, log_end = %self.log.log_end_offset(), %at, "the log lacks records of the bucket: it continues after them");
+            if comparison == Comparison::Diverges { self.log.set_aside(at) } else { self.log.restart_at(at) }
+        };
+        restarted.await?;
+        self.log.restore_producers(at, snapshot).await
+    }
+
+    /// The change that makes the record say whether this leader still has to catch up with the bucket, for its next start.
+    pub fn take_recovery_change(
+        &self,
+        image: &ClusterImage,
+        me: ReplicaEntry,
+    ) -> Option<(PartitionChange, LeaderEpoch)> {
+        self.tier()?.leader()?;
+        let assigned = self.assigned.read();
+        let is_recovering = match &*self.active.lock() {
+            ActiveRole::Starting(Start { waits_for: Some(_), .. }) => true,
+            ActiveRole::Single => false,
+            _ => return None,
+        };
+        let epoch = assigned.role.epoch();
+        Some((
+            recovering::record(image.at(self.topic_id, self.name.partition), me, epoch, is_recovering)?,
+            epoch,
+        ))
+    }
+}

@@ -1,0 +1,215 @@
+//! Downloads in memory, within a budget. No call waits: a miss starts one download, which all readers share and which outlives their requests.
+//!
+//! Downloads that do not fit wait in the order of their arrival. What was just downloaded is not evicted before its reader had the time to
+//! come back, so any number of readers make progress.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+use super::error::TierError;
+
+/// How long a reader may take to come back for what it has asked for.
+const READER_RETURNS: Duration = Duration::from_secs(5);
+/// How long an entry is safe from eviction after a read, and how long a failure or a finished entry is kept.
+const SHORT: Duration = Duration::from_secs(1);
+/// How long other entries are kept without a read.
+const UNUSED_MAX: Duration = Duration::from_secs(30);
+
+/// An object's name, and a position in it.
+pub(super) type Key = (String, u64);
+
+/// Wakes the readers of a partition.
+pub(super) type Wake = Arc<dyn Fn() + Send + Sync>;
+
+pub(super) type Download<V> = BoxFuture<'static, Result<V, TierError>>;
+
+/// Why an entry is wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    /// A reader waits for it.
+    Now,
+    /// A reader will probably get there. It is downloaded only into spare memory.
+    Ahead,
+}
+
+pub(super) struct Cache<V> {
+    capacity_bytes: usize,
+    runtime: Handle,
+    state: Mutex<State<V>>,
+    /// Held by the first download that waits for memory.
+    queue: tokio::sync::Mutex<()>,
+    has_room: Notify,
+}
+
+struct State<V> {
+    entries: HashMap<Key, Entry<V>>,
+    used_bytes: usize,
+    is_expiring: bool,
+}
+
+struct Entry<V> {
+    /// `None` until the download has ended.
+    value: Option<Result<V, TierError>>,
+    /// 0 while it waits for memory.
+    size_bytes: usize,
+    stage: Stage,
+    since: Instant,
+}
+
+/// In the order of eviction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Finished,
+    Ahead,
+    InUse,
+    Awaited,
+}
+
+impl<V> Entry<V> {
+    fn enter(&mut self, stage: Stage) {
+        (self.stage, self.since) = (stage, Instant::now());
+    }
+
+    fn gives_way_to(&self, need: Need) -> bool {
+        let is_free = match (self.stage, need) {
+            (Stage::Finished, _) | (Stage::Ahead, Need::Now) => true,
+            (Stage::InUse, Need::Now) => self.since.elapsed() >= SHORT,
+            _ => self.since.elapsed() >= READER_RETURNS,
+        };
+        is_free && matches!(self.value, Some(Ok(_)))
+    }
+
+    fn has_expired(&self) -> bool {
+        self.value.is_some()
+            && self.since.elapsed() >= if self.stage == Stage::Finished { SHORT } else { UNUSED_MAX }
+    }
+}
+
+impl<V> State<V> {
+    fn remove(&mut self, key: &Key) {
+        self.used_bytes -= self.entries.remove(key).map_or(0, |entry| entry.size_bytes);
+    }
+
+    /// Evicts entries until `bytes` more stay within `limit`, and counts them. An empty cache takes what a reader needs in any size.
+    fn reserve(&mut self, bytes: usize, limit: usize, need: Need) -> bool {
+        while self.used_bytes + bytes > limit && (self.used_bytes > 0 || need == Need::Ahead) {
+            let free = self.entries.iter().filter(|(_, entry)| entry.gives_way_to(need));
+            let Some((key, _)) = free.min_by_key(|(_, entry)| (entry.stage, entry.since)) else {
+                return false;
+            };
+            self.remove(&key.clone());
+        }
+        self.used_bytes += bytes;
+        true
+    }
+}
+
+impl<V: Clone + Send + 'static> Cache<V> {
+    pub fn new(capacity_bytes: usize, runtime: Handle) -> Arc<Self> {
+        let state = Mutex::new(State { entries: HashMap::new(), used_bytes: 0, is_expiring: false });
+        Arc::new(Self { capacity_bytes, runtime, state, queue: ().into(), has_room: Notify::new() })
+    }
+
+    pub fn used_bytes(&self) -> usize {
+        self.state.lock().used_bytes
+    }
+
+    /// The value, if it is there. Otherwise `wake` is called when the caller should ask again.
+    pub fn get(
+        self: &Arc<Self>,
+        key: Key,
+        size_bytes: usize,
+        need: Need,
+        wake: &Wake,
+        download: impl FnOnce() -> Download<V>,
+    ) -> Poll<Result<V, TierError>> {
+        let mut state = self.state.lock();
+        if let Some(entry) = state.entries.get_mut(&key) {
+            match (&entry.value, need) {
+                (None, Need::Now) => entry.enter(Stage::Awaited),
+                (Some(Ok(_)), Need::Now) => entry.enter(Stage::InUse),
+                _ => {}
+            }
+            return entry.value.clone().map_or(Poll::Pending, Poll::Ready);
+        }
+        let (stage, reserved) = match need {
+            Need::Now => (Stage::Awaited, 0),
+            _ if self.queue.try_lock().is_ok()
+                && state.reserve(size_bytes, self.capacity_bytes / 2, need) =>
+            {
+                (Stage::Ahead, size_bytes)
+            }
+            Need::Ahead => return Poll::Pending,
+        };
+        state
+            .entries
+            .insert(key.clone(), Entry { value: None, size_bytes: reserved, stage, since: Instant::now() });
+        if !std::mem::replace(&mut state.is_expiring, true) {
+            self.runtime.spawn(Arc::clone(self).expire());
+        }
+        drop(state);
+        let (cache, wake, download) = (Arc::clone(self), Arc::clone(wake), download());
+        self.runtime.spawn(async move {
+            if need == Need::Ahead || cache.wait_for_memory(&key, size_bytes).await {
+                cache.complete(&key, download.await);
+            }
+            wake();
+        });
+        Poll::Pending
+    }
+
+    /// Notes that a reader has all that it needs of an entry.
+    pub fn finish(&self, key: &Key) {
+        if let Some(entry) = self.state.lock().entries.get_mut(key) {
+            entry.enter(Stage::Finished);
+        }
+        self.has_room.notify_one();
+    }
+
+    /// Returns false if the readers have stopped asking: a consumer that is gone must not hold up the others.
+    async fn wait_for_memory(&self, key: &Key, size_bytes: usize) -> bool {
+        let _first = self.queue.lock().await;
+        if self.state.lock().entries.get(key).is_none_or(|entry| entry.since.elapsed() >= READER_RETURNS) {
+            self.state.lock().remove(key);
+            return false;
+        }
+        while !self.state.lock().reserve(size_bytes, self.capacity_bytes, Need::Now) {
+            // Entries also become free with time.
+            let _ = timeout(SHORT / 4, self.has_room.notified()).await;
+        }
+        self.state.lock().entries.get_mut(key).map(|entry| entry.size_bytes = size_bytes).is_some()
+    }
+
+    fn complete(&self, key: &Key, value: Result<V, TierError>) {
+        let state = &mut *self.state.lock();
+        let Some(entry) = state.entries.get_mut(key) else { return };
+        if value.is_err() {
+            state.used_bytes -= std::mem::take(&mut entry.size_bytes);
+        }
+        entry.enter(if value.is_ok() { entry.stage } else { Stage::Finished });
+        entry.value = Some(value);
+        self.has_room.notify_one();
+    }
+
+    /// Frees unused entries, until there are none.
+    async fn expire(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(SHORT / 4).await;
+            let state = &mut *self.state.lock();
+            let expired = state.entries.extract_if(|_, entry| entry.has_expired());
+            state.used_bytes -= expired.map(|(_, entry)| entry.size_bytes).sum::<usize>();
+            if state.entries.is_empty() {
+                (state.entries, state.is_expiring) = (HashMap::new(), false);
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Why the remote tier cannot be read or changed.
+
+use crate::log::ReadError;
+use crate::types::Offset;
+
+/// None of these means that records were deleted (rule R4). Cheap enough to clone for each waiting request.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum TierError {
+    /// A call failed or took too long. A change may still be applied.
+    #[error("{0}")]
+    Store(String),
+    #[error("the controller has not marked the bucket as this cluster's yet")]
+    NotMarked,
+    #[error(
+        "the bucket lacks the object {0}, so it is not this cluster's, or a restored cluster has taken it over"
+    )]
+    WrongBucket(String),
+    #[error("the bucket belongs to cluster {0}")]
+    OtherCluster(String),
+    #[error("this cluster is the rehearsal of a restore, and does not change the bucket")]
+    ReadOnly,
+    #[error("the object {0} is missing")]
+    Missing(String),
+    #[error("the object {0} is damaged, or has the format of a later version")]
+    Damaged(String),
+    #[error("{0} has pieces, but no manifest")]
+    NoManifest(String),
+    #[error("a later leader has written {0}")]
+    Fenced(String),
+    #[error("the manifest is not loaded yet")]
+    ManifestUnknown,
+    #[error("neither the bucket nor the log has the offsets before {0}")]
+    Gap(Offset),
+    #[error("the log does not continue the records in the bucket, which end at offset {0}")]
+    Diverged(Offset),
+    #[error(transparent)]
+    Log(#[from] ReadError),
+}
+
+impl TierError {
+    /// Whether the store works, but does not have the records.
+    pub const fn is_loss(&self) -> bool {
+        matches!(self, Self::Missing(_) | Self::Damaged(_) | Self::Gap(_))
+    }
+
+    /// What an operator does if this keeps a partition from being copied.
+    pub const fn repair(&self) -> &'static str {
+        match self {
+            Self::Store(_) | Self::NotMarked | Self::ManifestUnknown | Self::ReadOnly => {
+                "check the store and the settings remote.storage.* with ketcd doctor"
+            }
+            Self::WrongBucket(_) => {
+                "correct remote.storage.url; if the bucket is lost for good, create that object, empty, in the new one"
+            }
+            Self::OtherCluster(_) => "give each cluster its own bucket or prefix in remote.storage.url",
+            Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_) => {
+                "bring the manifest back from a copy of the bucket, or give up the copied records by deleting the partition's folder there"
+            }
+            Self::Fenced(_) => {
+                "make sure that this broker reaches etcd, and that no other cluster uses the bucket"
+            }
+            Self::Diverged(_) => {
+                "to keep the log's records, disable tiering of the topic; to keep the bucket's, stop the replicas and move their logs away"
+            }
+            Self::Log(_) => "see the other problems of this broker",
+        }
+    }
+}

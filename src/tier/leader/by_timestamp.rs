@@ -1,0 +1,100 @@
+//! Finds offsets by timestamp in the bucket. The manifest and the index of a piece lead to one block.
+
+use std::ops::Range;
+
+use super::TierLeader;
+use super::read::Loaded;
+use crate::log::{FoundOffset, find_in_batch};
+use crate::protocol::records::batch;
+use crate::tier::cache::Need;
+use crate::tier::error::TierError;
+use crate::tier::manifest::Piece;
+use crate::types::{Millis, Offset};
+
+impl TierLeader {
+    /// The first record with at least `timestamp` in the pieces that begin before `local_start`.
+    pub async fn offset_for_timestamp(
+        &self,
+        timestamp: Millis,
+        local_start: Offset,
+    ) -> Result<Option<FoundOffset>, TierError> {
+        let manifest = self.loaded().await?;
+        for piece in evicted(&manifest.pieces, manifest.start..local_start) {
+            if piece.largest_timestamp < timestamp {
+                continue;
+            }
+            let mut from = piece.start.max(manifest.start);
+            let meta = self.wait(|| self.meta(piece, Need::Now)).await?;
+            for block in meta.blocks_from(from) {
+                if block.largest_timestamp >= timestamp
+                    && let Some(found) = self.find_in_block(from, timestamp).await?
+                    && found.timestamp >= timestamp
+                {
+                    return Ok(Some(found));
+                }
+                from = block.end;
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first record with the largest timestamp in those pieces, if that is `at_least`.
+    pub async fn max_timestamp_offset(
+        &self,
+        at_least: Millis,
+        local_start: Offset,
+    ) -> Result<Option<FoundOffset>, TierError> {
+        let manifest = self.loaded().await?;
+        let mut largest = at_least;
+        for piece in evicted(&manifest.pieces, manifest.start..local_start).iter().rev() {
+            if piece.start >= manifest.start {
+                largest = largest.max(piece.largest_timestamp);
+            } else if piece.largest_timestamp > largest {
+                largest = largest.max(self.largest_from(piece, manifest.start).await?);
+            }
+        }
+        self.offset_for_timestamp(largest, local_start).await
+    }
+
+    /// The largest timestamp of a piece whose records before `from` are deleted.
+    async fn largest_from(&self, piece: &Piece, from: Offset) -> Result<Millis, TierError> {
+        let meta = self.wait(|| self.meta(piece, Need::Now)).await?;
+        let first = self.find_in_block(from, Millis::MAX).await?.map_or(-1, |found| found.timestamp);
+        Ok(meta
+            .blocks_from(from)
+            .iter()
+            .skip(1)
+            .map(|block| block.largest_timestamp)
+            .fold(first, Millis::max))
+    }
+
+    /// As [`find_in_batch`], for the block with the offset `from`.
+    async fn find_in_block(&self, from: Offset, timestamp: Millis) -> Result<Option<FoundOffset>, TierError> {
+        let Loaded { key, batches, .. } = self.wait(|| self.load(from)).await?;
+        let config = self.log.config();
+        // The records may be compressed.
+        let search = self.storage.runtime.spawn_blocking(move || {
+            let mut best: Option<FoundOffset> = None;
+            for (header, bytes) in batch::split(&batches).map_while(Result::ok) {
+                let wanted =
+                    if timestamp == Millis::MAX { best.map_or(0, |it| it.timestamp) } else { timestamp };
+                if header.last_offset() >= from.get() && header.max_timestamp >= wanted {
+                    let found = find_in_batch(&header, &bytes, timestamp, from.get(), &config).ok()?;
+                    best = found.into_iter().chain(best).max_by_key(|found| found.timestamp);
+                }
+                if best.is_some_and(|best| best.timestamp >= timestamp) {
+                    break;
+                }
+            }
+            Some(best)
+        });
+        let found = search.await.ok().flatten();
+        self.storage.blocks.finish(&key);
+        found.ok_or(TierError::Damaged(key.0))
+    }
+}
+
+/// The pieces with some of `offsets`, which only the bucket has.
+fn evicted(pieces: &[Piece], offsets: Range<Offset>) -> &[Piece] {
+    pieces.split_at(pieces.partition_point(|piece| piece.start.max(offsets.start) < offsets.end)).0
+}

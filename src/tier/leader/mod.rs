@@ -1,0 +1,183 @@
+//! One leadership of a tiered partition. A task claims the manifest and makes the [`round`]s; requests [`read`] by the manifest that it
+//! publishes.
+
+mod by_timestamp;
+mod read;
+mod round;
+mod upload;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::cache::Wake;
+use super::error::TierError;
+use super::fence::Fence;
+use super::manifest::{Manifest, Term};
+use super::plan::{self, Comparison};
+use super::storage::RemoteStorage;
+use crate::log::Log;
+use crate::types::{Millis, Offset};
+
+pub struct TierLeader {
+    storage: Arc<RemoteStorage>,
+    prefix: String,
+    log: Arc<Log>,
+    /// Not held during an upload, so that DeleteRecords does not wait for one.
+    fence: tokio::sync::Mutex<Fence>,
+    /// The confirmed manifest, without what retention has deleted since.
+    manifest: ArcSwapOption<Manifest>,
+    status: Mutex<Status>,
+    /// The ends of the last blocks that readers have finished.
+    finished: Mutex<[Option<Offset>; 4]>,
+    changed: Arc<Notify>,
+    /// Notifies `changed`, and the fetches of the partition.
+    wake: Wake,
+    /// Cancelled when the role has begun.
+    starting: CancellationToken,
+    resigned: CancellationToken,
+}
+
+/// What operators are told. Times are those of [`Clock::elapsed`](crate::types::Clock::elapsed).
+#[derive(Debug, Clone, Default)]
+pub struct Status {
+    /// Why the claim or the last round has failed.
+    pub failure: Option<Failure>,
+    /// The first offsets that a read could not get.
+    pub unreadable: Option<(Range<Offset>, Failure)>,
+    /// The first offsets that neither tier has.
+    pub gap: Option<Range<Offset>>,
+    pub uncopied_bytes: u64,
+    /// The timestamp of the first record that is not copied.
+    pub oldest_uncopied_ms: Option<Millis>,
+    /// The end of sealed segments that wait to be copied, and since when they do.
+    pub backlog: Option<(Offset, Duration)>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Failure {
+    /// The last one.
+    pub error: TierError,
+    /// When the first of the failed attempts began.
+    pub since: Duration,
+}
+
+impl TierLeader {
+    pub(super) fn start(
+        storage: Arc<RemoteStorage>,
+        prefix: String,
+        log: Arc<Log>,
+        term: Term,
+        wake_fetches: impl Fn() + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let changed = Arc::new(Notify::new());
+        let leader = Arc::new(Self {
+            fence: Fence::new(prefix.clone(), term).into(),
+            manifest: ArcSwapOption::empty(),
+            status: Mutex::default(),
+            finished: Mutex::default(),
+            changed: Arc::clone(&changed),
+            wake: Arc::new(move || {
+                changed.notify_waiters();
+                wake_fetches();
+            }),
+            starting: CancellationToken::new(),
+            resigned: CancellationToken::new(),
+            storage,
+            prefix,
+            log,
+        });
+        leader.storage.runtime.spawn(round::run(Arc::clone(&leader)));
+        leader
+    }
+
+    /// Lets the rounds begin: the log is the leader's now.
+    pub fn begin(&self) {
+        self.starting.cancel();
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.starting.is_cancelled()
+    }
+
+    pub(super) fn resign(&self) {
+        self.resigned.cancel();
+    }
+
+    pub fn has_resigned(&self) -> bool {
+        self.resigned.is_cancelled()
+    }
+
+    pub fn manifest(&self) -> Option<Arc<Manifest>> {
+        self.manifest.load_full()
+    }
+
+    pub fn status(&self) -> Status {
+        self.status.lock().clone()
+    }
+
+    /// Waits for the manifest, until an attempt to claim it has failed.
+    pub async fn loaded(&self) -> Result<Arc<Manifest>, TierError> {
+        let failure = || self.status.lock().failure.as_ref().map(|failure| Err(failure.error.clone()));
+        self.wait(|| self.manifest().map(Ok).or_else(failure).map_or(Poll::Pending, Poll::Ready)).await
+    }
+
+    /// Waits for the manifest as long as this broker leads.
+    pub async fn claimed(&self) -> Option<Arc<Manifest>> {
+        self.wait(|| self.manifest().map(Ok).map_or(Poll::Pending, Poll::Ready)).await.ok()
+    }
+
+    /// Repeats `poll` after each download and each attempt to claim.
+    pub async fn wait<T>(&self, poll: impl Fn() -> Poll<Result<T, TierError>>) -> Result<T, TierError> {
+        loop {
+            let changed = self.changed.notified();
+            if let Poll::Ready(result) = poll() {
+                return result;
+            }
+            // A download that an earlier leadership has started does not wake this one.
+            let changed = tokio::time::timeout(Duration::from_secs(1), changed);
+            self.resigned.run_until_cancelled(changed).await.ok_or(TierError::ManifestUnknown)?.ok();
+        }
+    }
+
+    pub fn compare_log(&self, manifest: &Manifest) -> Comparison {
+        let offsets = self.log.log_start_offset()..self.log.log_end_offset();
+        plan::compare(manifest, offsets, |offset| self.log.epoch_of(offset))
+    }
+
+    /// Deletes the copied records before `before`. The next round deletes their objects.
+    pub async fn delete_before(self: &Arc<Self>, before: Offset) -> Result<(), TierError> {
+        if self.storage.store.is_read_only() {
+            return Err(TierError::ReadOnly);
+        }
+        self.loaded().await?;
+        let leader = Arc::clone(self);
+        let delete = async move {
+            // Most requests that fail should have no effect.
+            super::Bucket::check(&leader.storage.store).await?;
+            let mut fence = leader.fence.lock().await;
+            fence.trim(before);
+            leader.commit(&mut fence).await
+        };
+        self.storage.run(delete).await
+    }
+
+    async fn commit(&self, fence: &mut Fence) -> Result<(), TierError> {
+        fence.commit(&self.storage.store).await?;
+        self.publish(fence.wanted());
+        Ok(())
+    }
+
+    fn publish(&self, manifest: &Arc<Manifest>) {
+        // Storing a new value is expensive, because it visits every thread.
+        if self.manifest.load().as_ref().is_none_or(|known| !Arc::ptr_eq(known, manifest)) {
+            self.manifest.store(Some(Arc::clone(manifest)));
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Reads records from the bucket, through the [cache](crate::tier::cache). Nothing here waits (rule R5).
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+
+use bytes::Bytes;
+
+use super::{Failure, TierLeader};
+use crate::log::{AbortedTransaction, Read, ReadCursor, ReadError, ReadOptions};
+use crate::protocol::records::batch;
+use crate::telemetry::events;
+use crate::tier::cache::{Key, Need};
+use crate::tier::error::TierError;
+use crate::tier::manifest::{Manifest, Piece};
+use crate::tier::piece::{Block, PieceMeta};
+use crate::tier::plan;
+use crate::tier::storage::RemoteStorage;
+use crate::tier::store::{Bucket as _, Store};
+use crate::types::Offset;
+use crate::types::checksum::crc32c;
+
+/// How many blocks are downloaded ahead of a reader that has finished one. They hide the latency of the store.
+const BLOCKS_AHEAD: usize = 8;
+
+/// A block in memory.
+pub(super) struct Loaded {
+    pub key: Key,
+    pub batches: Bytes,
+    meta: Arc<PieceMeta>,
+    end: Offset,
+}
+
+impl TierLeader {
+    /// As [`Log::read`](crate::log::Log::read) for an offset before the local log, with the aborted transactions among the records. Reads
+    /// from one block. While that is downloaded the result is pending, and afterwards the fetches of the partition are woken.
+    pub fn read(
+        &self,
+        from: Offset,
+        options: ReadOptions,
+    ) -> Poll<Result<(Read, Vec<AbortedTransaction>), TierError>> {
+        let loaded = self.load(from)?;
+        self.read_ahead(from);
+        let Loaded { key, batches, meta, end } = ready!(loaded);
+        let (bytes, next) = select(&batches, from, options);
+        let (mut read, mut aborted) = (Read::default(), Vec::new());
+        if let Some(records) = batches.get(bytes).filter(|records| !records.is_empty()) {
+            // With a slice, a client that does not read its response would hold the whole block outside of the cache's budget.
+            read.chunks.push(Bytes::copy_from_slice(records));
+            (read.size_bytes, read.cursor) = (records.len(), Some(ReadCursor::at(next)));
+            let overlaps =
+                |it: &&AbortedTransaction| it.last_offset >= from.get() && it.first_offset < next.get();
+            aborted.extend(meta.aborted.iter().filter(overlaps));
+        }
+        if next == end {
+            self.storage.blocks.finish(&key);
+            let mut finished = self.finished.lock();
+            finished.rotate_right(1);
+            finished[0] = Some(end);
+        }
+        Poll::Ready(Ok((read, aborted)))
+    }
+
+    /// The block with `offset`.
+    pub(super) fn load(&self, offset: Offset) -> Poll<Result<Loaded, TierError>> {
+        // ORDER: the manifest has all that was evicted before.
+        let local_start = self.log.log_start_offset();
+        let manifest = self.manifest().ok_or(TierError::ManifestUnknown)?;
+        let piece = self.piece_with(&manifest, offset, local_start)?;
+        let meta =
+            ready!(self.meta(piece, Need::Now)).map_err(|error| self.unreadable(offset..piece.end, error))?;
+        let block = meta.blocks_from(offset).first().copied();
+        let block = block.ok_or_else(|| TierError::Damaged(piece.meta_name(&self.prefix)))?;
+        let key = (piece.log_name(&self.prefix), block.position);
+        let batches = ready!(self.block(key.clone(), block, Need::Now)).map_err(|error| {
+            let end = if matches!(error, TierError::Missing(_)) { piece.end } else { block.end };
+            self.unreadable(offset..end, error)
+        })?;
+        Poll::Ready(Ok(Loaded { key, batches, meta, end: block.end }))
+    }
+
+    fn piece_with<'m>(
+        &self,
+        manifest: &'m Manifest,
+        offset: Offset,
+        local_start: Offset,
+    ) -> Result<&'m Piece, TierError> {
+        if let Some(start) = plan::start(Some(manifest), local_start).filter(|start| offset < *start) {
+            return Err(ReadError::OffsetOutOfRange {
+                offset: offset.get(),
+                start,
+                end: self.log.log_end_offset(),
+            }
+            .into());
+        }
+        match manifest.pieces_from(offset).first() {
+            Some(piece) if piece.start <= offset => Ok(piece),
+            next => Err(TierError::Gap(next.map_or(local_start, |next| next.start))),
+        }
+    }
+
+    /// Starts the next downloads for a reader at `from`. One that only looks at a few records causes one more, not many.
+    fn read_ahead(&self, from: Offset) {
+        let Some(manifest) = self.manifest() else { return };
+        let mut left = 1 + if self.finished.lock().contains(&Some(from)) { BLOCKS_AHEAD } else { 1 };
+        let local_start = self.log.log_start_offset();
+        for piece in manifest.pieces_from(from).iter().take_while(|piece| piece.start < local_start) {
+            if let Poll::Ready(Ok(meta)) = self.meta(piece, Need::Ahead) {
+                for block in meta.blocks_from(from).iter().take(left) {
+                    let _ = self.block((piece.log_name(&self.prefix), block.position), *block, Need::Ahead);
+                    left -= 1;
+                }
+            } else {
+                left -= 1;
+            }
+            if left == 0 {
+                break;
+            }
+        }
+    }
+
+    pub(super) fn meta(&self, piece: &Piece, need: Need) -> Poll<Result<Arc<PieceMeta>, TierError>> {
+        let name = piece.meta_name(&self.prefix);
+        self.storage.metas.get((name.clone(), 0), piece.meta_bytes, need, &self.wake, || {
+            let storage = Arc::clone(&self.storage);
+            Box::pin(async move {
+                let _permit = storage.downloads.concurrent.acquire().await;
+                explained(&storage.store, PieceMeta::download(&storage.store, &name).await)
+                    .await
+                    .map(Arc::new)
+            })
+        })
+    }
+
+    fn block(&self, key: Key, block: Block, need: Need) -> Poll<Result<Bytes, TierError>> {
+        let name = key.0.clone();
+        self.storage.blocks.get(key, block.size_bytes, need, &self.wake, || {
+            Box::pin(download(Arc::clone(&self.storage), name, block))
+        })
+    }
+
+    /// Keeps the first offsets that cannot be read for health.
+    fn unreadable(&self, offsets: Range<Offset>, error: TierError) -> TierError {
+        let known = &mut self.status.lock().unreadable;
+        if known.as_ref().is_none_or(|(first, _)| offsets.start <= first.start) {
+            let since = known.as_ref().map_or(self.storage.clock.elapsed(), |(_, failure)| failure.since);
+            *known = Some((offsets, Failure { error: error.clone(), since }));
+        }
+        error
+    }
+
+    /// Repeats a failed read, so that health shows its end also if the reader has given up.
+    pub(super) async fn retry_unreadable(&self) {
+        loop {
+            tokio::time::sleep(self.storage.store.config().task_interval).await;
+            let Some((offsets, _)) = self.status().unreadable else { continue };
+            if let Ok(_) | Err(TierError::Log(_)) = self.wait(|| self.load(offsets.start)).await {
+                self.status.lock().unreadable = None;
+            }
+        }
+    }
+}
+
+async fn download(storage: Arc<RemoteStorage>, name: String, block: Block) -> Result<Bytes, TierError> {
+    storage.downloads.pace(block.size_bytes, &storage.clock).await;
+    let _permit = storage.downloads.concurrent.acquire().await;
+    let range = block.position..block.position + block.size_bytes as u64;
+    let batches = explained(&storage.store, storage.store.get_range(&name, range).await).await?;
+    events::REMOTE_FETCHED_BYTES.add(batches.len() as f64);
+    // Rule R8.
+    let is_intact = batches.len() == block.size_bytes && crc32c(&batches) == block.crc32c;
+    if is_intact { Ok(batches) } else { Err(TierError::Damaged(name)) }
+}
+
+/// An object is missing only if the bucket is the right one: an operator may give up its records.
+async fn explained<T>(store: &Store, result: Result<T, TierError>) -> Result<T, TierError> {
+    if let Err(TierError::Missing(_)) = result {
+        store.check().await?;
+    }
+    result
+}
+
+/// The bytes of a block that a read at `from` returns, and the offset after them.
+fn select(batches: &Bytes, from: Offset, options: ReadOptions) -> (Range<usize>, Offset) {
+    let (mut bytes, mut next) = (0..0, from);
+    for (header, batch) in batch::split(batches).map_while(Result::ok) {
+        let fits =
+            bytes.len() + batch.len() <= options.max_bytes || (bytes.is_empty() && options.min_one_batch);
+        if header.last_offset() < from.get() {
+            bytes.start += batch.len();
+        } else if fits && header.base_offset < options.end.get() {
+            next = Offset::new(header.next_offset()).unwrap_or(next);
+        } else {
+            break;
+        }
+        bytes.end += batch.len();
+    }
+    (bytes, next)
+}

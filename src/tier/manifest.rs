@@ -1,0 +1,153 @@
+//! The list of a partition's pieces, and the names of its objects.
+//!
+//! Format: see [`checksum`]. The contents are one JSON object.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::log::format::leader_epochs::Epochs;
+use crate::types::{BrokerEpoch, LeaderEpoch, Millis, Offset, checksum};
+
+const TITLE: &str = "ketcd-manifest 1";
+
+/// Orders the leaderships of a partition. The leader epoch alone does not: a restore may take it back, and a single replica keeps it across
+/// restarts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Term {
+    pub restore_generation: u32,
+    pub leader_epoch: LeaderEpoch,
+    pub broker_epoch: BrokerEpoch,
+    /// Counts the leaderships of a process: a role can begin again within an epoch.
+    pub count: u64,
+}
+
+/// The part of an object's name that no other object has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Version {
+    pub term: Term,
+    pub number: u64,
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Term { restore_generation, leader_epoch, broker_epoch, count } = self.term;
+        write!(f, "{restore_generation}.{leader_epoch}.{broker_epoch}.{count}-{}", self.number)
+    }
+}
+
+impl Version {
+    fn parse(text: &str) -> Option<Self> {
+        let (term, number) = text.split_once('-')?;
+        let mut parts = term.splitn(4, '.');
+        let term = Term {
+            restore_generation: parts.next()?.parse().ok()?,
+            leader_epoch: LeaderEpoch(parts.next()?.parse().ok()?),
+            broker_epoch: BrokerEpoch(parts.next()?.parse().ok()?),
+            count: parts.next()?.parse().ok()?,
+        };
+        Some(Self { term, number: number.parse().ok()? })
+    }
+
+    /// `None` if ketcd has not written this name.
+    pub(super) fn of_manifest(name: &str) -> Option<Self> {
+        Self::parse(name.rsplit_once('/')?.1)
+    }
+
+    /// `None` if ketcd has not written this name.
+    pub(super) fn of_piece(name: &str) -> Option<Self> {
+        let stem = name.strip_suffix(".log").or_else(|| name.strip_suffix(".meta"))?;
+        Self::parse(stem.rsplit_once('/')?.1.split_once('-')?.1)
+    }
+}
+
+/// The batches from the end of the piece before it to the end of a segment of the leader that copied them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "PieceRow", try_from = "PieceRow")]
+pub struct Piece {
+    pub start: Offset,
+    pub end: Offset,
+    pub version: Version,
+    pub size_bytes: u64,
+    /// The size of its `.meta`.
+    pub meta_bytes: usize,
+    /// Negative if its records have no timestamps.
+    pub largest_timestamp: Millis,
+    pub uploaded_ms: Millis,
+}
+
+/// A piece without the names of its fields, which would double the size of a manifest.
+type PieceRow = (Offset, Offset, String, u64, usize, Millis, Millis);
+
+impl From<Piece> for PieceRow {
+    fn from(piece: Piece) -> Self {
+        let Piece { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms } = piece;
+        (start, end, version.to_string(), size_bytes, meta_bytes, largest_timestamp, uploaded_ms)
+    }
+}
+
+impl TryFrom<PieceRow> for Piece {
+    type Error = &'static str;
+
+    fn try_from(row: PieceRow) -> Result<Self, Self::Error> {
+        let (start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms) = row;
+        let version = Version::parse(&version).ok_or("a version is malformed")?;
+        Ok(Self { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms })
+    }
+}
+
+impl Piece {
+    /// The object with its batches.
+    pub fn log_name(&self, prefix: &str) -> String {
+        format!("{prefix}/pieces/{:020}-{}.log", self.start.get(), self.version)
+    }
+
+    pub fn meta_name(&self, prefix: &str) -> String {
+        format!("{prefix}/pieces/{:020}-{}.meta", self.start.get(), self.version)
+    }
+}
+
+/// What a partition has in the bucket.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// Earlier records are deleted. It may lie inside the first piece.
+    pub start: Offset,
+    /// Earlier records are copied or deleted.
+    pub end: Offset,
+    /// In the order of their offsets, which never overlap.
+    pub pieces: Vec<Piece>,
+    /// The leader epochs of their records.
+    pub epochs: Epochs,
+}
+
+impl Manifest {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        checksum::add_to_json(TITLE, self)
+    }
+
+    pub(super) fn decode(object: &[u8]) -> Option<Self> {
+        serde_json::from_slice(checksum::strip(TITLE, object)?).ok()
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.pieces.iter().map(|piece| piece.size_bytes).sum()
+    }
+
+    /// The pieces that have `offset` or later ones.
+    pub fn pieces_from(&self, offset: Offset) -> &[Piece] {
+        self.pieces.split_at(self.pieces.partition_point(|piece| piece.end <= offset)).1
+    }
+
+    /// The leader epoch of a copied record.
+    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.epochs
+            .epoch_of(offset.get())
+            .filter(|_| (self.start..self.end).contains(&offset))
+            .map(LeaderEpoch)
+    }
+
+    /// The offset of the last copied record, unless that is deleted.
+    pub fn last_offset(&self) -> Option<Offset> {
+        Offset::new(self.pieces.last()?.end.get() - 1)
+    }
+}
