@@ -9,8 +9,8 @@
 
 mod agent;
 mod compaction;
-mod family;
-mod fixture;
+pub mod family;
+pub mod fixture;
 mod groups;
 mod kcat_program;
 mod records;
@@ -18,7 +18,7 @@ mod scenarios;
 mod security;
 mod security_switch;
 mod stored;
-mod transactions;
+pub mod transactions;
 
 mod adopt;
 mod aiokafka;

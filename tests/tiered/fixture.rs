@@ -69,6 +69,11 @@ pub fn writes_manifest(call: &Call) -> bool {
     call.kind == Kind::Put && call.name.contains("/manifests/")
 }
 
+/// The last claims of a partition stay in the bucket.
+fn is_claim(name: &str) -> bool {
+    name.ends_with("-0")
+}
+
 /// The first offset of the piece to which an object belongs.
 fn piece_of(name: &str) -> Option<i64> {
     Some(name.split_once("/pieces/")?.1.split('-').next()?.parse().expect("an offset"))
@@ -103,12 +108,16 @@ impl Tiered {
 
     /// Creates the topic `t` with one partition and [`topic_settings`]. The first replica leads.
     pub async fn create(&self, replicas: &[i32], settings: &[(&str, &str)]) -> Partition {
+        self.create_named("t", replicas, settings).await
+    }
+
+    pub async fn create_named(&self, name: &str, replicas: &[i32], settings: &[(&str, &str)]) -> Partition {
         let replicas = replicas.iter().copied().map(BrokerId).collect();
-        let topic = client::new_topic("t", -1, -1, &topic_settings(settings))
+        let topic = client::new_topic(name, -1, -1, &topic_settings(settings))
             .with_assignments(vec![CreatableReplicaAssignment::default().with_broker_ids(replicas)]);
         client::create_on(&self.cluster.answering(), topic).await;
-        self.cluster.until_in_sync("t").await;
-        self.partition("t", 0)
+        self.cluster.until_in_sync(name).await;
+        self.partition(name, 0)
     }
 
     /// [`Tiered::create`] with seven records, of which only the last is still on the leader's disk.
@@ -170,7 +179,7 @@ impl Tiered {
     }
 
     pub fn manifests(&self) -> Vec<String> {
-        self.objects().into_iter().filter(|name| name.contains("/manifests/")).collect()
+        self.objects().into_iter().filter(|name| name.contains("/manifests/") && !is_claim(name)).collect()
     }
 
     /// The name of the `.log` or the `.meta` of the piece that begins at `start`.
@@ -179,9 +188,10 @@ impl Tiered {
         self.objects().into_iter().find(is_it).expect("the piece is in the bucket")
     }
 
-    /// Whether the bucket has the pieces with these first offsets, one manifest, and nothing else of a partition.
+    /// Whether the bucket has the pieces with these first offsets, one manifest, claims, and nothing else of a partition.
     pub fn has_only(&self, pieces: &[i64]) -> Result<(), String> {
-        let objects = self.objects();
+        let mut objects = self.objects();
+        objects.retain(|name| !is_claim(name));
         let starts = |suffix| {
             let named = objects.iter().filter(|name| name.ends_with(suffix));
             let mut starts: Vec<_> = named.filter_map(|name| piece_of(name)).collect();

@@ -6,4 +6,13 @@
 mod fixture;
 mod partition;
 
+mod clients;
+mod copying;
+mod damage;
+mod deletion;
+mod eviction;
+mod kafka;
+mod outages;
 mod proxy;
+mod reading;
+mod replicas;

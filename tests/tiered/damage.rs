@@ -1,0 +1,119 @@
+//! What is absent from the bucket deletes nothing (rule R7), and what is damaged is not served (rule R8).
+
+use bytes::Bytes;
+use harness::Bucket;
+
+use super::fixture::{Tiered, run};
+use super::partition::{LOCAL_START, Partition};
+
+/// Flips a bit of an object, and returns its content from before.
+fn flip(bucket: &Bucket, name: &str, position: usize) -> Bytes {
+    let intact = bucket.get(name);
+    let mut damaged = intact.to_vec();
+    damaged[position] ^= 1;
+    bucket.put(name, damaged);
+    intact
+}
+
+/// [`Tiered::create_evicted`], after which the broker is stopped.
+async fn create_and_stop(tiered: &mut Tiered) -> Partition {
+    let partition = tiered.create_evicted(&[1]).await;
+    tiered.until_only(&[0, 2, 4]);
+    tiered.cluster.stop(1);
+    partition
+}
+
+/// Starts the broker. It must serve its local records and evict none, and health must name the `cause`.
+async fn assert_tiering_stops(tiered: &mut Tiered, partition: &Partition, cause: &str) {
+    tiered.cluster.restart(1).await;
+    partition.write(7..11).await;
+    let text = tiered.until_problem("remote_storage_failing");
+    assert!(text.contains(cause), "{text}");
+    partition.until_unreadable(0).await;
+    partition.assert_reads(6..11).await;
+    assert_eq!(partition.offset(LOCAL_START).await, 6);
+}
+
+async fn assert_tiering_continues(tiered: &Tiered, partition: &Partition) {
+    partition.until_local_start(10).await;
+    partition.assert_has(0..11).await;
+    tiered.until_healthy();
+}
+
+#[test]
+fn wrong_bucket() {
+    run(1, &[], async |tiered| {
+        let (partition, wrong) = (create_and_stop(tiered).await, Bucket::start().unwrap());
+        tiered.cluster.at(1).add_settings(&wrong.settings());
+        assert_tiering_stops(tiered, &partition, "remote.storage.url").await;
+        assert_eq!(wrong.list(""), [""; 0]);
+        tiered.cluster.at(1).add_settings(&tiered.bucket.settings());
+        tiered.restart(1).await;
+        assert_tiering_continues(tiered, &partition).await;
+    });
+}
+
+#[test]
+fn manifests_removed() {
+    run(1, &[], async |tiered| {
+        let partition = create_and_stop(tiered).await;
+        let name = tiered.manifests().remove(0);
+        let manifest = tiered.bucket.get(&name);
+        for object in tiered.bucket.list(name.rsplit_once('/').unwrap().0) {
+            tiered.bucket.delete(&object);
+        }
+        assert_tiering_stops(tiered, &partition, "no manifest").await;
+        tiered.bucket.put(&name, manifest);
+        assert_tiering_continues(tiered, &partition).await;
+    });
+}
+
+#[test]
+fn damaged_manifest_stops_tiering_until_the_copied_records_are_given_up() {
+    run(1, &[], async |tiered| {
+        let partition = create_and_stop(tiered).await;
+        flip(&tiered.bucket, &tiered.manifests()[0], 40);
+        assert_tiering_stops(tiered, &partition, "is damaged").await;
+        tiered.has_only(&[0, 2, 4]).unwrap();
+        tiered.objects().iter().for_each(|object| tiered.bucket.delete(object));
+        partition.until_local_start(10).await;
+        partition.assert_has(6..11).await;
+        tiered.until_healthy();
+    });
+}
+
+#[test]
+fn flipped_bit_in_piece() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        // A value, the base offset that a batch's checksum does not cover, and the index.
+        for (suffix, position) in [(".log", 200), (".log", 7), (".meta", 20)] {
+            let name = tiered.piece(2, suffix);
+            let intact = flip(&tiered.bucket, &name, position);
+            tiered.restart(1).await;
+            partition.assert_reads(0..2).await;
+            partition.until_unreadable(2).await;
+            partition.assert_reads(4..7).await;
+            let text = tiered.until_problem("remote_records_unreadable");
+            assert!(text.contains(&name), "{text}");
+            tiered.bucket.put(&name, intact);
+        }
+        tiered.until_healthy();
+        partition.assert_has(0..7).await;
+    });
+}
+
+#[test]
+fn lost_piece_fails_only_its_offsets_and_health_has_the_command_that_skips_it() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        tiered.bucket.delete(&tiered.piece(2, ".log"));
+        partition.until_unreadable(2).await;
+        partition.assert_reads(0..2).await;
+        let text = tiered.until_problem("remote_records_unreadable");
+        tiered.command(&format!("{} --yes", text.rsplit_once("ketcd ").unwrap().1)).ok();
+        tiered.until_healthy();
+        partition.assert_has(4..7).await;
+        tiered.until_only(&[4]);
+    });
+}

@@ -1,0 +1,127 @@
+//! Records leave the disks, but only when a confirmed manifest has them (rule R2).
+
+use harness::bucket::Action;
+use harness::client::now_ms;
+use harness::eventually_blocking;
+
+use super::fixture::{KEEP_LOCAL, Tiered, is_for_partition, pause_for_rounds, run};
+use super::partition::{LAST_COPIED, START, bytes_of};
+
+/// Starts the broker, and kills it when the store has applied so many `calls` for its partition. Returns false if the bucket has only the
+/// wanted `pieces` with fewer calls.
+async fn start_and_kill_after(tiered: &mut Tiered, calls: usize, pieces: &[i64]) -> bool {
+    let mut seen = 0;
+    tiered.bucket.treat(Action::HoldResponse, move |call| {
+        seen += usize::from(is_for_partition(call));
+        is_for_partition(call) && seen >= calls
+    });
+    tiered.cluster.restart(1).await;
+    let is_held = || !tiered.bucket.held().is_empty();
+    eventually_blocking("the call is applied", || is_held() || tiered.has_only(pieces).is_ok());
+    let has_work_left = tiered.has_only(pieces).is_err();
+    tiered.cluster.kill(1);
+    tiered.bucket.heal();
+    has_work_left
+}
+
+#[test]
+fn kill_after_every_store_call() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        partition.configure(&[("retention.bytes", &bytes_of(7))]).await;
+        // Each start claims the manifest, uploads a piece, commits, and deletes the oldest piece.
+        for (calls, start) in (1..).zip((2..).step_by(2)) {
+            let pieces = [start, start + 2, start + 4];
+            tiered.bucket.hang();
+            partition.write(start + 5..start + 7).await;
+            tiered.cluster.kill(1);
+            let has_work_left = start_and_kill_after(tiered, calls, &pieces).await;
+            tiered.cluster.restart(1).await;
+            partition.until_local_start(start + 6).await;
+            tiered.until_only(&pieces);
+            partition.assert_has(start..start + 7).await;
+            if !has_work_left {
+                return assert!(calls >= 10, "only {calls} calls");
+            }
+        }
+    });
+}
+
+#[test]
+fn new_leader_rolls_elsewhere() {
+    run(2, &[], async |tiered| {
+        let partition = tiered.create(&[2], &[KEEP_LOCAL]).await;
+        partition.write(0..7).await;
+        partition.until_offset(LAST_COPIED, 5).await;
+        partition.configure(&[("internal.segment.bytes", &bytes_of(9))]).await;
+        tiered.command("topic reassign t 0=1 --wait").ok();
+        partition.write(7..10).await;
+        tiered.until_segments(1, &[0, 9]);
+
+        partition.configure(&[("local.retention.bytes", "1")]).await;
+        tiered.until_segments(1, &[9]);
+        tiered.until_only(&[0, 2, 4, 6]);
+        assert_eq!(tiered.bucket.get(&tiered.piece(6, ".log")).len().to_string(), bytes_of(3));
+        partition.assert_has(0..10).await;
+    });
+}
+
+#[test]
+fn size_counts_once_after_failover() {
+    run(2, &[], async |tiered| {
+        let partition = tiered.create(&[2, 1], &[KEEP_LOCAL, ("retention.bytes", &bytes_of(9))]).await;
+        partition.write(0..7).await;
+        partition.until_offset(LAST_COPIED, 5).await;
+        tiered.cluster.stop(2);
+        partition.write(7..10).await;
+        partition.until_offset(LAST_COPIED, 7).await;
+        partition.assert_has(0..10).await;
+
+        partition.write(10..11).await;
+        tiered.until_only(&[2, 4, 6, 8]);
+        partition.assert_has(2..11).await;
+    });
+}
+
+#[test]
+fn future_timestamps_are_evicted() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create(&[1], &[KEEP_LOCAL, ("local.retention.ms", "100")]).await;
+        partition.write_at(0..7, |_| now_ms() + 1_800_000).await;
+        tiered.until_segments(1, &[7]);
+        partition.assert_has(0..7).await;
+    });
+}
+
+#[test]
+fn idle_followers_free_their_disks() {
+    run(3, &[], async |tiered| {
+        let partition = tiered.create(&[1, 2, 3], &[KEEP_LOCAL]).await;
+        partition.write(0..7).await;
+        partition.until_offset(LAST_COPIED, 5).await;
+        pause_for_rounds();
+        partition.configure(&[("local.retention.ms", "100")]).await;
+        for id in 1..=3 {
+            tiered.until_segments(id, &[7]);
+        }
+        tiered.cluster.stop(1);
+        partition.assert_has(0..7).await;
+    });
+}
+
+#[test]
+fn retention_by_time_deletes_the_old_pieces() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create(&[1], &[]).await;
+        partition.write_at(0..7, |offset| now_ms() - if offset < 3 { 7_200_000 } else { 0 }).await;
+        partition.until_local_start(6).await;
+        partition.configure(&[("retention.ms", "3600000")]).await;
+        tiered.until_only(&[2, 4]);
+        partition.assert_has(2..7).await;
+
+        partition.configure(&[("retention.ms", "1")]).await;
+        partition.until_offset(START, 7).await;
+        tiered.until_only(&[]);
+        tiered.until_segments(1, &[7]);
+    });
+}

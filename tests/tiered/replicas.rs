@@ -1,0 +1,152 @@
+//! A new follower needs only the local records (rule R5). A leader that may have lost records continues those of the bucket (rule R6).
+
+use bytes::Bytes;
+use harness::client::{self, Producer, code, now_ms};
+use ketcd::protocol::records::BatchBuilder;
+
+use super::fixture::{Tiered, reads_records, run};
+use super::partition::{Partition, value};
+
+#[test]
+fn new_replica_copies_only_the_tail() {
+    run(2, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        tiered.command("topic reassign t 0=1,2 --wait").ok();
+        assert_eq!((tiered.segments(2), tiered.count(reads_records)), (vec![6], 0));
+        tiered.cluster.stop(1);
+        partition.assert_has(0..7).await;
+    });
+}
+
+#[test]
+fn new_replica_gets_in_sync_while_the_store_hangs() {
+    run(2, &[], async |tiered| {
+        tiered.create_evicted(&[1]).await;
+        tiered.bucket.hang();
+        tiered.command("topic reassign t 0=1,2 --wait").ok();
+        assert_eq!(tiered.segments(2), [6]);
+    });
+}
+
+/// [`Tiered::create_evicted`] on broker 1. Also returns the first batch, which is the only one of an idempotent producer.
+async fn create_with_idempotent_batch(tiered: &Tiered) -> (Partition, Bytes) {
+    let partition = tiered.create(&[1], &[]).await;
+    let producer = Producer::new(&partition.brokers[0], "t", 0, 0).await;
+    let batch = client::build(BatchBuilder::new().producer(producer.id, 0, 0), &[(now_ms(), &value(0))]);
+    partition.append(&batch).await;
+    partition.write(1..7).await;
+    partition.until_local_start(6).await;
+    (partition, batch)
+}
+
+#[test]
+fn new_replica_that_leads_recognises_the_repetition_of_an_evicted_batch() {
+    run(2, &[], async |tiered| {
+        let (partition, batch) = create_with_idempotent_batch(tiered).await;
+        tiered.until_segments(1, &[6]);
+        assert_eq!(partition.append(&batch).await, 0);
+        tiered.command("topic reassign t 0=2 --wait").ok();
+        tiered.until_leader(2).await;
+        assert_eq!(partition.append(&batch).await, 0);
+        tiered.cluster.kill(2);
+        tiered.cluster.restart(2).await;
+        assert_eq!(partition.append(&batch).await, 0);
+        partition.assert_has(0..7).await;
+    });
+}
+
+/// Starts a replica that is not in sync while the other one is stopped, and lets it lead.
+async fn elect_uncleanly(tiered: &mut Tiered, id: i32) {
+    tiered.cluster.restart(id).await;
+    tiered.command("cluster elect t --unclean --yes").ok();
+}
+
+/// Asserts that broker 1 takes no record while the store is away, also after a restart. Then the store comes back.
+async fn assert_waits_for_the_store(tiered: &mut Tiered) {
+    for restarts in [false, true] {
+        if restarts {
+            tiered.restart(1).await;
+        }
+        let request = client::produce_request("t", 0, 1, Some(client::batch(&["too early"])));
+        let response = tiered.cluster.brokers[&1].peer().await.call_at(&request, 12).await.unwrap();
+        assert!(code(response.responses[0].partition_responses[0].error_code).retriable(), "{response:?}");
+    }
+    tiered.bucket.heal();
+}
+
+#[test]
+fn unclean_leader_behind_bucket() {
+    run(2, &[], async |tiered| {
+        let partition = tiered.create(&[2, 1], &[]).await;
+        partition.write(0..1).await;
+        tiered.cluster.stop(1);
+        partition.write(1..6).await;
+        partition.append(&client::batch(&[&value(-1)])).await;
+        partition.until_local_start(6).await;
+        tiered.cluster.stop(2);
+        tiered.bucket.refuse();
+        elect_uncleanly(tiered, 1).await;
+        assert_waits_for_the_store(tiered).await;
+        partition.write(6..8).await;
+        partition.assert_has(0..8).await;
+
+        // The old leader gives up the record that was never copied.
+        tiered.cluster.restart(2).await;
+        tiered.cluster.until_in_sync("t").await;
+        tiered.cluster.stop(1);
+        partition.assert_has(0..8).await;
+    });
+}
+
+#[test]
+fn longer_log_of_another_history_is_set_aside_for_the_bucket() {
+    run(2, &[], async |tiered| {
+        let partition = tiered.create(&[1, 2], &[]).await;
+        partition.write(0..1).await;
+        tiered.cluster.stop(2);
+        // They stay in the active segment, so they are not copied.
+        partition.append(&client::batch(&["-1"; 10])).await;
+        tiered.cluster.stop(1);
+        elect_uncleanly(tiered, 2).await;
+        partition.write(1..7).await;
+        partition.until_local_start(6).await;
+        tiered.cluster.stop(2);
+
+        elect_uncleanly(tiered, 1).await;
+        partition.write(6..9).await;
+        partition.until_local_start(8).await;
+        partition.assert_has(0..9).await;
+        let strays = tiered.command("topic strays -o json").json();
+        assert_eq!(strays.as_array().map(Vec::len), Some(1), "{strays}");
+    });
+}
+
+#[test]
+fn single_replica_empty_disk() {
+    run(1, &[], async |tiered| {
+        let (partition, batch) = create_with_idempotent_batch(tiered).await;
+        tiered.cluster.stop(1);
+        std::fs::remove_dir_all(tiered.cluster.data_of(1)).unwrap();
+        tiered.bucket.refuse();
+        tiered.cluster.restart(1).await;
+        assert_waits_for_the_store(tiered).await;
+        partition.assert_has(0..6).await;
+        assert_eq!(partition.append(&batch).await, 0);
+        partition.write(6..9).await;
+        partition.until_local_start(8).await;
+        partition.assert_has(0..9).await;
+    });
+}
+
+#[test]
+fn single_replica_whose_log_was_removed_continues_the_bucket() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        tiered.cluster.stop(1);
+        std::fs::remove_dir_all(tiered.cluster.data_of(1).join("t-0")).unwrap();
+        tiered.cluster.restart(1).await;
+        partition.write(6..9).await;
+        partition.until_local_start(8).await;
+        partition.assert_has(0..9).await;
+    });
+}
