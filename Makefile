@@ -5,7 +5,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process browser clients groups-long sim sim-transactions sim-bugs cluster chaos operators bank torture steps hostile instructions kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-instructions clean build-needs etcd
+.PHONY: help run build dist release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-bugs cluster chaos operators bank torture steps hostile instructions kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
@@ -66,6 +66,10 @@ broker: build-needs ## Send raw frames to a broker in the test process
 process: build-needs etcd ## Test broker processes: outage of etcd, kill -9, full disk, system calls, exit codes
 	@$(SETUP)/strace.sh
 	@$(TEST) process
+
+tiered: build-needs etcd ## Test tiered storage with an S3 server that is slow, away or wrong
+	@for peer in s3 python java kafka; do $(SETUP)/$$peer.sh || exit 1; done
+	@$(TEST) tiered
 
 browser: build-needs ## Test the page in Chromium with 10,000 topics, and measure its cost; KETCD_BLESS=1 writes the README's picture
 	@$(SETUP)/browser.sh
