@@ -4,7 +4,7 @@
 //! position, truncation), [`election`] (ballots, leadership transfers), [`offline`] (replicas with damaged or offline logs),
 //! [`restored`] (elections after a restore of etcd), [`reassignment`] (replicas that move), [`members`] (ISR and ELR of a record),
 //! [`record`] (its changes), [`replica_selector`] (the replica that consumers read from), [`stop_order`] (brokers that stop together),
-//! [`recovering`] (leaders that may be behind their bucket).
+//! [`tiered`] (what a record says about the bucket).
 //! Their input is the metadata image and offsets, so the simulation runs the same code. [`partition`] connects them to I/O: it holds
 //! one partition of this broker, its log, its role and the core of that role under one lock.
 //!
@@ -20,12 +20,12 @@ pub mod offline;
 pub mod partition;
 pub mod reassignment;
 pub mod record;
-pub mod recovering;
 pub mod replica_selector;
 pub mod restored;
 pub mod stop_order;
 #[cfg(test)]
 pub(crate) mod tests;
+pub mod tiered;
 pub mod traffic;
 
 pub use isr_checks::{IsrCheckQueue, PartitionSet};

@@ -23,7 +23,7 @@ pub enum TierError {
     Missing(String),
     #[error("the object {0} is damaged, or has the format of a later version")]
     Damaged(String),
-    #[error("{0} has pieces, but no manifest")]
+    #[error("the manifest of {0} is missing")]
     NoManifest(String),
     #[error("a later leader has written {0}")]
     Fenced(String),
@@ -40,7 +40,7 @@ pub enum TierError {
 impl TierError {
     /// Whether the store works, but does not have the records.
     pub const fn is_loss(&self) -> bool {
-        matches!(self, Self::Missing(_) | Self::Damaged(_) | Self::Gap(_))
+        matches!(self, Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_))
     }
 
     /// What an operator does if this keeps a partition from being copied.
@@ -54,7 +54,8 @@ impl TierError {
             }
             Self::OtherCluster(_) => "give each cluster its own bucket or prefix in remote.storage.url",
             Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_) => {
-                "bring the manifest back from a copy of the bucket, or give up the copied records by deleting the partition's folder there"
+                "bring the partition's folder back from a copy of the bucket, or give up its evicted records: ketcd topic trim, up to the \
+                 local start that ketcd topic describe shows; if the partition is not served, delete its folder or disable tiering"
             }
             Self::Fenced(_) => {
                 "make sure that this broker reaches etcd, and that no other cluster uses the bucket"

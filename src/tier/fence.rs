@@ -69,14 +69,16 @@ impl Fence {
         self.version
     }
 
-    /// Takes the partition over from all earlier leaders.
-    pub async fn claim(&mut self, bucket: &impl Bucket) -> Result<(), TierError> {
+    /// Takes the partition over from all earlier leaders. `may_be_new`: it need not have a manifest.
+    pub async fn claim(&mut self, bucket: &impl Bucket, may_be_new: bool) -> Result<(), TierError> {
         bucket.check().await?;
         if !mutated(Mutation::R2NoClaim) {
             let claim = Version { number: CLAIM, ..self.version };
             bucket.put(&manifest_name(&self.prefix, claim), Bytes::new()).await?;
         }
-        self.wanted = Arc::new(newest_manifest(bucket, &self.prefix).await?.unwrap_or_default());
+        let newest =
+            newest_manifest(bucket, &self.prefix).await?.or_else(|| may_be_new.then(Manifest::default));
+        self.wanted = Arc::new(newest.ok_or_else(|| TierError::NoManifest(self.prefix.clone()))?);
         self.commit(bucket).await
     }
 
@@ -114,6 +116,11 @@ impl Fence {
     /// To be called after an upload has failed.
     pub const fn note_orphans(&mut self) {
         self.may_have_orphans = true;
+    }
+
+    /// To be called while the manifest has a gap: unlisted objects may have the missing records (rule R7).
+    pub const fn keep_orphans(&mut self) {
+        self.may_have_orphans = false;
     }
 
     /// Confirms the changes, if there are any.

@@ -35,10 +35,12 @@ pub mod plan;
 mod replica;
 mod storage;
 mod store;
+#[cfg(test)]
+mod tests;
 
 pub use error::TierError;
 pub use fence::newest_manifest;
-pub use leader::{Failure, Status, TierLeader};
+pub use leader::{Failure, Leadership, Listener, Status, TierLeader};
 pub use manifest::{Manifest, Piece, Term, Version};
 pub use replica::Tier;
 pub use storage::RemoteStorage;

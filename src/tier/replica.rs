@@ -9,18 +9,18 @@ use tracing::warn;
 
 use super::error::TierError;
 use super::fence::newest_manifest;
-use super::leader::TierLeader;
-use super::manifest::Term;
+use super::leader::{Leadership, TierLeader};
 use super::piece::PieceMeta;
 use super::storage::RemoteStorage;
-use crate::log::Log;
-use crate::types::{BrokerEpoch, LeaderEpoch, Offset};
+use super::store::prefix_of;
+use crate::types::{Offset, TopicId};
 
 /// How long a replica waits for a producer snapshot. Replication comes first.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(10);
 
 pub struct Tier {
     storage: Arc<RemoteStorage>,
+    generation: u32,
     prefix: String,
     leader: ArcSwapOption<TierLeader>,
     /// When the download of a producer snapshot has last failed.
@@ -28,34 +28,28 @@ pub struct Tier {
 }
 
 impl Tier {
-    pub fn new(storage: Arc<RemoteStorage>, prefix: String) -> Arc<Self> {
+    pub fn new(storage: Arc<RemoteStorage>, topic: TopicId, generation: u32, partition: i32) -> Arc<Self> {
+        let (leader, snapshot_failed_at) = Default::default();
         Arc::new(Self {
             storage,
-            prefix,
-            leader: ArcSwapOption::empty(),
-            snapshot_failed_at: Mutex::default(),
+            generation,
+            prefix: prefix_of(topic, generation, partition),
+            leader,
+            snapshot_failed_at,
         })
     }
 
-    /// Its folder in the bucket.
-    pub fn prefix(&self) -> &str {
-        &self.prefix
+    pub const fn generation(&self) -> u32 {
+        self.generation
     }
 
     pub fn leader(&self) -> Option<Arc<TierLeader>> {
         self.leader.load_full()
     }
 
-    /// Claims the manifest in the background. `wake` is called when reads that had to wait can go on.
-    pub fn lead(
-        &self,
-        log: Arc<Log>,
-        (restore_generation, leader_epoch, broker_epoch): (u32, LeaderEpoch, BrokerEpoch),
-        wake: impl Fn() + Send + Sync + 'static,
-    ) -> Arc<TierLeader> {
-        let term =
-            Term { restore_generation, leader_epoch, broker_epoch, count: self.storage.count_leadership() };
-        let leader = TierLeader::start(Arc::clone(&self.storage), self.prefix.clone(), log, term, wake);
+    /// Claims the manifest in the background.
+    pub fn lead(&self, leadership: Leadership) -> Arc<TierLeader> {
+        let leader = TierLeader::start(Arc::clone(&self.storage), self.prefix.clone(), leadership);
         self.leader.swap(Some(Arc::clone(&leader))).inspect(|earlier| earlier.resign());
         leader
     }

@@ -86,6 +86,9 @@ pub fn apply(
     else {
         return failed(FetchFailure::InvalidResponse("a negative offset"));
     };
+    if !follows.in_sync && has_unchecked_end(partition, log_start) {
+        return restart(partition, follows.epoch, log_start);
+    }
     let this = Arc::clone(partition);
     let update_offsets = move || this.update_from_leader(follows.epoch, high_watermark, log_start);
     let Some(records) = response.records.into_iter().next() else {
@@ -101,6 +104,13 @@ pub fn apply(
         }
         appended.map_err(FetchFailure::from)
     })
+}
+
+/// Whether a tiered log ends where its leader's begins, with records that may never have been committed. The leader has evicted the epochs
+/// that would show a divergence, and a transaction among such records would stay open.
+fn has_unchecked_end(partition: &Partition, leader_start: Offset) -> bool {
+    let log = partition.log();
+    log.log_end_offset() == leader_start && log.high_watermark() < leader_start && partition.tier().is_some()
 }
 
 /// Whether `records`, which follow `end`, skip offsets at or above the high watermark. Only compaction removes offsets, and only below the

@@ -106,14 +106,16 @@ impl Checks {
     }
 }
 
-/// A change that is being sent, with its partition and leader epoch.
-type SentChange = (Arc<Partition>, LeaderEpoch, PartitionChange);
+/// A change that is being sent, with its partition, and the leader epoch if the leader waits for the outcome.
+type SentChange = (Arc<Partition>, Option<LeaderEpoch>, PartitionChange);
 
 fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentChange> {
     let (image, me) = (cx.image(), cx.replica_entry());
     let take = |partition: &Arc<Partition>| {
-        let (change, epoch) =
-            partition.take_isr_change(&image).or_else(|| partition.take_recovery_change(&image, me))?;
+        let (change, epoch) = match partition.take_isr_change(&image) {
+            Some((change, epoch)) => (change, Some(epoch)),
+            None => (partition.next_tier_change(&image, me)?, None),
+        };
         debug!(partition = %partition.name(), why = change.value.value.why, "ISR change");
         Some((Arc::clone(partition), epoch, change))
     };
@@ -128,7 +130,9 @@ async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
     let mut again = Vec::new();
     for (((partition, epoch, change), outcome), (left, joined)) in taken.into_iter().zip(&outcomes).zip(moves)
     {
-        partition.isr_outcome(epoch, change.read, outcome);
+        if let Some(epoch) = epoch {
+            partition.isr_outcome(epoch, change.read, outcome);
+        }
         if matches!(outcome, PartitionOutcome::Written(_)) {
             events::ISR_SHRINKS.add(left.into());
             events::ISR_EXPANDS.add(joined.into());

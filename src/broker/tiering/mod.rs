@@ -10,7 +10,7 @@ use super::context::partitions::Topic;
 use crate::client::reports::{RemoteExtent, TierReport};
 use crate::metadata::image::{ClusterImage, TopicImage};
 use crate::replication::Partition;
-use crate::tier::{Marker, RemoteStorage, Tier, prefix_of};
+use crate::tier::{Marker, RemoteStorage, Tier};
 use crate::types::memory::MemoryPool;
 
 pub struct Tiering {
@@ -60,12 +60,13 @@ impl Tiering {
     pub(super) fn attach(&self, image: &ClusterImage, topic: &TopicImage, held: &Topic) {
         let is_tiered = held.config().remote_storage_enable
             || (!image.unreadable.is_empty() && image.is_tier_unknown(topic));
-        for partition in held.partitions() {
-            let prefix = is_tiered
-                .then(|| prefix_of(topic.id, image.tier_generation(topic.id), partition.name().partition));
-            if partition.tier().as_deref().map(Tier::prefix) != prefix.as_deref() {
-                partition.set_tier(prefix.map(|prefix| Tier::new(Arc::clone(self.storage()), prefix)));
-            }
+        let generation = is_tiered.then(|| image.tier_generation(topic.id));
+        for partition in held.partitions().filter(|it| it.tier().map(|tier| tier.generation()) != generation)
+        {
+            let new = |generation| {
+                Tier::new(Arc::clone(self.storage()), topic.id, generation, partition.name().partition)
+            };
+            partition.set_tier(generation.map(new));
         }
     }
 }

@@ -378,6 +378,10 @@ pub struct PartitionImage {
     /// After an unclean election, until the leader has recovered.
     #[serde(default)]
     pub recovering: bool,
+    /// The generation of the topic's tier in which the partition is known to have a manifest. If its folder in the bucket is empty, that is
+    /// a loss, and not a new tier (rule R7).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manifest_in: Option<u32>,
     /// Why the record was last changed.
     #[serde(default)]
     pub why: String,
@@ -533,6 +537,7 @@ mod tests {
             adding: vec![BrokerId(2)],
             removing: vec![BrokerId(1)],
             recovering: true,
+            manifest_in: Some(0),
             why: "test".into(),
             partition_epoch: PartitionEpoch(0),
         });

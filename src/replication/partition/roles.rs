@@ -187,6 +187,7 @@ impl Partition {
                     self.watches.offsets_changed(true);
                 }
             }
+            ActiveRole::Single if self.tier().is_some() => self.request_isr_check(),
             _ => {}
         }
     }

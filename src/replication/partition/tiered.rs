@@ -9,9 +9,9 @@ use super::{ActiveRole, Applied, Partition, PartitionError, Start};
 use crate::log::{AbortedTransaction, FoundOffset, Read, ReadOptions, Unusable};
 use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
-use crate::replication::recovering;
+use crate::replication::tiered;
 use crate::tier::plan::{self, Comparison};
-use crate::tier::{Manifest, Tier, TierError, TierLeader};
+use crate::tier::{Leadership, Listener, Manifest, Term, Tier, TierError, TierLeader};
 use crate::types::{LeaderEpoch, Millis, Offset};
 
 impl Partition {
@@ -108,16 +108,25 @@ impl Partition {
     pub(super) fn lead_tier(&self, applied: &Applied) -> Option<Arc<TierLeader>> {
         let tier = self.tier().filter(|tier| tier.leader().is_none())?;
         applied.image.topic_by_id(self.topic_id).filter(|topic| !applied.image.is_tier_unknown(topic))?;
-        let epochs = (applied.image.restore_generation, applied.state.leader_epoch, applied.me.epoch);
-        let partition = self.downgrade();
-        let wake = move || partition.upgrade().iter().for_each(|partition| partition.watches.downloaded());
+        let term = Term {
+            restore_generation: applied.image.restore_generation,
+            leader_epoch: applied.state.leader_epoch,
+            broker_epoch: applied.me.epoch,
+            count: 0,
+        };
+        let had_manifest = applied.state.manifest_in == Some(tier.generation());
         self.request_isr_check();
-        Some(tier.lead(Arc::clone(&self.log), epochs, wake))
+        Some(tier.lead(Leadership {
+            log: Arc::clone(&self.log),
+            term,
+            had_manifest,
+            listener: self.downgrade(),
+        }))
     }
 
     /// Whether the log may lack records that the bucket has.
     pub(super) fn may_be_behind_bucket(&self, applied: &Applied) -> bool {
-        self.lost().is_some() || recovering::may_lack_records(&applied.image, &applied.state, applied.me.id)
+        self.lost().is_some() || tiered::may_lack_records(&applied.image, &applied.state, applied.me.id)
     }
 
     /// Waits for the manifest, and makes the log continue it. Otherwise the leader would use offsets again that the bucket has.
@@ -145,23 +154,33 @@ impl Partition {
         self.log.restore_producers(at, snapshot).await
     }
 
-    /// The change that makes the record say whether this leader still has to catch up with the bucket, for its next start.
-    pub fn take_recovery_change(
-        &self,
-        image: &ClusterImage,
-        me: ReplicaEntry,
-    ) -> Option<(PartitionChange, LeaderEpoch)> {
-        self.tier()?.leader()?;
+    /// The next change of the record that the leader of a tiered partition needs, if any.
+    pub fn next_tier_change(&self, image: &ClusterImage, me: ReplicaEntry) -> Option<PartitionChange> {
+        let tier = self.tier()?;
         let assigned = self.assigned.read();
-        let is_recovering = match &*self.active.lock() {
-            ActiveRole::Starting(Start { waits_for: Some(_), .. }) => true,
-            ActiveRole::Single => false,
-            _ => return None,
+        let (leader, at) = (tier.leader()?, image.at(self.topic_id, self.name.partition));
+        let recovery = |is_recovering| tiered::note_recovery(at, me, assigned.role.epoch(), is_recovering);
+        let manifest = || {
+            leader
+                .manifest()
+                .filter(|_| !image.is_store_read_only())
+                .and_then(|_| tiered::note_manifest(at, me, tier.generation()))
         };
-        let epoch = assigned.role.epoch();
-        Some((
-            recovering::record(image.at(self.topic_id, self.name.partition), me, epoch, is_recovering)?,
-            epoch,
-        ))
+        match &*self.active.lock() {
+            ActiveRole::Starting(Start { waits_for: Some(_), .. }) => recovery(true),
+            ActiveRole::Single => recovery(false).or_else(manifest),
+            ActiveRole::Leader(_) => manifest(),
+            _ => None,
+        }
+    }
+}
+
+impl Listener for Partition {
+    fn claimed(&self) {
+        self.request_isr_check();
+    }
+
+    fn readable(&self) {
+        self.watches.downloaded();
     }
 }

@@ -172,6 +172,7 @@ impl World {
                 removing: value.removing,
                 displaced: value.displaced,
                 recovering: value.recovering,
+                manifest_in: value.manifest_in,
                 why: value.why,
                 partition_epoch: state.partition_epoch,
             };

@@ -7,7 +7,7 @@ mod round;
 mod upload;
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -22,13 +22,34 @@ use super::fence::Fence;
 use super::manifest::{Manifest, Term};
 use super::plan::{self, Comparison};
 use super::storage::RemoteStorage;
+use super::store::Bucket as _;
 use crate::log::Log;
 use crate::types::{Millis, Offset};
+
+/// What a leadership begins with.
+pub struct Leadership {
+    pub log: Arc<Log>,
+    /// Without its `count`.
+    pub term: Term,
+    /// An earlier leader is known to have committed a manifest.
+    pub had_manifest: bool,
+    pub listener: Weak<dyn Listener>,
+}
+
+/// What the partition learns from the store's threads.
+pub trait Listener: Send + Sync {
+    /// The manifest is known now.
+    fn claimed(&self);
+    /// Reads that had to wait can go on.
+    fn readable(&self);
+}
 
 pub struct TierLeader {
     storage: Arc<RemoteStorage>,
     prefix: String,
     log: Arc<Log>,
+    had_manifest: bool,
+    listener: Weak<dyn Listener>,
     /// Not held during an upload, so that DeleteRecords does not wait for one.
     fence: tokio::sync::Mutex<Fence>,
     /// The confirmed manifest, without what retention has deleted since.
@@ -69,13 +90,9 @@ pub struct Failure {
 }
 
 impl TierLeader {
-    pub(super) fn start(
-        storage: Arc<RemoteStorage>,
-        prefix: String,
-        log: Arc<Log>,
-        term: Term,
-        wake_fetches: impl Fn() + Send + Sync + 'static,
-    ) -> Arc<Self> {
+    pub(super) fn start(storage: Arc<RemoteStorage>, prefix: String, leadership: Leadership) -> Arc<Self> {
+        let Leadership { log, term, had_manifest, listener } = leadership;
+        let term = Term { count: storage.count_leadership(), ..term };
         let changed = Arc::new(Notify::new());
         let leader = Arc::new(Self {
             fence: Fence::new(prefix.clone(), term).into(),
@@ -83,9 +100,11 @@ impl TierLeader {
             status: Mutex::default(),
             finished: Mutex::default(),
             changed: Arc::clone(&changed),
+            had_manifest,
+            listener: Weak::clone(&listener),
             wake: Arc::new(move || {
                 changed.notify_waiters();
-                wake_fetches();
+                listener.upgrade().inspect(|listener| listener.readable());
             }),
             starting: CancellationToken::new(),
             resigned: CancellationToken::new(),
@@ -156,11 +175,15 @@ impl TierLeader {
         if self.storage.store.is_read_only() {
             return Err(TierError::ReadOnly);
         }
-        self.loaded().await?;
+        match self.loaded().await {
+            // All that a lost manifest could list is deleted, or in the log.
+            Err(error) if error.is_loss() && before >= self.log.log_start_offset() => {}
+            loaded => drop(loaded?),
+        }
         let leader = Arc::clone(self);
         let delete = async move {
             // Most requests that fail should have no effect.
-            super::Bucket::check(&leader.storage.store).await?;
+            leader.storage.store.check().await?;
             let mut fence = leader.fence.lock().await;
             fence.trim(before);
             leader.commit(&mut fence).await
@@ -177,7 +200,11 @@ impl TierLeader {
     fn publish(&self, manifest: &Arc<Manifest>) {
         // Storing a new value is expensive, because it visits every thread.
         if self.manifest.load().as_ref().is_none_or(|known| !Arc::ptr_eq(known, manifest)) {
-            self.manifest.store(Some(Arc::clone(manifest)));
+            let is_first = self.manifest.swap(Some(Arc::clone(manifest))).is_none();
+            if is_first {
+                self.listener.upgrade().inspect(|listener| listener.claimed());
+                (self.wake)();
+            }
         }
     }
 }

@@ -63,15 +63,12 @@ impl Rounds<'_> {
             return Err(TierError::Diverged(manifest.end));
         }
         self.apply_retention().await?;
-        let local_start = leader.log.log_start_offset();
-        leader.status.lock().gap = leader.manifest().and_then(|manifest| first_gap(&manifest, local_start));
-        // What was copied before a failure is committed, and what was committed before is evicted.
+        // A step that fails does not keep the later ones from finishing what is there.
         let copied = self.copy().await;
         let committed = leader.commit(&mut *leader.fence.lock().await).await;
-        self.evict().await?;
-        let next = copied.and_then(|next| committed.map(|()| next))?;
-        leader.fence.lock().await.delete_garbage(store).await?;
-        Ok(next)
+        let evicted = self.evict().await;
+        let deleted = leader.delete_garbage().await;
+        copied.and_then(|next| committed.and(evicted).and(deleted).map(|()| next))
     }
 
     async fn claim(&mut self) -> Result<Next, TierError> {
@@ -170,12 +167,24 @@ impl TierLeader {
             store.check().await?;
             self.publish(&Arc::new(newest_manifest(store, &self.prefix).await?.unwrap_or_default()));
         } else {
+            // Only a log that has evicted records depends on the manifest.
+            self.log.ready().await.map_err(ReadError::from)?;
+            let may_be_new = !self.had_manifest || self.log.log_start_offset() == Offset::ZERO;
             let mut fence = self.fence.lock().await;
-            fence.claim(store).await?;
+            fence.claim(store, may_be_new).await?;
             self.publish(fence.wanted());
         }
-        (self.wake)();
         Ok(())
+    }
+
+    async fn delete_garbage(&self) -> Result<(), TierError> {
+        let mut fence = self.fence.lock().await;
+        let gap = first_gap(fence.wanted(), self.log.log_start_offset());
+        if gap.is_some() {
+            fence.keep_orphans();
+        }
+        self.status.lock().gap = gap;
+        fence.delete_garbage(&self.storage.store).await
     }
 
     /// Keeps the outcome of a round for health. Returns the pause before the next one.

@@ -78,7 +78,7 @@ impl Leader {
     pub async fn run(self: Rc<Self>) {
         let term = Term { leader_epoch: LeaderEpoch(self.epoch.into()), ..Term::default() };
         let mut fence = Fence::new(PREFIX.to_owned(), term);
-        while fence.claim(&self.shared.store).await.is_err() {
+        while fence.claim(&self.shared.store, true).await.is_err() {
             next_step().await;
         }
         self.manifest.replace(Some(Arc::clone(fence.wanted())));

@@ -1,6 +1,5 @@
-//! Whether the leader of a tiered partition must compare its log with the bucket before it begins (rule R6). Pure.
-//!
-//! The record keeps that knowledge, because the leader may restart while it waits for the store.
+//! What the record of a tiered partition tells its next leader: whether it must compare its log with the bucket before it begins (rule R6),
+//! and whether there must be a manifest (rule R7). Pure.
 
 use super::record::PartitionRef;
 use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
@@ -19,7 +18,7 @@ pub fn may_lack_records(image: &ClusterImage, state: &PartitionImage, leader: Br
 
 /// The change by which `me`, the leader of `epoch`, records that it `is_recovering`, or as a single replica that it has recovered. `None` if
 /// the record says so already. The leader of several replicas records the end with its ISR (rule L13).
-pub fn record(
+pub fn note_recovery(
     at: PartitionRef<'_>,
     me: ReplicaEntry,
     epoch: LeaderEpoch,
@@ -39,4 +38,10 @@ pub fn record(
             value.why = format!("leader {}: its log continues the records in the bucket", me.id);
         }
     })
+}
+
+/// The change by which `me` records that the tier's `generation` has a manifest. `None` if the record says so already.
+pub fn note_manifest(at: PartitionRef<'_>, me: ReplicaEntry, generation: u32) -> Option<PartitionChange> {
+    at.found().filter(|(_, state)| state.manifest_in != Some(generation))?;
+    at.change(vec![Precondition::BrokerEpochCurrent(me)], |value| value.manifest_in = Some(generation))
 }
