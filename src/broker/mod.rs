@@ -55,8 +55,8 @@ use self::coordinators::{Coordinators, internal_topics};
 use self::election::after_restore::{self, AfterRestore};
 use self::election::{Elections, drain, failure_detector};
 use self::fetch::Fetches;
-use self::metadata::last_address;
 use self::metadata::response_cache::MetadataResponseCache;
+use self::metadata::{last_address, remote_backup};
 use self::peers::Peers;
 use self::replicas::{Replicas, failed_disks, isr, repair};
 use self::reports::{Reports, status};
@@ -165,6 +165,13 @@ impl Broker {
         };
         tasks.spawn(balance::run(balancer, stop.clone()));
         tasks.spawn(undelete::run(self.admin.clone(), stop.clone()));
+        if self.broker_config().store.url.is_some() {
+            let (groups, storage) = (self.coordinators.group.clone(), self.tiering.storage());
+            tasks.spawn_on(
+                remote_backup::run(self.cx.clone(), groups, storage.clone(), stop.clone()),
+                &storage.runtime,
+            );
+        }
     }
 
     pub fn id(&self) -> BrokerId {

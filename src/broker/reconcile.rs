@@ -291,7 +291,8 @@ impl Reconciler {
                         }
                         // Whether the replica was assigned here before this process started.
                         let was_here = !state.adding.contains(&me.id) && is_older;
-                        if was_here && self.cx.log_dirs.misses_files(partition.log()) {
+                        let is_given_up = image.are_logs_lost() && image.is_from_backup(source, state);
+if was_here && !is_given_up && self.cx.log_dirs.misses_files(partition.log()) {
                             drop(partition.take_offline(OfflineReason::Gone));
                             self.missing_logs += 1;
                         } else {

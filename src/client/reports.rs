@@ -110,6 +110,8 @@ enumeration! {
         RemoteStorageFailing => "remote_storage_failing",
         /// Records that only the bucket should have are missing or damaged there.
         RemoteRecordsUnreadable => "remote_records_unreadable",
+        /// The backup of the metadata or of committed offsets cannot be written to the bucket.
+        RemoteBackupFailing => "remote_backup_failing",
     }
 }
 

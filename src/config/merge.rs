@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::StoreConfig;
 use super::key::{Check, Key};
 use super::problem::{Problem, Severity};
 use super::registry::{BROKER_KEYS, TOPIC_KEYS};
@@ -93,6 +94,11 @@ pub(super) fn is_security_key(name: &str) -> bool {
 }
 
 impl Settings {
+    /// The store of tiered storage, for a command that needs nothing else of a broker's configuration.
+    pub fn store(&self) -> StoreConfig {
+        StoreConfig::new(&|name| self.value(name))
+    }
+
     /// All values that were set for `name`, highest precedence first, without the key's default.
     pub fn layers(&self, name: &str) -> impl Iterator<Item = &Setting> {
         self.by_key.get(name).into_iter().flat_map(|layers| layers.iter().rev())

@@ -202,6 +202,7 @@ fn rows(
         | ConfigEntity::Token(_)
         | ConfigEntity::Tier(_)
         | ConfigEntity::RemoteStore
+        | ConfigEntity::RestoredOffsets(..)
         | ConfigEntity::Quota(_) => Err(ApiError::invalid("client metrics have no configuration here")),
     }
 }

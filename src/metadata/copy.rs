@@ -109,6 +109,34 @@ pub async fn write(to: &StoredCluster, backup: &Backup, purpose: Purpose) -> Res
     write_over(to, &TargetState::read(to).await?, backup, purpose).await
 }
 
+/// Whether [`write_over`] would write; `false` if the target keeps the cluster that it has. Errors: as [`write()`].
+pub async fn admits(
+    to: &StoredCluster,
+    present: &TargetState,
+    backup: &Backup,
+    purpose: Purpose,
+) -> Result<bool, MetadataError> {
+    if to.connector.holds_kubernetes().await? {
+        return Err(MetadataError::SharedWithKubernetes);
+    }
+    match &present.cluster {
+        Some((there, _)) if there.value.cluster_id != backup.cluster_id => {
+            let what = format!("another cluster ({}) under {}", there.value.cluster_id, to.keys.prefix());
+            Err(MetadataError::AlreadyExists { what })
+        }
+        there => Ok(there.is_none() || purpose == Purpose::Replace),
+    }
+}
+
+/// Fails if the target refuses changes. etcd checks permissions and its quota also for this transaction, whose guard never holds.
+pub async fn check_writable(to: &StoredCluster) -> Result<(), MetadataError> {
+    let key = to.keys.bytes(&Key::Cluster);
+    match to.submit(guarded(&Guard::CreatedAt(key.clone(), i64::MAX)).put(key, Vec::new())).await {
+        Ok(_) | Err(MetadataError::Conflict { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// As [`write()`], after an operator has seen how the backup differs from `present`. Brokers then override none of these values ([`held`]).
 pub async fn write_over(
     to: &StoredCluster,
@@ -129,18 +157,11 @@ pub async fn write_over(
     }
     let cluster_id = backup.cluster_id.clone();
     let key = to.keys.bytes(&Key::Cluster);
-    if to.connector.holds_kubernetes().await? {
-        return Err(MetadataError::SharedWithKubernetes);
+    if !admits(to, present, &backup, purpose).await? {
+        return Ok(Copied { cluster_id, keys: None, revision: present.image.revision });
     }
     let guard = match &present.cluster {
         None => Guard::CreatedAt(key.clone(), 0),
-        Some((there, _)) if there.value.cluster_id != cluster_id => {
-            let what = format!("another cluster ({}) under {}", there.value.cluster_id, to.keys.prefix());
-            return Err(MetadataError::AlreadyExists { what });
-        }
-        Some(_) if purpose != Purpose::Replace => {
-            return Ok(Copied { cluster_id, keys: None, revision: present.image.revision });
-        }
         Some((_, bytes)) => {
             cluster.value.restored_revision = UNFINISHED;
             cluster.value.continues([present.complete_until(present.image.revision)]);

@@ -19,6 +19,8 @@ pub const ENABLE: &str = "remote.storage.enable";
 pub const STORE_ID: &str = "id";
 /// Another one: `true` in the rehearsal of a restore, whose brokers must not change the bucket.
 pub const READ_ONLY: &str = "read.only";
+/// Another one, from a restore from the bucket until all partitions have had a leader: an operator has accepted that logs are missing.
+pub const LOGS_LOST: &str = "logs.lost";
 /// An entry of [`ConfigEntity::Tier`].
 const GENERATION: &str = "generation";
 /// Another one, until the earlier generations are empty.
@@ -98,6 +100,11 @@ impl ClusterImage {
 
     pub fn store_id(&self) -> Option<&str> {
         self.config(&ConfigEntity::RemoteStore)?.get(STORE_ID).map(String::as_str)
+    }
+
+    /// See [`LOGS_LOST`].
+    pub fn are_logs_lost(&self) -> bool {
+        self.config(&ConfigEntity::RemoteStore).is_some_and(|entries| entries.contains_key(LOGS_LOST))
     }
 
     pub fn is_store_read_only(&self) -> bool {

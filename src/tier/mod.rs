@@ -21,9 +21,11 @@
 //! | `storage`, `cache` | what the partitions of a broker share: threads, rates, downloaded blocks |
 //! | `leader` | one leadership of one partition: its rounds, uploads and reads |
 //! | `replica` | the tier of a replica, whatever its role |
+//! | [`backup`] | the backups of the metadata and of committed offsets, below `backup/` |
 //!
 //! Read first: [`fence`], [`plan`], then `leader/round.rs`. The rules are R1 to R8 of [`crate::types::rules`].
 
+pub mod backup;
 mod cache;
 pub mod connect;
 mod error;

@@ -16,3 +16,5 @@ mod outages;
 mod proxy;
 mod reading;
 mod replicas;
+mod restore;
+mod way_back;

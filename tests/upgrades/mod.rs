@@ -5,6 +5,7 @@ use harness::Broker;
 
 mod rolling;
 mod share;
+mod tiered;
 mod transactions;
 
 /// The binary of this version.

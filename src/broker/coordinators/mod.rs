@@ -2,6 +2,7 @@
 
 pub mod group_lag;
 pub mod internal_topics;
+mod restored_offsets;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,13 +12,15 @@ use parking_lot::Mutex;
 
 use self::group_lag::RemoteRanges;
 use self::internal_topics::Creation;
+use self::restored_offsets::Pending;
 use super::admin::Admin;
 use super::context::BrokerContext;
 use super::errors::ApiError;
 use super::peers::Peers;
 use crate::config::BrokerConfig;
-use crate::coordinator::group::GroupCoordinator;
+use crate::coordinator::group::offsets::backup::RestoredOffsets;
 use crate::coordinator::group::shard::GroupShard;
+use crate::coordinator::group::{GroupCoordinator, OFFSETS_TOPIC};
 use crate::coordinator::runtime::{AnyCoordinator, CoordinatorLog, OwnedPartition, RunTask, ShardLogError};
 use crate::coordinator::share::ShareCoordinator;
 use crate::coordinator::share::shard::ShareShard;
@@ -80,11 +83,14 @@ impl Coordinators {
             let held = self.cx.partitions.topic(name);
             let led = held.iter().flat_map(|topic| topic.partitions()).filter_map(|partition| {
                 let Role::Leader { epoch } = partition.role() else { return None };
+                let index = partition.name().partition;
+                let restored = RestoredOffsets::of(image, index).filter(|_| name == OFFSETS_TOPIC);
+                let pending = restored.map(|offsets| Pending { offsets, epoch, now: self.cx.clock.now_ms() });
                 Some(OwnedPartition {
-                    index: partition.name().partition,
+                    index,
                     topic: partition.topic_id(),
                     epoch,
-                    log: Arc::new(LeaderLog(Arc::clone(partition))),
+                    log: Arc::new(LeaderLog { partition: Arc::clone(partition), pending }),
                 })
             });
             coordinator.lead(i32::try_from(count).unwrap_or(i32::MAX), led.collect());
@@ -126,31 +132,39 @@ fn no_topic(name: &str, cause: &str) -> ApiError {
 }
 
 /// A partition that this broker leads, as the coordinator's log.
-struct LeaderLog(Arc<Partition>);
+struct LeaderLog {
+    partition: Arc<Partition>,
+    /// The log is ready when it has these offsets.
+    pending: Option<Pending>,
+}
 
 impl CoordinatorLog for LeaderLog {
     fn ready(&self) -> MaybeFuture<Result<(), ShardLogError>> {
-        self.0.ready().map(|ready| ready.map_err(unusable))
+        if let Some(pending) = self.pending.clone() {
+            let log = Self { partition: Arc::clone(&self.partition), pending: None };
+            return MaybeFuture::Pending(Box::pin(pending.append_to(log)));
+        }
+        self.partition.ready().map(|ready| ready.map_err(unusable))
     }
 
     fn start_offset(&self) -> Offset {
-        self.0.log().log_start_offset()
+        self.partition.log().log_start_offset()
     }
 
     fn end_offset(&self) -> Offset {
-        self.0.log().log_end_offset()
+        self.partition.log().log_end_offset()
     }
 
     fn batch_bytes_max(&self) -> usize {
-        usize::try_from(self.0.log().config().segment_bytes).unwrap_or(usize::MAX)
+        usize::try_from(self.partition.log().config().segment_bytes).unwrap_or(usize::MAX)
     }
 
     fn accepts_records(&self) -> bool {
-        self.0.has_min_isr()
+        self.partition.has_min_isr()
     }
 
     fn append(&self, batch: Bytes, epoch: LeaderEpoch) -> MaybeFuture<Result<Offset, ShardLogError>> {
-        self.0.append_as_coordinator(batch, epoch).map(move |appended| match appended {
+        self.partition.append_as_coordinator(batch, epoch).map(move |appended| match appended {
             Ok(info) => Ok(info.last_offset.advance(1)),
             Err(error) => Err(refused(&error, epoch)),
         })
@@ -163,11 +177,16 @@ impl CoordinatorLog for LeaderLog {
         max_bytes: usize,
     ) -> MaybeFuture<Result<Vec<Bytes>, ShardLogError>> {
         let options = ReadOptions { max_bytes, min_one_batch: true, end, cursor: None };
-        self.0.log().read(from, options).map(|read| read.map(|read| read.chunks.into_vec()).map_err(unusable))
+        self.partition
+            .log()
+            .read(from, options)
+            .map(|read| read.map(|read| read.chunks.into_vec()).map_err(unusable))
     }
 
     fn committed(&self, end: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), ShardLogError>> {
-        self.0.committed(end, epoch).map(move |committed| committed.map_err(|error| refused(&error, epoch)))
+        self.partition
+            .committed(end, epoch)
+            .map(move |committed| committed.map_err(|error| refused(&error, epoch)))
     }
 }
 

@@ -2,4 +2,5 @@
 
 pub mod backup;
 pub mod last_address;
+pub mod remote_backup;
 pub mod response_cache;

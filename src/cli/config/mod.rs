@@ -147,7 +147,12 @@ impl SourceArgs {
 
     /// The loaded values; errors go to stderr.
     fn settings(&self) -> Outcome<Settings> {
-        let (settings, problems) = config::inspect(&self.options());
+        self.settings_with(Vec::new())
+    }
+
+    /// As [`Self::settings`], with the values of a command's flags.
+    pub(super) fn settings_with(&self, flags: Vec<config::Entry>) -> Outcome<Settings> {
+        let (settings, problems) = config::inspect(&LoadOptions { flags, ..self.options() });
         if problems.iter().any(|problem| problem.severity == Severity::Error) {
             return Err(refuse(&ConfigErrors { problems }));
         }

@@ -13,7 +13,7 @@ use crate::metadata::{ConnectionOptions, MetadataError, TlsOptions};
 pub struct EtcdArgs {
     /// Addresses of the etcd servers, separated by commas; the default is the store of `ketcd dev` [default: http://127.0.0.1:9292]
     #[arg(long = "etcd", value_name = "ENDPOINTS", env = "KETCD_ETCD_ENDPOINTS")]
-    endpoints: Option<String>,
+    pub(super) endpoints: Option<String>,
     /// Name of the cluster: its keys are under /ketcd/NAME
     #[arg(long, value_name = "NAME", env = "KETCD_CLUSTER_NAME", default_value = "dev")]
     cluster: String,

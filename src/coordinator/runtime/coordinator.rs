@@ -143,6 +143,16 @@ impl<S: Shard> Coordinator<S> {
             shard.inspect(&mut inspect);
         }
     }
+
+    /// As [`Coordinator::inspect`], for one partition. Also returns the leader epoch of its shard; `None` if that is not loaded.
+    pub fn inspect_partition<T>(
+        &self,
+        index: i32,
+        inspect: impl FnOnce(&S) -> T,
+    ) -> Option<(LeaderEpoch, T)> {
+        let shard = self.shards.load().get(&index).cloned()?;
+        Some((shard.epoch, shard.inspect(inspect)?))
+    }
 }
 
 /// Waits for the reply to a request and extracts the response.

@@ -101,6 +101,9 @@ impl fmt::Display for Key {
             Self::Config(ConfigEntity::Group(name)) => write!(f, "config/groups/{}", encode(name)),
             Self::Config(ConfigEntity::User(name)) => write!(f, "config/users/{}", encode(name)),
             Self::Config(ConfigEntity::Tier(topic)) => write!(f, "config/tiers/{topic}"),
+            Self::Config(ConfigEntity::RestoredOffsets(index, part)) => {
+                write!(f, "config/restored-offsets/{index}/{part}")
+            }
             Self::Config(ConfigEntity::RemoteStore) => f.write_str("config/tiers/store"),
             Self::Config(ConfigEntity::Token(id)) => write!(f, "config/tokens/{}", encode(id)),
             Self::Config(ConfigEntity::Applied(owner)) => write!(f, "config/applied/{}", encode(owner)),
@@ -141,6 +144,9 @@ fn parse(text: &str) -> Option<Key> {
         ["topics", "id", id] => Key::TopicById(topic_id(id)?),
         ["partitions", topic, index] => Key::Partition(topic_id(topic)?, number(index)?),
         ["config", "quotas", ref path @ ..] => Key::Config(ConfigEntity::Quota(quota_entity(path)?)),
+        ["config", "restored-offsets", index, part] => {
+            Key::Config(ConfigEntity::RestoredOffsets(number(index)?, number(part)?))
+        }
         ["config", kind, name] => Key::Config(match kind {
             "topics" => ConfigEntity::Topic(TopicName::new(&decode(name)?).ok()?),
             "brokers" if name == ALL_BROKERS => ConfigEntity::ClusterDefault,

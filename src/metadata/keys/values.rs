@@ -56,6 +56,8 @@ pub enum ConfigEntity {
     Tier(TopicId),
     /// The bucket of tiered storage. This must follow `Tier`.
     RemoteStore,
+    /// Committed offsets that a restore from a bucket leaves for their coordinator: the partition of the offsets topic, and a number.
+    RestoredOffsets(i32, u32),
     /// Clients with quotas. This must stay the last variant: see [`ClusterImage::quotas`](crate::metadata::image::ClusterImage::quotas).
     Quota(QuotaEntity),
 }
@@ -72,6 +74,7 @@ impl fmt::Display for ConfigEntity {
             Self::Token(_) => f.write_str("a delegation token"),
             Self::Applied(owner) => write!(f, "what was applied for {owner}"),
             Self::Tier(topic) => write!(f, "the remote tier of topic {topic}"),
+            Self::RestoredOffsets(..) => f.write_str("restored offsets of groups"),
             Self::RemoteStore => f.write_str("the remote store"),
             Self::Quota(entity) => write!(f, "quotas of {entity}"),
         }

@@ -40,7 +40,7 @@ pub struct Process {
     /// A program that runs it, with its arguments.
     pub(crate) under: Vec<String>,
     program: String,
-    pub(crate) arguments: Vec<String>,
+    pub arguments: Vec<String>,
     environment: Vec<(String, String)>,
     child: Option<Child>,
     is_frozen: AtomicBool,

@@ -3,12 +3,14 @@
 //! Live requests and replay use the same changes: [`Offsets::replay`] and [`Offsets::replay_marker`]. The groups check
 //! who may commit; this module limits size and retention and answers fetches.
 
+pub mod backup;
 mod names;
 mod pending;
 mod table;
 #[cfg(test)]
 mod tests;
 
+use self::backup::SavedOffset;
 use self::pending::{GroupPartition, Pending};
 use self::table::Table;
 use super::command::{
@@ -394,6 +396,24 @@ impl Offsets {
     pub fn iter(&self, image: &ClusterImage) -> impl Iterator<Item = (&Name, &Name, i32, i64)> {
         let present = self.table.iter().filter(|(_, topic, _, entry)| !is_gone(image, topic, entry.topic_id));
         present.map(|(group, topic, partition, entry)| (group, topic, partition, entry.offset))
+    }
+
+    /// Every committed offset, for a backup.
+    pub fn saved(&self, image: &ClusterImage) -> Vec<SavedOffset> {
+        let saved = self.table.iter().map(|(group, topic, partition, entry)| {
+            let by_name = image.topic_names.get(&**topic).filter(|_| entry.topic_id == TopicId::ZERO);
+            let (group, topic, topic_id) =
+                (group.clone(), topic.clone(), *by_name.unwrap_or(&entry.topic_id));
+            SavedOffset {
+                group,
+                topic,
+                topic_id,
+                partition,
+                offset: entry.offset,
+                metadata: entry.metadata(),
+            }
+        });
+        saved.collect()
     }
 
     /// Deletes the committed offset of a partition and the pending ones.

@@ -1,15 +1,26 @@
 //! `ketcd meta restore`.
 
-use std::path::PathBuf;
+mod bucket;
+mod ownership;
+mod summary;
 
+use std::path::{Path, PathBuf};
+
+use self::bucket::{BucketArgs, Contents};
+use self::ownership::OwnershipArgs;
 use super::backup::{describe, file_at, read_backup};
 use super::etcd::EtcdArgs;
 use crate::cli::prelude::*;
+use crate::embedded_etcd::{self, EmbeddedEtcd, EmbeddedOptions};
 use crate::metadata::backup::Backup;
 use crate::metadata::backup::difference::{self, TopicDefaults};
 use crate::metadata::copy::{self, Purpose, TargetState};
+use crate::metadata::inspect::StoredCluster;
 use crate::metadata::keys::{ConfigEntity, Key};
 use crate::metadata::restore::held;
+use crate::sys::Volume;
+use crate::sys::files::read;
+use crate::tier::{Marker, Store};
 
 /// Backups of several brokers count as simultaneous if their times differ by at most this much.
 const SAME_TIME_MS: i64 = 600_000;
@@ -27,13 +38,15 @@ Examples:
   ketcd meta restore /var/lib/ketcd --replace --yes
   # After a restore of etcd, go on with the older metadata:
   ketcd meta restore --accept --yes
+  # After the loss of etcd and all disks, from the bucket of tiered storage:
+  ketcd meta restore s3://bucket/prod --cluster prod --take-over --yes
 
 Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the logs of each partition, and the most \
 complete one leads. --yes confirms only the changes that are printed. If a broker has seen a longer retention or fewer permissions, those apply until \
 --accept confirms the restored ones.")]
 pub struct RestoreArgs {
-    /// Backups, directories of backups, or the first of log.dirs of brokers
-    #[arg(value_name = "FILE|DIR", required_unless_present = "accept")]
+    /// Backups, directories of backups, or the first of log.dirs of brokers; or their remote.storage.url
+    #[arg(value_name = "FILE|DIR|URL", required_unless_present = "accept")]
     from: Vec<PathBuf>,
     /// Replace the metadata if the etcd has the cluster already; brokers may run
     #[arg(long)]
@@ -45,15 +58,73 @@ pub struct RestoreArgs {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
+    ownership: OwnershipArgs,
+    /// Use the embedded store in this directory of a stopped broker instead of an etcd
+    #[arg(long, value_name = "DIR", conflicts_with = "accept")]
+    data: Option<PathBuf>,
+    #[command(flatten)]
     etcd: EtcdArgs,
+    #[command(flatten)]
+    bucket: BucketArgs,
+}
+
+/// Metadata to restore, and where it comes from.
+struct Source {
+    backup: Backup,
+    place: String,
+    /// `None` for a file.
+    store: Option<Store>,
 }
 
 /// Runs `ketcd meta restore`.
-pub async fn restore(args: RestoreArgs) -> Outcome {
+pub async fn restore(mut args: RestoreArgs) -> Outcome {
     if args.accept {
         return accept(&args).await;
     }
-    let (backup, path) = newest(&args.from)?;
+    let source = read_source(&args).await?;
+    let Some(data) = &args.data else { return restore_from(source, &args).await };
+    let embedded = open_embedded(data, args.yes).await?;
+    args.etcd.endpoints = Some(embedded.endpoint());
+    let outcome = restore_from(source, &args).await;
+    embedded.shutdown().await;
+    outcome
+}
+
+async fn read_source(args: &RestoreArgs) -> Outcome<Source> {
+    let Some(url) = args.from.iter().filter_map(|from| from.to_str()).find(|from| from.contains("://"))
+    else {
+        if args.bucket.backup.is_some() {
+            return Err(CliError::usage("--backup names an object, so it needs the URL of a bucket"));
+        }
+        let (backup, path) = newest(&args.from)?;
+        return Ok(Source { backup, place: path.display().to_string(), store: None });
+    };
+    if args.from.len() > 1 {
+        return Err(CliError::usage("name either one bucket, or files and directories"));
+    }
+    let store = args.bucket.store(url)?;
+    let contents = Contents::read(&store, args.bucket.backup.as_deref()).await?;
+    message!("{url}: {}", describe(&contents.backup));
+    summary::print(&contents);
+    Ok(Source { backup: contents.backup, place: url.to_owned(), store: Some(store) })
+}
+
+/// Starts the embedded store of a data directory. A missing one is created only if `creates` is set.
+async fn open_embedded(data: &Path, creates: bool) -> Outcome<EmbeddedEtcd> {
+    if creates {
+        Volume::open(data).map_err(|error| CliError::cannot_write(data, &error))?;
+    }
+    let path = Some(data.join(embedded_etcd::FILE_NAME)).filter(|file| creates || read::exists(file));
+    EmbeddedEtcd::start(EmbeddedOptions { path, ..EmbeddedOptions::default() }).await.map_err(|error| {
+        CliError::failure(format!("{:#}", anyhow::Error::new(error)))
+            .at(data.display())
+            .help("stop the broker first")
+    })
+}
+
+/// Prints the changes, and with --yes writes them.
+async fn restore_from(source: Source, args: &RestoreArgs) -> Outcome {
+    let Source { backup, place, .. } = &source;
     let stored = args.etcd.stored()?;
     let present = TargetState::read(&stored).await;
     match &present {
@@ -63,26 +134,45 @@ pub async fn restore(args: RestoreArgs) -> Outcome {
                 present.image.cluster_id
             );
         }
-        Ok(present) => print_changes(present, &backup),
+        Ok(present) => print_changes(present, backup),
         Err(error) if !args.yes => {
             message!("It was not compared with the etcd at {}: {error}", args.etcd.endpoints())
         }
         Err(_) => {}
     }
     if !args.yes {
-        message!("Nothing was written. To write {} into an etcd, add --yes.", path.display());
+        let more = if backup.image().store_id().is_some() { ", and --take-over or --rehearse" } else { "" };
+        message!("Nothing was written. To write {place} into an etcd, add --yes{more}.");
         return Ok(());
     }
+    write(source, &stored, &present.map_err(|error| args.etcd.error(&error))?, args).await
+}
+
+async fn write(source: Source, stored: &StoredCluster, present: &TargetState, args: &RestoreArgs) -> Outcome {
+    let (Source { mut backup, place, store }, failed) = (source, |error| args.etcd.error(&error));
     let purpose = if args.replace { Purpose::Replace } else { Purpose::Restore };
-    let written = async { copy::write_over(&stored, &present?, &backup, purpose).await };
-    let Some(keys) = written.await.map_err(|error| args.etcd.error(&error))?.keys else {
+    if !copy::admits(stored, present, &backup, purpose).await.map_err(failed)? {
         return Err(CliError::failure("this etcd has the cluster already: nothing was changed")
             .help("to replace its metadata by that of the backup, add --replace"));
+    }
+    args.ownership.check(&present.image, &backup.image(), store.is_some())?;
+    let store_id = match &store {
+        Some(store) if args.ownership.take_over => {
+            copy::check_writable(stored).await.map_err(failed)?;
+            // ORDER: the earlier cluster is fenced before this one exists.
+            let marker = Marker::new(&backup.cluster_id);
+            bucket::take_over(store, &marker).await?;
+            message!("The bucket is taken over: brokers with the earlier metadata no longer change it.");
+            Some(marker.store_id)
+        }
+        Some(store) => Some(bucket::store_id(store, &backup.cluster_id).await?),
+        None => None,
     };
+    args.ownership.apply(&present.image, &mut backup, store_id.as_deref());
+    let keys = copy::write_over(stored, present, &backup, purpose).await.map_err(failed)?.keys;
     message!(
-        "{} written from {}. Start the brokers that are not running.",
-        count(keys, "key"),
-        path.display()
+        "{} written from {place}. Start the brokers that are not running.",
+        count(keys.unwrap_or(0), "key")
     );
     Ok(())
 }
@@ -129,6 +219,10 @@ fn print_changes(present: &TargetState, backup: &Backup) {
     let mut differences = difference::between(&present.image, &backup.image(), &TopicDefaults::new());
     // The brokers that etcd knows stay, and so do the newer owners of `ketcd apply`.
     differences.retain(|one| !matches!(one.key, Key::BrokerMeta(_) | Key::Config(ConfigEntity::Applied(_))));
+    // The flags decide about the store, and restored offsets apply only where their log is lost.
+    differences.retain(|one| {
+        !matches!(one.key, Key::Config(ConfigEntity::RemoteStore | ConfigEntity::RestoredOffsets(..)))
+    });
     let (harmful, others): (Vec<_>, Vec<_>) = differences.iter().partition(|one| one.harm.is_some());
     print_list("These changes can delete records or grant access:", harmful.iter().map(|one| &one.what));
     print_list("Other changes:", others.iter().map(|one| &one.what));
