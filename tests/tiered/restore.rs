@@ -134,7 +134,8 @@ fn until_idle(tiered: &Tiered) {
 
 #[test]
 fn three_brokers_come_back_from_the_bucket_twice() {
-    run(3, &[OFTEN, "min.insync.replicas=2"], async |tiered| {
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    run(3, &[OFTEN, "min.insync.replicas=2", authorizer, "super.users=User:ANONYMOUS"], async |tiered| {
         let (partition, brokers) = (tiered.create_evicted(&[1, 2, 3]).await, tiered.cluster.bootstraps());
         for (topic, replicas) in [("plain", 3), ("single", 1)] {
             tiered.cluster.create_topic(topic, 1, replicas, &[("retention.ms", "123456789")]).await;
@@ -431,6 +432,25 @@ fn damaged_backups_are_named_and_earlier_ones_restore() {
         start_brokers(tiered).await;
         partition.assert_has(0..6).await;
         assert_eq!(committed(&partition.brokers, "readers").await, Some((5, -1)));
+    });
+}
+
+#[test]
+fn partition_whose_folder_is_gone_is_named_and_begins_again() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        eventually_blocking("the backup says that there is a manifest", || {
+            let newest = backups(tiered, "/metadata/").pop();
+            newest.is_some_and(|name| {
+                String::from_utf8_lossy(&tiered.bucket.get(&name)).contains("manifest_in")
+            })
+        });
+        lose_everything(tiered).await;
+        tiered.objects().iter().for_each(|name| tiered.bucket.delete(name));
+        assert_prints(&restore(tiered, TAKE_OVER), 0, &["t-0: the manifest of", "is missing"]);
+        start_brokers(tiered).await;
+        partition.write(0..3).await;
+        partition.until_local_start(2).await;
     });
 }
 

@@ -184,11 +184,15 @@ async fn read_manifests(
     image: &ClusterImage,
 ) -> Result<BTreeMap<(TopicId, i32), Result<CopiedRecords, TierError>>, TierError> {
     let tiered = image.partitions().filter(|(topic, ..)| image.is_tiered(topic));
-    let reads = tiered.map(|(topic, index, _)| async move {
-        let prefix = tier::prefix_of(topic.id, image.tier_generation(topic.id), index);
+    let reads = tiered.map(|(topic, index, state)| async move {
+        let generation = image.tier_generation(topic.id);
+        let prefix = tier::prefix_of(topic.id, generation, index);
         match tier::newest_manifest(store, &prefix).await {
             // A call that fails does not show that records are lost.
             Err(error @ (TierError::Store(_) | TierError::Missing(_))) => Err(error),
+            Ok(None) if state.manifest_in == Some(generation) => {
+                Ok(((topic.id, index), Err(TierError::NoManifest(prefix))))
+            }
             read => Ok(((topic.id, index), read.map(CopiedRecords::of))),
         }
     });
