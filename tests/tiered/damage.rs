@@ -1,7 +1,8 @@
 //! What is absent from the bucket deletes nothing (rule R7), and what is damaged is not served (rule R8).
 
 use bytes::Bytes;
-use harness::Bucket;
+use harness::cluster::PREFIX;
+use harness::{Bucket, eventually};
 
 use super::fixture::{Tiered, run};
 use super::partition::{LOCAL_START, Partition};
@@ -19,6 +20,12 @@ fn flip(bucket: &Bucket, name: &str, position: usize) -> Bytes {
 async fn create_and_stop(tiered: &mut Tiered) -> Partition {
     let partition = tiered.create_evicted(&[1]).await;
     tiered.until_only(&[0, 2, 4]);
+    let mut etcd = tiered.cluster.etcd.client().await;
+    eventually("etcd knows that the partition has a manifest", async || {
+        let all = etcd.get(PREFIX, Some(etcd_client::GetOptions::new().with_prefix())).await.unwrap();
+        all.kvs().iter().any(|entry| entry.value_str().is_ok_and(|value| value.contains("manifest_in")))
+    })
+    .await;
     tiered.cluster.stop(1);
     partition
 }
@@ -37,6 +44,16 @@ async fn assert_tiering_stops(tiered: &mut Tiered, partition: &Partition, cause:
 async fn assert_tiering_continues(tiered: &Tiered, partition: &Partition) {
     partition.until_local_start(10).await;
     partition.assert_has(0..11).await;
+    tiered.until_healthy();
+}
+
+/// Without a manifest, the evicted records can only be given up together.
+async fn assert_trim_repairs(tiered: &Tiered, partition: &Partition) {
+    partition.trim(5).await.unwrap_err();
+    tiered.command("topic trim t --partition 0 --before 6 --yes").ok();
+    partition.until_local_start(10).await;
+    partition.assert_has(6..11).await;
+    tiered.until_only(&[6, 8]);
     tiered.until_healthy();
 }
 
@@ -62,7 +79,7 @@ fn manifests_removed() {
         for object in tiered.bucket.list(name.rsplit_once('/').unwrap().0) {
             tiered.bucket.delete(&object);
         }
-        assert_tiering_stops(tiered, &partition, "no manifest").await;
+        assert_tiering_stops(tiered, &partition, "is missing").await;
         tiered.bucket.put(&name, manifest);
         assert_tiering_continues(tiered, &partition).await;
     });
@@ -75,10 +92,37 @@ fn damaged_manifest_stops_tiering_until_the_copied_records_are_given_up() {
         flip(&tiered.bucket, &tiered.manifests()[0], 40);
         assert_tiering_stops(tiered, &partition, "is damaged").await;
         tiered.has_only(&[0, 2, 4]).unwrap();
-        tiered.objects().iter().for_each(|object| tiered.bucket.delete(object));
-        partition.until_local_start(10).await;
-        partition.assert_has(6..11).await;
-        tiered.until_healthy();
+        assert_trim_repairs(tiered, &partition).await;
+    });
+}
+
+/// Deletes all objects of the partition, and returns them.
+fn remove_folder(tiered: &Tiered) -> Vec<(Bytes, String)> {
+    let objects: Vec<_> = tiered.objects().into_iter().map(|name| (tiered.bucket.get(&name), name)).collect();
+    objects.iter().for_each(|(_, name)| tiered.bucket.delete(name));
+    objects
+}
+
+#[test]
+fn removed_folder_is_not_taken_for_an_empty_tier_and_can_be_put_back() {
+    run(1, &[], async |tiered| {
+        let partition = create_and_stop(tiered).await;
+        let objects = remove_folder(tiered);
+        assert_tiering_stops(tiered, &partition, "is missing").await;
+        objects.into_iter().for_each(|(content, name)| tiered.bucket.put(&name, content));
+        assert_tiering_continues(tiered, &partition).await;
+    });
+}
+
+#[test]
+fn records_of_a_removed_folder_can_be_given_up() {
+    run(1, &[], async |tiered| {
+        let partition = create_and_stop(tiered).await;
+        remove_folder(tiered);
+        tiered.cluster.restart(1).await;
+        partition.write(7..11).await;
+        partition.until_unreadable(0).await;
+        assert_trim_repairs(tiered, &partition).await;
     });
 }
 

@@ -157,11 +157,13 @@ impl Tiered {
             let health = self.command("cluster health -o json");
             let report: Value = serde_json::from_str(&health.stdout).unwrap_or_default();
             if let Some(found) =
-                report["problems"].as_array().into_iter().flatten().find(|it| it["kind"] == kind)
+                report["broker_problems"].as_array().into_iter().flatten().find(|it| it["kind"] == kind)
             {
                 assert_ne!(health.code, 0);
                 return found["text"].as_str().unwrap().to_owned();
             }
+            // A problem takes seconds to appear, and each look starts a process.
+            pause_for_rounds();
             wait.again_blocking(report);
         }
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use harness::client::{self, Producer, code, now_ms};
 use ketcd::protocol::records::BatchBuilder;
+use ketcd::protocol::records::batch::ATTRIBUTE_TRANSACTIONAL;
 
 use super::fixture::{Tiered, reads_records, run};
 use super::partition::{Partition, value};
@@ -67,6 +68,7 @@ async fn assert_waits_for_the_store(tiered: &mut Tiered) {
         if restarts {
             tiered.restart(1).await;
         }
+        tiered.until_leader(1).await;
         let request = client::produce_request("t", 0, 1, Some(client::batch(&["too early"])));
         let response = tiered.cluster.brokers[&1].peer().await.call_at(&request, 12).await.unwrap();
         assert!(code(response.responses[0].partition_responses[0].error_code).retriable(), "{response:?}");
@@ -145,8 +147,46 @@ fn single_replica_whose_log_was_removed_continues_the_bucket() {
         tiered.cluster.stop(1);
         std::fs::remove_dir_all(tiered.cluster.data_of(1).join("t-0")).unwrap();
         tiered.cluster.restart(1).await;
-        partition.write(6..9).await;
+        // The directory's checkpoint knows of the lost record, so its offset is not used again.
+        partition.write(7..10).await;
+        partition.until_local_start(9).await;
+        let offsets: Vec<_> = partition.read(0..10).await.iter().map(|record| record.offset).collect();
+        assert_eq!(offsets, [0, 1, 2, 3, 4, 5, 7, 8, 9]);
+    });
+}
+
+/// Broker 2 has an uncommitted transaction from offset 1 to `end`. It comes back when broker 1 has evicted other records up to 6.
+fn old_leader_forgets_its_uncommitted_transaction(end: usize) {
+    // No coordinator knows the transaction, so none ends it with a marker.
+    run(2, &["transaction.partition.verification.enable=false"], async |tiered| {
+        let partition = tiered.create(&[2, 1], &[]).await;
+        partition.write(0..1).await;
+        tiered.cluster.stop(1);
+        partition.configure(&[("min.insync.replicas", "2")]).await;
+        let builder = BatchBuilder::new().producer(7, 0, 0).attributes(ATTRIBUTE_TRANSACTIONAL);
+        let batch = client::build(builder, &vec![(now_ms(), "-1"); end - 1]);
+        let request = client::produce_request("t", 0, 1, Some(batch))
+            .with_transactional_id(Some(client::text("open").into()));
+        let response = partition.leader().await.call_at(&request, 11).await.unwrap();
+        assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        tiered.cluster.kill(2);
+        tiered.cluster.end_session(2).await;
+
+        elect_uncleanly(tiered, 1).await;
+        partition.configure(&[("min.insync.replicas", "1")]).await;
+        partition.write(1..7).await;
+        partition.until_local_start(6).await;
+        tiered.cluster.restart(2).await;
+        tiered.cluster.until_in_sync("t").await;
+        tiered.cluster.stop(1);
+        partition.write(7..9).await;
+        assert_eq!(partition.fetch(8).await.last_stable_offset, 9);
         partition.until_local_start(8).await;
         partition.assert_has(0..9).await;
     });
+}
+
+#[test]
+fn old_leader_forgets_an_uncommitted_transaction_that_ends_before_at_or_after_the_new_local_start() {
+    [5, 6, 7].into_iter().for_each(old_leader_forgets_its_uncommitted_transaction);
 }
