@@ -299,10 +299,10 @@ class Copier(Transactional):
 class Reader(threading.Thread):
     """Reads all partitions."""
 
-    def __init__(self, bank):
+    def __init__(self, bank, name="reader", ends=None):
         super().__init__(daemon=True)
-        self.bank, self.ends = bank, None
-        self.client = f"librdkafka-reader-{bank.first}"
+        self.bank, self.ends = bank, ends
+        self.client = f"librdkafka-{name}-{bank.first}"
         self.positions = Positions(self.client, {**bank.consuming, "group.id": "unused"}, bank.topic)
 
     def run(self):
@@ -360,6 +360,8 @@ def run(commands, *arguments):
         elif command[0] == "drain":
             reader.ends = ends
             reader.join()
+        elif command[0] == "reread":
+            Reader(bank, "late-reader", ends).run()
         else:
             return
         done(command[0])

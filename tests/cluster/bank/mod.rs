@@ -14,7 +14,8 @@
 //! its partition. A receipt is `partition/from/to/count`.
 //!
 //! On standard input: `stop` ends the producers, `settle {"0": 17, ...}` the copier as soon as it copied everything below these offsets,
-//! `drain {...}` the reader. The end of the input ends everything. A line `{"done": ...}` answers each.
+//! `drain {...}` the reader. `reread {...}`, only in `bank.py`, reads everything once more with a new reader.
+//! The end of the input ends everything. A line `{"done": ...}` answers each.
 
 mod checker;
 mod checker_tests;
@@ -27,6 +28,7 @@ use std::time::Duration;
 use harness::load::agent::{Agent, Family};
 use harness::load::history::History;
 use harness::load::leaders::Leaders;
+use harness::load::tiers;
 use harness::{Cluster, TIMEOUT, Wait, skip};
 
 pub use checker::Report;
@@ -47,6 +49,8 @@ pub struct Workload {
     pub producers: i64,
     /// Records per second of each producer.
     pub per_second: u32,
+    /// The settings of the topic.
+    pub configs: &'static [(&'static str, &'static str)],
 }
 
 /// The running programs.
@@ -62,7 +66,7 @@ impl Bank {
     /// Creates the topic, starts the programs and waits until every producer has committed. `None` if a program is missing.
     pub async fn start(cluster: &Cluster, work: Workload) -> Option<Self> {
         let partitions = PARTITIONS + FAMILIES.len() as i32;
-        cluster.create_topic(TOPIC, partitions, 3, &[("retention.ms", "-1")]).await;
+        cluster.create_topic(TOPIC, partitions, 3, work.configs).await;
         cluster.until_in_sync(TOPIC).await;
         let history = History::new();
         let leaders = Leaders::new(&cluster.bootstraps(), TOPIC, REQUEST_TIMEOUT, &history);
@@ -143,6 +147,10 @@ impl Bank {
     pub async fn finish(mut self, cluster: &mut Cluster) -> Report {
         cluster.heal();
         self.progress("after the last fault").await;
+        let is_tiered = tiers::is_enabled(self.work.configs);
+        if is_tiered {
+            tiers::until_more_are_evicted(&self.bootstraps, TOPIC, PARTITIONS).await;
+        }
         self.all_do("stop").await;
         let open = open::until_none(cluster, &self.leaders).await;
         let open =
@@ -152,14 +160,25 @@ impl Bank {
         self.all_do(&format!("settle {}", serde_json::to_string(&ends).unwrap())).await;
         let ends = self.leaders.ends().await;
         self.all_do(&format!("drain {}", serde_json::to_string(&ends).unwrap())).await;
+        if is_tiered {
+            self.reread(&ends).await;
+        }
         let entries = self.history.entries();
         let report =
             tokio::task::spawn_blocking(move || checker::check(&entries)).await.expect("the checker");
         println!("{report}no transaction open {open:?} after the end of the producers");
-        if report.readers != self.agents.len() || !report.violations.is_empty() {
+        if report.readers != self.agents.len() + usize::from(is_tiered) || !report.violations.is_empty() {
             panic!("{report}{}", self.history.keep());
         }
         report
+    }
+
+    /// Reads the topic from its start, which is in the bucket by now. The other readers got most records from the disks.
+    async fn reread(&mut self, ends: &BTreeMap<i32, i64>) {
+        let agent = self.agents.iter_mut().find(|agent| matches!(agent.family, Family::Librdkafka)).unwrap();
+        agent.tell(&format!("reread {}", serde_json::to_string(ends).unwrap()));
+        let done = agent.done("reread", TIMEOUT * 3).await;
+        assert!(done, "the bucket is not read: {:?}{}", self.history.errors(), self.history.keep());
     }
 
     /// Sends a command to both programs and waits until they have done it.

@@ -154,6 +154,34 @@ fn topic_that_gets_its_old_name_back_is_served_with_its_later_retention() {
     });
 }
 
+/// The backup lacks the tiering of one topic, and all of another.
+#[test]
+fn evicted_records_outlive_a_backup_from_before_their_tiering() {
+    scenario::run(async {
+        let Some(mut operator) = Operator::start_tiered(1).await else { return };
+        let older = operator.create_topic(1, 2, false).await;
+        let backup = operator.backup();
+        let newer = operator.create_topic(1, 2, false).await;
+        operator.enable_tiering(&older).await;
+        operator.enable_tiering(&newer).await;
+        operator.until_evicted().await;
+        operator.delete(&older);
+        operator.undelete(older.clone()).await;
+        operator.restore(under_running_brokers(RestoreMethod::Lost(Some(backup)))).await;
+        eventually_blocking("health names what is held", || {
+            operator
+                .attempt("cluster health -o json")
+                .stdout
+                .contains("remote.storage.enable the default instead of true")
+        });
+        operator.records.check(&older).await;
+        operator.confirm("meta restore --accept");
+        assert!(operator.records.topics()[&older].may_have_lost_tiering, "it was printed");
+        operator.repair().await;
+        operator.check().await;
+    });
+}
+
 /// With `min.insync.replicas=1`, a broker has acknowledged records alone, and none of the others knows that.
 #[test]
 fn longer_log_that_comes_after_the_election_is_kept_as_a_stray() {

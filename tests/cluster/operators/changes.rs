@@ -2,8 +2,8 @@
 
 use harness::{client, eventually_blocking, program};
 
-use super::Operator;
 use super::records::{SHORT_MS, Topic};
+use super::{Operator, tiers};
 
 impl Operator {
     /// Does one random thing to a healthy cluster, and leaves it healthy.
@@ -13,7 +13,8 @@ impl Operator {
             return self.create_any_topic().await;
         }
         let topic = self.random.pick(&names);
-        match self.random.below(13) {
+        self.store_may_go_away();
+        match self.random.below(15) {
             0 => self.create_any_topic().await,
             1 | 2 => self.add_partition(&topic).await,
             3 | 4 if self.records.topics()[&topic].is_short => self.set_retention(&topic, "-1").await,
@@ -23,26 +24,34 @@ impl Operator {
             8 => self.delete(&topic),
             9 => self.undelete_any(&topic).await,
             10 => self.replace_disk().await,
+            11 | 12 => self.enable_tiering(&topic).await,
             _ if self.allowed.is_empty() => self.allow(),
             _ => self.revoke(),
         }
+        self.store_returns();
         self.repair().await;
         self.take_producer_ids().await;
     }
 
     pub(super) async fn create_any_topic(&mut self) {
         let (partitions, replicas) = (self.random.between(1, 2), self.random.between(1, 3));
-        let is_short = self.random.chance(40);
-        self.create_topic(partitions, replicas, is_short).await;
+        let topic = Topic::new(self.random.chance(40), self.random.chance(50));
+        self.create(partitions, replicas, topic).await;
     }
 
     /// Returns its name.
     pub(super) async fn create_topic(&mut self, partitions: u64, replicas: u64, is_short: bool) -> String {
+        self.create(partitions, replicas, Topic::new(is_short, false)).await
+    }
+
+    async fn create(&mut self, partitions: u64, replicas: u64, topic: Topic) -> String {
         let name = self.new_name("t");
-        let retention = if is_short { SHORT_MS } else { "-1" };
-        self.run(&format!("topic create {name} -p {partitions} -r {replicas} -c retention.ms={retention}"));
-        let mut topic = Topic::default();
-        topic.is_short = is_short;
+        let retention = if topic.is_short { SHORT_MS } else { "-1" };
+        let tiering =
+            if topic.is_tiered { format!(" -c {}", tiers::SETTINGS.join(" -c ")) } else { String::new() };
+        self.run(&format!(
+            "topic create {name} -p {partitions} -r {replicas} -c retention.ms={retention}{tiering}"
+        ));
         self.records.topics().insert(name.clone(), topic);
         self.records.write_to_all(&name).await;
         name
@@ -67,15 +76,20 @@ impl Operator {
         };
         expect_short(true);
         self.run(&format!("config set --topic {topic} retention.ms={ms}"));
-        for broker in self.cluster.answering() {
-            eventually_blocking("each broker has the retention", || {
-                program::run(&["topic", "describe", topic, "-o", "json", "-b", &broker])
-                    .stdout
-                    .contains(&format!("\"{ms}\""))
-            });
-        }
+        self.until_all_describe(topic, ms);
         expect_short(ms == SHORT_MS);
         self.records.write_to_all(topic).await;
+    }
+
+    /// Waits until each broker shows this name or value among the settings of a topic.
+    pub(super) fn until_all_describe(&self, topic: &str, text: &str) {
+        for broker in self.cluster.answering() {
+            eventually_blocking("each broker has the setting", || {
+                program::run(&["topic", "describe", topic, "-o", "json", "-b", &broker])
+                    .stdout
+                    .contains(&format!("\"{text}\""))
+            });
+        }
     }
 
     /// Moves all partitions to random brokers. A backup may be taken while they move.
@@ -125,6 +139,8 @@ impl Operator {
             self.attempt("topic list --deleted").stdout.contains(&topic)
         });
         self.run(&format!("topic undelete {topic}"));
+        // A tiered partition that comes back waits for the store (rule R6).
+        self.store_returns();
         self.records.topics().get_mut(&topic).unwrap().is_deleted = false;
         self.records.write_to_all(&topic).await;
     }

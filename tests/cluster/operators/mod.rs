@@ -1,5 +1,5 @@
 //! A seeded random operator works on real brokers and a real etcd under load, and restores backups and snapshots in each documented way. It
-//! says yes only to what the commands show, and repairs what health names.
+//! says yes only to what the commands show, and repairs what health names. Some topics are tiered, and their store goes away.
 //!
 //! Read first: [`history`], then `records` (what must stay readable).
 
@@ -8,9 +8,11 @@ mod changes;
 mod records;
 mod repairs;
 mod restores;
+mod tiers;
 
 use std::collections::BTreeSet;
 
+use harness::bucket::Bucket;
 use harness::cluster::Options;
 use harness::program::{self, CommandOutput};
 use harness::{Cluster, Random, Weight, block_on, directory, seed, skip};
@@ -26,6 +28,7 @@ const CONCURRENT_HISTORIES: u64 = 3;
 
 struct Operator {
     cluster: Cluster,
+    bucket: Option<Bucket>,
     random: Random,
     records: Records,
     /// Backups and snapshots.
@@ -41,7 +44,7 @@ struct Operator {
 
 /// Two rounds of changes, each followed by a restore of any backup or snapshot so far.
 async fn history(seed: u64) {
-    let Some(mut operator) = Operator::start(seed, None).await else { return };
+    let Some(mut operator) = Operator::start_tiered(seed).await else { return };
     operator.create_any_topic().await;
     operator.create_any_topic().await;
     operator.allow();
@@ -55,7 +58,10 @@ async fn history(seed: u64) {
             operator.change().await;
         }
         let restore = operator.any_restore().await;
+        operator.until_evicted().await;
+        operator.store_may_go_away();
         operator.restore(restore).await;
+        operator.store_returns();
         operator.repair().await;
         operator.check().await;
     }
@@ -64,6 +70,16 @@ async fn history(seed: u64) {
 impl Operator {
     /// Starts four brokers with this seeded bug; `None` if the test is skipped.
     async fn start(seed: u64, bug: Option<&'static str>) -> Option<Self> {
+        Self::start_with(seed, bug, None).await
+    }
+
+    /// Starts four brokers with a store.
+    async fn start_tiered(seed: u64) -> Option<Self> {
+        let bucket = Bucket::start().inspect_err(|why| skip(why)).ok()?;
+        Self::start_with(seed, None, Some(bucket)).await
+    }
+
+    async fn start_with(seed: u64, bug: Option<&'static str>, bucket: Option<Bucket>) -> Option<Self> {
         let settings = [
             "delete.undo.ms=86400000",
             "log.retention.check.interval.ms=200",
@@ -71,13 +87,16 @@ impl Operator {
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users=User:ANONYMOUS",
             "etcd.insecure=true",
+            tiers::FREQUENT_ROUNDS,
         ];
-        let settings = settings.map(str::to_owned).into();
+        let settings =
+            settings.map(str::to_owned).into_iter().chain(bucket.iter().flat_map(Bucket::settings)).collect();
         let options = Options { brokers: 4, settings, bug, ..Options::default() };
         let cluster = Cluster::start(options).await.inspect_err(|why| skip(why)).ok()?;
         Some(Self {
             records: Records::start(cluster.bootstraps()),
             cluster,
+            bucket,
             random: Random::new(seed),
             saved: Vec::new(),
             files: directory(),

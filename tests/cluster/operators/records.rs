@@ -25,6 +25,9 @@ pub struct Topic {
     pub is_deleted: bool,
     /// The operator knows that it has the short retention.
     pub is_short: bool,
+    pub is_tiered: bool,
+    /// A restore has printed that it turns tiering off, or the topic was adopted without it.
+    pub may_have_lost_tiering: bool,
     /// Grows whenever records are given up. A write that began before is not counted.
     given_up: u32,
     /// Values by partition and offset.
@@ -32,6 +35,15 @@ pub struct Topic {
 }
 
 impl Topic {
+    pub fn new(is_short: bool, is_tiered: bool) -> Self {
+        Self { is_short, is_tiered, ..Self::default() }
+    }
+
+    /// The first acknowledged offset of each partition.
+    pub fn first_offsets(&self) -> BTreeMap<i32, i64> {
+        self.acknowledged.keys().rev().copied().collect()
+    }
+
     pub fn give_up(&mut self) {
         self.given_up += 1;
         self.acknowledged.clear();
@@ -84,7 +96,7 @@ impl Records {
     }
 
     /// Reads all acknowledged records of a topic.
-    async fn check(&self, topic: &str) {
+    pub async fn check(&self, topic: &str) {
         let expected = self.topics()[topic].acknowledged.clone();
         let mut found = BTreeMap::new();
         for partition in client::view(&self.brokers, topic).await.partitions.into_keys() {
@@ -100,6 +112,10 @@ impl Records {
                 match records.last() {
                     Some(record) => next = record.offset + 1,
                     None if error.retriable() => wait.again(format!("{error:?}")).await,
+                    // The broker still loads them from the bucket.
+                    None if response.error_code == 0 && next < response.high_watermark => {
+                        wait.again("no records").await
+                    }
                     None => break,
                 }
                 found.extend(records.into_iter().map(|record| ((partition, record.offset), record.value)));
@@ -168,7 +184,11 @@ impl Operator {
             if !is_short && self.records.topics()[&topic].is_short {
                 self.set_retention(&topic, "-1").await;
             }
+            self.check_tiering(&topic, &described).await;
             self.records.write_to_all(&topic).await;
+        }
+        self.until_evicted().await;
+        for topic in self.records.names(false) {
             self.records.check(&topic).await;
         }
         let acls = self.attempt("acl list -o json").ok();

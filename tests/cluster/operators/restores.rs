@@ -7,6 +7,7 @@ use harness::{eventually_blocking, pause};
 
 use super::Operator;
 use super::records::SHORT_MS;
+use super::tiers::ENABLE;
 
 /// How long a broker starts after another: long enough for an election that does not wait for it.
 const START_DELAY: Duration = Duration::from_millis(700);
@@ -111,7 +112,8 @@ impl Operator {
             RestoreMethod::Lost(path) => {
                 self.cluster.etcd.restart_empty().await;
                 let from = path.map(|path| path.display().to_string()).or_else(|| self.copies());
-                self.confirm(&format!("meta restore {}", from.expect("a broker has a copy")));
+                let take_over = if self.bucket.is_some() { " --take-over" } else { "" };
+                self.confirm(&format!("meta restore {}{take_over}", from.expect("a broker has a copy")));
             }
             RestoreMethod::Snapshot { path, raises_revision } => {
                 self.restore_snapshot(&path, raises_revision).await
@@ -191,6 +193,8 @@ impl Operator {
     pub(super) fn confirm(&mut self, line: &str) {
         let said = self.run(&format!("{line} --yes"));
         for (name, topic) in self.records.topics().iter_mut() {
+            topic.may_have_lost_tiering |=
+                said.contains(&format!("topic {name}: {ENABLE} the default instead"));
             if said.contains(&format!("topic {name}: retention.ms {SHORT_MS} instead")) {
                 topic.is_short = true;
                 topic.give_up();

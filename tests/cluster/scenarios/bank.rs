@@ -8,7 +8,7 @@ use harness::{Cluster, client, scenario};
 use super::cluster;
 use crate::cluster::bank::{Bank, TOPIC, Workload};
 
-const WORKLOAD: Workload = Workload { producers: 2, per_second: 400 };
+const WORKLOAD: Workload = Workload { producers: 2, per_second: 400, configs: &[("retention.ms", "-1")] };
 
 #[test]
 fn transactions_stay_whole_while_brokers_and_etcd_fail() {

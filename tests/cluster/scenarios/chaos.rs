@@ -1,18 +1,20 @@
 //! Random faults: a short run in the test suite, a long one by `make chaos`.
 //!
-//! `KETCD_CHAOS_{KILLS,PAUSES,PARTITIONS,OUTAGES,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES}` set the amounts. The run ends when all amounts are
+//! `KETCD_CHAOS_{KILLS,PAUSES,PARTITIONS,OUTAGES,STORE,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES}` set the amounts. The run ends when all amounts are
 //! reached, or after the given minutes. `KETCD_SEED` determines the order of the faults, but not their times. `BANK` is the number of
 //! records in committed transactions; with 0, there are no transactions. `DISKS` counts for each of three faults: a disk that fails, one
-//! that is frozen, and a folder that cannot be written.
+//! that is frozen, and a folder that cannot be written. `STORE` counts outages of the remote store; with 0, no topic is tiered.
 
 use std::time::{Duration, Instant};
 
+use harness::bucket::Bucket;
 use harness::cluster::{Options, REPLICA_LAG, SESSION_TTL};
 use harness::load::faults::{self, Cut, InjectedFaults, Loss};
 use harness::load::health::HealthCheck;
 use harness::load::producer::ProducerOptions;
+use harness::load::tiers::{self, Outage};
 use harness::load::{Load, TOPIC, Workload, disk_faults};
-use harness::{Cluster, Random, disk, scenario};
+use harness::{Cluster, Random, disk, scenario, skip};
 
 use super::{cluster, name_servers};
 use crate::cluster::bank::{self, Bank};
@@ -22,8 +24,21 @@ use crate::cluster::share_consumers::{self, ShareConsumers};
 const SETTINGS: [&str; 3] =
     ["log.segment.bytes=1048576", "log.scrub.interval.ms=1000", share_consumers::SETTING];
 
+/// In a run with a store, a call that hangs may end before the outage does.
+const STORE_SETTINGS: [&str; 2] =
+    ["remote.log.manager.task.interval.ms=500", "remote.storage.request.timeout.ms=5000"];
+
 /// 1,000,000 records in a few minutes, without faults.
-const TRANSACTIONS: bank::Workload = bank::Workload { producers: 6, per_second: 1000 };
+const TRANSACTIONS: bank::Workload =
+    bank::Workload { producers: 6, per_second: 1000, configs: &[("retention.ms", "-1")] };
+
+/// The settings of tiered topics. Segments are kept small by time: after a fault, a real client may send a batch of 1 MB.
+const TIERED: [(&str, &str); 4] = [
+    ("remote.storage.enable", "true"),
+    ("retention.ms", "-1"),
+    ("segment.ms", "2000"),
+    ("local.retention.bytes", "32768"),
+];
 
 /// The records of the short run. A run with more is at full pace all the time, and has share groups.
 const FEW_RECORDS: u64 = 5_000;
@@ -35,6 +50,7 @@ struct FaultCounts {
     pauses: u32,
     partitions: u32,
     outages: u32,
+    store: u32,
     flips: u32,
     disks: u32,
     names: u32,
@@ -56,6 +72,7 @@ impl FaultCounts {
             pauses: asked("PAUSES", 1) as u32,
             partitions: asked("PARTITIONS", 2) as u32,
             outages: asked("OUTAGES", 1) as u32,
+            store: asked("STORE", 2) as u32,
             flips: asked("FLIPS", 2) as u32,
             disks: asked("DISKS", 1) as u32,
             names: asked("NAMES", 0) as u32,
@@ -77,6 +94,7 @@ impl Drop for RepeatHint {
             pauses,
             partitions,
             outages,
+            store,
             flips,
             disks,
             names,
@@ -90,7 +108,7 @@ impl Drop for RepeatHint {
             eprintln!(
                 "to repeat: KETCD_SEED={seed} KETCD_CHAOS_KILLS={kills} KETCD_CHAOS_PAUSES={pauses} \
                  KETCD_CHAOS_PARTITIONS={partitions} KETCD_CHAOS_OUTAGES={outages} KETCD_CHAOS_FLIPS={flips} \
-                 KETCD_CHAOS_DISKS={disks} KETCD_CHAOS_RECORDS={records} KETCD_CHAOS_BANK={bank} \
+                 KETCD_CHAOS_STORE={store} KETCD_CHAOS_DISKS={disks} KETCD_CHAOS_RECORDS={records} KETCD_CHAOS_BANK={bank} \
                  KETCD_CHAOS_NAMES={names} KETCD_CHAOS_MINUTES={minutes} cargo test{release} --test system -- --nocapture chaos"
             );
         }
@@ -106,6 +124,7 @@ enum Fault {
     Partition,
     SlowNameServer,
     Outage,
+    StoreOutage,
     FlippedBit,
     FailedDisk,
     FrozenDisk,
@@ -137,13 +156,35 @@ fn random_faults_lose_no_acknowledged_record() {
     }
 }
 
-async fn run(options: Options, planned: FaultCounts) {
-    let Some(mut cluster) = cluster(options).await else { return };
+/// Starts the store and adds its settings; `None` if it is not installed.
+fn start_store(options: &mut Options) -> Option<Bucket> {
+    let bucket = options.network.as_ref().map_or_else(Bucket::start, Bucket::start_in);
+    let bucket = bucket.inspect_err(|why| skip(&format!("tiered topics: {why}"))).ok()?;
+    options.settings.extend(bucket.settings().into_iter().chain(STORE_SETTINGS.map(str::to_owned)));
+    Some(bucket)
+}
+
+fn workloads(planned: FaultCounts) -> (Workload, bank::Workload) {
     let sending =
         ProducerOptions { records: 20, pause: Duration::from_millis(20), ..ProducerOptions::default() };
     let work = if planned.records > FEW_RECORDS { Workload::at_full_pace() } else { Workload::default() };
-    let mut load = Load::start(&cluster, Workload { sending, ..work }).await;
-    let bank = if planned.bank > 0 { Bank::start(&cluster, TRANSACTIONS).await } else { None };
+    if planned.store == 0 {
+        return (Workload { sending, ..work }, TRANSACTIONS);
+    }
+    (
+        Workload { sending, configs: TIERED.into(), ..work },
+        bank::Workload { configs: &TIERED, ..TRANSACTIONS },
+    )
+}
+
+async fn run(mut options: Options, planned: FaultCounts) {
+    let bucket = if planned.store > 0 { start_store(&mut options) } else { None };
+    let planned = if bucket.is_some() { planned } else { FaultCounts { store: 0, ..planned } };
+    let Some(mut cluster) = cluster(options).await else { return };
+    let (work, transactions) = workloads(planned);
+    let partitions = work.partitions;
+    let mut load = Load::start(&cluster, work).await;
+    let bank = if planned.bank > 0 { Bank::start(&cluster, transactions).await } else { None };
     let queues = if planned.records > FEW_RECORDS { ShareConsumers::start(&cluster).await } else { None };
     let health = HealthCheck::start(&load, &cluster.bootstraps());
     let begun = Instant::now();
@@ -151,7 +192,7 @@ async fn run(options: Options, planned: FaultCounts) {
     let mut count = InjectedFaults::default();
     while begun.elapsed() < Duration::from_secs(planned.minutes * 60) {
         let Some(fault) = next(&mut random, planned, count) else { break };
-        happens(fault, &mut cluster, &load, &mut random, planned, &mut count).await;
+        happens(fault, &mut cluster, &load, bucket.as_ref(), &mut random, planned, &mut count).await;
         assert!(load.history.errors().is_empty(), "{:?}", load.history.errors());
         // Every third fault happens before the cluster has recovered from the last one, except after damage to a disk.
         if random.below(3) > 0 {
@@ -174,6 +215,10 @@ async fn run(options: Options, planned: FaultCounts) {
     while missing() && begun.elapsed() < Duration::from_secs(planned.minutes * 60) {
         load.progress(&load.window("until the records are there")).await;
     }
+    if bucket.is_some() {
+        let evicted = tiers::until_more_are_evicted(&cluster.answering(), TOPIC, partitions).await;
+        println!("the last reader gets at least {evicted} records from the bucket");
+    }
     drop(health);
     if let Some(bank) = bank {
         bank.finish(&mut cluster).await;
@@ -183,12 +228,13 @@ async fn run(options: Options, planned: FaultCounts) {
     }
     let report = load.finish(&mut cluster).await;
     println!(
-        "{} kills, {} partitions, {} slow name servers, {} pauses, {} etcd outages, {} flipped bits, {} failed disks, {} frozen disks, {} failed folders, {} leader changes in {:?}: {} acknowledged records checked, {} lost",
+        "{} kills, {} partitions, {} slow name servers, {} pauses, {} etcd outages, {} store outages, {} flipped bits, {} failed disks, {} frozen disks, {} failed folders, {} leader changes in {:?}: {} acknowledged records checked, {} lost",
         count.kills,
         count.partitions,
         count.slow_name_servers,
         count.pauses,
         count.etcd_outages,
+        count.store_outages,
         count.flipped_bits,
         count.failed_disks,
         count.frozen_disks,
@@ -209,6 +255,7 @@ fn next(random: &mut Random, planned: FaultCounts, done: InjectedFaults) -> Opti
         (Fault::Partition, planned.partitions.saturating_sub(done.partitions)),
         (Fault::SlowNameServer, planned.names.saturating_sub(done.slow_name_servers)),
         (Fault::Outage, planned.outages.saturating_sub(done.etcd_outages)),
+        (Fault::StoreOutage, planned.store.saturating_sub(done.store_outages)),
         (Fault::FlippedBit, planned.flips.saturating_sub(done.flipped_bits)),
         (Fault::FailedDisk, planned.disks.saturating_sub(done.failed_disks)),
         (Fault::FrozenDisk, planned.disks.saturating_sub(done.frozen_disks)),
@@ -229,6 +276,7 @@ async fn happens(
     fault: Fault,
     cluster: &mut Cluster,
     load: &Load,
+    bucket: Option<&Bucket>,
     random: &mut Random,
     planned: FaultCounts,
     count: &mut InjectedFaults,
@@ -264,6 +312,12 @@ async fn happens(
             let mut places = Random::new(random.next());
             let below = |end: usize| places.below(end as u64) as usize;
             faults::flip_a_bit(cluster, load, victim, below, count).await;
+        }
+        Fault::StoreOutage => {
+            // In turns, so that a short run has a store that refuses and one that hangs, and a kill during an outage.
+            let outage = Outage::ALL[count.store_outages as usize % Outage::ALL.len()];
+            let victim = (u64::from(count.store_outages) % 2 == planned.seed % 2).then_some(victim);
+            tiers::store_outage(cluster, load, bucket.expect("a store"), outage, victim, count).await;
         }
         Fault::FailedDisk => faults::fail_disk(cluster, load, victim, count).await,
         Fault::FrozenDisk => disk_faults::freeze_disk(cluster, load, victim, count).await,

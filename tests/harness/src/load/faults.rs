@@ -18,6 +18,7 @@ pub struct InjectedFaults {
     pub partitions: u32,
     pub pauses: u32,
     pub etcd_outages: u32,
+    pub store_outages: u32,
     pub flipped_bits: u32,
     pub failed_disks: u32,
     pub frozen_disks: u32,

@@ -12,6 +12,7 @@ pub mod producer;
 pub mod reader;
 pub mod replicas;
 mod target;
+pub mod tiers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -284,6 +285,7 @@ impl Load {
             self.progress(&self.window("after the last fault")).await;
         }
         client::until_in_sync(&cluster.answering(), TOPIC).await;
+        let is_tiered = tiers::is_enabled(&self.work.configs);
         self.senders_stop().await;
         self.clients_stop().await;
         let agents = std::mem::take(&mut self.agents);
@@ -317,7 +319,7 @@ impl Load {
             panic!("{report}{}", self.history.keep());
         }
         cluster.assert_all_well();
-        replicas::assert_identical(cluster, TOPIC, self.work.partitions).await;
+        replicas::assert_identical(cluster, TOPIC, self.work.partitions, is_tiered).await;
         cluster.assert_etcd_is_tidy().await;
         report
     }

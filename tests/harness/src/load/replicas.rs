@@ -9,16 +9,32 @@ use super::Target;
 use crate::{client, eventually};
 
 /// Waits until all replicas of every partition hold the same batches. Followers may still be writing the last ones.
-pub async fn assert_identical(cluster: &impl Target, topic: &str, partitions: i32) {
+///
+/// Each replica of a tiered topic must have evicted records. They roll at different offsets, and are compared where they overlap.
+pub async fn assert_identical(cluster: &impl Target, topic: &str, partitions: i32, is_tiered: bool) {
     let view = client::view(&cluster.answering(), topic).await;
     for partition in 0..partitions {
         let replicas = &view.partitions[&partition].replicas;
         let log_of = |&id| batches(&cluster.data_of(id).join(format!("{topic}-{partition}")));
         eventually(&format!("the replicas {replicas:?} of {topic}-{partition} are identical"), async || {
-            difference(&replicas.iter().map(log_of).collect::<Vec<_>>()).map_or(Ok(()), Err)
+            let mut logs: Vec<_> = replicas.iter().map(log_of).collect();
+            if is_tiered {
+                keep_overlap(&mut logs)?;
+            }
+            difference(&logs).map_or(Ok(()), Err)
         })
         .await;
     }
+}
+
+fn keep_overlap(logs: &mut [Vec<(i64, Bytes)>]) -> Result<(), String> {
+    let starts: Vec<_> = logs.iter().map(|log| log.first().map(|(offset, _)| *offset)).collect();
+    if starts.iter().any(|start| matches!(start, None | Some(0))) {
+        return Err(format!("a replica is empty or has evicted nothing: they start at {starts:?}"));
+    }
+    let common = starts.into_iter().flatten().max().unwrap_or_default();
+    logs.iter_mut().for_each(|log| log.retain(|(offset, _)| *offset >= common));
+    Ok(())
 }
 
 fn difference(logs: &[Vec<(i64, Bytes)>]) -> Option<String> {
