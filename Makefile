@@ -5,7 +5,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-bugs cluster chaos operators bank torture steps hostile instructions kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-instructions clean build-needs etcd
+.PHONY: help run build dist release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-bugs cluster chaos operators bank torture steps hostile instructions kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
@@ -112,28 +112,31 @@ cluster: build-needs etcd ## Test three brokers and an etcd that are killed, pau
 	@$(SETUP)/python.sh
 	@$(SETUP)/java.sh
 	@$(SETUP)/go.sh
+	@$(SETUP)/s3.sh
 	@$(TEST) cluster
 
-chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILLS,PARTITIONS,PAUSES,OUTAGES,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES} set the amount, KETCD_SEED repeats a run
+chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILLS,PARTITIONS,PAUSES,OUTAGES,STORE,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES} set the amount, KETCD_SEED repeats a run
 	@$(SETUP)/python.sh
 	@$(SETUP)/java.sh
 	@$(SETUP)/go.sh
+	@$(SETUP)/s3.sh
 	@$(NEW_SEED); \
 	KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-100} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-40} \
 	KETCD_CHAOS_PAUSES=$${KETCD_CHAOS_PAUSES:-30} KETCD_CHAOS_OUTAGES=$${KETCD_CHAOS_OUTAGES:-10} \
 	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-30} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-10} \
-	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-5} \
+	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-5} KETCD_CHAOS_STORE=$${KETCD_CHAOS_STORE:-20} \
 	KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-1000000} KETCD_CHAOS_BANK=$${KETCD_CHAOS_BANK:-1000000} \
 	$(CARGO) test --release --test system -- --nocapture chaos
 
 operators: build-needs etcd ## Test HISTORIES=n (200) histories of a random operator who restores backups; KETCD_SEED repeats a run
+	@$(SETUP)/s3.sh
 	@$(NEW_SEED); \
 	KETCD_HISTORIES=$${HISTORIES:-200} $(CARGO) test --locked --test system -- operators::
 
-bank: ## Test 1,000,000 records in transactions with fewer random faults than `make chaos`; the same variables set the amounts
+bank: ## Test 1,000,000 records in transactions with fewer random faults than `make chaos`, and no tiering; the same variables set the amounts
 	@KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-15} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-10} \
 	KETCD_CHAOS_PAUSES=$${KETCD_CHAOS_PAUSES:-8} KETCD_CHAOS_OUTAGES=$${KETCD_CHAOS_OUTAGES:-4} \
-	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-4} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-2} \
+	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-4} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-2} KETCD_CHAOS_STORE=$${KETCD_CHAOS_STORE:-0} \
 	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-1} KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-100000} $(MAKE) chaos
 
 instructions: build-needs ## Test with callgrind that a creation costs as much beside 20,000 topics as beside 2,000 (needs an idle machine)
@@ -184,6 +187,10 @@ bench-peers: dist ## Measure ketcd and Apache Kafka in turns, and the costs of t
 bench-topics: build-needs etcd ## Measure three brokers with many topics, and Apache Kafka (30 minutes); RUNS="ketcd:100000 kafka:1000" chooses
 	@$(SETUP)/kafka.sh
 	$(CARGO) bench --locked --bench topics -- $(RUNS)
+
+bench-tiered: dist ## Measure tiered storage, beside Apache Kafka (25 GB of disk); RUNS="read replica scale=0.1 rounds=1 kafka=0" chooses
+	@for peer in kafka s3; do $(SETUP)/$$peer.sh || exit 1; done
+	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked --bench tiered -- $(RUNS)
 
 bench-instructions: build-needs ## Count the broker's instructions for a request with callgrind
 	@$(SETUP)/valgrind.sh

@@ -7,8 +7,10 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use harness::measure::median;
+
 use crate::cpu;
-use crate::table::{Figure, Table, median};
+use crate::table::{Figure, Table};
 
 /// One write, in bytes: a large batch, no multiple of a page.
 const PIECE: usize = 256 * 1024 - 500;
@@ -17,16 +19,6 @@ const PIECES: usize = 3820;
 const GIGABYTES: f64 = (PIECE * PIECES) as f64 / 1e9;
 const ROUND_TRIPS: usize = 2000;
 const SYNCS: usize = 200;
-
-/// Fills the memory with pages of a file once: the host of a virtual machine must provide each page at its first use. Pages that stay free
-/// may return to the host.
-pub fn fill_page_cache(folder: &Path) {
-    let memory = std::fs::read_to_string("/proc/meminfo").expect("Linux reports it");
-    let kib = memory.lines().next().and_then(|line| line.split_whitespace().nth(1)).expect("MemTotal");
-    let mut file = tempfile::tempfile_in(folder).expect("a file");
-    file.set_len(kib.parse::<u64>().expect("a number") * 1024).expect("a sparse file");
-    std::io::copy(&mut file, &mut std::io::sink()).expect("the file is read");
-}
 
 pub fn measure(data: &Path, table: &mut Table) {
     let mut add = |name, unit, value| table.add("machine", Figure::new(name, unit, value));

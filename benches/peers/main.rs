@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use harness::certificates::Authority;
-use harness::measure::start_broker;
+use harness::measure::{fill_page_cache, start_broker};
 use harness::{Broker, Ports};
 use loads::Load;
 use table::Table;
@@ -101,7 +101,7 @@ fn main() {
     };
     let folder = PathBuf::from(ROOT).join("target/bench-peers");
     std::fs::create_dir_all(&folder).expect("a folder for the results");
-    machine::fill_page_cache(&folder);
+    fill_page_cache(&folder);
     let tls = Tls::write(&folder);
     let directory = || tempfile::tempdir_in(&folder).expect("a directory");
     let mut table = Table::default();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use harness::measure::cell;
 use serde::Serialize;
 
 /// The subject that is no broker, but a bare `sendfile` loop.
@@ -77,27 +78,5 @@ impl Table {
             );
         }
         text
-    }
-}
-
-pub fn median(runs: &[f64]) -> f64 {
-    let mut sorted = runs.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    sorted[sorted.len() / 2]
-}
-
-fn cell(runs: &[f64]) -> String {
-    let least = runs.iter().copied().fold(f64::INFINITY, f64::min);
-    let most = runs.iter().copied().fold(0.0, f64::max);
-    format!("{} ({} to {})", short(median(runs)), short(least), short(most))
-}
-
-/// Three significant digits.
-fn short(value: f64) -> String {
-    match value {
-        value if value >= 100.0 => format!("{value:.0}"),
-        value if value >= 10.0 => format!("{value:.1}"),
-        value if value >= 0.1 => format!("{value:.2}"),
-        value => format!("{value:.3}"),
     }
 }

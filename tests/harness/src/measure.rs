@@ -51,3 +51,36 @@ impl Measurement {
 pub fn ms(elapsed: Duration) -> f64 {
     elapsed.as_secs_f64() * 1000.0
 }
+
+/// Fills the memory with pages of a file once: the host of a virtual machine must provide each page at its first use. Pages that stay free
+/// may return to the host.
+pub fn fill_page_cache(folder: &Path) {
+    let memory = std::fs::read_to_string("/proc/meminfo").expect("Linux reports it");
+    let kib = memory.lines().next().and_then(|line| line.split_whitespace().nth(1)).expect("MemTotal");
+    let mut file = tempfile::tempfile_in(folder).expect("a file");
+    file.set_len(kib.parse::<u64>().expect("a number") * 1024).expect("a sparse file");
+    std::io::copy(&mut file, &mut std::io::sink()).expect("the file is read");
+}
+
+pub fn median(runs: &[f64]) -> f64 {
+    let mut sorted = runs.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    sorted[sorted.len() / 2]
+}
+
+/// The median, with the smallest and the largest value.
+pub fn cell(runs: &[f64]) -> String {
+    let least = runs.iter().copied().fold(f64::INFINITY, f64::min);
+    let most = runs.iter().copied().fold(0.0, f64::max);
+    format!("{} ({} to {})", short(median(runs)), short(least), short(most))
+}
+
+/// Three significant digits.
+pub fn short(value: f64) -> String {
+    match value {
+        value if value >= 100.0 => format!("{value:.0}"),
+        value if value >= 10.0 => format!("{value:.1}"),
+        value if value >= 0.1 => format!("{value:.2}"),
+        value => format!("{value:.3}"),
+    }
+}
