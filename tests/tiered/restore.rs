@@ -135,7 +135,9 @@ fn until_idle(tiered: &Tiered) {
 #[test]
 fn three_brokers_come_back_from_the_bucket_twice() {
     let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    run(3, &[OFTEN, "min.insync.replicas=2", authorizer, "super.users=User:ANONYMOUS"], async |tiered| {
+    let settings =
+        [OFTEN, "min.insync.replicas=2", authorizer, "super.users=User:ANONYMOUS", "etcd.insecure=true"];
+    run(3, &settings, async |tiered| {
         let (partition, brokers) = (tiered.create_evicted(&[1, 2, 3]).await, tiered.cluster.bootstraps());
         for (topic, replicas) in [("plain", 3), ("single", 1)] {
             tiered.cluster.create_topic(topic, 1, replicas, &[("retention.ms", "123456789")]).await;

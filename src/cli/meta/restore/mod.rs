@@ -33,13 +33,12 @@ const BROKERS_COMPARE: &str = "Brokers compare it with their own copies. Where t
 #[command(after_help = "\
 Examples:
   ketcd meta restore prod.backup        # only checks the file and prints what would change
-  ketcd meta restore /var/lib/ketcd --etcd http://etcd-0:2379 --cluster prod --yes
   # After a restore of etcd, bring the newer metadata back:
   ketcd meta restore /var/lib/ketcd --replace --yes
   # After a restore of etcd, go on with the older metadata:
   ketcd meta restore --accept --yes
   # After the loss of etcd and all disks, from the bucket of tiered storage:
-  ketcd meta restore s3://bucket/prod --cluster prod --take-over --yes
+  ketcd meta restore s3://bucket/prod --etcd http://etcd-0:2379 --cluster prod --take-over --yes
 
 Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the logs of each partition, and the most \
 complete one leads. --yes confirms only the changes that are printed. If a broker has seen a longer retention or fewer permissions, those apply until \
