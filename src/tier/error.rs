@@ -50,7 +50,8 @@ impl TierError {
                 "check the store and the settings remote.storage.* with ketcd doctor"
             }
             Self::WrongBucket(_) => {
-                "correct remote.storage.url; if the bucket is lost for good, create that object, empty, in the new one"
+                "after a take-over, stop this cluster; else correct remote.storage.url; if the bucket is lost for good, create that \
+                 object, empty, in a new one"
             }
             Self::OtherCluster(_) => "give each cluster its own bucket or prefix in remote.storage.url",
             Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_) => {

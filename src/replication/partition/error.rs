@@ -24,7 +24,7 @@ pub enum PartitionError {
     },
     /// The replica was not ready for its role within the request's timeout. The client should retry.
     #[error(
-        "{partition} is not available yet: its log is being recovered, or earlier appends are still being written"
+        "{partition} is not available yet: its log is being recovered or compared with the bucket, or earlier appends are still being written"
     )]
     RoleNotReady { partition: TopicPartition },
     /// The request has an older leader epoch.

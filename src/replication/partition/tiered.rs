@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use tracing::warn;
 
@@ -13,6 +14,9 @@ use crate::replication::tiered;
 use crate::tier::plan::{self, Comparison};
 use crate::tier::{Leadership, Listener, Manifest, Term, Tier, TierError, TierLeader};
 use crate::types::{LeaderEpoch, Millis, Offset};
+
+/// Requests wait for a role that needs the bucket only during this time after the election.
+const BUCKET_WAIT: Duration = Duration::from_secs(1);
 
 impl Partition {
     /// `None` unless the topic is tiered.
@@ -86,7 +90,7 @@ impl Partition {
     ) -> Result<Option<FoundOffset>, PartitionError> {
         // ORDER: what is evicted during the search of the log is found in the bucket.
         let local = self.log.offset_for_timestamp(timestamp, end).await?;
-        let Some((leader, local_start)) = self.evicted()? else { return Ok(local) };
+        let Some((leader, local_start)) = self.remote_part()? else { return Ok(local) };
         let remote = leader.offset_for_timestamp(timestamp, local_start).await?;
         Ok(remote.filter(|found| found.offset < end).or(local))
     }
@@ -94,13 +98,13 @@ impl Partition {
     /// The first record with the largest timestamp among those before `end`.
     pub async fn max_timestamp_offset(&self, end: Offset) -> Result<Option<FoundOffset>, PartitionError> {
         let local = self.log.max_timestamp_offset(end).await?;
-        let Some((leader, local_start)) = self.evicted()? else { return Ok(local) };
+        let Some((leader, local_start)) = self.remote_part()? else { return Ok(local) };
         let remote = leader.max_timestamp_offset(local.map_or(0, |it| it.timestamp), local_start).await?;
         Ok(remote.filter(|found| found.offset < end).or(local))
     }
 
     /// The leader of the tier and the local start, if there may be records before that.
-    fn evicted(&self) -> Result<Option<(Arc<TierLeader>, Offset)>, PartitionError> {
+    fn remote_part(&self) -> Result<Option<(Arc<TierLeader>, Offset)>, PartitionError> {
         Ok(self.tier_leader()?.zip(Some(self.log.log_start_offset()).filter(|start| *start > Offset::ZERO)))
     }
 
@@ -127,6 +131,17 @@ impl Partition {
     /// Whether the log may lack records that the bucket has.
     pub(super) fn may_be_behind_bucket(&self, applied: &Applied) -> bool {
         self.lost().is_some() || tiered::may_lack_records(&applied.image, &applied.state, applied.me.id)
+    }
+
+    /// How long a request may still wait, if the role waits for the bucket. While one waits, so do the later ones of
+    /// its connection, which may be for other partitions (rule R5).
+    pub(super) fn bucket_wait_left(&self) -> Option<Duration> {
+        match &*self.active.lock() {
+            ActiveRole::Starting(Start { waits_for: Some(leader), .. }) if !leader.has_resigned() => {
+                Some(BUCKET_WAIT.saturating_sub(leader.age()))
+            }
+            _ => None,
+        }
     }
 
     /// Waits for the manifest, and makes the log continue it. Otherwise the leader would use offsets again that the bucket has.
@@ -178,6 +193,11 @@ impl Partition {
 impl Listener for Partition {
     fn claimed(&self) {
         self.request_isr_check();
+    }
+
+    fn evicted(&self) {
+        // Followers of an idle partition would not learn the new start.
+        self.watches.offsets_changed(true);
     }
 
     fn readable(&self) {

@@ -48,6 +48,7 @@ impl Partition {
         let ready = match self.ready() {
             MaybeFuture::Ready(ready) => ready,
             MaybeFuture::Pending(ready) => {
+                let until = self.bucket_wait_left().map_or(until, |left| until.min(Instant::now() + left));
                 tokio::time::timeout_at(until, ready).await.map_err(|_| self.role_not_ready())?
             }
         };

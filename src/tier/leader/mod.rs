@@ -42,6 +42,8 @@ pub trait Listener: Send + Sync {
     fn claimed(&self);
     /// Reads that had to wait can go on.
     fn readable(&self);
+    /// The local log begins later.
+    fn evicted(&self);
 }
 
 pub struct TierLeader {
@@ -63,6 +65,7 @@ pub struct TierLeader {
     /// Cancelled when the role has begun.
     starting: CancellationToken,
     resigned: CancellationToken,
+    elected_at: Duration,
 }
 
 /// What operators are told. Times are those of [`Clock::elapsed`](crate::types::Clock::elapsed).
@@ -108,12 +111,17 @@ impl TierLeader {
             }),
             starting: CancellationToken::new(),
             resigned: CancellationToken::new(),
+            elected_at: storage.clock.elapsed(),
             storage,
             prefix,
             log,
         });
         leader.storage.runtime.spawn(round::run(Arc::clone(&leader)));
         leader
+    }
+
+    pub fn age(&self) -> Duration {
+        self.storage.clock.elapsed().saturating_sub(self.elected_at)
     }
 
     /// Lets the rounds begin: the log is the leader's now.
@@ -148,8 +156,12 @@ impl TierLeader {
     }
 
     /// Waits for the manifest as long as this broker leads.
-    pub async fn claimed(&self) -> Option<Arc<Manifest>> {
-        self.wait(|| self.manifest().map(Ok).map_or(Poll::Pending, Poll::Ready)).await.ok()
+    pub async fn claimed(self: &Arc<Self>) -> Option<Arc<Manifest>> {
+        let leader = Arc::clone(self);
+        let claimed =
+            async move { leader.wait(|| leader.manifest().map(Ok).map_or(Poll::Pending, Poll::Ready)).await };
+        // Requests on several runtimes share this wait, and a timer must not belong to one that stops first.
+        self.storage.run(claimed).await.ok()
     }
 
     /// Repeats `poll` after each download and each attempt to claim.

@@ -89,7 +89,7 @@ impl Rounds<'_> {
             self.leader.publish(fence.wanted());
         }
         let start = self.leader.manifest().map_or(Offset::ZERO, |manifest| manifest.start);
-        self.leader.log.raise_log_start(start).await;
+        self.leader.raise_local_start(start).await;
         Ok(())
     }
 
@@ -122,10 +122,7 @@ impl Rounds<'_> {
     async fn evict(&mut self) -> Result<(), TierError> {
         let Some(confirmed) = self.leader.fence.lock().await.confirmed().cloned() else { return Ok(()) };
         let start = self.plan(&confirmed, |planner| planner.local_from()).await?;
-        // The tier may be on its way out: tiering was disabled during the round.
-        if !self.leader.has_resigned() {
-            self.leader.log.raise_log_start(start).await;
-        }
+        self.leader.raise_local_start(start).await;
         Ok(())
     }
 
@@ -175,6 +172,14 @@ impl TierLeader {
             self.publish(fence.wanted());
         }
         Ok(())
+    }
+
+    async fn raise_local_start(&self, to: Offset) {
+        // Tiering may have been disabled during the round.
+        if to > self.log.log_start_offset() && !self.has_resigned() {
+            self.log.raise_log_start(to).await;
+            self.listener.upgrade().inspect(|listener| listener.evicted());
+        }
     }
 
     async fn delete_garbage(&self) -> Result<(), TierError> {

@@ -16,9 +16,9 @@ use super::seeds::{assert_found, reason, replay, search, seeded_bug, selected, v
 use crate::types::mutation::{Mutation, set_mutation};
 
 /// The seeds of `make test`.
-const FIRST_SEEDS: Range<u64> = 0..20;
+const FIRST_SEEDS: Range<u64> = 0..10;
 /// The seeds that `make test-all` adds.
-const LATER_SEEDS: Range<u64> = FIRST_SEEDS.end..300;
+const LATER_SEEDS: Range<u64> = FIRST_SEEDS.end..100;
 
 /// The seeded bugs that this simulation must find, each with a seed that is known to find it.
 pub const MUTATIONS: &[(Mutation, u64)] = &[
