@@ -5,7 +5,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-bugs cluster chaos operators bank torture steps hostile instructions kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
+.PHONY: help run build dist release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos operators bank torture steps hostile instructions kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
