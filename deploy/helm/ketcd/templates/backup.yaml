@@ -42,6 +42,8 @@ spec:
       {{- end }}
       template:
         {{- $arguments := eq $job "backup" | ternary (list "meta" "backup" "/backups" "--keep" (int $.Values.backup.keep | toString)) (list "meta" "restore" "/backups" "--yes") }}
+        {{- /* Versions without tiered storage do not know the flag. */}}
+        {{- if and (eq $job "restore") ($.Values.tiered).url }}{{ $arguments = append $arguments "--take-over" }}{{ end }}
         {{- include "ketcd.backupPod" (list $ $arguments) | nindent 8 }}
 {{- end }}
 ---
