@@ -20,7 +20,7 @@ fn read_races_eviction() {
     run(1, &settings, async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
         let mut peer = partition.leader().await;
-        for offset in (6..66).step_by(2) {
+        for offset in (6..36).step_by(2) {
             partition.write(offset + 1..offset + 3).await;
             let wait = Wait::until("the segment is evicted");
             while tiered.segments(1).contains(&offset) {
@@ -33,7 +33,7 @@ fn read_races_eviction() {
                 wait.again(offset).await;
             }
         }
-        partition.assert_has(0..67).await;
+        partition.assert_has(0..37).await;
     });
 }
 

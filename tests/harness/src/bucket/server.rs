@@ -90,7 +90,12 @@ pub fn client(endpoint: &str) -> AmazonS3 {
     // The client needs a provider also without TLS. An error means that there is one.
     rustls::crypto::ring::default_provider().install_default().ok();
     AmazonS3Builder::new()
-        .with_client_options(ClientOptions::new().with_allow_http(true).with_timeout(TIMEOUT))
+        .with_client_options(
+            ClientOptions::new()
+                .with_allow_http(true)
+                .with_no_system_certificates(true)
+                .with_timeout(TIMEOUT),
+        )
         .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
         .with_endpoint(endpoint)
         .with_region(REGION)
