@@ -24,7 +24,14 @@ RUN cargo build --locked --profile dist --bin ketcd
 FROM scratch AS program
 COPY --from=build /src/target/dist/ketcd /ketcd
 
+# The public CAs, for the stores of tiered storage.
+FROM ${DEBIAN} AS authorities
+# hadolint ignore=DL3008,DL3009
+RUN test -s /etc/ssl/certs/ca-certificates.crt \
+ || { apt-get update && apt-get install -y --no-install-recommends ca-certificates; }
+
 FROM ${DEBIAN} AS kafka
+COPY --from=authorities /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=program /ketcd /usr/bin/ketcd
 COPY deploy/kafka/run /etc/kafka/docker/run
 COPY deploy/kafka/confluent /etc/confluent/docker
@@ -52,6 +59,7 @@ RUN mkdir -p /files/etc /files/data /files/tmp \
 
 FROM scratch
 COPY --from=files /files /
+COPY --from=authorities /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 USER 65532:65532
 VOLUME /data
 EXPOSE 9092 9192

@@ -65,3 +65,19 @@ tests:
           - {labels: '{alertname="KetcdCertificateExpires"}', value: 1}
           - {labels: '{alertname="KetcdDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="KetcdGroupFallsBehind"}', value: 1}
+  - name: tiered storage, with one alert for a store that fails on all brokers, and none for a short outage
+    interval: 1m
+    input_series:
+      - {series: 'ketcd_problems{namespace="a", pod="ketcd-0", kind="remote_storage_failing"}', values: 1x60}
+      - {series: 'ketcd_problems{namespace="a", pod="ketcd-1", kind="remote_storage_failing"}', values: 4x60}
+      - {series: 'ketcd_problems{namespace="b", pod="ketcd-0", kind="remote_storage_failing"}', values: 0x47 1x3 0x8}
+      - {series: 'ketcd_problems{namespace="a", pod="ketcd-0", kind="remote_records_unreadable"}', values: 1x60}
+      - {series: 'ketcd_warnings{namespace="a", pod="ketcd-0", kind="remote_copy_behind"}', values: 1x60}
+      - {series: 'ketcd_warnings{namespace="a", pod="ketcd-1", kind="remote_copy_behind"}', values: 0x60}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="KetcdRemoteStorageFails"}', value: 1}
+          - {labels: '{alertname="KetcdRemoteRecordsUnreadable"}', value: 1}
+          - {labels: '{alertname="KetcdRemoteCopyBehind"}', value: 1}

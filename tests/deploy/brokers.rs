@@ -185,3 +185,13 @@ fn example_of_resources_is_mounted_where_brokers_read_it_and_has_no_errors() {
     }
     assert_eq!((files.errors, files.wanted.topics["orders"].partitions), (vec![], Some(6)));
 }
+
+#[test]
+fn credentials_of_the_store_are_mounted_where_brokers_read_them() {
+    let (Some(brokers), Some(objects)) = (brokers("tiered"), overlay("tiered")) else { return };
+    let container = &named(&objects, "StatefulSet", "ketcd")["spec"]["template"]["spec"]["containers"][0];
+    let store = &brokers[0].store;
+    let folder = store.credentials_file.as_deref().unwrap().parent().unwrap().to_str().unwrap();
+    assert!(entries(&container["volumeMounts"]).iter().any(|mount| mount["mountPath"] == folder));
+    assert!(store.url.is_some() && !store.instance_credentials, "{store:?}");
+}

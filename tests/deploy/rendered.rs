@@ -10,7 +10,7 @@ use serde_json::Value;
 pub const CHART: &str = "deploy/helm/ketcd";
 
 /// The overlays. The chart has an example of the same name for each.
-pub const OVERLAYS: [&str; 9] = [
+pub const OVERLAYS: [&str; 10] = [
     "dev",
     "cluster",
     "production",
@@ -20,6 +20,7 @@ pub const OVERLAYS: [&str; 9] = [
     "monitoring",
     "backup",
     "resources",
+    "tiered",
 ];
 
 /// A program that `tests/setup/deploy.sh` installs. `None`: the test is skipped.

@@ -31,6 +31,7 @@ fn helm_refuses_values_that_broker_would_refuse() {
         ("listeners: [{name: internal, port: 9092, type: route}]", "type"),
         ("config: {log.retention.hours: zwei}", "log.retention.hours"),
         ("config: {log.segment.bytes: 3 large}", "log.segment.bytes"),
+        ("tiered: {url: 's3://key:secret@bucket'}", "url"),
         ("replica: 3", "replica"),
         (
             "listeners: [{name: a, port: 1, type: internal}, {name: a, port: 2, type: internal}]",
@@ -138,6 +139,17 @@ fn brokers_get_their_placement_user_volumes_and_variables() {
     assert_eq!((variable(&objects, "ZONE"), variable(&objects, "TZ")), (&json!("west"), &json!("UTC")));
     assert_eq!(pod["volumes"][0]["configMap"]["name"], "zones");
     assert_eq!(pod["containers"][0]["volumeMounts"][1]["mountPath"], "/etc/zones");
+}
+
+#[test]
+fn brokers_reach_the_store_with_their_service_account_and_through_the_network_policy() {
+    let values = "{serviceAccountName: kafka, tiered: {url: 'gs://b', instanceCredentials: true}, networkPolicy: {enabled: true}}";
+    let Some(objects) = with_values(values).map(Result::unwrap) else { return };
+    assert_eq!(pod(&objects, "ketcd")["serviceAccountName"], "kafka");
+    assert!(pod(&objects, "ketcd-etcd")["serviceAccountName"].is_null());
+    assert_eq!(variable(&objects, "KETCD_REMOTE_STORAGE_INSTANCE_CREDENTIALS"), "true");
+    assert!(!pod(&objects, "ketcd").to_string().contains("/etc/ketcd/store"));
+    assert_eq!(named(&objects, "NetworkPolicy", "ketcd")["spec"]["policyTypes"], json!(["Ingress"]));
 }
 
 #[test]

@@ -25,6 +25,8 @@ terminationGracePeriodSeconds: 120
 
 # For the brokers and the backup jobs.
 priorityClassName: ""
+# An existing service account, whose identity in the cloud may use the bucket of `tiered`. Empty: the default one.
+serviceAccountName: ""
 # Set an id to null where the platform chooses it, as OpenShift does.
 podSecurityContext:
   runAsNonRoot: true
@@ -141,6 +143,18 @@ storage:
   size: 10Gi
   # Empty: the cluster's default.
   className: ""
+
+# A bucket for the older records of topics with remote.storage.enable: see docs/tiered-storage.md.
+tiered:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. Empty: no tiered storage.
+  url: ""
+  # Empty: that of Amazon, Google or Microsoft.
+  endpoint: ""
+  region: ""
+  # A secret with the file `credentials`. Empty: the identity of serviceAccountName.
+  credentialsSecret: ""
+  # Allows brokers to ask the cloud's metadata address, as GKE's Workload Identity and EKS Pod Identity need.
+  instanceCredentials: false
 
 resources:
   requests:

@@ -11,6 +11,8 @@ buildah() { command buildah --root "$parts/buildah" --runroot "$work/run" "$@"; 
 
 base=$(buildah from scratch)
 buildah copy -q "$base" "$parts/debian" / >/dev/null
+# With these the build needs no package mirror.
+buildah copy -q "$base" /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ >/dev/null
 buildah commit -q --rm "$base" localhost/debian >/dev/null
 mkdir "$work/program"
 cp "$program" "$work/program/ketcd"

@@ -76,8 +76,31 @@ spec:
           annotations:
             summary: "etcd has raised an alarm and takes no changes: {{ $labels.kind }}"
             description: "`ketcd cluster health` says what to do."
+        - alert: KetcdRemoteStorageFails
+          expr: max by (namespace) (ketcd_problems{kind="remote_storage_failing"}) > 0
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: "The store of tiered topics fails: their older records cannot be read, and the disks fill up"
+            description: "`ketcd cluster health` has the cause; `ketcd doctor` in a broker's pod tries the store."
+        - alert: KetcdRemoteRecordsUnreadable
+          expr: max by (namespace) (ketcd_problems{kind="remote_records_unreadable"}) > 0
+          labels:
+            severity: critical
+          annotations:
+            summary: "Records of tiered topics are missing or damaged in the store"
+            description: "`ketcd cluster health` names them. Check that no lifecycle rule of the bucket expires objects."
+        - alert: KetcdRemoteCopyBehind
+          expr: ketcd_warnings{kind="remote_copy_behind"} > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $labels.pod }} is behind in copying records to the store, so they stay on its disk"
+            description: "`ketcd cluster health` says how far."
         - alert: KetcdProblem
-          expr: ketcd_problems{kind!~"etcd_unreachable|fenced|etcd_members|etcd_full|etcd_corrupt"} > 0
+          expr: ketcd_problems{kind!~"etcd_unreachable|fenced|etcd_members|etcd_full|etcd_corrupt|remote_storage_failing|remote_records_unreadable"} > 0
           for: 5m
           labels:
             severity: warning

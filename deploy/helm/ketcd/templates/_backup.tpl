@@ -12,6 +12,9 @@ metadata:
   {{- end }}
 spec:
   restartPolicy: Never
+  {{- with .Values.serviceAccountName }}
+  serviceAccountName: {{ . }}
+  {{- end }}
   automountServiceAccountToken: false
   enableServiceLinks: false
   {{- include "ketcd.placement" . | nindent 2 }}
@@ -42,6 +45,11 @@ spec:
         - name: etcd-tls
           mountPath: /etc/ketcd/etcd
           readOnly: true
+        {{- if (.Values.tiered).credentialsSecret }}
+        - name: store
+          mountPath: /etc/ketcd/store
+          readOnly: true
+        {{- end }}
         {{- /* A mount may be one of a volume that only brokers have. */}}
         {{- range $mount := .Values.extraVolumeMounts }}
         {{- range (first $).Values.extraVolumes }}
@@ -58,6 +66,11 @@ spec:
       secret:
         secretName: {{ .Values.etcd.tlsSecret | default (printf "%s-etcd-tls" .Release.Name) }}
         optional: true
+    {{- with (.Values.tiered).credentialsSecret }}
+    - name: store
+      secret:
+        secretName: {{ . }}
+    {{- end }}
     {{- with .Values.extraVolumes }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -35,6 +35,12 @@ pods that are not updated yet keep theirs. */ -}}
 {{- if .Values.resourceFiles }}
 {{- $_ := set $config "resources.path" "/etc/ketcd/resources" }}
 {{- end }}
+{{- with .Values.tiered }}
+{{- $file := and .credentialsSecret "/etc/ketcd/store/credentials" }}
+{{- range $key, $value := dict "url" .url "endpoint" .endpoint "region" .region "credentials.file" $file "instance.credentials" .instanceCredentials }}
+{{- if $value }}{{ $_ := set $config (print "remote.storage." $key) $value }}{{ end }}
+{{- end }}
+{{- end }}
 {{- if $nodePorts }}
 {{- $_ := set $config "advertised.listeners.checked" (join "," $nodePorts) }}
 {{- end }}

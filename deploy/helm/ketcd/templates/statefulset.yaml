@@ -26,6 +26,9 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . }}
+      {{- end }}
       automountServiceAccountToken: false
       # Kubernetes' variables for services (KETCD_PORT, ...) look like configuration.
       enableServiceLinks: false
@@ -122,10 +125,15 @@ spec:
               mountPath: /etc/ketcd/resources
               readOnly: true
             {{- end }}
+            {{- if (.Values.tiered).credentialsSecret }}
+            - name: store
+              mountPath: /etc/ketcd/store
+              readOnly: true
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or .Values.etcd.tlsSecret .Values.security.tlsSecret .Values.resourceFiles .Values.extraVolumes }}
+      {{- if or .Values.etcd.tlsSecret .Values.security.tlsSecret .Values.resourceFiles (.Values.tiered).credentialsSecret .Values.extraVolumes }}
       volumes:
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
@@ -139,6 +147,11 @@ spec:
               - secret:
                   name: {{ .Release.Name }}-passwords
                   optional: true
+        {{- end }}
+        {{- with (.Values.tiered).credentialsSecret }}
+        - name: store
+          secret:
+            secretName: {{ . }}
         {{- end }}
         {{- with .Values.etcd.tlsSecret }}
         - name: etcd-tls
