@@ -184,7 +184,9 @@ const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
         | ErrorCode::TransactionalIdAuthorizationFailed => Some(
             "no ACL gives this user the permission: ketcd acl list --user USER; the broker logs what it denied",
         ),
-        ErrorCode::KafkaStorageError => Some("the broker's disk is full or failed: see its log"),
+        ErrorCode::KafkaStorageError => Some(
+            "the broker's disk is full or failed, or the bucket of a tiered topic cannot be used: ketcd cluster health",
+        ),
         _ => None,
     }
 }

@@ -194,6 +194,8 @@ pub struct Sample {
 pub struct TierReport {
     pub partition: i32,
     pub local_start: Offset,
+    /// The size of the leader's log.
+    pub local_size_bytes: u64,
     /// `None` while the manifest is unknown.
     pub remote: Option<RemoteExtent>,
     pub uncopied_bytes: u64,

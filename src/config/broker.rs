@@ -153,7 +153,7 @@ fn node_id(settings: &Settings, problems: &mut Vec<Problem>) -> Option<BrokerId>
     }
 }
 
-fn log_dirs(settings: &Settings) -> Vec<PathBuf> {
+pub fn log_dirs(settings: &Settings) -> Vec<PathBuf> {
     let dirs = settings.list("log.dirs");
     // Kafka's order: log.dirs, else log.dir. But either key overrides a mode's default if the user sets it.
     let user = settings.is_set_by_user("log.dirs") || !settings.is_set_by_user("log.dir");

@@ -125,7 +125,7 @@ impl Store {
     }
 
     /// Returns fewer bytes if the object ends before the range does.
-    pub(super) async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, TierError> {
+    pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, TierError> {
         let read = self.call(name, |store, path| async move {
             match store.get_range(&path, range.clone()).await {
                 Err(_) if store.head(&path).await?.size <= range.start => Ok(Bytes::new()),
@@ -136,7 +136,7 @@ impl Store {
     }
 
     /// Writes an object. All of its `parts` but the last have the same size, as some stores require.
-    pub(super) async fn put_parts(&self, name: &str, parts: Parts<'_>) -> Result<(), TierError> {
+    pub async fn put_parts(&self, name: &str, parts: Parts<'_>) -> Result<(), TierError> {
         self.check_writable()?;
         let mut parts = std::pin::pin!(parts.peekable());
         let first = parts.try_next().await?.unwrap_or_default();

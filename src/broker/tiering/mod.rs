@@ -86,6 +86,7 @@ fn report(partition: &Partition) -> Option<TierReport> {
     Some(TierReport {
         partition: partition.name().partition,
         local_start: partition.log().log_start_offset(),
+        local_size_bytes: partition.log().size_bytes(),
         remote: leader.manifest().map(|manifest| RemoteExtent {
             start,
             end: manifest.end.max(start),

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::source::{has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories};
 use crate::cli::prelude::*;
+use crate::cli::run::dev_store;
 use crate::log::adopt::SourceDirectory;
 use crate::log::format::file_names::KRAFT_DIRECTORY;
 use crate::metadata::backup::Backup;
@@ -54,6 +55,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
         return Err(CliError::failure("none of these directories has the cluster's metadata")
             .help("ketcd keeps it in the first of log.dirs: name that directory too"));
     };
+    check_untiered(&metadata)?;
     let brokers = brokers_of(&metadata);
     check_brokers(&brokers, &directories, is_part)?;
     // The snapshots of all machines must be equal: Kafka tells them apart by their names only.
@@ -86,6 +88,13 @@ pub async fn run(args: ExportArgs) -> Outcome {
     for one in &snapshot.differences {
         message!("{}: {}", one.what, one.why);
     }
+    let stores = directories.iter().map(|directory| directory.path().join(dev_store::FOLDER));
+    for store in stores.filter(|store| read::exists(store)) {
+        message!(
+            "{}: move this folder away, because Kafka accepts only those of partitions",
+            store.display()
+        );
+    }
     let voters: Vec<i32> = brokers.union(&done).copied().collect();
     let paths: Vec<(i32, &Path)> =
         directories.iter().map(|directory| (directory.meta.node_id, directory.path())).collect();
@@ -110,6 +119,21 @@ fn properties(voters: &[i32], directories: &[(i32, &Path)]) -> String {
         format!("and that of broker {broker}:\n  node.id={broker}\n  log.dirs={}", paths.join(","))
     });
     std::iter::once(common).chain(own).collect::<Vec<_>>().join("\n")
+}
+
+/// Kafka would serve only the local records of a tiered topic.
+fn check_untiered(metadata: &Backup) -> Outcome {
+    let image = metadata.image();
+    let tiered = image.topics.values().filter(|topic| image.is_tiered(topic));
+    let names: BTreeSet<String> = tiered.map(|topic| topic.name.to_string()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::failure(format!(
+        "Apache Kafka cannot read the bucket of tiered topics: {}",
+        output::list(names.iter())
+    ))
+    .help("start the brokers, and disable tiering first: \"The way back\" in docs/tiered-storage.md"))
 }
 
 /// The brokers that have replicas.

@@ -14,6 +14,9 @@ use crate::types::Millis;
 
 pub use crate::client::inter_broker::{END, START};
 
+/// How long a lookup waits for a record that the broker has to download.
+const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
+
 /// By topic and partition.
 pub type ByPartition<T> = BTreeMap<(String, i32), T>;
 
@@ -34,10 +37,21 @@ impl Cluster {
         topic: &MetadataResponseTopic,
         at: Millis,
     ) -> Outcome<BTreeMap<i32, i64>> {
+        self.each_offset(topic, at)
+            .await
+            .into_iter()
+            .map(|((_, partition), offset)| Ok((partition, offset?)))
+            .collect()
+    }
+
+    pub(super) async fn each_offset(
+        &mut self,
+        topic: &MetadataResponseTopic,
+        at: Millis,
+    ) -> ByPartition<Outcome<i64>> {
         let topics = std::slice::from_ref(topic);
         let responses = self.call_brokers(requests(topics, at, self.isolation), i16::MAX).await;
-        let found = self.by_partition(topics, responses).into_iter();
-        found.map(|((_, partition), offset)| Ok((partition, offset?))).collect()
+        self.by_partition(topics, responses)
     }
 
     /// As [`Cluster::offsets`], with a result or an error for each partition, and one request to each leader.
@@ -92,7 +106,7 @@ impl Cluster {
         partition: i32,
         offset: i64,
     ) -> Option<i64> {
-        Some(self.first_batch(topic, partition, offset).await?.high_watermark)
+        Some(self.first_batch(topic, partition, offset, Duration::ZERO).await?.high_watermark)
     }
 
     async fn first_batch(
@@ -100,9 +114,10 @@ impl Cluster {
         topic: &MetadataResponseTopic,
         partition: i32,
         offset: i64,
+        wait: Duration,
     ) -> Option<fetch_response::PartitionData> {
         // A broker returns the first batch, however large it is.
-        let request = fetch_request(topic, [(partition, offset)], 1, Duration::ZERO);
+        let request = fetch_request(topic, [(partition, offset)], 1, wait);
         let requests = vec![(leader(topic, partition).ok()?, request)];
         let response = self.call_brokers(requests, version_max(topic)).await.pop()?.1.ok()?;
         response.responses.into_iter().flat_map(|topic| topic.partitions).find(|data| data.error_code == 0)
@@ -116,10 +131,14 @@ impl Cluster {
         mut offset: i64,
     ) -> Option<Option<Millis>> {
         loop {
-            let data = self.first_batch(topic, partition, offset).await?;
+            let mut data = self.first_batch(topic, partition, offset, Duration::ZERO).await?;
+            let is_end = offset >= data.high_watermark;
+            if !is_end && data.records.as_ref().is_none_or(|records| records.is_empty()) {
+                data = self.first_batch(topic, partition, offset, DOWNLOAD_WAIT).await?;
+            }
             let Some((header, batch)) = split(&data.records.unwrap_or_default()).next().transpose().ok()?
             else {
-                return Some(None);
+                return is_end.then_some(None);
             };
             let section = records(&header, &batch).ok()?;
             let mut all =

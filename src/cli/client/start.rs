@@ -115,14 +115,28 @@ impl Start {
             Some(ms) => cluster.offsets(&topic, ms).await?,
             None => BTreeMap::new(),
         };
-        let starts = cluster.offsets(&topic, START).await?;
+        let mut starts = cluster.each_offset(&topic, START).await;
         let places = ends.into_iter().map(|(partition, end)| {
-            let start = starts.get(&partition).copied().unwrap_or(0);
+            let start = self.log_start(starts.remove(&(name.clone(), partition)))?;
             let end = end.max(start);
             let offset = self.offset(start, newer.get(&partition).copied(), end);
-            (partition, Position { start, offset, end })
+            Outcome::Ok((partition, Position { start, offset, end }))
         });
-        Ok(places.collect())
+        places.collect()
+    }
+
+    /// The log start offset in a response. A tiered partition does not know it without its manifest. It then counts as 0 if the position
+    /// does not depend on it: the local start would make a group skip records.
+    pub fn log_start(self, listed: Option<Outcome<i64>>) -> Outcome<i64> {
+        let codes = [ErrorCode::KafkaStorageError, ErrorCode::LeaderNotAvailable];
+        match listed {
+            Some(Err(error))
+                if self != Self::Start && codes.iter().any(|code| error.cause.contains(code.name())) =>
+            {
+                Ok(0)
+            }
+            listed => listed.unwrap_or(Ok(0)),
+        }
     }
 
     /// The timestamp to look up, if the position is a time.

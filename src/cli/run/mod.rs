@@ -1,6 +1,7 @@
 //! `ketcd dev` and `ketcd broker`.
 
 mod dev_security;
+pub mod dev_store;
 mod nodes;
 
 use std::io::IsTerminal as _;
@@ -67,6 +68,9 @@ pub struct DevArgs {
     /// Require SASL authentication, with a user created in the data directory, and enable ACLs; a resource without ACLs is open to all users
     #[arg(long, conflicts_with = "nodes")]
     pub sasl: bool,
+    /// Enable tiered storage, with a folder in the data directory as its store; later starts keep using it
+    #[arg(long)]
+    pub tiered: bool,
     /// Create a topic if it does not exist: NAME[:PARTITIONS[:REPLICAS[:compact]]] (repeatable)
     #[arg(long = "topic", value_name = "TOPIC")]
     pub topics: Vec<String>,
@@ -111,6 +115,7 @@ pub async fn dev(mut args: DevArgs, web_ui: WebUi) -> Outcome {
     let begun = Clock::system().elapsed();
     let scratch = scratch_of(&args)?;
     let data = scratch.as_ref().map(|scratch| scratch.path().to_owned()).or(args.data);
+    dev_store::add_settings(args.tiered, data.as_deref(), &mut args.set)?;
     let mut options = load_options(Mode::Dev, None, args.set);
     let folder = data.clone().unwrap_or_else(|| PathBuf::from(DEV_DATA));
     let security = DevSecurity::new(&folder, args.tls, args.sasl);
@@ -338,12 +343,13 @@ fn screen(node: &Node, data: &str, security: Option<&DevSecurity>, seconds: f64)
          \x20 web UI     {admin}\n\
          \x20 kafka      {kafka:<25} data   {data}\n\
          \x20 admin      {admin:<25} etcd   {etcd}\n\
-         {for_clients}\
+         {store}{for_clients}\
          ready in {seconds:.2} s. Try, in another terminal:\n\
          \x20 ketcd topic create hello -p 3{options}\n\
          \x20 echo hi | ketcd topic produce hello{options}\n\
          \x20 ketcd topic consume hello --from start{options}\n\
          Ctrl-C stops; `ketcd dev --ephemeral` keeps nothing.\n",
         version = env!("CARGO_PKG_VERSION"),
+        store = dev_store::line(keys.store.url.as_deref()),
     )
 }

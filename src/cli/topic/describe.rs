@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::list::is_under_replicated;
+use super::tiers;
 use super::usage::{Usage, UsageArgs, Usages};
 use crate::cli::client::broker_ids;
 use crate::cli::client::offsets::{ByPartition, END, START};
 use crate::cli::prelude::*;
 use crate::client::admin::configs::Resource;
+use crate::client::reports::TierReport;
 use crate::config::ConfigSource;
+use crate::metadata::tiers::ENABLE;
 use crate::types::ids::encode_uuid;
 
 /// Options of `ketcd topic describe`.
@@ -54,6 +57,8 @@ struct Partition {
     end_offset: Option<i64>,
     #[serde(flatten)]
     usage: Usage,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tiers: Option<TierReport>,
     /// Why its leader has not told the offsets.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
@@ -99,6 +104,11 @@ async fn describe_topic(
     let ends = cluster.known_offsets(std::slice::from_ref(topic), END).await;
     let configs = cluster.describe_configs(&Resource::Topic(name.to_owned())).await;
     let configs = cluster.gaps.note(configs).unwrap_or_default();
+    let is_tiered = configs.iter().any(|entry| {
+        entry.key == ENABLE
+            && entry.value.as_ref().is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    });
+    let mut reports = if is_tiered { tiers::reports(cluster, topic).await } else { BTreeMap::new() };
     let of = |offsets: &ByPartition<Result<i64, String>>, index| offsets.get(&(name.clone(), index)).cloned();
     let mut partitions: Vec<Partition> = topic
         .partitions
@@ -113,6 +123,7 @@ async fn describe_topic(
             start_offset: of(&starts, partition.partition_index).and_then(Result::ok),
             end_offset: of(&ends, partition.partition_index).and_then(Result::ok),
             error: [&ends, &starts].iter().find_map(|all| of(all, partition.partition_index)?.err()),
+            tiers: reports.remove(&partition.partition_index),
             usage: usages.of(name, Some(partition.partition_index)),
         })
         .collect();
@@ -142,6 +153,10 @@ fn page(topic: &Topic, usage: UsageArgs, format: Format) -> Screen {
     );
     let mut page =
         Screen::line(head) + partitions_table(std::slice::from_ref(topic), usage, format).render(format);
+    let reports: Vec<_> = topic.partitions.iter().filter_map(|partition| partition.tiers.as_ref()).collect();
+    if !reports.is_empty() {
+        page = page.and("") + tiers::table(&reports).render(format);
+    }
     if !topic.configs.is_empty() {
         let table = Table::new(&["CONFIG", "VALUE"]);
         let cells = |(key, value): (_, &Option<String>)| json!([key, value.as_deref().unwrap_or("(hidden)")]);
@@ -193,6 +208,7 @@ mod tests {
                 start_offset: Some(3),
                 end_offset: Some(10),
                 usage: Usage::default(),
+                tiers: None,
                 error: None,
             }],
             configs: BTreeMap::from([("retention.ms".to_owned(), Some("1000".to_owned()))]),

@@ -78,8 +78,10 @@ impl Import<'_> {
         };
         let config = metadata.configs.get(&(TOPIC, topic.name.clone()));
         if config.and_then(|config| config.get(REMOTE_STORAGE)).is_some_and(|value| value == "true") {
-            return self
-                .leave_out(what, "its older records are in remote storage, which ketcd does not read");
+            return self.leave_out(
+                what,
+                "its older records are in remote storage, in a format that ketcd does not read",
+            );
         }
         if !topic.partitions.keys().copied().eq(0..i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))
         {

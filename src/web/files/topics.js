@@ -18,6 +18,13 @@ const USAGE = [
   { name: "Records/s", value: (it) => it.records_per_second, unit: number },
 ];
 
+/** @type {Column<Partition>[]} */
+const TIERS = [
+  { name: "Local start", value: (it) => it.tiers?.local_start, unit: String },
+  { name: "Local size", value: (it) => it.tiers?.local_size_bytes, unit: bytes },
+  { name: "Remote size", value: (it) => it.tiers?.remote?.size_bytes, unit: bytes },
+];
+
 /** @type {[Column<ListedTopic>, ...Column<ListedTopic>[]]} */
 const TOPICS = [
   { name: "Name", value: (it) => it.name, cell: (it) => h("a", { href: to("topics", it.name) }, it.name), wraps: true },
@@ -114,7 +121,8 @@ export function topic(name) {
         "Records/s": partitions.some((it) => it.records_per_second != null) ? number(sum(partitions, (it) => it.records_per_second)) : null,
         Id: described.id,
       });
-      const rows = mainTable("Partitions", partitionColumns(name), partitions);
+      const tiers = partitions.some((it) => it.tiers) ? TIERS : [];
+      const rows = mainTable("Partitions", [...partitionColumns(name), ...tiers], partitions);
       const note = (/** @type {string} */ text) => h("p", { class: "faint" }, text);
       show(
         content,

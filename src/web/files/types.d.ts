@@ -121,6 +121,7 @@ interface Partition extends Usage {
   isr: number[];
   start_offset: number | null;
   end_offset: number | null;
+  tiers?: { local_start: number; local_size_bytes: number; remote: { size_bytes: number } | null };
   error?: string;
 }
 

@@ -167,7 +167,7 @@ async fn positions(
     let (mut positions, mut failed) = (BTreeMap::new(), BTreeMap::new());
     for (key, end) in ends {
         let position = async {
-            let start = starts.remove(&key).unwrap_or(Ok(0))?;
+            let start = from.log_start(starts.remove(&key))?;
             let end = match end {
                 Ok(end) => end,
                 Err(error) => cluster.high_watermark(topic, key.1, start).await.ok_or(error)?,
@@ -234,11 +234,13 @@ impl Finder {
         let (firsts, ends) =
             windows.iter().map(|(index, window)| ((*index, window.start), (*index, window.end))).unzip();
         let mut reader = TopicReader::new(topic.clone(), firsts, Some(ends), self);
+        let deadline = Clock::system().elapsed() + cluster.timeout;
         while !reader.is_done() {
             let before = (reader.next.clone(), reader.needs_aborted());
             reader.round(cluster).await?;
+            let is_waiting = reader.is_behind() && Clock::system().elapsed() < deadline;
             // A new leader may have fewer records than the one that told the end.
-            if before == (reader.next.clone(), reader.needs_aborted()) {
+            if !is_waiting && before == (reader.next.clone(), reader.needs_aborted()) {
                 break;
             }
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::signal::unix::SignalKind;
 
 use self::plan::{NodePlan, Plan};
-use super::{DevArgs, ETCD_PORT_OFFSET, load, scratch_of};
+use super::{DevArgs, ETCD_PORT_OFFSET, dev_store, load, scratch_of};
 use crate::cli::client::security::ClientSecurityArgs;
 use crate::cli::config::load_options;
 use crate::cli::prelude::*;
@@ -46,7 +46,7 @@ struct NodeProcess<'a> {
 }
 
 /// Runs a cluster of `count` nodes until a signal stops it.
-pub async fn dev(args: DevArgs, count: u8) -> Outcome {
+pub async fn dev(mut args: DevArgs, count: u8) -> Outcome {
     let begun = Clock::system().elapsed();
     let scratch = scratch_of(&args)?;
     let given = scratch.as_ref().map(|scratch| scratch.path().to_owned()).or(args.data);
@@ -57,6 +57,7 @@ pub async fn dev(args: DevArgs, count: u8) -> Outcome {
         let error = CliError::new(Exit::Config, message).at(data.display());
         return Err(error.help("another directory: ketcd dev --nodes 3 --data DIR"));
     }
+    dev_store::add_settings(args.tiered, Some(&data), &mut args.set)?;
     let plan = Plan::new(count, args.port, &data, &args.set)?;
     let reused = read::exists(&data.join(embedded_etcd::FILE_NAME));
     for node in &plan.nodes {
@@ -67,7 +68,7 @@ pub async fn dev(args: DevArgs, count: u8) -> Outcome {
     let first = plan.nodes.first().map(|node| node.file.clone());
     let mut options = load_options(Mode::Broker, first, Vec::new());
     Plan::hidden_variables().for_each(|name| drop(options.env.remove(&name)));
-    load(&options, args.log_level.clone())?;
+    let (config, _) = load(&options, args.log_level.clone())?;
     let path = (!args.ephemeral).then(|| data.join(embedded_etcd::FILE_NAME));
     let mut stop = StopSignals::new()?;
     let listen = SocketAddr::from(([127, 0, 0, 1], plan.etcd_port));
@@ -78,7 +79,7 @@ pub async fn dev(args: DevArgs, count: u8) -> Outcome {
         served = serve(&plan, args.log_level.as_deref(), &mut nodes) => match served {
             Ok(()) => {
                 let seconds = (Clock::system().elapsed() - begun).as_secs_f64();
-                print_screen(&plan, &nodes, args.ephemeral, reused, seconds);
+                print_screen(&plan, &nodes, config.broker().store.url.as_deref(), args.ephemeral, reused, seconds);
                 watch(&mut nodes, &mut stop).await
             }
             Err(error) => Err(error),
@@ -220,7 +221,14 @@ async fn stop_all(nodes: &mut [NodeProcess<'_>]) {
 }
 
 /// The start screen: addresses, directories, and commands to try.
-fn print_screen(plan: &Plan, nodes: &[NodeProcess<'_>], ephemeral: bool, reused: bool, seconds: f64) {
+fn print_screen(
+    plan: &Plan,
+    nodes: &[NodeProcess<'_>],
+    store: Option<&str>,
+    ephemeral: bool,
+    reused: bool,
+    seconds: f64,
+) {
     let state = match (ephemeral, reused) {
         (true, _) => "removed at the end",
         (_, true) => "reused",
@@ -236,6 +244,7 @@ fn print_screen(plan: &Plan, nodes: &[NodeProcess<'_>], ephemeral: bool, reused:
         plan.etcd_port,
         plan.data.display(),
     );
+    text += &dev_store::line(store);
     for node in nodes {
         let NodePlan { id, port, admin_port, .. } = node.plan;
         text.push_str(&format!(

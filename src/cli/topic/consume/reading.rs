@@ -89,6 +89,13 @@ impl<S: Sink> TopicReader<S> {
         self.ends.is_some() && !self.next.keys().any(|partition| self.wants(*partition))
     }
 
+    /// Whether a leader has more of the wanted records. It returns none while it downloads them from the bucket.
+    pub fn is_behind(&self) -> bool {
+        self.next.iter().any(|(index, next)| {
+            self.wants(*index) && self.high_watermarks.get(index).is_some_and(|end| next < end)
+        })
+    }
+
     fn wants(&self, partition: i32) -> bool {
         let Some(next) = self.next.get(&partition) else { return false };
         self.ends.as_ref().is_none_or(|ends| ends.get(&partition).is_some_and(|end| next < end))

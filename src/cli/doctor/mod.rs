@@ -1,5 +1,7 @@
 //! `ketcd doctor`: runs the steps of a client one after another, and names the step that fails and the key to change.
 
+mod store;
+
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -28,13 +30,19 @@ const PROTOCOLS: &str = "listener.security.protocol.map";
 Examples:
   ketcd doctor -b kafka.example.org:9094
   ketcd doctor -b kafka-0.kafka:9092 --topic orders -o json
+  ketcd doctor --store-only --config server.properties
 
 Run it on the machine of the client, because the result depends on the network. Without --topic, it creates a topic, \
-writes one record per broker, reads them, and deletes the topic.")]
+writes one record per broker, reads them, and deletes the topic.
+
+With a broker's configuration, as in its pod, it also tries the store of tiered storage: it writes, lists, reads and deletes \
+objects below doctor/.")]
 pub struct DoctorArgs {
     /// Use this existing topic instead of a new one
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
+    #[command(flatten)]
+    store: store::StoreArgs,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -97,11 +105,20 @@ pub async fn run(args: DoctorArgs) -> Outcome {
     let mut report = Report::default();
     let mut is_there = false;
     let security = args.common.connect.security.load()?;
-    for address in addresses(&args.common.connect)? {
+    let mut store = args.store.load()?;
+    for address in addresses(&args.common.connect)?.into_iter().filter(|_| !args.store.store_only) {
         is_there |= enter(&mut report, &security, &address, args.common.connect.timeout).await.is_some();
     }
+    let mut cluster = None;
     if is_there {
-        check_cluster(&mut report, &args, security).await?;
+        let cluster = cluster.insert(Cluster::connect_as(security, &args.common.connect).await?);
+        check_cluster(&mut report, &args, cluster).await?;
+        if store.url.is_none() && report.ended().is_ok() {
+            store.url = store::folder_of(cluster).await;
+        }
+    }
+    if store.url.is_some() || args.store.store_only {
+        store::check(&mut report, store, cluster.as_mut()).await;
     }
     args.common.output.list(&report.0, Table::new(&["STEP", "RESULT", "DETAIL"]).wide(&["KEY"]), |step| {
         json!([step.step, if step.ok { "ok" } else { "FAILED" }, step.detail, step.key])
@@ -182,8 +199,7 @@ fn protocol_fault(error: ClientError) -> CliError {
 }
 
 /// Checks the cluster's metadata, each advertised address, and a record written and read back.
-async fn check_cluster(report: &mut Report, args: &DoctorArgs, security: ClientSecurity) -> Outcome {
-    let mut cluster = Cluster::connect_as(security, &args.common.connect).await?;
+async fn check_cluster(report: &mut Report, args: &DoctorArgs, cluster: &mut Cluster) -> Outcome {
     let metadata = cluster.refresh(Some(&[]), false).await?.clone();
     let id = metadata.cluster_id.as_ref().map(|id| id.to_string()).unwrap_or_default();
     let found = match metadata.brokers.len() {
@@ -205,7 +221,7 @@ async fn check_cluster(report: &mut Report, args: &DoctorArgs, security: ClientS
         all_well &= report.note(&format!("broker {}", broker.node_id.0), result).is_some();
     }
     if all_well {
-        write_and_read(report, &mut cluster, args.topic.as_deref(), brokers.len()).await;
+        write_and_read(report, cluster, args.topic.as_deref(), brokers.len()).await;
     }
     Ok(())
 }

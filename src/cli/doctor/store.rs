@@ -1,0 +1,203 @@
+//! The steps that try the store of tiered storage, with the kinds of calls that a broker makes.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+
+use super::{Report, fault, with_key};
+use crate::cli::config::{load_options, refuse};
+use crate::cli::prelude::*;
+use crate::cli::topic::undelete;
+use crate::client::admin::configs::{self, Resource};
+use crate::config::problem::Severity;
+use crate::config::{self, ConfigErrors, Mode, StoreConfig};
+use crate::metadata::tiers;
+use crate::tier::connect::connect;
+use crate::tier::{Bucket as _, Marker, Store, TierError};
+use crate::types::ids::encode_uuid;
+use crate::types::random;
+
+const URL: &str = "remote.storage.url";
+const FOLDER: &str = "doctor";
+const CONTENT: &[u8] = b"written by ketcd doctor";
+/// The smallest part of a multipart upload that S3 accepts.
+const PART_BYTES: usize = 5 << 20;
+
+#[derive(Debug, clap::Args)]
+pub struct StoreArgs {
+    /// A broker's configuration file, for the settings of its store
+    #[arg(short = 'c', long, value_name = "FILE", env = "KETCD_CONFIG")]
+    config: Option<PathBuf>,
+    /// A setting of the store, such as remote.storage.url=s3://BUCKET (repeatable; overrides file and environment)
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = key_value)]
+    set: Vec<(String, String)>,
+    /// Try only the store, and connect to no broker
+    #[arg(long, conflicts_with = "topic")]
+    pub store_only: bool,
+}
+
+impl StoreArgs {
+    /// The environment of a client may have variables that no broker would accept. They matter only if they are about the store.
+    pub fn load(&self) -> Outcome<StoreConfig> {
+        let (settings, mut problems) =
+            config::inspect(&load_options(Mode::Broker, self.config.clone(), self.set.clone()));
+        let is_given = self.config.is_some() || !self.set.is_empty();
+        problems.retain(|it| {
+            it.severity == Severity::Error && (is_given || it.headline.contains("remote.storage"))
+        });
+        if problems.is_empty() { Ok(settings.store()) } else { Err(refuse(&ConfigErrors { problems })) }
+    }
+}
+
+/// The URL of the brokers' store, if it is a folder of a broker on this machine. A broker does not choose where this machine's
+/// credentials are sent, so any other store is only mentioned.
+pub async fn folder_of(cluster: &mut Cluster) -> Option<String> {
+    let id = cluster.metadata.brokers.first()?.node_id.0;
+    let peer = cluster.broker(id).await.ok()?;
+    let url = peer.broker_config_entry(id, URL).await.ok()?.filter(|url| !url.is_empty())?;
+    let is_near =
+        url.starts_with("file://") && peer.remote().is_some_and(|address| address.ip().is_loopback());
+    if is_near && connect(&StoreConfig { url: Some(url.clone()), ..StoreConfig::default() }).is_ok() {
+        return Some(url);
+    }
+    message!("the store {url} was not tried: run this in a broker's pod, or with its --config");
+    None
+}
+
+pub async fn check(report: &mut Report, config: StoreConfig, cluster: Option<&mut Cluster>) -> Option<()> {
+    let url = config.url.clone().unwrap_or_default();
+    let connected = connect(&config).map(|_| (Probe(Store::new(config)), url));
+    let probe = report.note("store", connected.map_err(CliError::failure))?;
+    let markers = probe.0.markers().await.map_err(|error| probe.fault(&error));
+    let markers = markers.map(|markers| (markers, "the bucket can be listed".to_owned()));
+    let markers = report.note("store access", markers)?;
+    if let Some(cluster) = cluster {
+        let own = own_marker(cluster, &markers).await;
+        report.note("store marker", own.map(|detail| ((), detail)))?;
+        // A user who may not list the deleted topics can still try the store.
+        let strays = probe.strays(cluster).await.unwrap_or_else(|error| format!("unknown: {}", error.cause));
+        report.note("store strays", Ok(((), strays)));
+    }
+    let small = format!("{FOLDER}/{}", random::uuid().simple());
+    let large = format!("{small}.parts");
+    let mut note = |step: &str, result: Outcome, detail: &str| {
+        report.note(step, result.map(|()| ((), detail.to_owned())))
+    };
+    note("store write", probe.put(&small).await, &small)?;
+    note("store list", probe.expect_listed(&small, true).await, "shows the new object at once");
+    note("store read", probe.read_range(&small, 0).await, "a range of bytes");
+    note("store multipart", probe.put_parts(&large).await, "2 parts");
+    note("store delete", probe.delete(&large).await.and(probe.delete(&small).await), "nothing is left")
+}
+
+/// A cluster without tiered topics may have none yet.
+async fn own_marker(cluster: &mut Cluster, markers: &[Marker]) -> Outcome<String> {
+    let id = cluster.metadata.cluster_id.as_ref().map(ToString::to_string).unwrap_or_default();
+    let owners: Vec<&str> = markers.iter().map(|marker| marker.cluster_id.as_str()).collect();
+    if let Some(other) = owners.iter().find(|owner| **owner != id.as_str()) {
+        let cause = format!("the bucket belongs to cluster {other}, and this is {id}");
+        return Err(fault(cause, URL, "give each cluster a bucket or a prefix of its own"));
+    } else if !owners.is_empty() {
+        return Ok("the bucket belongs to this cluster".to_owned());
+    }
+    let topics: Vec<_> = cluster
+        .all_topics()
+        .await
+        .map_err(|error| with_key(error, None))?
+        .topics
+        .iter()
+        .map(|topic| Resource::Topic(name_of(topic)))
+        .collect();
+    let described = configs::describe_each(&mut cluster.first, &topics, Some(&[tiers::ENABLE])).await?;
+    if described.values().flatten().flatten().any(|setting| setting.value.as_deref() == Some("true")) {
+        let help =
+            "this is another bucket or prefix than before, or it was emptied: see ketcd cluster health";
+        return Err(fault(
+            "the cluster has tiered topics, but the bucket has no marker below store/",
+            URL,
+            help,
+        ));
+    }
+    Ok("none yet, and no topic is tiered".to_owned())
+}
+
+struct Probe(Store);
+
+impl Probe {
+    fn fault(&self, error: &TierError) -> CliError {
+        let cause = error.to_string();
+        let is_folder = self.0.config().url.as_ref().is_some_and(|url| url.starts_with("file:"));
+        let (key, help) = match cause.split(' ').next() {
+            _ if cause.contains("region") || cause.contains("AuthorizationHeaderMalformed") => {
+                ("remote.storage.region", "name the region of the bucket")
+            }
+            Some("401" | "403") => (
+                "remote.storage.credentials.file",
+                "the credentials must be valid, and allow to list, read, write and delete",
+            ),
+            Some("404") => (URL, "create the bucket first"),
+            _ if is_folder => (URL, "the folder must be writable"),
+            _ if cause.contains("certificate") => {
+                ("remote.storage.endpoint", "the variable SSL_CERT_FILE names a file with your own CAs")
+            }
+            _ => (
+                "remote.storage.endpoint",
+                "check the address, http or https, and that this machine may connect to it",
+            ),
+        };
+        fault(cause, key, help)
+    }
+
+    /// The bucket is listed first, so that a topic that is created meanwhile is not taken for a stray.
+    async fn strays(&self, cluster: &mut Cluster) -> Outcome<String> {
+        let folders = self.0.folders("topics").await.map_err(|error| self.fault(&error))?;
+        let mut known: BTreeSet<String> =
+            cluster.all_topics().await?.topics.iter().map(|topic| encode_uuid(topic.topic_id)).collect();
+        known.extend(undelete::deleted(cluster).await?.iter().map(|topic| topic.id.to_string()));
+        let strays: Vec<_> =
+            folders.into_iter().filter(|name| !known.contains(name.trim_start_matches("topics/"))).collect();
+        Ok(if strays.is_empty() {
+            "none".to_owned()
+        } else {
+            format!("of no topic that this user sees: {}", strays.join(", "))
+        })
+    }
+
+    async fn put(&self, path: &str) -> Outcome {
+        self.0.put(path, CONTENT.into()).await.map_err(|error| self.fault(&error))
+    }
+
+    async fn expect_listed(&self, path: &str, is_there: bool) -> Outcome {
+        let names = self.0.list(FOLDER).await.map_err(|error| self.fault(&error))?;
+        let is_listed = names.iter().any(|name| name == path);
+        let help =
+            "tiered storage needs listings that are current: use another store, or no cache in front of it";
+        (is_listed == is_there)
+            .then_some(())
+            .ok_or_else(|| fault(format!("a listing does not show the change of {path}"), URL, help))
+    }
+
+    /// Reads a part of the [`CONTENT`] that begins at `position`.
+    async fn read_range(&self, path: &str, position: u64) -> Outcome {
+        let read =
+            self.0.get_range(path, position + 3..position + 9).await.map_err(|error| self.fault(&error))?;
+        let is_equal = CONTENT.get(3..9) == Some(&*read);
+        is_equal
+            .then_some(())
+            .ok_or_else(|| fault("the store returns other bytes than were written", URL, "use another store"))
+    }
+
+    async fn put_parts(&self, path: &str) -> Outcome {
+        let parts =
+            vec![Ok(Bytes::from(vec![0_u8; PART_BYTES]).into()), Ok(Bytes::from_static(CONTENT).into())];
+        self.0.put_parts(path, stream::iter(parts).boxed()).await.map_err(|error| self.fault(&error))?;
+        self.read_range(path, PART_BYTES as u64).await
+    }
+
+    async fn delete(&self, path: &str) -> Outcome {
+        self.0.delete(vec![path.to_owned()]).await.map_err(|error| self.fault(&error))?;
+        self.expect_listed(path, false).await
+    }
+}
