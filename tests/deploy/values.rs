@@ -245,3 +245,11 @@ fn values_of_released_charts_give_the_same_objects_as_the_present_ones() {
         }
     }
 }
+
+#[test]
+fn restore_job_takes_the_bucket_over() {
+    let Some(objects) = with_values("{backup: {enabled: true}, tiered: {url: 's3://b'}}") else { return };
+    let objects = objects.unwrap();
+    let pod = &named(&objects, "CronJob", "ketcd-restore")["spec"]["jobTemplate"]["spec"]["template"]["spec"];
+    assert_eq!(pod["containers"][0]["args"], json!(["meta", "restore", "/backups", "--yes", "--take-over"]));
+}

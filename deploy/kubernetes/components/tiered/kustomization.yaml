@@ -5,6 +5,10 @@ apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
   - path: statefulset.yaml
+  # The job of the component `backup`, if that is listed before this one.
+  - target: {kind: CronJob, name: ketcd-restore}
+    patch: |-
+      - {op: add, path: /spec/jobTemplate/spec/template/spec/containers/0/args/-, value: --take-over}
 configMapGenerator:
   - name: ketcd
     behavior: merge
