@@ -71,7 +71,7 @@ impl Plan {
         Setup { brokers, bucket, data: self.data }
     }
 
-    /// All nodes are in one process.
+    /// Several nodes are children of this process.
     fn start_ketcd(&self, store: &[String]) -> Broker {
         let nodes = self.nodes.to_string();
         let settings = SETTINGS.into_iter().chain(store.iter().chain(&self.settings).map(String::as_str));

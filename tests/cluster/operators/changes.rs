@@ -60,6 +60,10 @@ impl Operator {
     pub(super) async fn add_partition(&self, topic: &str) {
         let count = self.cluster.view(topic).await.partitions.len() + 1;
         self.run(&format!("topic alter {topic} -p {count}"));
+        // The bucket may have records of an earlier partition with this number, so it waits for the store (rule R6).
+        if self.records.topics()[topic].was_restored {
+            self.store_returns();
+        }
         client::until_all(&self.cluster.answering(), topic, "one more partition", |view| {
             view.partitions.len() == count
         })
@@ -142,6 +146,7 @@ impl Operator {
         // A tiered partition that comes back waits for the store (rule R6).
         self.store_returns();
         self.records.topics().get_mut(&topic).unwrap().is_deleted = false;
+        self.records.topics().get_mut(&topic).unwrap().was_restored = true;
         self.records.write_to_all(&topic).await;
     }
 

@@ -28,6 +28,8 @@ pub struct Topic {
     pub is_tiered: bool,
     /// A restore has printed that it turns tiering off, or the topic was adopted without it.
     pub may_have_lost_tiering: bool,
+    /// It has gone through an undelete or a restore.
+    pub was_restored: bool,
     /// Grows whenever records are given up. A write that began before is not counted.
     given_up: u32,
     /// Values by partition and offset.

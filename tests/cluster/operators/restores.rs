@@ -103,6 +103,7 @@ impl Operator {
         new_disk.into_iter().for_each(|id| self.empty_disk(id));
         // The operator has given these up. One that comes back may have any setting of its past.
         self.records.topics().retain(|_, topic| !topic.is_deleted);
+        self.records.topics().values_mut().for_each(|topic| topic.was_restored = true);
         let mut refusals = self.refusals();
         let is_snapshot = matches!(way, RestoreMethod::Snapshot { .. });
         match way {
