@@ -97,7 +97,8 @@ impl Broker {
             let strays = StrayLogs::new(cx.clone(), peers.clone());
             let elections = Elections::new(cx.clone(), peers.clone());
             let restore = AfterRestore::new(cx.clone(), peers.clone());
-            let admin = Admin::new(cx.clone(), strays.clone(), restore.clone());
+            let tiering = Tiering::new(cx.clone());
+            let admin = Admin::new(cx.clone(), strays.clone(), restore.clone(), tiering.clone());
             let change_states = run_on(broker, |broker| &broker.share_groups, share::state::change);
             let write_markers =
                 run_on(broker, |broker| &broker.transactions, transactions::markers::write_all);
@@ -115,7 +116,6 @@ impl Broker {
             Self {
                 auth: Auth::new(cx.clone()),
                 fetches: Fetches::new(cx.clone()),
-                tiering: Tiering::new(cx.clone()),
                 transactions: Transactions::new(cx.clone(), peers.clone(), coordinators.clone()),
                 reports: Reports::new(
                     cx.clone(),
@@ -128,6 +128,7 @@ impl Broker {
                 cx,
                 peers,
                 strays,
+                tiering,
                 elections,
                 restore,
                 admin,

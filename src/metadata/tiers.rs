@@ -76,6 +76,9 @@ impl ClusterImage {
 
     /// Whether a value that cannot be read hides if, or where, the topic has records in the bucket.
     pub fn is_tier_unknown(&self, topic: &TopicImage) -> bool {
+        if self.unreadable.is_empty() {
+            return false;
+        }
         let is_unreadable = |entity| self.unreadable.contains(&Key::Config(entity));
         match self.is_tiered(topic) {
             true => is_unreadable(ConfigEntity::Tier(topic.id)),

@@ -41,12 +41,22 @@ pub struct Fence {
     garbage: Vec<String>,
     /// Earlier leaders or failed uploads may have left objects that only a listing shows.
     may_have_orphans: bool,
+    /// What a later leader has written.
+    later: Option<Version>,
 }
 
 impl Fence {
     pub fn new(prefix: String, term: Term) -> Self {
         let (version, wanted) = (Version { term, number: CLAIM }, Arc::default());
-        Self { prefix, version, confirmed: None, wanted, garbage: Vec::new(), may_have_orphans: true }
+        Self {
+            prefix,
+            version,
+            confirmed: None,
+            wanted,
+            garbage: Vec::new(),
+            may_have_orphans: true,
+            later: None,
+        }
     }
 
     /// The manifest that every later leader will continue.
@@ -63,6 +73,11 @@ impl Fence {
         self.confirmed.as_ref().is_some_and(|confirmed| Arc::ptr_eq(confirmed, &self.wanted))
     }
 
+    /// Fails once a commit has found a later leader. This one would only leave garbage from then on.
+    pub fn check_not_replaced(&self) -> Result<(), TierError> {
+        self.later.map_or(Ok(()), |later| Err(TierError::Fenced(manifest_name(&self.prefix, later))))
+    }
+
     /// A version for the name of a new object.
     pub const fn next_version(&mut self) -> Version {
         self.version.number += 1;
@@ -71,6 +86,7 @@ impl Fence {
 
     /// Takes the partition over from all earlier leaders. `may_be_new`: it need not have a manifest.
     pub async fn claim(&mut self, bucket: &impl Bucket, may_be_new: bool) -> Result<(), TierError> {
+        self.check_not_replaced()?;
         bucket.check().await?;
         if !mutated(Mutation::R2NoClaim) {
             let claim = Version { number: CLAIM, ..self.version };
@@ -128,16 +144,15 @@ impl Fence {
         if self.is_committed() {
             return Ok(());
         }
+        self.check_not_replaced()?;
         // Nothing is written into a wrong bucket.
         bucket.check().await?;
         let version = self.next_version();
         let name = manifest_name(&self.prefix, version);
         bucket.put(&name, self.wanted.encode().into()).await?;
         let mut versions = manifests(bucket, &self.prefix).await?;
-        let later = versions.last().filter(|last| **last > version && !mutated(Mutation::R2NoFence));
-        if let Some(later) = later {
-            return Err(TierError::Fenced(manifest_name(&self.prefix, *later)));
-        }
+        self.later = versions.last().copied().filter(|last| *last > version && !mutated(Mutation::R2NoFence));
+        self.check_not_replaced()?;
         if !versions.contains(&version) {
             return Err(TierError::Store(format!("the store does not list {name} after it was written")));
         }

@@ -1,7 +1,7 @@
 //! What the tiered partitions of a broker share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Semaphore;
 
 use super::cache::Cache;
+use super::error::TierError;
 use super::piece::PieceMeta;
 use super::store::Store;
 use crate::config::{RemoteLimits, StoreConfig};
@@ -16,9 +17,9 @@ use crate::types::Clock;
 use crate::types::throttle::SharedThrottle;
 
 /// The most pieces that are uploaded at a time.
-const UPLOADS_MAX: usize = 8;
+const UPLOADS_MAX: u32 = 8;
 /// The most blocks that are downloaded at a time.
-const DOWNLOADS_MAX: usize = 32;
+const DOWNLOADS_MAX: u32 = 32;
 /// The part of the cache that holds the indexes of pieces.
 const METAS_PART: usize = 8;
 
@@ -40,7 +41,10 @@ impl RemoteStorage {
     pub fn start(config: StoreConfig, cache_max_bytes: usize, clock: Clock) -> Arc<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(cores.div_ceil(2).min(UPLOADS_MAX)).thread_name("ketcd-tier").enable_all();
+        builder
+            .worker_threads(cores.div_ceil(2).min(UPLOADS_MAX as usize))
+            .thread_name("ketcd-tier")
+            .enable_all();
         let threads = builder.build().expect("threads can be started");
         let (runtime, metas_bytes) = (threads.handle().clone(), cache_max_bytes / METAS_PART);
         Arc::new(Self {
@@ -87,14 +91,39 @@ impl Drop for RemoteStorage {
 
 /// The limits of the transfers in one direction.
 pub(super) struct Transfers {
-    pub concurrent: Semaphore,
+    permits: Semaphore,
+    /// How many of them a transfer takes: see [`Transfers::run`].
+    weight: AtomicU32,
+    weight_max: u32,
     throttle: SharedThrottle,
     queue: tokio::sync::Mutex<()>,
 }
 
 impl Transfers {
-    fn new(concurrent: usize) -> Self {
-        Self { concurrent: Semaphore::new(concurrent), throttle: SharedThrottle::default(), queue: ().into() }
+    fn new(concurrent: u32) -> Self {
+        let (throttle, queue) = Default::default();
+        Self {
+            permits: Semaphore::new(concurrent as usize),
+            weight: 1.into(),
+            weight_max: concurrent / 2,
+            throttle,
+            queue,
+        }
+    }
+
+    /// Runs a transfer beside others. After timeouts fewer run at a time: on a slow link, all would miss their deadlines together.
+    pub async fn run<T>(
+        &self,
+        store: &Store,
+        transfer: impl Future<Output = Result<T, TierError>>,
+    ) -> Result<T, TierError> {
+        let _permits = self.permits.acquire_many(self.weight.load(Ordering::Relaxed)).await;
+        let began = tokio::time::Instant::now();
+        let result = transfer.await;
+        let timed_out = result.is_err() && began.elapsed() >= store.config().request_timeout;
+        let next = |weight: u32| if timed_out { weight * 2 } else { weight - 1 }.clamp(1, self.weight_max);
+        self.weight.update(Ordering::Relaxed, Ordering::Relaxed, next);
+        result
     }
 
     /// Waits until the rate allows for all earlier transfers, then counts this one.

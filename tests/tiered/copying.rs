@@ -186,3 +186,22 @@ fn large_piece_is_uploaded_in_parts_and_read_in_blocks() {
         assert!(tiered.count(reads_records) >= 4);
     });
 }
+
+#[test]
+fn damaged_segment_is_not_copied_and_does_not_stop_retention() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create(&[1], &[KEEP_LOCAL, ("remote.log.copy.disable", "true")]).await;
+        partition.write(0..7).await;
+        tiered.cluster.stop(1);
+        let segment = &tiered.files(1, "log")[0];
+        let mut bytes = std::fs::read(segment).unwrap();
+        bytes[8..20].fill(0xff);
+        std::fs::write(segment, bytes).unwrap();
+        tiered.cluster.restart(1).await;
+        partition.configure(&[("remote.log.copy.disable", "false")]).await;
+        pause_for_rounds();
+        tiered.until_only(&[]);
+        partition.configure(&[("retention.bytes", &bytes_of(5))]).await;
+        tiered.until_only(&[2, 4]);
+    });
+}

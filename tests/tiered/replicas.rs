@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use harness::client::{self, Producer, code, now_ms};
+use ketcd::client::messages::{EndTxnRequest, TransactionalId};
 use ketcd::protocol::records::BatchBuilder;
 use ketcd::protocol::records::batch::ATTRIBUTE_TRANSACTIONAL;
 
-use super::fixture::{Tiered, reads_records, run};
-use super::partition::{Partition, value};
+use super::fixture::{KEEP_LOCAL, Tiered, reads_records, run};
+use super::partition::{FIRST_UNCOPIED, Partition, value};
 
 #[test]
 fn new_replica_copies_only_the_tail() {
@@ -152,6 +153,51 @@ fn single_replica_whose_log_was_removed_continues_the_bucket() {
         partition.until_local_start(9).await;
         let offsets: Vec<_> = partition.read(0..10).await.iter().map(|record| record.offset).collect();
         assert_eq!(offsets, [0, 1, 2, 3, 4, 5, 7, 8, 9]);
+    });
+}
+
+#[test]
+fn skipped_offsets_of_a_lost_log_do_not_hide_the_records_in_the_bucket() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create(&[1], &[KEEP_LOCAL]).await;
+        partition.write(0..7).await;
+        partition.until_offset(FIRST_UNCOPIED, 6).await;
+        tiered.cluster.stop(1);
+        std::fs::remove_dir_all(tiered.cluster.data_of(1).join("t-0")).unwrap();
+        tiered.bucket.refuse();
+        tiered.cluster.restart(1).await;
+        tiered.until_problem("remote_storage_failing");
+        tiered.restart(1).await;
+        tiered.bucket.heal();
+        partition.write(7..9).await;
+        let offsets: Vec<_> = partition.read(0..9).await.iter().map(|record| record.offset).collect();
+        assert_eq!(offsets, [0, 1, 2, 3, 4, 5, 7, 8]);
+    });
+}
+
+#[test]
+fn transaction_whose_marker_an_unclean_election_has_lost_does_not_stay_open_on_the_old_leader() {
+    run(2, &[], async |tiered| {
+        let partition = tiered.create(&[2, 1], &[KEEP_LOCAL]).await;
+        tiered.cluster.stop(1);
+        let mut peer = partition.leader().await;
+        let producer = client::begin_transaction(&mut peer, "t", "ended", 600_000).await;
+        partition.write(1..7).await;
+        let abort = EndTxnRequest::default()
+            .with_transactional_id(TransactionalId(client::text("ended")))
+            .with_producer_id(producer.producer_id)
+            .with_producer_epoch(producer.producer_epoch);
+        assert_eq!(peer.call_at(&abort, 5).await.unwrap().error_code, 0);
+        partition.until_offset(FIRST_UNCOPIED, 6).await;
+        tiered.cluster.stop(2);
+
+        elect_uncleanly(tiered, 1).await;
+        partition.write(6..7).await;
+        tiered.cluster.restart(2).await;
+        tiered.cluster.until_in_sync("t").await;
+        tiered.cluster.stop(1);
+        partition.write(7..9).await;
+        assert_eq!(partition.fetch(8).await.last_stable_offset, 9);
     });
 }
 

@@ -7,6 +7,7 @@ use crate::broker::errors::ApiError;
 use crate::broker::strays::of_topic;
 use crate::client::reports::StrayLog;
 use crate::log::Extent;
+use crate::metadata::tiers::ENABLE;
 use crate::types::{BrokerId, LeaderEpoch, TopicId, TopicName};
 
 /// In the configuration of a CreateTopics request: the new topic gets this id and adopts the logs that brokers have of it. Not stored.
@@ -58,6 +59,28 @@ impl Admin {
             )));
         }
         Ok((id, adopt(&strays)?))
+    }
+
+    /// Enables tiering for adopted logs whose earlier records are in the bucket, unless `configs` decide that. Otherwise those records would
+    /// seem deleted (rule R4).
+    pub(super) async fn adopt_tier(
+        &self,
+        id: TopicId,
+        configs: &mut BTreeMap<String, String>,
+    ) -> Result<(), ApiError> {
+        let image = self.cx.image();
+        if configs.contains_key(ENABLE) || image.undo(id).is_some() {
+            return Ok(());
+        }
+        let unknown = |error| {
+            ApiError::invalid(format!(
+                "the bucket may have records of the topic ({error}): try again, or set {ENABLE} to true or false"
+            ))
+        };
+        if self.tiering.has_folder(&image, id).await.map_err(unknown)? {
+            configs.insert(ENABLE.to_owned(), true.to_string());
+        }
+        Ok(())
     }
 }
 

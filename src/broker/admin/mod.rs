@@ -18,18 +18,25 @@ use self::auto_create::AutoCreations;
 use super::context::BrokerContext;
 use super::election::after_restore::AfterRestore;
 use super::strays::StrayLogs;
+use super::tiering::Tiering;
 
 /// Carries out the changes of topics, partitions, configurations and brokers that clients request.
 pub struct Admin {
     cx: Arc<BrokerContext>,
     strays: Arc<StrayLogs>,
     restore: Arc<AfterRestore>,
+    tiering: Arc<Tiering>,
     /// The limit of topics that Metadata requests create.
     pub auto_creations: AutoCreations,
 }
 
 impl Admin {
-    pub fn new(cx: Arc<BrokerContext>, strays: Arc<StrayLogs>, restore: Arc<AfterRestore>) -> Arc<Self> {
-        Arc::new(Self { cx, strays, restore, auto_creations: AutoCreations::default() })
+    pub fn new(
+        cx: Arc<BrokerContext>,
+        strays: Arc<StrayLogs>,
+        restore: Arc<AfterRestore>,
+        tiering: Arc<Tiering>,
+    ) -> Arc<Self> {
+        Arc::new(Self { cx, strays, restore, tiering, auto_creations: AutoCreations::default() })
     }
 }

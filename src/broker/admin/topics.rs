@@ -106,6 +106,9 @@ impl Admin {
         self.check_replica_limit(&image, &assignment)?;
         let mut configs = adoption.as_ref().map(|adoption| adoption.configs.clone()).unwrap_or_default();
         configs.append(&mut spec.configs);
+        if let Some(id) = new_id {
+            self.adopt_tier(id, &mut configs).await?;
+        }
         let entries = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
         let configs = validate_topic_configs(&self.cx.config, &self.cx.dynamic(&image), entries)?;
         check_tiering(&image, &name, &configs)?;

@@ -19,9 +19,9 @@ use crate::broker::errors::ApiError;
 use crate::client::reports::{DeletedTopic, KeptLogs, StrayLog};
 use crate::controller::kept_logs;
 use crate::log::DirectoryInfo;
-use crate::metadata::DeletionStep;
 use crate::metadata::image::{ClusterImage, SelectedTopics};
 use crate::metadata::keys::{TopicValue, UndeleteInfo};
+use crate::metadata::{DeletionStep, tiers};
 use crate::types::{BrokerId, LeaderEpoch, TopicId};
 
 /// Interval between checks for expiry and disk space. It lets the removal of files begin first, because one topic may free enough space.
@@ -31,6 +31,8 @@ const KEPT_WITHIN: Duration = Duration::from_secs(5);
 /// A disk counts as filling up if less than this fraction of it is free, and also less than [`FREE_BYTES`].
 const FREE_PART: u64 = 10;
 const FREE_BYTES: u64 = 4 << 30;
+/// A tiered topic gives way only to a full disk, and only if a log of it has this size there.
+const TIERED_BYTES_MIN: u64 = 16 << 20;
 
 impl KeptLogs {
     fn of(image: &ClusterImage, topic: &TopicValue) -> Self {
@@ -89,8 +91,16 @@ fn on_filling_disks(admin: &Admin) -> BTreeSet<TopicId> {
         return BTreeSet::new();
     }
     let strays = admin.strays.including_deleted().into_iter();
-    let there =
-        strays.filter(|stray| filling.iter().any(|directory| stray.directory.starts_with(&directory.path)));
+    let image = admin.cx.image();
+    let there = strays.filter(|stray| {
+        // A tiered topic would lose far more in the bucket than it frees here.
+        let is_tiered =
+            stray.topic_id.and_then(|id| image.undo(id)).is_some_and(|undo| tiers::is_enabled(&undo.configs));
+        let gives_way = |directory: &DirectoryInfo| {
+            !is_tiered || (directory.full && stray.size_bytes >= TIERED_BYTES_MIN)
+        };
+        filling.iter().any(|directory| stray.directory.starts_with(&directory.path) && gives_way(directory))
+    });
     there.filter_map(|stray| stray.topic_id).collect()
 }
 

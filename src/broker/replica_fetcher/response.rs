@@ -106,11 +106,13 @@ pub fn apply(
     })
 }
 
-/// Whether a tiered log ends where its leader's begins, with records that may never have been committed. The leader has evicted the epochs
-/// that would show a divergence, and a transaction among such records would stay open.
+/// Whether a tiered log ends where its leader's begins, with records that are not committed or not decided. The leader lacks the epochs
+/// that would show a divergence, and perhaps the marker (rule R6), so a transaction among such records could stay open.
 fn has_unchecked_end(partition: &Partition, leader_start: Offset) -> bool {
     let log = partition.log();
-    log.log_end_offset() == leader_start && log.high_watermark() < leader_start && partition.tier().is_some()
+    log.log_end_offset() == leader_start
+        && log.last_stable_offset() < leader_start
+        && partition.tier().is_some()
 }
 
 /// Whether `records`, which follow `end`, skip offsets at or above the high watermark. Only compaction removes offsets, and only below the

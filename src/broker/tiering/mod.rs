@@ -10,7 +10,8 @@ use super::context::partitions::Topic;
 use crate::client::reports::{RemoteExtent, TierReport};
 use crate::metadata::image::{ClusterImage, TopicImage};
 use crate::replication::Partition;
-use crate::tier::{Marker, RemoteStorage, Tier};
+use crate::tier::{Bucket as _, Marker, RemoteStorage, Tier, TierError, prefix_of_generation};
+use crate::types::TopicId;
 use crate::types::memory::MemoryPool;
 
 pub struct Tiering {
@@ -47,6 +48,18 @@ impl Tiering {
         self.storage.get()
     }
 
+    /// Whether the bucket has a folder of `topic` in its present generation.
+    pub(super) async fn has_folder(&self, image: &ClusterImage, topic: TopicId) -> Result<bool, TierError> {
+        let Some(storage) = self.started() else { return Ok(false) };
+        let (shared, prefix) =
+            (Arc::clone(storage), prefix_of_generation(topic, image.tier_generation(topic)));
+        let look = async move {
+            shared.store.check().await?;
+            Ok(!shared.store.folders(&prefix).await?.is_empty())
+        };
+        storage.run(look).await
+    }
+
     /// Gives the store what `image` says about it.
     pub(super) fn configure(&self, image: &ClusterImage) {
         if self.cx.broker_config().store.url.is_some() {
@@ -58,8 +71,7 @@ impl Tiering {
 
     /// Gives the held partitions of `topic` the tier that they have in `image`, or none.
     pub(super) fn attach(&self, image: &ClusterImage, topic: &TopicImage, held: &Topic) {
-        let is_tiered = held.config().remote_storage_enable
-            || (!image.unreadable.is_empty() && image.is_tier_unknown(topic));
+        let is_tiered = held.config().remote_storage_enable || image.is_tier_unknown(topic);
         let generation = is_tiered.then(|| image.tier_generation(topic.id));
         for partition in held.partitions().filter(|it| it.tier().map(|tier| tier.generation()) != generation)
         {

@@ -37,7 +37,13 @@ impl Log {
                 }
                 let last_written_ms = log.last_written_of(segment);
                 if summaries.is_empty() {
-                    let Some((position, timestamp)) = log.batch_with(segment, from)? else { continue };
+                    let (position, timestamp) = match log.batch_with(segment, from) {
+                        Ok(Some(first)) => first,
+                        Ok(None) => continue,
+                        // Its upload will fail, but retention must go on.
+                        Err(ReadError::Damaged { .. }) => (0, -1),
+                        Err(error) => return Err(error),
+                    };
                     size_bytes = size_bytes.saturating_sub(position);
                     first_ms = Some(if timestamp < 0 { last_written_ms } else { timestamp });
                 }

@@ -109,6 +109,8 @@ pub struct Partition {
     traffic: Traffic,
     /// Records that no replica has any more, found since this process started.
     lost: Mutex<Option<Missing>>,
+    /// It has not led since they were found.
+    has_new_loss: AtomicBool,
     me: Weak<Self>,
 }
 
@@ -201,6 +203,7 @@ impl Partition {
                 isr_checks,
                 traffic: Traffic::default(),
                 lost: Mutex::default(),
+                has_new_loss: AtomicBool::new(false),
                 me: Weak::clone(me),
             }
         })

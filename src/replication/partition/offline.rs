@@ -1,5 +1,7 @@
 //! An offline replica: its broker removes it from the partition's record (rules S9, B5).
 
+use std::sync::atomic::Ordering;
+
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
@@ -126,6 +128,7 @@ impl Partition {
             events::LOST_RECORDS.add((missing.to.get() - missing.from.get()) as f64);
         }
         *self.lost.lock() = Some(missing);
+        self.has_new_loss.store(true, Ordering::Relaxed);
     }
 
     /// The offset range (end exclusive) of records that no replica had any more when this broker recovered the log.

@@ -79,6 +79,11 @@ impl Partition {
         });
         // Rule E5: only the record makes a leader, not a valid lease or a ballot that was sent.
         let leads = leads || (mutated(Mutation::E5LeaseIsProof) && applied.could_be_elected());
+        // Rule R6 needs the manifest.
+        let leads = leads
+            && !(self.tier.load().is_some()
+                && self.is_tier_unknown(applied)
+                && self.may_be_behind_bucket(applied));
         let epoch = partition.leader_epoch;
         let role = if leads {
             Role::Leader { epoch }
@@ -265,6 +270,7 @@ impl Partition {
         }
         if leads.is_some() {
             self.log.begin_epoch(epoch); // rule L1
+            self.has_new_loss.store(false, Ordering::Relaxed);
         }
         assigned.last_begun = epoch;
         // Requests see the new role when the offsets are set: "latest" must not go back (rule C2).

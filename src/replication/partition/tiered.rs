@@ -1,6 +1,7 @@
 //! A partition with a remote tier: its offsets across both tiers, and the beginning of its leadership (rule R6).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::tiered;
 use crate::tier::plan::{self, Comparison};
 use crate::tier::{Leadership, Listener, Manifest, Term, Tier, TierError, TierLeader};
-use crate::types::{LeaderEpoch, Millis, Offset};
+use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
 
 /// Requests wait for a role that needs the bucket only during this time after the election.
 const BUCKET_WAIT: Duration = Duration::from_secs(1);
@@ -110,8 +111,7 @@ impl Partition {
 
     /// Begins to lead the tier, if there is one without a leader. The caller holds the lock of the role.
     pub(super) fn lead_tier(&self, applied: &Applied) -> Option<Arc<TierLeader>> {
-        let tier = self.tier().filter(|tier| tier.leader().is_none())?;
-        applied.image.topic_by_id(self.topic_id).filter(|topic| !applied.image.is_tier_unknown(topic))?;
+        let tier = self.tier().filter(|tier| tier.leader().is_none() && !self.is_tier_unknown(applied))?;
         let term = Term {
             restore_generation: applied.image.restore_generation,
             leader_epoch: applied.state.leader_epoch,
@@ -128,9 +128,15 @@ impl Partition {
         }))
     }
 
+    /// See [`ClusterImage::is_tier_unknown`].
+    pub(super) fn is_tier_unknown(&self, Applied { image, .. }: &Applied) -> bool {
+        image.topic_by_id(self.topic_id).is_some_and(|topic| image.is_tier_unknown(topic))
+    }
+
     /// Whether the log may lack records that the bucket has.
     pub(super) fn may_be_behind_bucket(&self, applied: &Applied) -> bool {
-        self.lost().is_some() || tiered::may_lack_records(&applied.image, &applied.state, applied.me.id)
+        self.has_new_loss.load(Ordering::Relaxed)
+            || tiered::may_lack_records(&applied.image, &applied.state, applied.me.id)
     }
 
     /// How long a request may still wait, if the role waits for the bucket. While one waits, so do the later ones of
@@ -151,22 +157,38 @@ impl Partition {
     ) -> Result<(), Unusable> {
         self.log.settled().await?;
         let (Some(tier), Some(manifest)) = (self.tier(), leader.claimed().await) else { return Ok(()) };
-        let (comparison, at) = (leader.compare_log(&manifest), manifest.end);
-        if comparison == Comparison::Continues {
+        // A single replica covers lost offsets with empty batches, which must not hide the bucket's records.
+        let (records_end, log_end) = (self.log.end_of_records().await?, self.log.log_end_offset());
+        let (comparison, at) = (leader.compare_log(&manifest, records_end), manifest.end);
+        if comparison == Comparison::Continues && (records_end == log_end || records_end > at) {
             return Ok(());
         }
         let snapshot = tier.producer_snapshot(at).await;
-        let restarted = {
-            // The log queues the change under the lock of the role, as an append (rule L11).
-            let _assigned = self.assigned.read();
-            if leader.has_resigned() || leader.has_begun() {
-                return Ok(());
-            }
-            warn!(partition = %self.name, log_end = %self.log.log_end_offset(), %at, "the log lacks records of the bucket: it continues after them");
+        let restart = |_| {
+            warn!(partition = %self.name, %records_end, %at, "the log lacks records: it continues after those in the bucket");
+            self.lost.lock().iter_mut().for_each(|lost| lost.from = lost.from.max(at));
             if comparison == Comparison::Diverges { self.log.set_aside(at) } else { self.log.restart_at(at) }
         };
-        restarted.await?;
-        self.log.restore_producers(at, snapshot).await
+        self.before_role(&leader, restart).await?;
+        self.before_role(&leader, |_| self.log.restore_producers(at, snapshot)).await?;
+        if records_end < log_end {
+            self.before_role(&leader, |epoch| self.log.skip_to(log_end, epoch)).await?;
+        }
+        Ok(())
+    }
+
+    /// Changes the log, if the role of `leader` is still to begin. The log queues the change under the lock of the role (rule L11).
+    fn before_role(
+        &self,
+        leader: &TierLeader,
+        change: impl FnOnce(LeaderEpoch) -> MaybeFuture<Result<(), Unusable>>,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        let assigned = self.assigned.read();
+        if leader.has_resigned() || leader.has_begun() {
+            MaybeFuture::Ready(Ok(()))
+        } else {
+            change(assigned.role.epoch())
+        }
     }
 
     /// The next change of the record that the leader of a tiered partition needs, if any.

@@ -177,9 +177,9 @@ impl TierLeader {
         }
     }
 
-    pub fn compare_log(&self, manifest: &Manifest) -> Comparison {
-        let offsets = self.log.log_start_offset()..self.log.log_end_offset();
-        plan::compare(manifest, offsets, |offset| self.log.epoch_of(offset))
+    /// Compares the log before `end` with `manifest`.
+    pub fn compare_log(&self, manifest: &Manifest, end: Offset) -> Comparison {
+        plan::compare(manifest, self.log.log_start_offset()..end, |offset| self.log.epoch_of(offset))
     }
 
     /// Deletes the copied records before `before`. The next round deletes their objects.

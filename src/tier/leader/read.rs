@@ -16,7 +16,7 @@ use crate::tier::manifest::{Manifest, Piece};
 use crate::tier::piece::{Block, PieceMeta};
 use crate::tier::plan;
 use crate::tier::storage::RemoteStorage;
-use crate::tier::store::{Bucket as _, Store};
+use crate::tier::store::Bucket as _;
 use crate::types::Offset;
 use crate::types::checksum::crc32c;
 
@@ -124,10 +124,7 @@ impl TierLeader {
         self.storage.metas.get((name.clone(), 0), piece.meta_bytes, need, &self.wake, || {
             let storage = Arc::clone(&self.storage);
             Box::pin(async move {
-                let _permit = storage.downloads.concurrent.acquire().await;
-                explained(&storage.store, PieceMeta::download(&storage.store, &name).await)
-                    .await
-                    .map(Arc::new)
+                transfer(&storage, PieceMeta::download(&storage.store, &name)).await.map(Arc::new)
             })
         })
     }
@@ -163,19 +160,22 @@ impl TierLeader {
 
 async fn download(storage: Arc<RemoteStorage>, name: String, block: Block) -> Result<Bytes, TierError> {
     storage.downloads.pace(block.size_bytes, &storage.clock).await;
-    let _permit = storage.downloads.concurrent.acquire().await;
     let range = block.position..block.position + block.size_bytes as u64;
-    let batches = explained(&storage.store, storage.store.get_range(&name, range).await).await?;
+    let batches = transfer(&storage, storage.store.get_range(&name, range)).await?;
     events::REMOTE_FETCHED_BYTES.add(batches.len() as f64);
     // Rule R8.
     let is_intact = batches.len() == block.size_bytes && crc32c(&batches) == block.crc32c;
     if is_intact { Ok(batches) } else { Err(TierError::Damaged(name)) }
 }
 
-/// An object is missing only if the bucket is the right one: an operator may give up its records.
-async fn explained<T>(store: &Store, result: Result<T, TierError>) -> Result<T, TierError> {
+/// Makes a download in its turn. An object counts as missing only in the right bucket, because an operator may give up its records.
+async fn transfer<T>(
+    storage: &RemoteStorage,
+    download: impl Future<Output = Result<T, TierError>>,
+) -> Result<T, TierError> {
+    let result = storage.downloads.run(&storage.store, download).await;
     if let Err(TierError::Missing(_)) = result {
-        store.check().await?;
+        storage.store.check().await?;
     }
     result
 }

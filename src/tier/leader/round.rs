@@ -59,10 +59,12 @@ impl Rounds<'_> {
         {
             return Ok(Next::AfterInterval);
         }
-        if *self.comparison.get_or_insert_with(|| leader.compare_log(&manifest)) != Comparison::Continues {
+        let compare = || leader.compare_log(&manifest, leader.log.log_end_offset());
+        if *self.comparison.get_or_insert_with(compare) != Comparison::Continues {
             return Err(TierError::Diverged(manifest.end));
         }
         self.apply_retention().await?;
+        leader.fence.lock().await.check_not_replaced()?;
         // A step that fails does not keep the later ones from finishing what is there.
         let copied = self.copy().await;
         let committed = leader.commit(&mut *leader.fence.lock().await).await;
@@ -112,7 +114,8 @@ impl Rounds<'_> {
             }
             until.get_or_insert(clock.elapsed() + COMMIT_AFTER);
             let version = leader.fence.lock().await.next_version();
-            let uploaded = leader.upload(offsets, version).await;
+            let uploaded =
+                leader.storage.uploads.run(&leader.storage.store, leader.upload(offsets, version)).await;
             let mut fence = leader.fence.lock().await;
             let (piece, epochs) = uploaded.inspect_err(|_| fence.note_orphans())?;
             fence.add(piece, &epochs);

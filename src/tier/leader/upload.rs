@@ -31,7 +31,7 @@ impl TierLeader {
         offsets: Range<Offset>,
         version: Version,
     ) -> Result<(Piece, Epochs), TierError> {
-        let (store, _permit) = (&self.storage.store, self.storage.uploads.concurrent.acquire().await);
+        let store = &self.storage.store;
         // ORDER: if segments are deleted meanwhile, and their transactions with them, the read of the records fails.
         let aborted = self.log.aborted_transactions(offsets.start, offsets.end).await?;
         let snapshot = self.log.producer_snapshot_at(offsets.end).await?;

@@ -26,7 +26,7 @@ pub struct Topic {
     /// The operator knows that it has the short retention.
     pub is_short: bool,
     pub is_tiered: bool,
-    /// A restore has printed that it turns tiering off, or the topic was adopted without it.
+    /// A restore has printed that it turns tiering off.
     pub may_have_lost_tiering: bool,
     /// It has gone through an undelete or a restore.
     pub was_restored: bool,

@@ -85,7 +85,6 @@ impl Operator {
             let is_wanted = !in_use.contains(&name)
                 && self.records.topics().get(&name).is_some_and(|topic| topic.has_records());
             let line = if is_wanted {
-                self.records.topics().get_mut(&name).unwrap().may_have_lost_tiering = true;
                 format!("topic adopt {id} -c retention.ms=-1")
             } else {
                 format!("topic delete --id={id} --yes")
