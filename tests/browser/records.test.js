@@ -173,3 +173,14 @@ test("wrong questions get an error that says why", async () => {
   }
   assert.doesNotMatch(await broker.run("topic list --internal"), /__consumer_offsets/, "a question creates no topic");
 });
+
+test("a tiered topic shows both tiers, and the records that are only in the store", async () => {
+  const tiered = await dev("--tiered");
+  await tiered.run("topic create events -p 1 -c remote.storage.enable=true -c local.retention.ms=1");
+  await tiered.produce("events", [{ value: "evicted" }]);
+  const page = await open(`${tiered.url}/#/topics/events`);
+  await sees(page, /Local start\s+Local size\s+Remote size.*\s1\s+0 B\s+75 B/s);
+  await page.getByRole("link", { name: "Records", exact: true }).click();
+  await sees(page, "evicted");
+  await page.close();
+});

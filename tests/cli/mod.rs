@@ -18,5 +18,6 @@ mod permissions;
 mod prune;
 mod replicas;
 mod snapshot;
+mod tiered;
 mod transactions;
 mod undelete;

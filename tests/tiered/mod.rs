@@ -7,6 +7,8 @@ mod fixture;
 mod partition;
 
 mod clients;
+mod commands;
+mod connecting;
 mod copying;
 mod damage;
 mod deletion;
