@@ -114,7 +114,11 @@ impl Store {
     }
 
     pub async fn markers(&self) -> Result<Vec<Marker>, TierError> {
-        Ok(self.list(MARKERS).await?.iter().filter_map(|name| Marker::parse(name)).collect())
+        let names = self.list(MARKERS).await.map_err(|error| match error {
+            TierError::Missing(_) => TierError::Store("404 Not Found: the bucket does not exist".to_owned()),
+            other => other,
+        })?;
+        Ok(names.iter().filter_map(|name| Marker::parse(name)).collect())
     }
 
     /// The whole names of the folders directly below `prefix`.

@@ -6,7 +6,7 @@ use harness::eventually_blocking;
 use serde_json::Value;
 
 use super::fixture::run;
-use super::partition::value;
+use super::partition::{START, value};
 
 #[test]
 fn local_records_are_shown_without_a_manifest() {
@@ -31,8 +31,8 @@ fn local_records_are_shown_without_a_manifest() {
 
 #[test]
 fn download_is_not_taken_for_the_end() {
-    run(1, &[], async |tiered| {
-        tiered.create_evicted(&[1]).await;
+    run(1, &["admin.records.open=true"], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
         tiered.command("group seek g --topic t --to-earliest --yes").ok();
         let behind =
             || tiered.command("group lag g -o json").json()[0]["partitions"][0]["behind_ms"].as_i64();
@@ -41,6 +41,8 @@ fn download_is_not_taken_for_the_end() {
         tiered.bucket.heal();
         assert!(eventually_blocking("the lag has a time", behind) > 0);
 
+        tiered.restart(1).await;
+        partition.until_offset(START, 0).await;
         // This is longer than a fetch waits.
         tiered.bucket.set_latency(Duration::from_millis(600));
         let (_, found) = tiered.cluster.brokers[&1].admin("/api/records?topic=t&from=4");

@@ -85,7 +85,7 @@ fn missing_credentials_and_malformed_urls_are_refused_without_a_call() {
             ("s3://bucket", "[a]\nx=1\n[b]\nx=2", "no profile [default]"),
             ("gs://bucket", r#"{"private_key": "<secret>""#, "cannot be used"),
             ("az://bucket", "account_name=a\naccount_key=<secret>", "cannot be used"),
-            ("bucket", KEYS, "is not a URL"),
+            ("bucket", KEYS, "must be a URL"),
             ("s3://127.0.0.1:9000/bucket", KEYS, "must name a bucket"),
             ("s3://bucket/a/../b", KEYS, "in its prefix"),
             (&format!("s3://id:{SECRET_KEY}@bucket"), KEYS, "must not have a login"),
