@@ -29,7 +29,7 @@ pub enum TierError {
     Fenced(String),
     #[error("the manifest is not loaded yet")]
     ManifestUnknown,
-    #[error("neither the bucket nor the log has the offsets before {0}")]
+    #[error("evicted records before offset {0} are missing in the manifest")]
     Gap(Offset),
     #[error("the log does not continue the records in the bucket, which end at offset {0}")]
     Diverged(Offset),
@@ -56,7 +56,7 @@ impl TierError {
             Self::OtherCluster(_) => "give each cluster its own bucket or prefix in remote.storage.url",
             Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_) => {
                 "bring the partition's folder back from a copy of the bucket, or give up its evicted records: ketcd topic trim, up to the \
-                 local start that ketcd topic describe shows; if the partition is not served, delete its folder or disable tiering"
+                 local start that ketcd topic describe shows; if the partition is not served, delete its folder and its logs"
             }
             Self::Fenced(_) => {
                 "make sure that this broker reaches etcd, and that no other cluster uses the bucket"

@@ -33,7 +33,7 @@ pub struct Fence {
     prefix: String,
     /// The last one that was used.
     version: Version,
-    /// `None` until the claim has succeeded.
+    /// `None` until the first commit.
     confirmed: Option<Arc<Manifest>>,
     /// What the next commit writes.
     wanted: Arc<Manifest>,
@@ -84,22 +84,21 @@ impl Fence {
         self.version
     }
 
-    /// Takes the partition over from all earlier leaders. `may_be_new`: it need not have a manifest.
-    pub async fn claim(&mut self, bucket: &impl Bucket, may_be_new: bool) -> Result<(), TierError> {
+    /// Fences all earlier leaders, and reads their manifest for the first commit. Returns whether there is one.
+    pub async fn claim(&mut self, bucket: &impl Bucket) -> Result<bool, TierError> {
         self.check_not_replaced()?;
         bucket.check().await?;
         if !mutated(Mutation::R2NoClaim) {
             let claim = Version { number: CLAIM, ..self.version };
             bucket.put(&manifest_name(&self.prefix, claim), Bytes::new()).await?;
         }
-        let newest =
-            newest_manifest(bucket, &self.prefix).await?.or_else(|| may_be_new.then(Manifest::default));
-        self.wanted = Arc::new(newest.ok_or_else(|| TierError::NoManifest(self.prefix.clone()))?);
-        self.commit(bucket).await
+        let newest = newest_manifest(bucket, &self.prefix).await?.map(Arc::new);
+        self.wanted = newest.clone().unwrap_or_default();
+        Ok(newest.is_some())
     }
 
-    /// Adds an uploaded piece, whose records have these `epochs`.
-    pub fn add(&mut self, piece: Piece, epochs: &Epochs) {
+    /// Adds an uploaded piece, whose records have these `epochs`, and whose last batch this checksum.
+    pub fn add(&mut self, piece: Piece, epochs: &Epochs, last_crc: u32) {
         if piece.end <= self.wanted.end {
             // Its records were deleted during the upload.
             return self.note_orphans();
@@ -112,7 +111,7 @@ impl Fence {
         for (epoch, start) in epochs.entries() {
             manifest.epochs.assign(*epoch, *start);
         }
-        manifest.end = piece.end;
+        (manifest.end, manifest.last_crc) = (piece.end, last_crc);
         manifest.pieces.push(piece);
     }
 
@@ -161,10 +160,15 @@ impl Fence {
         self.confirmed = Some(Arc::clone(&self.wanted));
         let claims = versions.iter().rev().filter(|other| other.number == CLAIM);
         let kept: Vec<Version> = claims.take(CLAIMS_KEPT).copied().collect();
-        versions.retain(|other| *other < version && !kept.contains(other));
+        versions.retain(|other| *other != version && self.may_delete(*other) && !kept.contains(other));
         self.garbage.retain(|name| Version::of_manifest(name).is_none());
         self.garbage.extend(versions.into_iter().map(|older| manifest_name(&self.prefix, older)));
         Ok(())
+    }
+
+    /// Whether an object that is not listed is garbage. One from before a restore may have come back after the restore has missed it (rule R7).
+    fn may_delete(&self, version: Version) -> bool {
+        version <= self.version && version.term.restore_generation == self.version.term.restore_generation
     }
 
     /// Deletes the objects that no leader needs any more (rule R3). No upload of this leader may be in progress.
@@ -175,7 +179,7 @@ impl Fence {
         if self.may_have_orphans {
             let listed: BTreeSet<Version> = self.wanted.pieces.iter().map(|piece| piece.version).collect();
             let is_orphan = |version: Version| {
-                !listed.contains(&version) && (version <= self.version || mutated(Mutation::R3LaterTerm))
+                !listed.contains(&version) && (self.may_delete(version) || mutated(Mutation::R3LaterTerm))
             };
             let mut names = bucket.list(&format!("{}/pieces", self.prefix)).await?;
             names.retain(|name| Version::of_piece(name).is_some_and(is_orphan));

@@ -118,6 +118,8 @@ pub struct Manifest {
     pub pieces: Vec<Piece>,
     /// The leader epochs of their records.
     pub epochs: Epochs,
+    /// The checksum of the last batch.
+    pub last_crc: u32,
 }
 
 impl Manifest {

@@ -65,6 +65,15 @@ fn describe_shows_both_tiers() {
 }
 
 #[test]
+fn trim_and_delete_say_what_the_bucket_has() {
+    let broker = Broker::start_dev(&["--tiered"]);
+    create_evicted(&broker);
+    for command in ["topic trim events --before 0 --yes", "topic delete events --yes"] {
+        assert!(run(&broker, command).stderr.contains(" in the bucket"), "{command}");
+    }
+}
+
+#[test]
 fn doctor_names_unknown_folders_and_a_wrong_marker() {
     let broker = Broker::start_dev(&["--tiered"]);
     create_evicted(&broker);

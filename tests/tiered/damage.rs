@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use harness::cluster::PREFIX;
 use harness::{Bucket, eventually};
+use ketcd::protocol::records::batch::patch_crc;
 
-use super::fixture::{Tiered, run};
-use super::partition::{LOCAL_START, Partition};
+use super::fixture::{KEEP_LOCAL, Tiered, run};
+use super::partition::{FIRST_UNCOPIED, LOCAL_START, Partition};
 
 /// Flips a bit of an object, and returns its content from before.
 fn flip(bucket: &Bucket, name: &str, position: usize) -> Bytes {
@@ -123,6 +124,52 @@ fn records_of_a_removed_folder_can_be_given_up() {
         partition.write(7..11).await;
         partition.until_unreadable(0).await;
         assert_trim_repairs(tiered, &partition).await;
+    });
+}
+
+#[test]
+fn outdated_copy_of_a_folder_is_left_alone_until_the_rest_comes_back() {
+    run(1, &[], async |tiered| {
+        let partition = create_and_stop(tiered).await;
+        let outdated = remove_folder(tiered);
+        let put_back = |tiered: &Tiered, objects: &[(Bytes, String)]| {
+            objects.iter().for_each(|(content, name)| tiered.bucket.put(name, content.clone()));
+        };
+        put_back(tiered, &outdated);
+        tiered.cluster.restart(1).await;
+        partition.write(7..11).await;
+        partition.until_local_start(10).await;
+        tiered.until_only(&[0, 2, 4, 6, 8]);
+        tiered.cluster.stop(1);
+        let current = remove_folder(tiered);
+        put_back(tiered, &outdated);
+        tiered.cluster.restart(1).await;
+        assert!(tiered.until_problem("remote_storage_failing").contains("before offset 10 are missing"));
+        put_back(tiered, &current);
+        partition.assert_has(0..11).await;
+        tiered.until_healthy();
+    });
+}
+
+#[test]
+fn log_with_other_records_of_the_same_epoch_is_not_evicted() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create(&[1], &[KEEP_LOCAL]).await;
+        partition.write(0..7).await;
+        tiered.until_only(&[0, 2, 4]);
+        partition.until_offset(FIRST_UNCOPIED, 6).await;
+        tiered.cluster.stop(1);
+        // As if the disk had gone back to a snapshot, and a producer had written another record at offset 5.
+        let segment = &tiered.files(1, "log")[2];
+        let mut bytes = std::fs::read(segment).unwrap();
+        let second = bytes.len() / 2;
+        bytes[second + 200] ^= 1;
+        patch_crc(&mut bytes[second..]).unwrap();
+        std::fs::write(segment, bytes).unwrap();
+        tiered.cluster.restart(1).await;
+        partition.configure(&[("local.retention.bytes", "1")]).await;
+        assert!(tiered.until_problem("remote_storage_failing").contains("does not continue"));
+        assert_eq!(partition.offset(LOCAL_START).await, 0);
     });
 }
 

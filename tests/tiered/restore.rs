@@ -448,11 +448,21 @@ fn partition_whose_folder_is_gone_is_named_and_begins_again() {
             })
         });
         lose_everything(tiered).await;
-        tiered.objects().iter().for_each(|name| tiered.bucket.delete(name));
+        let objects: Vec<_> =
+            tiered.objects().into_iter().map(|name| (tiered.bucket.get(&name), name)).collect();
+        objects.iter().for_each(|(_, name)| tiered.bucket.delete(name));
         assert_prints(&restore(tiered, TAKE_OVER), 0, &["t-0: the manifest of", "is missing"]);
         start_brokers(tiered).await;
         partition.write(0..3).await;
         partition.until_local_start(2).await;
+
+        // Objects that come back too late are not taken for garbage.
+        objects.iter().for_each(|(content, name)| tiered.bucket.put(name, content.clone()));
+        tiered.restart(1).await;
+        partition.write(3..5).await;
+        partition.until_local_start(4).await;
+        pause_for_rounds();
+        assert!(objects.iter().all(|(_, name)| tiered.objects().contains(name)));
     });
 }
 

@@ -263,7 +263,9 @@ async fn write_and_read(report: &mut Report, cluster: &mut Cluster, topic: Optio
         Some(name) => cluster.topic(name).await,
         None => {
             let partitions = i32::try_from(brokers).unwrap_or(1);
-            setup::ensure(cluster, new_topic(&own, partitions, -1, &[])).await
+            // Its records have no keys, and the cluster's default may be compaction.
+            let policy = [("cleanup.policy".to_owned(), "delete".to_owned())];
+            setup::ensure(cluster, new_topic(&own, partitions, -1, &policy)).await
         }
     };
     let found = found.map_err(|error| {

@@ -6,14 +6,12 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 
-use super::{Report, fault, with_key};
+use super::{Report, fault};
 use crate::cli::config::{load_options, refuse};
 use crate::cli::prelude::*;
 use crate::cli::topic::undelete;
-use crate::client::admin::configs::{self, Resource};
 use crate::config::problem::Severity;
 use crate::config::{self, ConfigErrors, Mode, StoreConfig};
-use crate::metadata::tiers;
 use crate::tier::connect::connect;
 use crate::tier::{Bucket as _, Marker, Store, TierError};
 use crate::types::ids::encode_uuid;
@@ -74,8 +72,8 @@ pub async fn check(report: &mut Report, config: StoreConfig, cluster: Option<&mu
     let markers = markers.map(|markers| (markers, "the bucket can be listed".to_owned()));
     let markers = report.note("store access", markers)?;
     if let Some(cluster) = cluster {
-        let own = own_marker(cluster, &markers).await;
-        report.note("store marker", own.map(|detail| ((), detail)))?;
+        // A store that refuses writes has no marker either, and the later steps say why.
+        report.note("store marker", own_marker(cluster, &markers).map(|detail| ((), detail)));
         // A user who may not list the deleted topics can still try the store.
         let strays = probe.strays(cluster).await.unwrap_or_else(|error| format!("unknown: {}", error.cause));
         report.note("store strays", Ok(((), strays)));
@@ -92,35 +90,16 @@ pub async fn check(report: &mut Report, config: StoreConfig, cluster: Option<&mu
     note("store delete", probe.delete(&large).await.and(probe.delete(&small).await), "nothing is left")
 }
 
-/// A cluster without tiered topics may have none yet.
-async fn own_marker(cluster: &mut Cluster, markers: &[Marker]) -> Outcome<String> {
-    let id = cluster.metadata.cluster_id.as_ref().map(ToString::to_string).unwrap_or_default();
-    let owners: Vec<&str> = markers.iter().map(|marker| marker.cluster_id.as_str()).collect();
-    if let Some(other) = owners.iter().find(|owner| **owner != id.as_str()) {
-        let cause = format!("the bucket belongs to cluster {other}, and this is {id}");
+fn own_marker(cluster: &Cluster, markers: &[Marker]) -> Outcome<String> {
+    let id = cluster.metadata.cluster_id.as_deref().unwrap_or_default();
+    if let Some(other) = markers.iter().find(|marker| marker.cluster_id != id) {
+        let cause = format!("the bucket belongs to cluster {}, and this is {id}", other.cluster_id);
         return Err(fault(cause, URL, "give each cluster a bucket or a prefix of its own"));
-    } else if !owners.is_empty() {
-        return Ok("the bucket belongs to this cluster".to_owned());
+    } else if markers.is_empty() {
+        let help = "see ketcd cluster health; --store-only tries a bucket that the brokers do not use yet";
+        return Err(fault("the bucket has no marker below store/", URL, help));
     }
-    let topics: Vec<_> = cluster
-        .all_topics()
-        .await
-        .map_err(|error| with_key(error, None))?
-        .topics
-        .iter()
-        .map(|topic| Resource::Topic(name_of(topic)))
-        .collect();
-    let described = configs::describe_each(&mut cluster.first, &topics, Some(&[tiers::ENABLE])).await?;
-    if described.values().flatten().flatten().any(|setting| setting.value.as_deref() == Some("true")) {
-        let help =
-            "this is another bucket or prefix than before, or it was emptied: see ketcd cluster health";
-        return Err(fault(
-            "the cluster has tiered topics, but the bucket has no marker below store/",
-            URL,
-            help,
-        ));
-    }
-    Ok("none yet, and no topic is tiered".to_owned())
+    Ok("the bucket belongs to this cluster".to_owned())
 }
 
 struct Probe(Store);

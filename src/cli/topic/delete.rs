@@ -111,6 +111,9 @@ async fn describe(cluster: &mut Cluster, names: &[String], ids: &[TopicId]) -> V
         line(format!("topic {name}"), topic.partitions.len(), sizes.of(&name, None).size_bytes)
     };
     let mut lines: Vec<String> = in_use.iter().filter(is_meant).map(of_topic).collect();
+    for topic in in_use.iter().filter(is_meant) {
+        super::tiers::mention_bucket(cluster, topic).await;
+    }
     let kept = if ids.is_empty() { Vec::new() } else { strays::all(cluster).await.unwrap_or_default() };
     for id in ids {
         let logs: Vec<_> =

@@ -25,6 +25,14 @@ pub async fn reports(cluster: &mut Cluster, topic: &MetadataResponseTopic) -> BT
     reports
 }
 
+/// Before a confirmation: the sizes of the replicas do not show what is at stake.
+pub async fn mention_bucket(cluster: &mut Cluster, topic: &MetadataResponseTopic) {
+    let remote = reports(cluster, topic).await.into_values().filter_map(|report| report.remote);
+    if let size @ 1.. = remote.map(|remote| remote.size_bytes).sum() {
+        message!("topic {} has {} in the bucket", name_of(topic), output::bytes(size));
+    }
+}
+
 pub fn table(reports: &[&TierReport]) -> Table {
     let table =
         Table::new(&["PARTITION", "LOCAL-START", "LOCAL-SIZE", "REMOTE-END", "REMOTE-SIZE", "NOT-COPIED"]);

@@ -51,6 +51,7 @@ pub async fn run(args: TrimArgs) -> Outcome {
             size.map(|size| format!(" (the replicas have {} now)", output::bytes(size))).unwrap_or_default();
         message!("{}-{index}: to delete the records before offset {}{size}", args.topic, place.offset);
     }
+    super::tiers::mention_bucket(&mut cluster, &topic).await;
     confirm(args.yes, &what)?;
     let timeout_ms = cluster.timeout_ms();
     let request = |partitions: Vec<i32>| {

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use super::Log;
+use super::read::ReadOptions;
 use crate::log::background::io_threads::Work;
 use crate::log::error::{ReadError, Unusable};
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::producers::snapshot;
 use crate::log::segment::Segment;
+use crate::protocol::records::batch::BatchHeader;
 use crate::types::{MaybeFuture, Millis, Offset};
 
 /// A segment, or its records from some offset on.
@@ -63,6 +65,28 @@ impl Log {
             let header = (position < size_bytes).then(|| segment.header_at(&map, position, size_bytes));
             Ok(header.transpose()?.map(|header| (position, header.max_timestamp)))
         })
+    }
+
+    /// The header of the batch with the offset before `end`; `None` if the log lacks that, or it is damaged.
+    pub async fn batch_before(self: &Arc<Self>, end: Offset) -> Result<Option<BatchHeader>, Unusable> {
+        let Some(last) = Offset::new(end.get() - 1) else { return Ok(None) };
+        let options =
+            ReadOptions { max_bytes: 0, min_one_batch: true, end: self.log_end_offset(), cursor: None };
+        match self.read(last, options).await {
+            Err(ReadError::Unusable(error)) => Err(error),
+            read => Ok(read.ok().and_then(|read| BatchHeader::parse(read.chunks.first()?).ok())),
+        }
+    }
+
+    /// Where the offsets begin that [`Log::accept_damage`] has skipped at the end of the log; its end if there are none.
+    pub async fn end_of_records(self: &Arc<Self>) -> Result<Offset, Unusable> {
+        let mut end = self.log_end_offset();
+        while let Some(empty) =
+            self.batch_before(end).await?.filter(|it| it.record_count == 0 && it.base_offset < end.get())
+        {
+            end = offset(empty.base_offset);
+        }
+        Ok(end.max(self.log_start_offset()))
     }
 
     /// Seals the active segment, unless it is empty.

@@ -10,7 +10,7 @@ use super::{Failure, TierLeader};
 use crate::log::ReadError;
 use crate::tier::error::TierError;
 use crate::tier::fence::newest_manifest;
-use crate::tier::manifest::Manifest;
+use crate::tier::manifest::{Manifest, Piece};
 use crate::tier::plan::{Comparison, Local, Planner, first_gap};
 use crate::tier::store::Bucket as _;
 use crate::types::Offset;
@@ -22,7 +22,7 @@ const COMMIT_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs until the leader resigns.
 pub(super) async fn run(leader: Arc<TierLeader>) {
-    let mut rounds = Rounds { leader: &leader, local: Local::default(), summarized: None, comparison: None };
+    let mut rounds = Rounds { leader: &leader, local: Local::default(), summarized: None, continues: None };
     let rounds = async {
         while !leader.has_resigned() {
             let began = leader.storage.clock.elapsed();
@@ -46,21 +46,23 @@ struct Rounds<'a> {
     local: Local,
     /// The offsets that `local.uncopied` is about.
     summarized: Option<(Offset, Offset)>,
-    /// Made once: a log that was too short would grow past the manifest's end.
-    comparison: Option<Comparison>,
+    /// Whether the log continues the manifest. Decided once: a log that was too short would grow past the manifest's end.
+    continues: Option<bool>,
 }
 
 impl Rounds<'_> {
     async fn next(&mut self) -> Result<Next, TierError> {
         let (leader, store) = (self.leader, &self.leader.storage.store);
-        let Some(manifest) = leader.manifest() else { return self.claim().await };
+        let Some(manifest) = leader.manifest() else { return self.load_manifest().await };
         if leader.resigned.run_until_cancelled(leader.starting.cancelled()).await.is_none()
             || store.is_read_only()
         {
             return Ok(Next::AfterInterval);
         }
-        let compare = || leader.compare_log(&manifest, leader.log.log_end_offset());
-        if *self.comparison.get_or_insert_with(compare) != Comparison::Continues {
+        if self.continues.is_none() {
+            self.continues = Some(leader.continues(&manifest).await?);
+        }
+        if self.continues == Some(false) {
             return Err(TierError::Diverged(manifest.end));
         }
         self.apply_retention().await?;
@@ -73,13 +75,33 @@ impl Rounds<'_> {
         copied.and_then(|next| committed.and(evicted).and(deleted).map(|()| next))
     }
 
-    async fn claim(&mut self) -> Result<Next, TierError> {
-        let claimed = self.leader.claim().await;
-        if claimed.is_err() && self.leader.has_begun() {
+    async fn load_manifest(&mut self) -> Result<Next, TierError> {
+        let (leader, store) = (self.leader, &self.leader.storage.store);
+        if store.is_read_only() {
+            store.check().await?;
+            leader.publish(&Arc::new(newest_manifest(store, &leader.prefix).await?.unwrap_or_default()));
+        } else if let Err(error) = self.claim().await {
             // Until the manifest is known, health counts all local records as not copied.
             self.observe(Offset::ZERO).await?;
+            return Err(error);
         }
-        claimed.map(|()| Next::Now)
+        Ok(Next::Now)
+    }
+
+    /// Commits nothing if evicted records are missing: the bucket may be an unfinished copy, whose newer manifest would then lose (rule R7).
+    async fn claim(&mut self) -> Result<(), TierError> {
+        let (leader, mut fence) = (self.leader, self.leader.fence.lock().await);
+        let has_manifest = fence.claim(&leader.storage.store).await?;
+        leader.log.ready().await.map_err(ReadError::from)?;
+        let (manifest, local_start) = (fence.wanted(), leader.log.log_start_offset());
+        if !has_manifest && leader.had_manifest && local_start > Offset::ZERO {
+            return Err(TierError::NoManifest(leader.prefix.clone()));
+        }
+        // Retention during an outage leaves a gap too, but only after pieces that have expired.
+        if manifest.end < local_start && self.plan(manifest, |it| it.retained_from()).await? < manifest.end {
+            return Err(TierError::Gap(local_start));
+        }
+        leader.commit(&mut fence).await
     }
 
     /// Needs no store, so the disk does not fill up with expired records during an outage.
@@ -117,8 +139,8 @@ impl Rounds<'_> {
             let uploaded =
                 leader.storage.uploads.run(&leader.storage.store, leader.upload(offsets, version)).await;
             let mut fence = leader.fence.lock().await;
-            let (piece, epochs) = uploaded.inspect_err(|_| fence.note_orphans())?;
-            fence.add(piece, &epochs);
+            let (piece, epochs, last_crc) = uploaded.inspect_err(|_| fence.note_orphans())?;
+            fence.add(piece, &epochs, last_crc);
         }
     }
 
@@ -161,20 +183,15 @@ impl Rounds<'_> {
 }
 
 impl TierLeader {
-    async fn claim(&self) -> Result<(), TierError> {
-        let store = &self.storage.store;
-        if store.is_read_only() {
-            store.check().await?;
-            self.publish(&Arc::new(newest_manifest(store, &self.prefix).await?.unwrap_or_default()));
-        } else {
-            // Only a log that has evicted records depends on the manifest.
-            self.log.ready().await.map_err(ReadError::from)?;
-            let may_be_new = !self.had_manifest || self.log.log_start_offset() == Offset::ZERO;
-            let mut fence = self.fence.lock().await;
-            fence.claim(store, may_be_new).await?;
-            self.publish(fence.wanted());
+    /// Epochs do not show a single replica that went back to an earlier state of its disk and its metadata, because it keeps its epoch.
+    async fn continues(&self, manifest: &Manifest) -> Result<bool, ReadError> {
+        let is_own = |piece: &Piece| Some(piece.version.term.leader_epoch) == self.log.latest_epoch();
+        if manifest.pieces.last().is_some_and(is_own)
+            && let Some(last) = self.log.batch_before(manifest.end).await?.filter(|it| it.record_count > 0)
+        {
+            return Ok(last.crc == manifest.last_crc);
         }
-        Ok(())
+        Ok(self.compare_log(manifest, self.log.log_end_offset()) == Comparison::Continues)
     }
 
     async fn raise_local_start(&self, to: Offset) {

@@ -25,12 +25,12 @@ const BLOCK_BYTES: usize = 4 << 20;
 const PART_BYTES: usize = 8 << 20;
 
 impl TierLeader {
-    /// Writes both objects of a piece. Returns it, and the leader epochs of its records.
+    /// Writes both objects of a piece. Returns it, the leader epochs of its records, and the checksum of its last batch.
     pub(super) async fn upload(
         &self,
         offsets: Range<Offset>,
         version: Version,
-    ) -> Result<(Piece, Epochs), TierError> {
+    ) -> Result<(Piece, Epochs, u32), TierError> {
         let store = &self.storage.store;
         // ORDER: if segments are deleted meanwhile, and their transactions with them, the read of the records fails.
         let aborted = self.log.aborted_transactions(offsets.start, offsets.end).await?;
@@ -42,8 +42,9 @@ impl TierLeader {
             largest_timestamp: -1,
             ..Piece::default()
         };
-        let (blocks, epochs, unsent) = Default::default();
-        let mut reader = PieceReader { leader: self, end: offsets.end, piece, blocks, epochs, unsent };
+        let (blocks, epochs, last_crc, unsent) = Default::default();
+        let mut reader =
+            PieceReader { leader: self, end: offsets.end, piece, blocks, epochs, last_crc, unsent };
         let parts = stream::try_unfold(&mut reader, |reader| async {
             Ok(reader.next_part().await?.map(|part| (part, reader)))
         })
@@ -54,7 +55,7 @@ impl TierLeader {
             Piece { meta_bytes: meta.len(), uploaded_ms: self.storage.clock.now_ms(), ..reader.piece };
         store.put(&piece.meta_name(&self.prefix), meta.into()).await?;
         events::REMOTE_COPIED_BYTES.add(piece.size_bytes as f64);
-        Ok((piece, reader.epochs))
+        Ok((piece, reader.epochs, reader.last_crc))
     }
 }
 
@@ -66,6 +67,7 @@ struct PieceReader<'a> {
     piece: Piece,
     blocks: Vec<Block>,
     epochs: Epochs,
+    last_crc: u32,
     unsent: VecDeque<Bytes>,
 }
 
@@ -120,6 +122,7 @@ impl PieceReader<'_> {
             let next = Offset::new(header.next_offset()).filter(|next| end < *next && *next <= self.end);
             end = next.ok_or("its offsets are out of order")?;
             size_bytes += bytes.len();
+            self.last_crc = header.crc;
             largest_timestamp = header.max_timestamp.max(largest_timestamp);
             self.epochs.assign(header.partition_leader_epoch, header.base_offset);
         }

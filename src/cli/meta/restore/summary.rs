@@ -65,7 +65,7 @@ fn lost(Contents { image, partitions, damaged, unknown, .. }: &Contents) -> Vec<
     lines.extend(untiered.map(|topic| format!("all records of topic {}, which is not tiered", topic.name)));
     lines.extend(partitions.iter().filter_map(|((topic, index), copied)| {
         let (name, error) = (&image.topics.get(topic)?.name, copied.as_ref().err()?);
-        Some(format!("{name}-{index}: {error}; bring its folder back from a copy first, or give up its records by deleting that"))
+        Some(format!("{name}-{index}: {error}; bring its folder back from a copy first; without a folder it begins again, empty"))
     }));
     lines.extend(damaged.iter().map(|name| {
         format!("the committed offsets in {name}, which is damaged; earlier ones are used if there are any")

@@ -11,11 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::open;
-use crate::log::error::{AppendError, ReadError, Unusable};
+use crate::log::error::{AppendError, Unusable};
 use crate::log::format::file_names::SegmentFile;
 use crate::log::format::offset;
 use crate::log::partition_log::Log;
-use crate::log::partition_log::read::ReadOptions;
 use crate::log::partition_log::writer_queue::{Closed, WriterState};
 use crate::log::segment::scan::{Scan, read_ahead};
 use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader, MAGIC};
@@ -82,23 +81,6 @@ impl Log {
             }
             Ok(Some(Missing { from: offset(end), to: offset(to) }))
         })
-    }
-
-    /// Where the offsets begin that [`Log::accept_damage`] has skipped at the end of the log; its end if there are none.
-    pub async fn end_of_records(self: &Arc<Self>) -> Result<Offset, Unusable> {
-        let mut end = self.log_end_offset();
-        while end > self.log_start_offset() {
-            let options = ReadOptions { max_bytes: 0, min_one_batch: true, end, cursor: None };
-            let chunks = match self.read(offset(end.get() - 1), options).await {
-                Err(ReadError::Unusable(error)) => return Err(error),
-                read => read.unwrap_or_default().chunks,
-            };
-            match chunks.first().map(|batch| BatchHeader::parse(batch)) {
-                Some(Ok(last)) if last.record_count == 0 => end = offset(last.base_offset),
-                _ => break,
-            }
-        }
-        Ok(end.max(self.log_start_offset()))
     }
 
     /// Skips the offsets before `to` again, in `epoch`, after the log was restarted.

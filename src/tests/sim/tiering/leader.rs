@@ -78,7 +78,9 @@ impl Leader {
     pub async fn run(self: Rc<Self>) {
         let term = Term { leader_epoch: LeaderEpoch(self.epoch.into()), ..Term::default() };
         let mut fence = Fence::new(PREFIX.to_owned(), term);
-        while fence.claim(&self.shared.store, true).await.is_err() {
+        while fence.claim(&self.shared.store).await.is_err()
+            || fence.commit(&self.shared.store).await.is_err()
+        {
             next_step().await;
         }
         self.manifest.replace(Some(Arc::clone(fence.wanted())));
@@ -164,7 +166,7 @@ impl Leader {
             .store
             .put(&piece.log_name(PREFIX), records.iter().map(|record| record.epoch).collect())
             .await?;
-        fence.add(piece, &epochs);
+        fence.add(piece, &epochs, 0);
         Ok(())
     }
 
