@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cli::prelude::*;
 use crate::cli::terminal::input::stdin_text;
+use crate::cli::topic::tiers::mention_bucket;
 use crate::cli::topic::usage::UsageArgs;
 use crate::client::admin::AdminError;
 use crate::client::admin::configs::Resource;
@@ -143,6 +144,11 @@ async fn print_pruned(cluster: &mut Cluster, plan: &Plan, present: &Current) {
             format!(": {}, {size}", count(partitions, "partition"))
         });
         message!("  {change}{}", details.unwrap_or_default());
+        if let Some(name) = change.deleted_topic()
+            && let Ok(topic) = cluster.topic(name).await
+        {
+            mention_bucket(cluster, &topic).await;
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use super::current::{Current, CurrentTopic, is_reassignment_key};
 use super::owners::Owners;
 use super::{Desired, DesiredTopic, remarks, subject};
 use crate::client::admin::configs::Resource;
+use crate::metadata::tiers;
 use crate::security::Secret;
 use crate::security::authorizer::{Acl, Permission};
 use crate::security::sasl::scram::Hash;
@@ -241,7 +242,12 @@ impl Plan {
                 Resource::Topic(name) => format!("topic {name}, {key}"),
                 _ => subject::broker_config(key),
             };
-            self.changes.push(Change::of_value(subject, old, new, Step::Config(of, key.to_owned())));
+            let change = Change::of_value(subject, old, new, Step::Config(of, key.to_owned()));
+            // The file may be older than the topic's tiering.
+            let was_tiered = key == tiers::ENABLE && old.is_some_and(|old| old.eq_ignore_ascii_case("true"));
+            let why =
+                "that would delete the topic's records in the bucket. Write true to keep them, or false";
+            self.changes.push(if was_tiered && new.is_none() { change.refused(why.into()) } else { change });
         }
     }
 

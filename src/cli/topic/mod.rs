@@ -10,7 +10,7 @@ mod meter;
 pub mod produce;
 pub mod reassign;
 pub mod strays;
-mod tiers;
+pub(super) mod tiers;
 pub mod trim;
 pub mod undelete;
 pub mod usage;

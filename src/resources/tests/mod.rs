@@ -186,6 +186,15 @@ fn change_that_leaves_no_replica_to_spare_gets_a_warning() {
 }
 
 #[test]
+fn file_that_does_not_mention_tiering_does_not_disable_it() {
+    let present = cluster(&topic("t", "config: {remote.storage.enable: true}"));
+    for (config, refused) in [("config: {}", 1), ("config: {remote.storage.enable: false}", 0)] {
+        let plan = plan(&topic("t", config), &present);
+        assert_eq!((plan.changes.len(), plan.left().count()), (1, refused), "{config}");
+    }
+}
+
+#[test]
 fn export_says_what_it_leaves_out() {
     let throttled = topic("moving", "partitions: 2, config: {leader.replication.throttled.replicas: '0:1'}");
     let mut present = cluster(&(throttled + &topic("__consumer_offsets", "") + ALICE));
