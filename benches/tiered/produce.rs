@@ -1,9 +1,11 @@
 //! A producer at a fixed rate writes in turns to a tiered topic and to another one of the same broker. Both keep as much on the disk.
 //!
 //! The CPU time is that of the broker's process, until all sealed segments have left the disk. It lacks that of the S3 server, but has the
-//! writes into a folder.
+//! writes into a folder. The S3 server stands for one on another machine, so it runs only where a processor is idle.
 
 use std::time::Duration;
+
+use harness::{Bucket, process};
 
 use crate::setup::{Plan, Setup};
 use crate::table::Table;
@@ -18,6 +20,7 @@ pub async fn measure(options: &Options, table: &mut Table) {
     let shape = Shape::tiered(options.segment_bytes(32 * MIB));
     for subject in options.subjects() {
         let setup = Plan { uses_proxy: false, ..Plan::of(subject) }.start();
+        setup.bucket.iter().for_each(lower_priority);
         let plain = Topic::create(&setup, "plain", Shape { is_tiered: false, ..shape }).await;
         let tiered = Topic::create(&setup, "tiered", shape).await;
         // A JVM compiles its code after thousands of requests.
@@ -35,6 +38,12 @@ pub async fn measure(options: &Options, table: &mut Table) {
             }
         }
     }
+}
+
+fn lower_priority(bucket: &Bucket) {
+    let pid = bucket.server().pid().to_string();
+    let status = process::command("chrt").args(["--all-tasks", "--idle", "--pid", "0", &pid]).status();
+    assert!(status.expect("chrt starts").success());
 }
 
 /// Returns the 99th percentile in microseconds, and the CPU seconds per GB.

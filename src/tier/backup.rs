@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 
-use super::{Bucket, TierError};
+use super::{Bucket, TierResult};
 use crate::types::{TopicId, random};
 
 /// The folder of all backups.
@@ -44,7 +44,7 @@ pub fn generation_of(name: &str) -> Option<u32> {
 }
 
 /// The names of the backups below `folder`. Those of one folder begin with the newest.
-pub async fn list(bucket: &impl Bucket, folder: &str) -> Result<Vec<String>, TierError> {
+pub async fn list(bucket: &impl Bucket, folder: &str) -> TierResult<Vec<String>> {
     Ok(bucket.list(folder).await?.into_iter().rev().filter(|name| generation_of(name).is_some()).collect())
 }
 
@@ -54,7 +54,7 @@ pub async fn write(
     folder: &str,
     Version { restore_generation, position }: Version,
     contents: Bytes,
-) -> Result<(), TierError> {
+) -> TierResult {
     bucket.check().await?;
     let position = position.map(|number| format!("{number:019}")).join("-");
     let name = format!("{folder}{restore_generation:010}-{position}-{:08x}", random::below(1 << 32));

@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use super::error::TierError;
+use super::error::TierResult;
 
 /// How long a reader may take to come back for what it has asked for.
 const READER_RETURNS: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ pub(super) type Key = (String, u64);
 /// Wakes the readers of a partition.
 pub(super) type Wake = Arc<dyn Fn() + Send + Sync>;
 
-pub(super) type Download<V> = BoxFuture<'static, Result<V, TierError>>;
+pub(super) type Download<V> = BoxFuture<'static, TierResult<V>>;
 
 /// Why an entry is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ struct State<V> {
 
 struct Entry<V> {
     /// `None` until the download has ended.
-    value: Option<Result<V, TierError>>,
+    value: Option<TierResult<V>>,
     /// 0 while it waits for memory.
     size_bytes: usize,
     stage: Stage,
@@ -130,7 +130,7 @@ impl<V: Clone + Send + 'static> Cache<V> {
         need: Need,
         wake: &Wake,
         download: impl FnOnce() -> Download<V>,
-    ) -> Poll<Result<V, TierError>> {
+    ) -> Poll<TierResult<V>> {
         let mut state = self.state.lock();
         if let Some(entry) = state.entries.get_mut(&key) {
             match (&entry.value, need) {
@@ -188,7 +188,7 @@ impl<V: Clone + Send + 'static> Cache<V> {
         self.state.lock().entries.get_mut(key).map(|entry| entry.size_bytes = size_bytes).is_some()
     }
 
-    fn complete(&self, key: &Key, value: Result<V, TierError>) {
+    fn complete(&self, key: &Key, value: TierResult<V>) {
         let state = &mut *self.state.lock();
         let Some(entry) = state.entries.get_mut(key) else { return };
         if value.is_err() {

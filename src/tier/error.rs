@@ -3,6 +3,8 @@
 use crate::log::ReadError;
 use crate::types::Offset;
 
+pub type TierResult<T = ()> = Result<T, TierError>;
+
 /// None of these means that records were deleted (rule R4). Cheap enough to clone for each waiting request.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum TierError {
@@ -56,7 +58,7 @@ impl TierError {
             Self::OtherCluster(_) => "give each cluster its own bucket or prefix in remote.storage.url",
             Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_) => {
                 "bring the partition's folder back from a copy of the bucket, or give up its evicted records: ketcd topic trim, up to the \
-                 local start that ketcd topic describe shows; if the partition is not served, delete its folder and its logs"
+                 local start that ketcd topic describe shows; if the partition is not served, disable tiering of the topic"
             }
             Self::Fenced(_) => {
                 "make sure that this broker reaches etcd, and that no other cluster uses the bucket"

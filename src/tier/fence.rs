@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::error::TierError;
+use super::error::{TierError, TierResult};
 use super::manifest::{Manifest, Piece, Term, Version};
 use super::store::Bucket;
 use crate::log::format::leader_epochs::Epochs;
@@ -28,9 +28,11 @@ const CLAIMS_KEPT: usize = 8;
 const READ_ATTEMPTS: usize = 4;
 
 /// One leader's changes of a partition's objects.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Fence {
     prefix: String,
+    /// With more pieces after its base, a manifest gets a new one.
+    recent_max: usize,
     /// The last one that was used.
     version: Version,
     /// `None` until the first commit.
@@ -46,17 +48,9 @@ pub struct Fence {
 }
 
 impl Fence {
-    pub fn new(prefix: String, term: Term) -> Self {
-        let (version, wanted) = (Version { term, number: CLAIM }, Arc::default());
-        Self {
-            prefix,
-            version,
-            confirmed: None,
-            wanted,
-            garbage: Vec::new(),
-            may_have_orphans: true,
-            later: None,
-        }
+    pub fn new(prefix: String, term: Term, recent_max: usize) -> Self {
+        let version = Version { term, number: CLAIM };
+        Self { prefix, recent_max, version, may_have_orphans: true, ..Self::default() }
     }
 
     /// The manifest that every later leader will continue.
@@ -74,7 +68,7 @@ impl Fence {
     }
 
     /// Fails once a commit has found a later leader. This one would only leave garbage from then on.
-    pub fn check_not_replaced(&self) -> Result<(), TierError> {
+    pub fn check_not_replaced(&self) -> TierResult {
         self.later.map_or(Ok(()), |later| Err(TierError::Fenced(manifest_name(&self.prefix, later))))
     }
 
@@ -85,7 +79,7 @@ impl Fence {
     }
 
     /// Fences all earlier leaders, and reads their manifest for the first commit. Returns whether there is one.
-    pub async fn claim(&mut self, bucket: &impl Bucket) -> Result<bool, TierError> {
+    pub async fn claim(&mut self, bucket: &impl Bucket) -> TierResult<bool> {
         self.check_not_replaced()?;
         bucket.check().await?;
         if !mutated(Mutation::R2NoClaim) {
@@ -93,12 +87,13 @@ impl Fence {
             bucket.put(&manifest_name(&self.prefix, claim), Bytes::new()).await?;
         }
         let newest = newest_manifest(bucket, &self.prefix).await?.map(Arc::new);
-        self.wanted = newest.clone().unwrap_or_default();
+        // What a failed attempt has given up may be listed again.
+        (self.wanted, self.garbage) = (newest.clone().unwrap_or_default(), Vec::new());
         Ok(newest.is_some())
     }
 
     /// Adds an uploaded piece, whose records have these `epochs`, and whose last batch this checksum.
-    pub fn add(&mut self, piece: Piece, epochs: &Epochs, last_crc: u32) {
+    pub fn add(&mut self, piece: Piece, epochs: &Epochs, last_crc: Option<u32>) {
         if piece.end <= self.wanted.end {
             // Its records were deleted during the upload.
             return self.note_orphans();
@@ -123,6 +118,8 @@ impl Fence {
         let manifest = Arc::make_mut(&mut self.wanted);
         (manifest.start, manifest.end) = (start, manifest.end.max(start));
         manifest.epochs.truncate_from_start(start.get());
+        let expired = manifest.base.take_if(|(end, _)| *end <= start);
+        self.garbage.extend(expired.map(|(_, name)| format!("{}/{name}", self.prefix)));
         for piece in manifest.pieces.extract_if(.., |piece| piece.end <= start) {
             self.garbage.extend([piece.log_name(&self.prefix), piece.meta_name(&self.prefix)]);
         }
@@ -139,13 +136,16 @@ impl Fence {
     }
 
     /// Confirms the changes, if there are any.
-    pub async fn commit(&mut self, bucket: &impl Bucket) -> Result<(), TierError> {
+    pub async fn commit(&mut self, bucket: &impl Bucket) -> TierResult {
         if self.is_committed() {
             return Ok(());
         }
         self.check_not_replaced()?;
         // Nothing is written into a wrong bucket.
         bucket.check().await?;
+        if self.wanted.recent_pieces().len() > self.recent_max {
+            self.write_base(bucket).await?;
+        }
         let version = self.next_version();
         let name = manifest_name(&self.prefix, version);
         bucket.put(&name, self.wanted.encode().into()).await?;
@@ -166,18 +166,30 @@ impl Fence {
         Ok(())
     }
 
+    /// Lists all pieces in a new base. It lies among them, because it becomes garbage by the same rules.
+    async fn write_base(&mut self, bucket: &impl Bucket) -> TierResult {
+        let whole = Manifest { base: None, ..Manifest::clone(&self.wanted) };
+        let name = format!("pieces/{:020}-{}.base", whole.end.get(), self.next_version());
+        let written = bucket.put(&format!("{}/{name}", self.prefix), whole.encode().into()).await;
+        written.inspect_err(|_| self.note_orphans())?;
+        let earlier = Arc::make_mut(&mut self.wanted).base.replace((whole.end, name));
+        self.garbage.extend(earlier.map(|(_, name)| format!("{}/{name}", self.prefix)));
+        Ok(())
+    }
+
     /// Whether an object that is not listed is garbage. One from before a restore may have come back after the restore has missed it (rule R7).
     fn may_delete(&self, version: Version) -> bool {
         version <= self.version && version.term.restore_generation == self.version.term.restore_generation
     }
 
     /// Deletes the objects that no leader needs any more (rule R3). No upload of this leader may be in progress.
-    pub async fn delete_garbage(&mut self, bucket: &impl Bucket) -> Result<(), TierError> {
+    pub async fn delete_garbage(&mut self, bucket: &impl Bucket) -> TierResult {
         if !self.is_committed() && !mutated(Mutation::R3Unconfirmed) {
             return Ok(());
         }
         if self.may_have_orphans {
-            let listed: BTreeSet<Version> = self.wanted.pieces.iter().map(|piece| piece.version).collect();
+            let base = self.wanted.base.as_ref().and_then(|(_, name)| Version::of_piece(name));
+            let listed: BTreeSet<_> = self.wanted.pieces.iter().map(|it| it.version).chain(base).collect();
             let is_orphan = |version: Version| {
                 !listed.contains(&version) && (self.may_delete(version) || mutated(Mutation::R3LaterTerm))
             };
@@ -199,13 +211,13 @@ fn manifest_name(prefix: &str, version: Version) -> String {
 }
 
 /// The manifests and claims of a partition.
-async fn manifests(bucket: &impl Bucket, prefix: &str) -> Result<BTreeSet<Version>, TierError> {
+async fn manifests(bucket: &impl Bucket, prefix: &str) -> TierResult<BTreeSet<Version>> {
     let names = bucket.list(&format!("{prefix}/manifests")).await?;
     Ok(names.iter().filter_map(|name| Version::of_manifest(name)).collect())
 }
 
 /// Reads the highest manifest of the partition at `prefix`; `None` if nothing was ever copied.
-pub async fn newest_manifest(bucket: &impl Bucket, prefix: &str) -> Result<Option<Manifest>, TierError> {
+pub async fn newest_manifest(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Manifest>> {
     for _ in 1..READ_ATTEMPTS {
         match read_newest(bucket, prefix).await {
             Err(TierError::Missing(_) | TierError::NoManifest(_)) => {}
@@ -215,7 +227,7 @@ pub async fn newest_manifest(bucket: &impl Bucket, prefix: &str) -> Result<Optio
     read_newest(bucket, prefix).await
 }
 
-async fn read_newest(bucket: &impl Bucket, prefix: &str) -> Result<Option<Manifest>, TierError> {
+async fn read_newest(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Manifest>> {
     let newest = manifests(bucket, prefix).await?.into_iter().rfind(|version| version.number != CLAIM);
     let Some(newest) = newest else {
         // A leader commits before its first upload. Taken for an empty tier, these pieces would be deleted as orphans (rule R7).
@@ -223,6 +235,14 @@ async fn read_newest(bucket: &impl Bucket, prefix: &str) -> Result<Option<Manife
         let is_new = pieces.is_empty() || mutated(Mutation::R7AbsentIsEmpty);
         return if is_new { Ok(None) } else { Err(TierError::NoManifest(prefix.to_owned())) };
     };
-    let name = manifest_name(prefix, newest);
-    Manifest::decode(&bucket.get(&name).await?).map(Some).ok_or(TierError::Damaged(name))
+    let mut manifest = read(bucket, manifest_name(prefix, newest)).await?;
+    if let Some((_, name)) = &manifest.base {
+        let base = read(bucket, format!("{prefix}/{name}")).await?;
+        manifest.pieces.splice(..0, base.pieces_from(manifest.start).iter().copied());
+    }
+    Ok(Some(manifest))
+}
+
+async fn read(bucket: &impl Bucket, name: String) -> TierResult<Manifest> {
+    Manifest::decode(&bucket.get(&name).await?).ok_or(TierError::Damaged(name))
 }

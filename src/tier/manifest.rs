@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::log::format::leader_epochs::Epochs;
+use crate::protocol::records::batch::BatchHeader;
 use crate::types::{BrokerEpoch, LeaderEpoch, Millis, Offset, checksum};
 
 const TITLE: &str = "ketcd-manifest 1";
@@ -56,7 +57,7 @@ impl Version {
 
     /// `None` if ketcd has not written this name.
     pub(super) fn of_piece(name: &str) -> Option<Self> {
-        let stem = name.strip_suffix(".log").or_else(|| name.strip_suffix(".meta"))?;
+        let stem = [".log", ".meta", ".base"].iter().find_map(|suffix| name.strip_suffix(suffix))?;
         Self::parse(stem.rsplit_once('/')?.1.split_once('-')?.1)
     }
 }
@@ -107,6 +108,11 @@ impl Piece {
     }
 }
 
+/// The checksum of a batch that is the same in all replicas: compaction has not changed it, and it does not stand for lost offsets.
+pub(super) fn fingerprint(batch: &BatchHeader) -> Option<u32> {
+    (batch.record_count > batch.last_offset_delta && batch.delete_horizon_ms().is_none()).then_some(batch.crc)
+}
+
 /// What a partition has in the bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -118,13 +124,17 @@ pub struct Manifest {
     pub pieces: Vec<Piece>,
     /// The leader epochs of their records.
     pub epochs: Epochs,
-    /// The checksum of the last batch.
-    pub last_crc: u32,
+    /// The `fingerprint` of the last batch.
+    pub last_crc: Option<u32>,
+    /// An offset, and the name below the partition's folder of an object that lists the pieces before it. The stored manifest leaves
+    /// those out, so that a commit does not cost more with each piece.
+    pub base: Option<(Offset, String)>,
 }
 
 impl Manifest {
     pub(super) fn encode(&self) -> Vec<u8> {
-        checksum::add_to_json(TITLE, self)
+        let (pieces, epochs, base) = (self.recent_pieces().to_vec(), self.epochs.clone(), self.base.clone());
+        checksum::add_to_json(TITLE, &Self { pieces, epochs, base, ..*self })
     }
 
     pub(super) fn decode(object: &[u8]) -> Option<Self> {
@@ -138,6 +148,11 @@ impl Manifest {
     /// The pieces that have `offset` or later ones.
     pub fn pieces_from(&self, offset: Offset) -> &[Piece] {
         self.pieces.split_at(self.pieces.partition_point(|piece| piece.end <= offset)).1
+    }
+
+    /// The pieces that the base does not list.
+    pub(super) fn recent_pieces(&self) -> &[Piece] {
+        self.base.as_ref().map_or(&self.pieces, |(end, _)| self.pieces_from(*end))
     }
 
     /// The leader epoch of a copied record.

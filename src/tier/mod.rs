@@ -10,6 +10,7 @@
 //!     manifests/<term>-<number>                    the list of the pieces; number 0 is a leader's claim
 //!     pieces/<first offset>-<term>-<number>.log    batches, unchanged
 //!     pieces/<first offset>-<term>-<number>.meta   their index and checksums, aborted transactions, producers
+//!     pieces/<end offset>-<term>-<number>.base     the older part of a long manifest
 //! ```
 //!
 //! | module | subject |
@@ -40,7 +41,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use error::TierError;
+pub use error::{TierError, TierResult};
 pub use fence::newest_manifest;
 pub use leader::{Failure, Leadership, Listener, Status, TierLeader};
 pub use manifest::{Manifest, Piece, Term, Version};

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-use super::error::TierError;
+use super::error::{TierError, TierResult};
 use super::store::Bucket;
 use crate::log::AbortedTransaction;
 use crate::types::{Millis, Offset, checksum};
@@ -43,7 +43,7 @@ impl PieceMeta {
         checksum::add_to_json(TITLE, self)
     }
 
-    pub async fn download(bucket: &impl Bucket, name: &str) -> Result<Self, TierError> {
+    pub async fn download(bucket: &impl Bucket, name: &str) -> TierResult<Self> {
         let object = bucket.get(name).await?;
         let meta = checksum::strip(TITLE, &object).and_then(|json| serde_json::from_slice(json).ok());
         meta.ok_or_else(|| TierError::Damaged(name.to_owned()))

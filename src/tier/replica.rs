@@ -7,7 +7,7 @@ use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use tracing::warn;
 
-use super::error::TierError;
+use super::error::{TierError, TierResult};
 use super::fence::newest_manifest;
 use super::leader::{Leadership, TierLeader};
 use super::piece::PieceMeta;
@@ -30,13 +30,8 @@ pub struct Tier {
 impl Tier {
     pub fn new(storage: Arc<RemoteStorage>, topic: TopicId, generation: u32, partition: i32) -> Arc<Self> {
         let (leader, snapshot_failed_at) = Default::default();
-        Arc::new(Self {
-            storage,
-            generation,
-            prefix: prefix_of(topic, generation, partition),
-            leader,
-            snapshot_failed_at,
-        })
+        let prefix = prefix_of(topic, generation, partition);
+        Arc::new(Self { storage, generation, prefix, leader, snapshot_failed_at })
     }
 
     pub const fn generation(&self) -> u32 {
@@ -62,11 +57,8 @@ impl Tier {
     /// batch from before that offset.
     pub async fn producer_snapshot(self: &Arc<Self>, at: Offset) -> Option<Vec<u8>> {
         // The leader's start has moved during the last wait, and would move again.
-        if self
-            .snapshot_failed_at
-            .lock()
-            .is_some_and(|at| self.storage.clock.elapsed() < at + SNAPSHOT_WITHIN)
-        {
+        let failed_at = *self.snapshot_failed_at.lock();
+        if failed_at.is_some_and(|at| self.storage.clock.elapsed() < at + SNAPSHOT_WITHIN) {
             return None;
         }
         let tier = Arc::clone(self);
@@ -81,7 +73,7 @@ impl Tier {
         })
     }
 
-    async fn download_snapshot(&self, at: Offset) -> Result<Option<Vec<u8>>, TierError> {
+    async fn download_snapshot(&self, at: Offset) -> TierResult<Option<Vec<u8>>> {
         let store = &self.storage.store;
         let manifest = newest_manifest(store, &self.prefix).await?.unwrap_or_default();
         let Some(piece) = manifest.pieces.iter().rfind(|piece| piece.end == at) else { return Ok(None) };

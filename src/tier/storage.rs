@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Semaphore;
 
 use super::cache::Cache;
-use super::error::TierError;
+use super::error::TierResult;
 use super::piece::PieceMeta;
 use super::store::Store;
 use crate::config::{RemoteLimits, StoreConfig};
@@ -102,24 +102,15 @@ pub(super) struct Transfers {
 impl Transfers {
     fn new(concurrent: u32) -> Self {
         let (throttle, queue) = Default::default();
-        Self {
-            permits: Semaphore::new(concurrent as usize),
-            weight: 1.into(),
-            weight_max: concurrent / 2,
-            throttle,
-            queue,
-        }
+        let permits = Semaphore::new(concurrent as usize);
+        Self { permits, weight: 1.into(), weight_max: concurrent / 2, throttle, queue }
     }
 
     /// Runs a transfer beside others. After timeouts fewer run at a time: on a slow link, all would miss their deadlines together.
-    pub async fn run<T>(
-        &self,
-        store: &Store,
-        transfer: impl Future<Output = Result<T, TierError>>,
-    ) -> Result<T, TierError> {
+    pub async fn run<T>(&self, store: &Store, work: impl Future<Output = TierResult<T>>) -> TierResult<T> {
         let _permits = self.permits.acquire_many(self.weight.load(Ordering::Relaxed)).await;
         let began = tokio::time::Instant::now();
-        let result = transfer.await;
+        let result = work.await;
         let timed_out = result.is_err() && began.elapsed() >= store.config().request_timeout;
         let next = |weight: u32| if timed_out { weight * 2 } else { weight - 1 }.clamp(1, self.weight_max);
         self.weight.update(Ordering::Relaxed, Ordering::Relaxed, next);

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use super::connect::{Connection, connect};
-use super::error::TierError;
+use super::error::{TierError, TierResult};
 use crate::config::StoreConfig;
 use crate::telemetry::events;
 use crate::types::{TopicId, random};
@@ -28,7 +28,7 @@ const OBJECTS_MAX: usize = 1_000;
 /// After a failure, a client of this age is replaced, because its credentials may have changed.
 const CONNECT_AGAIN: Duration = Duration::from_secs(5);
 
-type Parts<'a> = stream::BoxStream<'a, Result<PutPayload, TierError>>;
+type Parts<'a> = stream::BoxStream<'a, TierResult<PutPayload>>;
 
 /// The folder of one generation of a topic's tier.
 pub fn prefix_of_generation(topic: TopicId, generation: u32) -> String {
@@ -66,18 +66,18 @@ impl Marker {
 /// What the fence needs of a store. The simulation has another implementation.
 #[allow(async_fn_in_trait, reason = "callers know the type, and so whether its futures are Send")]
 pub trait Bucket {
-    async fn put(&self, name: &str, contents: Bytes) -> Result<(), TierError>;
+    async fn put(&self, name: &str, contents: Bytes) -> TierResult;
 
-    async fn get(&self, name: &str) -> Result<Bytes, TierError>;
+    async fn get(&self, name: &str) -> TierResult<Bytes>;
 
     /// The sorted names of all objects below a folder. It shows every write that has succeeded before.
-    async fn list(&self, prefix: &str) -> Result<Vec<String>, TierError>;
+    async fn list(&self, prefix: &str) -> TierResult<Vec<String>>;
 
     /// An object that does not exist is no error.
-    async fn delete(&self, names: Vec<String>) -> Result<(), TierError>;
+    async fn delete(&self, names: Vec<String>) -> TierResult;
 
     /// Fails unless this is the cluster's bucket.
-    async fn check(&self) -> Result<(), TierError>;
+    async fn check(&self) -> TierResult;
 }
 
 /// The configured store. It connects at its first call, so a broker starts without it.
@@ -113,7 +113,7 @@ impl Store {
         self.owner.lock().is_read_only
     }
 
-    pub async fn markers(&self) -> Result<Vec<Marker>, TierError> {
+    pub async fn markers(&self) -> TierResult<Vec<Marker>> {
         let names = self.list(MARKERS).await.map_err(|error| match error {
             TierError::Missing(_) => TierError::Store("404 Not Found: the bucket does not exist".to_owned()),
             other => other,
@@ -122,14 +122,14 @@ impl Store {
     }
 
     /// The whole names of the folders directly below `prefix`.
-    pub async fn folders(&self, prefix: &str) -> Result<Vec<String>, TierError> {
+    pub async fn folders(&self, prefix: &str) -> TierResult<Vec<String>> {
         let listed =
             self.call(prefix, |store, path| async move { store.list_with_delimiter(Some(&path)).await });
         Ok(listed.await?.common_prefixes.into_iter().map(String::from).collect())
     }
 
     /// Returns fewer bytes if the object ends before the range does.
-    pub async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, TierError> {
+    pub async fn get_range(&self, name: &str, range: Range<u64>) -> TierResult<Bytes> {
         let read = self.call(name, |store, path| async move {
             match store.get_range(&path, range.clone()).await {
                 Err(_) if store.head(&path).await?.size <= range.start => Ok(Bytes::new()),
@@ -140,15 +140,13 @@ impl Store {
     }
 
     /// Writes an object. All of its `parts` but the last have the same size, as some stores require.
-    pub async fn put_parts(&self, name: &str, parts: Parts<'_>) -> Result<(), TierError> {
+    pub async fn put_parts(&self, name: &str, parts: Parts<'_>) -> TierResult {
         self.check_writable()?;
         let mut parts = std::pin::pin!(parts.peekable());
         let first = parts.try_next().await?.unwrap_or_default();
         if parts.as_mut().peek().await.is_none() {
-            return self
-                .call(name, |store, path| async move { store.put(&path, first).await })
-                .await
-                .map(drop);
+            let put = self.call(name, |store, path| async move { store.put(&path, first).await });
+            return put.await.map(drop);
         }
         let mut upload =
             self.call(name, |store, path| async move { store.put_multipart(&path).await }).await?;
@@ -160,12 +158,7 @@ impl Store {
         sent
     }
 
-    async fn send(
-        &self,
-        name: &str,
-        upload: &mut dyn MultipartUpload,
-        mut parts: Parts<'_>,
-    ) -> Result<(), TierError> {
+    async fn send(&self, name: &str, upload: &mut dyn MultipartUpload, mut parts: Parts<'_>) -> TierResult {
         let mut sending = stream::FuturesUnordered::new();
         let mut has_more = true;
         loop {
@@ -183,7 +176,7 @@ impl Store {
         }
     }
 
-    fn check_writable(&self) -> Result<(), TierError> {
+    fn check_writable(&self) -> TierResult {
         if self.is_read_only() { Err(TierError::ReadOnly) } else { Ok(()) }
     }
 
@@ -192,7 +185,7 @@ impl Store {
         &self,
         name: &str,
         call: impl FnOnce(Arc<dyn ObjectStore>, Path) -> F,
-    ) -> Result<T, TierError> {
+    ) -> TierResult<T> {
         let limit = self.config.request_timeout;
         let called = timeout(limit, async {
             let _permit = self.calls.acquire().await;
@@ -211,7 +204,7 @@ impl Store {
         called.await.unwrap_or_else(timed_out).inspect_err(|_| events::REMOTE_ERRORS.count())
     }
 
-    async fn connection(&self) -> Result<Arc<Connection>, TierError> {
+    async fn connection(&self) -> TierResult<Arc<Connection>> {
         let mut known = self.connection.lock().await;
         if let Some((connection, _)) = &*known {
             return Ok(Arc::clone(connection));
@@ -230,15 +223,15 @@ fn path_of(name: &str) -> Path {
 }
 
 impl Bucket for Store {
-    async fn put(&self, name: &str, contents: Bytes) -> Result<(), TierError> {
+    async fn put(&self, name: &str, contents: Bytes) -> TierResult {
         self.put_parts(name, stream::iter([Ok(contents.into())]).boxed()).await
     }
 
-    async fn get(&self, name: &str) -> Result<Bytes, TierError> {
+    async fn get(&self, name: &str) -> TierResult<Bytes> {
         self.call(name, |store, path| async move { store.get(&path).await?.bytes().await }).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<String>, TierError> {
+    async fn list(&self, prefix: &str) -> TierResult<Vec<String>> {
         let (mut names, mut listing) = (Vec::new(), None);
         loop {
             // Each page has its own deadline.
@@ -263,7 +256,7 @@ impl Bucket for Store {
         }
     }
 
-    async fn delete(&self, names: Vec<String>) -> Result<(), TierError> {
+    async fn delete(&self, names: Vec<String>) -> TierResult {
         self.check_writable()?;
         // Some stores delete one object at a time.
         for some in names.chunks(OBJECTS_MAX / 10) {
@@ -282,7 +275,7 @@ impl Bucket for Store {
         Ok(())
     }
 
-    async fn check(&self) -> Result<(), TierError> {
+    async fn check(&self) -> TierResult {
         self.config
             .url
             .as_ref()

@@ -87,6 +87,30 @@ fn manifests_removed() {
 }
 
 #[test]
+fn long_manifest_needs_its_base_until_the_pieces_there_are_deleted() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create(&[1], &[]).await;
+        partition.write(0..203).await;
+        partition.until_local_start(202).await;
+        partition.write(203..207).await;
+        partition.trim(3).await.unwrap();
+        partition.until_local_start(206).await;
+        tiered.cluster.stop(1);
+        let name = tiered.piece(202, ".base");
+        let base = tiered.bucket.get(&name);
+        assert!(tiered.bucket.get(&tiered.manifests()[0]).len() < base.len() / 10);
+
+        tiered.bucket.delete(&name);
+        tiered.cluster.restart(1).await;
+        assert!(tiered.until_problem("remote_storage_failing").contains(&name));
+        tiered.bucket.put(&name, base);
+        partition.assert_has(3..207).await;
+        partition.trim(202).await.unwrap();
+        tiered.until_only(&[202, 204]);
+    });
+}
+
+#[test]
 fn damaged_manifest_stops_tiering_until_the_copied_records_are_given_up() {
     run(1, &[], async |tiered| {
         let partition = create_and_stop(tiered).await;

@@ -20,7 +20,7 @@ use crate::metadata::keys::{ConfigEntity, UNFINISHED};
 use crate::metadata::tiers::LOGS_LOST;
 use crate::replication::Partition;
 use crate::tier::backup::{self, Version};
-use crate::tier::{RemoteStorage, TierError};
+use crate::tier::{RemoteStorage, TierResult};
 
 /// Pause between two looks for changes.
 const PACE: Duration = Duration::from_secs(1);
@@ -76,7 +76,7 @@ impl Writer {
         }
     }
 
-    async fn round(&mut self, interval: Duration) -> Result<(), TierError> {
+    async fn round(&mut self, interval: Duration) -> TierResult {
         let (image, now) = (self.cx.image(), self.cx.clock.elapsed());
         if image.store_id().is_none() || image.restored_revision == UNFINISHED {
             return Ok(());
@@ -99,7 +99,7 @@ impl Writer {
         Ok(())
     }
 
-    async fn write_metadata(&mut self, image: &Arc<ClusterImage>) -> Result<(), TierError> {
+    async fn write_metadata(&mut self, image: &Arc<ClusterImage>) -> TierResult {
         let state = (image.restore_generation, image.events_revision);
         if state == self.written.metadata || image.is_store_read_only() {
             return Ok(());
@@ -116,11 +116,7 @@ impl Writer {
     }
 
     /// Returns whether this broker has loaded the shard of `partition`.
-    async fn write_offsets(
-        &mut self,
-        image: &ClusterImage,
-        partition: &Partition,
-    ) -> Result<bool, TierError> {
+    async fn write_offsets(&mut self, image: &ClusterImage, partition: &Partition) -> TierResult<bool> {
         let index = partition.name().partition;
         let loaded = self.groups.inspect_partition(index, |shard| shard.offsets().saved(image));
         let Some((epoch, saved)) = loaded else { return Ok(false) };
@@ -146,7 +142,7 @@ impl Writer {
         folder: &str,
         at: (i64, i64),
         file: Vec<u8>,
-    ) -> Result<(), TierError> {
+    ) -> TierResult {
         self.written.attempts += 1;
         let position = [at.0, at.1, self.written.attempts];
         let version = Version { restore_generation: image.restore_generation, position };

@@ -12,7 +12,7 @@ use crate::broker::context::image_updates::ImageUpdates;
 use crate::metadata::image::{ClusterImage, ConfigEntity};
 use crate::metadata::keys::Key;
 use crate::metadata::tiers::{self, STORE_ID};
-use crate::tier::{Bucket as _, Failure, Marker, Store, TierError, prefix_of_generation};
+use crate::tier::{Bucket as _, Failure, Marker, Store, TierError, TierResult, prefix_of_generation};
 use crate::types::TopicId;
 
 /// The pause while work is left.
@@ -48,12 +48,7 @@ pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Optio
 }
 
 /// Fails unless the bucket is this cluster's, or becomes that now.
-async fn check(
-    cx: &BrokerContext,
-    store: &Store,
-    image: &ClusterImage,
-    may_write: bool,
-) -> Result<(), TierError> {
+async fn check(cx: &BrokerContext, store: &Store, image: &ClusterImage, may_write: bool) -> TierResult {
     let (expected, found) = (marker(image), store.markers().await?);
     if expected.as_ref().is_some_and(|expected| found.contains(expected)) {
         return Ok(());
@@ -81,7 +76,7 @@ async fn check(
 
 /// Deletes the objects of a topic's generations before `generation`. The work is done when a later call finds none: a leader may have been
 /// in the middle of an upload.
-async fn empty(cx: &BrokerContext, store: &Store, topic: TopicId, generation: u32) -> Result<(), TierError> {
+async fn empty(cx: &BrokerContext, store: &Store, topic: TopicId, generation: u32) -> TierResult {
     // A wrong bucket would look empty.
     store.check().await?;
     let mut names = Vec::new();

@@ -13,7 +13,7 @@ use crate::tier::{Failure, Status, TierError, TierLeader};
 use crate::types::TopicPartition;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A manifest is written whole: with this many pieces it has about 5 MB.
+/// A manifest with this many pieces has about 5 MB.
 const PIECES_MAX: usize = 50_000;
 /// Copying is behind when a sealed segment has waited for this many times `remote.storage.request.timeout.ms`, and a round.
 const BEHIND_TIMEOUTS: u32 = 4;
@@ -124,7 +124,7 @@ fn many_pieces(led: &[Led]) -> Found {
         led.iter().filter(|one| one.leader.manifest().is_some_and(|it| it.pieces.len() >= PIECES_MAX));
     let (first, count) = (&large.next()?.name, large.count() + 1);
     let text = format!(
-        "{count} partitions have {PIECES_MAX} or more pieces in the bucket, the first is {first}, and each round writes the list of all: \
+        "{count} partitions have {PIECES_MAX} or more pieces in the bucket, the first is {first}, and each new leader loads the list of all: \
          raise segment.bytes and segment.ms, or lower the retention"
     );
     Some((count, text))

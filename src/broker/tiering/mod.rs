@@ -10,7 +10,7 @@ use super::context::partitions::Topic;
 use crate::client::reports::{RemoteExtent, TierReport};
 use crate::metadata::image::{ClusterImage, TopicImage};
 use crate::replication::Partition;
-use crate::tier::{Bucket as _, Marker, RemoteStorage, Tier, TierError, prefix_of_generation};
+use crate::tier::{Bucket as _, Marker, RemoteStorage, Tier, TierResult, prefix_of_generation};
 use crate::types::TopicId;
 use crate::types::memory::MemoryPool;
 
@@ -49,7 +49,7 @@ impl Tiering {
     }
 
     /// Whether the bucket has a folder of `topic` in its present generation.
-    pub(super) async fn has_folder(&self, image: &ClusterImage, topic: TopicId) -> Result<bool, TierError> {
+    pub(super) async fn has_folder(&self, image: &ClusterImage, topic: TopicId) -> TierResult<bool> {
         let Some(storage) = self.started() else { return Ok(false) };
         let (shared, prefix) =
             (Arc::clone(storage), prefix_of_generation(topic, image.tier_generation(topic)));

@@ -37,11 +37,8 @@ impl Cluster {
         topic: &MetadataResponseTopic,
         at: Millis,
     ) -> Outcome<BTreeMap<i32, i64>> {
-        self.each_offset(topic, at)
-            .await
-            .into_iter()
-            .map(|((_, partition), offset)| Ok((partition, offset?)))
-            .collect()
+        let found = self.each_offset(topic, at).await.into_iter();
+        found.map(|((_, partition), offset)| Ok((partition, offset?))).collect()
     }
 
     pub(super) async fn each_offset(

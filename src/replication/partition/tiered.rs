@@ -120,12 +120,8 @@ impl Partition {
         };
         let had_manifest = applied.state.manifest_in == Some(tier.generation());
         self.request_isr_check();
-        Some(tier.lead(Leadership {
-            log: Arc::clone(&self.log),
-            term,
-            had_manifest,
-            listener: self.downgrade(),
-        }))
+        let (log, listener) = (Arc::clone(&self.log), self.downgrade());
+        Some(tier.lead(Leadership { log, term, had_manifest, listener }))
     }
 
     /// See [`ClusterImage::is_tier_unknown`].
@@ -198,10 +194,8 @@ impl Partition {
         let (leader, at) = (tier.leader()?, image.at(self.topic_id, self.name.partition));
         let recovery = |is_recovering| tiered::note_recovery(at, me, assigned.role.epoch(), is_recovering);
         let manifest = || {
-            leader
-                .manifest()
-                .filter(|_| !image.is_store_read_only())
-                .and_then(|_| tiered::note_manifest(at, me, tier.generation()))
+            leader.manifest().filter(|_| !image.is_store_read_only())?;
+            tiered::note_manifest(at, me, tier.generation())
         };
         match &*self.active.lock() {
             ActiveRole::Starting(Start { waits_for: Some(_), .. }) => recovery(true),

@@ -7,7 +7,7 @@ use super::read::Loaded;
 use crate::log::{FoundOffset, find_in_batch};
 use crate::protocol::records::batch;
 use crate::tier::cache::Need;
-use crate::tier::error::TierError;
+use crate::tier::error::{TierError, TierResult};
 use crate::tier::manifest::Piece;
 use crate::types::{Millis, Offset};
 
@@ -17,7 +17,7 @@ impl TierLeader {
         &self,
         timestamp: Millis,
         local_start: Offset,
-    ) -> Result<Option<FoundOffset>, TierError> {
+    ) -> TierResult<Option<FoundOffset>> {
         let manifest = self.loaded().await?;
         for piece in evicted(&manifest.pieces, manifest.start..local_start) {
             if piece.largest_timestamp < timestamp {
@@ -43,7 +43,7 @@ impl TierLeader {
         &self,
         at_least: Millis,
         local_start: Offset,
-    ) -> Result<Option<FoundOffset>, TierError> {
+    ) -> TierResult<Option<FoundOffset>> {
         let manifest = self.loaded().await?;
         let mut largest = at_least;
         for piece in evicted(&manifest.pieces, manifest.start..local_start).iter().rev() {
@@ -57,19 +57,15 @@ impl TierLeader {
     }
 
     /// The largest timestamp of a piece whose records before `from` are deleted.
-    async fn largest_from(&self, piece: &Piece, from: Offset) -> Result<Millis, TierError> {
+    async fn largest_from(&self, piece: &Piece, from: Offset) -> TierResult<Millis> {
         let meta = self.wait(|| self.meta(piece, Need::Now)).await?;
         let first = self.find_in_block(from, Millis::MAX).await?.map_or(-1, |found| found.timestamp);
-        Ok(meta
-            .blocks_from(from)
-            .iter()
-            .skip(1)
-            .map(|block| block.largest_timestamp)
-            .fold(first, Millis::max))
+        let later = meta.blocks_from(from).iter().skip(1);
+        Ok(later.map(|block| block.largest_timestamp).fold(first, Millis::max))
     }
 
     /// As [`find_in_batch`], for the block with the offset `from`.
-    async fn find_in_block(&self, from: Offset, timestamp: Millis) -> Result<Option<FoundOffset>, TierError> {
+    async fn find_in_block(&self, from: Offset, timestamp: Millis) -> TierResult<Option<FoundOffset>> {
         let Loaded { key, batches, .. } = self.wait(|| self.load(from)).await?;
         let config = self.log.config();
         // The records may be compressed.

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::cache::Wake;
-use super::error::TierError;
+use super::error::{TierError, TierResult};
 use super::fence::Fence;
 use super::manifest::{Manifest, Term};
 use super::plan::{self, Comparison};
@@ -25,6 +25,9 @@ use super::storage::RemoteStorage;
 use super::store::Bucket as _;
 use crate::log::Log;
 use crate::types::{Millis, Offset};
+
+/// The most pieces that a manifest lists itself, in about 10 KB: see [`Manifest::base`].
+const RECENT_PIECES_MAX: usize = 100;
 
 /// What a leadership begins with.
 pub struct Leadership {
@@ -98,7 +101,7 @@ impl TierLeader {
         let term = Term { count: storage.count_leadership(), ..term };
         let changed = Arc::new(Notify::new());
         let leader = Arc::new(Self {
-            fence: Fence::new(prefix.clone(), term).into(),
+            fence: Fence::new(prefix.clone(), term, RECENT_PIECES_MAX).into(),
             manifest: ArcSwapOption::empty(),
             status: Mutex::default(),
             finished: Mutex::default(),
@@ -150,7 +153,7 @@ impl TierLeader {
     }
 
     /// Waits for the manifest, until an attempt to claim it has failed.
-    pub async fn loaded(&self) -> Result<Arc<Manifest>, TierError> {
+    pub async fn loaded(&self) -> TierResult<Arc<Manifest>> {
         let failure = || self.status.lock().failure.as_ref().map(|failure| Err(failure.error.clone()));
         self.wait(|| self.manifest().map(Ok).or_else(failure).map_or(Poll::Pending, Poll::Ready)).await
     }
@@ -165,7 +168,7 @@ impl TierLeader {
     }
 
     /// Repeats `poll` after each download and each attempt to claim.
-    pub async fn wait<T>(&self, poll: impl Fn() -> Poll<Result<T, TierError>>) -> Result<T, TierError> {
+    pub async fn wait<T>(&self, poll: impl Fn() -> Poll<TierResult<T>>) -> TierResult<T> {
         loop {
             let changed = self.changed.notified();
             if let Poll::Ready(result) = poll() {
@@ -183,7 +186,7 @@ impl TierLeader {
     }
 
     /// Deletes the copied records before `before`. The next round deletes their objects.
-    pub async fn delete_before(self: &Arc<Self>, before: Offset) -> Result<(), TierError> {
+    pub async fn delete_before(self: &Arc<Self>, before: Offset) -> TierResult {
         if self.storage.store.is_read_only() {
             return Err(TierError::ReadOnly);
         }
@@ -203,7 +206,7 @@ impl TierLeader {
         self.storage.run(delete).await
     }
 
-    async fn commit(&self, fence: &mut Fence) -> Result<(), TierError> {
+    async fn commit(&self, fence: &mut Fence) -> TierResult {
         fence.commit(&self.storage.store).await?;
         self.publish(fence.wanted());
         Ok(())

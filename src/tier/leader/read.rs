@@ -11,7 +11,7 @@ use crate::log::{AbortedTransaction, Read, ReadCursor, ReadError, ReadOptions};
 use crate::protocol::records::batch;
 use crate::telemetry::events;
 use crate::tier::cache::{Key, Need};
-use crate::tier::error::TierError;
+use crate::tier::error::{TierError, TierResult};
 use crate::tier::manifest::{Manifest, Piece};
 use crate::tier::piece::{Block, PieceMeta};
 use crate::tier::plan;
@@ -38,7 +38,7 @@ impl TierLeader {
         &self,
         from: Offset,
         options: ReadOptions,
-    ) -> Poll<Result<(Read, Vec<AbortedTransaction>), TierError>> {
+    ) -> Poll<TierResult<(Read, Vec<AbortedTransaction>)>> {
         let loaded = self.load(from)?;
         self.read_ahead(from);
         let Loaded { key, batches, meta, end } = ready!(loaded);
@@ -55,18 +55,18 @@ impl TierLeader {
         if next == end {
             self.storage.blocks.finish(&key);
             let mut finished = self.finished.lock();
-            finished.rotate_right(1);
-            finished[0] = Some(end);
+            let [first, second, third, _] = *finished;
+            *finished = [Some(end), first, second, third];
         }
         Poll::Ready(Ok((read, aborted)))
     }
 
     /// The block with `offset`.
-    pub(super) fn load(&self, offset: Offset) -> Poll<Result<Loaded, TierError>> {
+    pub(super) fn load(&self, offset: Offset) -> Poll<TierResult<Loaded>> {
         // ORDER: the manifest has all that was evicted before.
         let local_start = self.log.log_start_offset();
         let manifest = self.manifest().ok_or(TierError::ManifestUnknown)?;
-        let piece = self.piece_with(&manifest, offset, local_start)?;
+        let piece = &self.piece_with(&manifest, offset, local_start)?;
         let meta =
             ready!(self.meta(piece, Need::Now)).map_err(|error| self.unreadable(offset..piece.end, error))?;
         let block = meta.blocks_from(offset).first().copied();
@@ -79,22 +79,13 @@ impl TierLeader {
         Poll::Ready(Ok(Loaded { key, batches, meta, end: block.end }))
     }
 
-    fn piece_with<'m>(
-        &self,
-        manifest: &'m Manifest,
-        offset: Offset,
-        local_start: Offset,
-    ) -> Result<&'m Piece, TierError> {
+    fn piece_with(&self, manifest: &Manifest, offset: Offset, local_start: Offset) -> TierResult<Piece> {
         if let Some(start) = plan::start(Some(manifest), local_start).filter(|start| offset < *start) {
-            return Err(ReadError::OffsetOutOfRange {
-                offset: offset.get(),
-                start,
-                end: self.log.log_end_offset(),
-            }
-            .into());
+            let (offset, end) = (offset.get(), self.log.log_end_offset());
+            return Err(ReadError::OffsetOutOfRange { offset, start, end }.into());
         }
         match manifest.pieces_from(offset).first() {
-            Some(piece) if piece.start <= offset => Ok(piece),
+            Some(piece) if piece.start <= offset => Ok(*piece),
             next => Err(TierError::Gap(next.map_or(local_start, |next| next.start))),
         }
     }
@@ -119,7 +110,7 @@ impl TierLeader {
         }
     }
 
-    pub(super) fn meta(&self, piece: &Piece, need: Need) -> Poll<Result<Arc<PieceMeta>, TierError>> {
+    pub(super) fn meta(&self, piece: &Piece, need: Need) -> Poll<TierResult<Arc<PieceMeta>>> {
         let name = piece.meta_name(&self.prefix);
         self.storage.metas.get((name.clone(), 0), piece.meta_bytes, need, &self.wake, || {
             let storage = Arc::clone(&self.storage);
@@ -129,7 +120,7 @@ impl TierLeader {
         })
     }
 
-    fn block(&self, key: Key, block: Block, need: Need) -> Poll<Result<Bytes, TierError>> {
+    fn block(&self, key: Key, block: Block, need: Need) -> Poll<TierResult<Bytes>> {
         let name = key.0.clone();
         self.storage.blocks.get(key, block.size_bytes, need, &self.wake, || {
             Box::pin(download(Arc::clone(&self.storage), name, block))
@@ -158,7 +149,7 @@ impl TierLeader {
     }
 }
 
-async fn download(storage: Arc<RemoteStorage>, name: String, block: Block) -> Result<Bytes, TierError> {
+async fn download(storage: Arc<RemoteStorage>, name: String, block: Block) -> TierResult<Bytes> {
     storage.downloads.pace(block.size_bytes, &storage.clock).await;
     let range = block.position..block.position + block.size_bytes as u64;
     let batches = transfer(&storage, storage.store.get_range(&name, range)).await?;
@@ -171,8 +162,8 @@ async fn download(storage: Arc<RemoteStorage>, name: String, block: Block) -> Re
 /// Makes a download in its turn. An object counts as missing only in the right bucket, because an operator may give up its records.
 async fn transfer<T>(
     storage: &RemoteStorage,
-    download: impl Future<Output = Result<T, TierError>>,
-) -> Result<T, TierError> {
+    download: impl Future<Output = TierResult<T>>,
+) -> TierResult<T> {
     let result = storage.downloads.run(&storage.store, download).await;
     if let Err(TierError::Missing(_)) = result {
         storage.store.check().await?;

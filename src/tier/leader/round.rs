@@ -8,9 +8,9 @@ use tracing::debug;
 
 use super::{Failure, TierLeader};
 use crate::log::ReadError;
-use crate::tier::error::TierError;
+use crate::tier::error::{TierError, TierResult};
 use crate::tier::fence::newest_manifest;
-use crate::tier::manifest::{Manifest, Piece};
+use crate::tier::manifest::{Manifest, fingerprint};
 use crate::tier::plan::{Comparison, Local, Planner, first_gap};
 use crate::tier::store::Bucket as _;
 use crate::types::Offset;
@@ -51,7 +51,7 @@ struct Rounds<'a> {
 }
 
 impl Rounds<'_> {
-    async fn next(&mut self) -> Result<Next, TierError> {
+    async fn next(&mut self) -> TierResult<Next> {
         let (leader, store) = (self.leader, &self.leader.storage.store);
         let Some(manifest) = leader.manifest() else { return self.load_manifest().await };
         if leader.resigned.run_until_cancelled(leader.starting.cancelled()).await.is_none()
@@ -75,7 +75,7 @@ impl Rounds<'_> {
         copied.and_then(|next| committed.and(evicted).and(deleted).map(|()| next))
     }
 
-    async fn load_manifest(&mut self) -> Result<Next, TierError> {
+    async fn load_manifest(&mut self) -> TierResult<Next> {
         let (leader, store) = (self.leader, &self.leader.storage.store);
         if store.is_read_only() {
             store.check().await?;
@@ -89,7 +89,7 @@ impl Rounds<'_> {
     }
 
     /// Commits nothing if evicted records are missing: the bucket may be an unfinished copy, whose newer manifest would then lose (rule R7).
-    async fn claim(&mut self) -> Result<(), TierError> {
+    async fn claim(&mut self) -> TierResult {
         let (leader, mut fence) = (self.leader, self.leader.fence.lock().await);
         let has_manifest = fence.claim(&leader.storage.store).await?;
         leader.log.ready().await.map_err(ReadError::from)?;
@@ -105,7 +105,7 @@ impl Rounds<'_> {
     }
 
     /// Needs no store, so the disk does not fill up with expired records during an outage.
-    async fn apply_retention(&mut self) -> Result<(), TierError> {
+    async fn apply_retention(&mut self) -> TierResult {
         let mut fence = self.leader.fence.lock().await;
         let start = self.plan(fence.wanted(), |planner| planner.retained_from()).await?;
         if start > fence.wanted().start {
@@ -117,7 +117,7 @@ impl Rounds<'_> {
         Ok(())
     }
 
-    async fn copy(&mut self) -> Result<Next, TierError> {
+    async fn copy(&mut self) -> TierResult<Next> {
         let (leader, clock) = (self.leader, &self.leader.storage.clock);
         let wanted = async || Arc::clone(leader.fence.lock().await.wanted());
         if self.plan(&*wanted().await, |planner| planner.should_roll()).await? {
@@ -144,7 +144,7 @@ impl Rounds<'_> {
         }
     }
 
-    async fn evict(&mut self) -> Result<(), TierError> {
+    async fn evict(&mut self) -> TierResult {
         let Some(confirmed) = self.leader.fence.lock().await.confirmed().cloned() else { return Ok(()) };
         let start = self.plan(&confirmed, |planner| planner.local_from()).await?;
         self.leader.raise_local_start(start).await;
@@ -152,14 +152,14 @@ impl Rounds<'_> {
     }
 
     /// Decides by `manifest` and the present state of the log.
-    async fn plan<T>(&mut self, manifest: &Manifest, decide: fn(Planner<'_>) -> T) -> Result<T, TierError> {
+    async fn plan<T>(&mut self, manifest: &Manifest, decide: fn(Planner<'_>) -> T) -> TierResult<T> {
         self.observe(manifest.end).await?;
         let (config, now) = (self.leader.log.config(), self.leader.storage.clock.now_ms());
         Ok(decide(Planner { manifest, local: &self.local, config: &config, now }))
     }
 
     /// Updates `local`, and the status, for a manifest that ends at `copied_end`.
-    async fn observe(&mut self, copied_end: Offset) -> Result<(), TierError> {
+    async fn observe(&mut self, copied_end: Offset) -> TierResult {
         let (log, clock, local) = (&self.leader.log, &self.leader.storage.clock, &mut self.local);
         local.start = log.log_start_offset();
         (local.last_stable_offset, local.high_watermark) = (log.last_stable_offset(), log.high_watermark());
@@ -185,11 +185,10 @@ impl Rounds<'_> {
 impl TierLeader {
     /// Epochs do not show a single replica that went back to an earlier state of its disk and its metadata, because it keeps its epoch.
     async fn continues(&self, manifest: &Manifest) -> Result<bool, ReadError> {
-        let is_own = |piece: &Piece| Some(piece.version.term.leader_epoch) == self.log.latest_epoch();
-        if manifest.pieces.last().is_some_and(is_own)
-            && let Some(last) = self.log.batch_before(manifest.end).await?.filter(|it| it.record_count > 0)
+        if let Some(copied) = manifest.last_crc.filter(|_| !manifest.pieces.is_empty())
+            && let Some(local) = self.log.batch_before(manifest.end).await?.as_ref().and_then(fingerprint)
         {
-            return Ok(last.crc == manifest.last_crc);
+            return Ok(local == copied);
         }
         Ok(self.compare_log(manifest, self.log.log_end_offset()) == Comparison::Continues)
     }
@@ -202,7 +201,7 @@ impl TierLeader {
         }
     }
 
-    async fn delete_garbage(&self) -> Result<(), TierError> {
+    async fn delete_garbage(&self) -> TierResult {
         let mut fence = self.fence.lock().await;
         let gap = first_gap(fence.wanted(), self.log.log_start_offset());
         if gap.is_some() {
@@ -213,7 +212,7 @@ impl TierLeader {
     }
 
     /// Keeps the outcome of a round for health. Returns the pause before the next one.
-    fn note_outcome(&self, outcome: Result<Next, TierError>, began: Duration) -> Duration {
+    fn note_outcome(&self, outcome: TierResult<Next>, began: Duration) -> Duration {
         let (interval, mut status) = (self.storage.store.config().task_interval, self.status.lock());
         let since = status.failure.take().map_or(began, |failure| failure.since);
         match outcome {

@@ -13,8 +13,8 @@ use crate::log::format::leader_epochs::Epochs;
 use crate::log::{ReadError, ReadOptions};
 use crate::protocol::records::batch;
 use crate::telemetry::events;
-use crate::tier::error::TierError;
-use crate::tier::manifest::{Piece, Version};
+use crate::tier::error::{TierError, TierResult};
+use crate::tier::manifest::{Piece, Version, fingerprint};
 use crate::tier::piece::{Block, PieceMeta};
 use crate::tier::store::Bucket as _;
 use crate::types::Offset;
@@ -24,27 +24,19 @@ const BLOCK_BYTES: usize = 4 << 20;
 /// The size of a part of a multipart upload. S3 needs at least 5 MiB.
 const PART_BYTES: usize = 8 << 20;
 
+/// A piece, the leader epochs of its records, and the fingerprint of its last batch.
+type Uploaded = (Piece, Epochs, Option<u32>);
+
 impl TierLeader {
-    /// Writes both objects of a piece. Returns it, the leader epochs of its records, and the checksum of its last batch.
-    pub(super) async fn upload(
-        &self,
-        offsets: Range<Offset>,
-        version: Version,
-    ) -> Result<(Piece, Epochs, u32), TierError> {
-        let store = &self.storage.store;
+    /// Writes both objects of a piece.
+    pub(super) async fn upload(&self, offsets: Range<Offset>, version: Version) -> TierResult<Uploaded> {
+        let (store, Range { start, end }) = (&self.storage.store, offsets);
         // ORDER: if segments are deleted meanwhile, and their transactions with them, the read of the records fails.
-        let aborted = self.log.aborted_transactions(offsets.start, offsets.end).await?;
-        let snapshot = self.log.producer_snapshot_at(offsets.end).await?;
-        let piece = Piece {
-            start: offsets.start,
-            end: offsets.start,
-            version,
-            largest_timestamp: -1,
-            ..Piece::default()
-        };
+        let aborted = self.log.aborted_transactions(start, end).await?;
+        let snapshot = self.log.producer_snapshot_at(end).await?;
+        let piece = Piece { start, end: start, version, largest_timestamp: -1, ..Piece::default() };
         let (blocks, epochs, last_crc, unsent) = Default::default();
-        let mut reader =
-            PieceReader { leader: self, end: offsets.end, piece, blocks, epochs, last_crc, unsent };
+        let mut reader = PieceReader { leader: self, end, piece, blocks, epochs, last_crc, unsent };
         let parts = stream::try_unfold(&mut reader, |reader| async {
             Ok(reader.next_part().await?.map(|part| (part, reader)))
         })
@@ -67,12 +59,12 @@ struct PieceReader<'a> {
     piece: Piece,
     blocks: Vec<Block>,
     epochs: Epochs,
-    last_crc: u32,
+    last_crc: Option<u32>,
     unsent: VecDeque<Bytes>,
 }
 
 impl PieceReader<'_> {
-    async fn next_part(&mut self) -> Result<Option<PutPayload>, TierError> {
+    async fn next_part(&mut self) -> TierResult<Option<PutPayload>> {
         let mut part = PutPayloadMut::new();
         while let room @ 1.. = PART_BYTES - part.content_length() {
             if self.unsent.is_empty() && self.piece.end < self.end {
@@ -87,7 +79,7 @@ impl PieceReader<'_> {
         Ok((!part.is_empty()).then(|| part.freeze()))
     }
 
-    async fn read_block(&mut self) -> Result<(), TierError> {
+    async fn read_block(&mut self) -> TierResult {
         let TierLeader { log, storage, resigned, .. } = self.leader;
         let options =
             ReadOptions { max_bytes: BLOCK_BYTES, min_one_batch: true, end: self.end, cursor: None };
@@ -122,7 +114,7 @@ impl PieceReader<'_> {
             let next = Offset::new(header.next_offset()).filter(|next| end < *next && *next <= self.end);
             end = next.ok_or("its offsets are out of order")?;
             size_bytes += bytes.len();
-            self.last_crc = header.crc;
+            self.last_crc = fingerprint(&header);
             largest_timestamp = header.max_timestamp.max(largest_timestamp);
             self.epochs.assign(header.partition_leader_epoch, header.base_offset);
         }

@@ -14,7 +14,7 @@ use crate::coordinator::group::offsets::backup::{self as offsets, RestoredOffset
 use crate::metadata::backup::Backup;
 use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage};
 use crate::metadata::keys::Key;
-use crate::tier::{self, Bucket as _, Manifest, Marker, Store, TierError, backup};
+use crate::tier::{self, Bucket as _, Manifest, Marker, Store, TierError, TierResult, backup};
 use crate::types::{LeaderEpoch, Millis, TopicId};
 
 /// How many manifests are read concurrently.
@@ -78,7 +78,7 @@ pub struct Contents {
     /// The metadata as the bucket has it.
     pub image: ClusterImage,
     /// The partitions of tiered topics. An error: the manifest is lost.
-    pub partitions: BTreeMap<(TopicId, i32), Result<CopiedRecords, TierError>>,
+    pub partitions: BTreeMap<(TopicId, i32), TierResult<CopiedRecords>>,
     /// How many offsets each group has, and how many of them were beyond the copied records.
     pub groups: BTreeMap<String, (usize, usize)>,
     /// The backups of offsets that were skipped.
@@ -90,6 +90,8 @@ pub struct Contents {
 impl Contents {
     /// `chosen`: the object with the metadata; `None`: the newest one.
     pub async fn read(store: &Store, chosen: Option<&str>) -> Outcome<Self> {
+        // Only this call tells a bucket that does not exist from an object that does not.
+        store.markers().await.map_err(failed)?;
         let mut backup = read_metadata(store, chosen).await?;
         let image = backup.image();
         backup.retain(|key| !matches!(key, Key::Config(ConfigEntity::RestoredOffsets(..))));
@@ -118,7 +120,7 @@ impl Contents {
     }
 
     /// Adds the groups' offsets to the metadata. None is beyond the end of its partition, where it would skip new records.
-    async fn add_offsets(&mut self, store: &Store) -> Result<(), TierError> {
+    async fn add_offsets(&mut self, store: &Store) -> TierResult {
         let Some(topic) = self.image.topic(OFFSETS_TOPIC).cloned() else { return Ok(()) };
         for (index, _) in (0..).zip(&topic.partitions) {
             let mut saved = self.read_offsets(store, topic.id, index).await?;
@@ -142,7 +144,7 @@ impl Contents {
         store: &Store,
         topic: TopicId,
         index: i32,
-    ) -> Result<Vec<SavedOffset>, TierError> {
+    ) -> TierResult<Vec<SavedOffset>> {
         let restored = RestoredOffsets::of(&self.image, index);
         for name in backup::list(store, &backup::offsets_folder(&self.image.cluster_id, topic, index)).await?
         {
@@ -182,14 +184,14 @@ async fn read_metadata(store: &Store, chosen: Option<&str>) -> Outcome<Backup> {
 async fn read_manifests(
     store: &Store,
     image: &ClusterImage,
-) -> Result<BTreeMap<(TopicId, i32), Result<CopiedRecords, TierError>>, TierError> {
+) -> TierResult<BTreeMap<(TopicId, i32), TierResult<CopiedRecords>>> {
     let tiered = image.partitions().filter(|(topic, ..)| image.is_tiered(topic));
     let reads = tiered.map(|(topic, index, state)| async move {
         let generation = image.tier_generation(topic.id);
         let prefix = tier::prefix_of(topic.id, generation, index);
         match tier::newest_manifest(store, &prefix).await {
             // A call that fails does not show that records are lost.
-            Err(error @ (TierError::Store(_) | TierError::Missing(_))) => Err(error),
+            Err(error @ TierError::Store(_)) => Err(error),
             Ok(None) if state.manifest_in == Some(generation) => {
                 Ok(((topic.id, index), Err(TierError::NoManifest(prefix))))
             }

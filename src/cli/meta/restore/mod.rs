@@ -26,7 +26,7 @@ use crate::tier::{Marker, Store};
 const SAME_TIME_MS: i64 = 600_000;
 
 /// What the brokers do about changes that only they have seen.
-const BROKERS_COMPARE: &str = "Brokers compare it with their own copies. Where those have a longer retention or fewer permissions, their values apply: see ketcd cluster health.";
+const BROKERS_COMPARE: &str = "Brokers compare it with their own copies, if they have any. Where those have a longer retention or fewer permissions, their values apply: see ketcd cluster health.";
 
 /// Options of `ketcd meta restore`.
 #[derive(Debug, clap::Args)]

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 
 use super::bucket::{Contents, CopiedRecords};
 use super::print_list;
+use crate::broker::admin::topics::is_internal;
 use crate::cli::prelude::*;
-use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::metadata::image::{ClusterImage, ConfigEntity, TopicImage};
 
 const ALWAYS_LOST: [&str; 4] = [
@@ -60,8 +60,7 @@ fn records(CopiedRecords { offsets, last_ms, .. }: &CopiedRecords) -> String {
 
 fn lost(Contents { image, partitions, damaged, unknown, .. }: &Contents) -> Vec<String> {
     let mut lines = ALWAYS_LOST.map(str::to_owned).to_vec();
-    let untiered =
-        topics(image).filter(|topic| !image.is_tiered(topic) && topic.name.as_str() != OFFSETS_TOPIC);
+    let untiered = topics(image).filter(|topic| !image.is_tiered(topic) && !is_internal(topic.name.as_str()));
     lines.extend(untiered.map(|topic| format!("all records of topic {}, which is not tiered", topic.name)));
     lines.extend(partitions.iter().filter_map(|((topic, index), copied)| {
         let (name, error) = (&image.topics.get(topic)?.name, copied.as_ref().err()?);

@@ -77,7 +77,7 @@ pub struct Leader {
 impl Leader {
     pub async fn run(self: Rc<Self>) {
         let term = Term { leader_epoch: LeaderEpoch(self.epoch.into()), ..Term::default() };
-        let mut fence = Fence::new(PREFIX.to_owned(), term);
+        let mut fence = Fence::new(PREFIX.to_owned(), term, 3);
         while fence.claim(&self.shared.store).await.is_err()
             || fence.commit(&self.shared.store).await.is_err()
         {
@@ -166,7 +166,7 @@ impl Leader {
             .store
             .put(&piece.log_name(PREFIX), records.iter().map(|record| record.epoch).collect())
             .await?;
-        fence.add(piece, &epochs, 0);
+        fence.add(piece, &epochs, None);
         Ok(())
     }
 

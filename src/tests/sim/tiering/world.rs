@@ -236,7 +236,8 @@ impl World {
     fn check_settled(&mut self) {
         let manifest = self.leader().manifest.borrow().clone().unwrap();
         assert_eq!(self.leader().log.borrow().start, self.acknowledged.len(), "old records stay on the disk");
-        let listed = manifest.pieces.iter().map(|piece| piece.log_name(PREFIX)).collect();
+        let base = manifest.base.as_ref().map(|(_, name)| format!("{PREFIX}/{name}"));
+        let listed = manifest.pieces.iter().map(|piece| piece.log_name(PREFIX)).chain(base).collect();
         assert_eq!(self.shared.store.names(&format!("{PREFIX}/pieces")), listed, "orphans stay");
         let calls = self.shared.store.calls.get();
         (0..10).for_each(|_| self.step());
