@@ -246,7 +246,7 @@ fn restore_with_open_transaction() {
             assert_eq!(code(peer.call_at(&end, 5).await.unwrap().error_code), ErrorCode::None);
         }
         let open = client::begin_transaction(&mut peer, "t", "open", 600_000).await;
-        until_announced(tiered, &["t-0: offsets 0 to 4", "topic __transaction_state"]);
+        until_announced(tiered, &["t-0: offsets 0 to 4", "2 topics, "]);
         lose_and_restore(tiered).await;
 
         partition.write(5..6).await;
