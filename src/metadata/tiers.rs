@@ -21,6 +21,9 @@ pub const STORE_ID: &str = "id";
 pub const READ_ONLY: &str = "read.only";
 /// Another one, from a restore from the bucket until all partitions have had a leader: an operator has accepted that logs are missing.
 pub const LOGS_LOST: &str = "logs.lost";
+/// Another one: the restore generation in which the controller has found later metadata in the bucket than etcd has. It is stored because
+/// etcd's revision soon passes that of the backup.
+pub const OUTDATED_IN: &str = "outdated.in";
 /// An entry of [`ConfigEntity::Tier`].
 const GENERATION: &str = "generation";
 /// Another one, until the earlier generations are empty.
@@ -101,19 +104,26 @@ impl ClusterImage {
         })
     }
 
+    fn store_entry(&self, name: &str) -> Option<&str> {
+        self.config(&ConfigEntity::RemoteStore)?.get(name).map(String::as_str)
+    }
+
+    /// See [`OUTDATED_IN`].
+    pub fn is_behind_bucket(&self) -> bool {
+        self.store_entry(OUTDATED_IN).is_some_and(|it| it.parse() == Ok(self.restore_generation))
+    }
+
     pub fn store_id(&self) -> Option<&str> {
-        self.config(&ConfigEntity::RemoteStore)?.get(STORE_ID).map(String::as_str)
+        self.store_entry(STORE_ID)
     }
 
     /// See [`LOGS_LOST`].
     pub fn are_logs_lost(&self) -> bool {
-        self.config(&ConfigEntity::RemoteStore).is_some_and(|entries| entries.contains_key(LOGS_LOST))
+        self.store_entry(LOGS_LOST).is_some()
     }
 
     pub fn is_store_read_only(&self) -> bool {
-        self.config(&ConfigEntity::RemoteStore)
-            .and_then(|entries| entries.get(READ_ONLY))
-            .is_some_and(|it| it != "false")
+        self.store_entry(READ_ONLY).is_some_and(|it| it != "false")
     }
 
     /// A topic that is tiered, or was when it was deleted and can come back.

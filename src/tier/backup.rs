@@ -25,6 +25,14 @@ pub struct Version {
     pub position: [i64; 3],
 }
 
+impl Version {
+    /// A new name in `folder`.
+    pub fn name(self, folder: &str) -> String {
+        let position = self.position.map(|number| format!("{number:019}")).join("-");
+        format!("{folder}{:010}-{position}-{:08x}", self.restore_generation, random::below(1 << 32))
+    }
+}
+
 pub fn metadata_folder(cluster_id: &str) -> String {
     format!("{FOLDER}{cluster_id}/metadata/")
 }
@@ -49,15 +57,9 @@ pub async fn list(bucket: &impl Bucket, folder: &str) -> TierResult<Vec<String>>
 }
 
 /// Adds a backup to `folder`, and deletes the oldest of those before it.
-pub async fn write(
-    bucket: &impl Bucket,
-    folder: &str,
-    Version { restore_generation, position }: Version,
-    contents: Bytes,
-) -> TierResult {
+pub async fn write(bucket: &impl Bucket, folder: &str, version: Version, contents: Bytes) -> TierResult {
     bucket.check().await?;
-    let position = position.map(|number| format!("{number:019}")).join("-");
-    let name = format!("{folder}{restore_generation:010}-{position}-{:08x}", random::below(1 << 32));
+    let name = version.name(folder);
     bucket.put(&name, contents).await?;
     let earlier = list(bucket, folder).await?.into_iter().filter(|other| *other < name);
     let oldest: Vec<String> = earlier.skip(EARLIER_KEPT).collect();

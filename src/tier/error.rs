@@ -21,6 +21,8 @@ pub enum TierError {
     OtherCluster(String),
     #[error("this cluster is the rehearsal of a restore, and does not change the bucket")]
     ReadOnly,
+    #[error("the bucket has later metadata than this cluster, whose etcd and disks went back together")]
+    Outdated,
     #[error("the object {0} is missing")]
     Missing(String),
     #[error("the object {0} is damaged, or has the format of a later version")]
@@ -31,7 +33,7 @@ pub enum TierError {
     Fenced(String),
     #[error("the manifest is not loaded yet")]
     ManifestUnknown,
-    #[error("evicted records before offset {0} are missing in the manifest")]
+    #[error("records before offset {0} are missing: the manifest is outdated, or they expired in an outage")]
     Gap(Offset),
     #[error("the log does not continue the records in the bucket, which end at offset {0}")]
     Diverged(Offset),
@@ -53,7 +55,7 @@ impl TierError {
             }
             Self::WrongBucket(_) => {
                 "after a take-over, stop this cluster; else correct remote.storage.url; if the bucket is lost for good, create that \
-                 object, empty, in a new one"
+                 object, empty, in a new one, and restart the brokers"
             }
             Self::OtherCluster(_) => "give each cluster its own bucket or prefix in remote.storage.url",
             Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_) => {
@@ -63,8 +65,9 @@ impl TierError {
             Self::Fenced(_) => {
                 "make sure that this broker reaches etcd, and that no other cluster uses the bucket"
             }
-            Self::Diverged(_) => {
-                "to keep the log's records, disable tiering of the topic; to keep the bucket's, stop the replicas and move their logs away"
+            Self::Outdated | Self::Diverged(_) => {
+                "go on with the bucket's metadata (ketcd meta restore URL --replace --take-over) or with this one (ketcd meta restore \
+                 --accept); logs that differ from the bucket then become strays"
             }
             Self::Log(_) => "see the other problems of this broker",
         }

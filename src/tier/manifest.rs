@@ -155,6 +155,16 @@ impl Manifest {
         self.base.as_ref().map_or(&self.pieces, |(end, _)| self.pieces_from(*end))
     }
 
+    /// Whether a local `batch` that begins before the end is certainly not the one that was copied: it is newer than all of those, or differs
+    /// from the last one.
+    pub(super) fn lacks(&self, batch: &BatchHeader) -> bool {
+        let Some(crc) = fingerprint(batch).filter(|_| !self.pieces.is_empty()) else { return false };
+        if batch.next_offset() >= self.end.get() {
+            return self.last_crc.is_some_and(|last| last != crc);
+        }
+        self.pieces.iter().all(|piece| piece.largest_timestamp < batch.max_timestamp)
+    }
+
     /// The leader epoch of a copied record.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.epochs

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -86,18 +87,22 @@ pub struct Store {
     connection: tokio::sync::Mutex<Option<(Arc<Connection>, Instant)>>,
     calls: Semaphore,
     owner: Mutex<Owner>,
+    /// Set when the marker is missing. Whatever was written before may be missing too.
+    pub was_wrong: AtomicBool,
 }
 
 /// What the cluster's metadata says about its bucket.
-#[derive(Default)]
 struct Owner {
-    marker: Option<Marker>,
+    /// An error: why the cluster must not use any bucket.
+    marker: TierResult<Marker>,
     is_read_only: bool,
 }
 
 impl Store {
     pub fn new(config: StoreConfig) -> Self {
-        Self { config, connection: None.into(), calls: Semaphore::new(CALLS_MAX), owner: Mutex::default() }
+        let calls = Semaphore::new(CALLS_MAX);
+        let owner = Mutex::new(Owner { marker: Err(TierError::NotMarked), is_read_only: false });
+        Self { config, connection: None.into(), calls, owner, was_wrong: false.into() }
     }
 
     pub const fn config(&self) -> &StoreConfig {
@@ -105,7 +110,7 @@ impl Store {
     }
 
     /// Sets what [`Bucket::check`] looks for, and whether all changes are refused.
-    pub fn set_owner(&self, marker: Option<Marker>, is_read_only: bool) {
+    pub fn set_owner(&self, marker: TierResult<Marker>, is_read_only: bool) {
         *self.owner.lock() = Owner { marker, is_read_only };
     }
 
@@ -276,14 +281,12 @@ impl Bucket for Store {
     }
 
     async fn check(&self) -> TierResult {
-        self.config
-            .url
-            .as_ref()
-            .ok_or_else(|| TierError::Store("this broker has no remote.storage.url".to_owned()))?;
-        let name = self.owner.lock().marker.as_ref().map(Marker::name).ok_or(TierError::NotMarked)?;
-        match self.get(&name).await {
-            Err(TierError::Missing(_)) => Err(TierError::WrongBucket(name)),
-            found => found.map(drop),
-        }
+        let no_url = || TierError::Store("this broker has no remote.storage.url".to_owned());
+        self.config.url.as_ref().ok_or_else(no_url)?;
+        let name = self.owner.lock().marker.clone()?.name();
+        let found = self.get(&name).await;
+        let Err(TierError::Missing(_)) = found else { return found.map(drop) };
+        self.was_wrong.store(true, Ordering::Relaxed);
+        Err(TierError::WrongBucket(name))
     }
 }

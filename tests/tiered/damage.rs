@@ -72,6 +72,26 @@ fn wrong_bucket() {
 }
 
 #[test]
+fn bucket_that_was_emptied_gets_a_backup_again() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        let marker = tiered.bucket.list("store").remove(0);
+        let is_current =
+            |name: &String| String::from_utf8_lossy(&tiered.bucket.get(name)).contains("manifest_in");
+        eventually("the backup has the last change", async || {
+            tiered.bucket.list("backup").last().is_some_and(is_current)
+        })
+        .await;
+        tiered.bucket.delete(&marker);
+        partition.write(7..9).await;
+        tiered.until_problem("remote_storage_failing");
+        tiered.bucket.list("backup").iter().for_each(|name| tiered.bucket.delete(name));
+        tiered.bucket.put(&marker, "");
+        eventually("there is a new backup", async || !tiered.bucket.list("backup").is_empty()).await;
+    });
+}
+
+#[test]
 fn manifests_removed() {
     run(1, &[], async |tiered| {
         let partition = create_and_stop(tiered).await;

@@ -19,4 +19,5 @@ mod proxy;
 mod reading;
 mod replicas;
 mod restore;
+mod snapshots;
 mod way_back;

@@ -177,10 +177,8 @@ impl CoordinatorLog for LeaderLog {
         max_bytes: usize,
     ) -> MaybeFuture<Result<Vec<Bytes>, ShardLogError>> {
         let options = ReadOptions { max_bytes, min_one_batch: true, end, cursor: None };
-        self.partition
-            .log()
-            .read(from, options)
-            .map(|read| read.map(|read| read.chunks.into_vec()).map_err(unusable))
+        let read = self.partition.log().read(from, options);
+        read.map(|read| read.map(|read| read.chunks.into_vec()).map_err(unusable))
     }
 
     fn committed(&self, end: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), ShardLogError>> {

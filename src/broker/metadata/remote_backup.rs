@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -17,10 +18,10 @@ use crate::coordinator::group::{GroupCoordinator, OFFSETS_TOPIC};
 use crate::metadata::backup::Backup;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::keys::{ConfigEntity, UNFINISHED};
-use crate::metadata::tiers::LOGS_LOST;
+use crate::metadata::tiers::{LOGS_LOST, OUTDATED_IN};
 use crate::replication::Partition;
 use crate::tier::backup::{self, Version};
-use crate::tier::{RemoteStorage, TierResult};
+use crate::tier::{Bucket as _, RemoteStorage, TierError, TierResult};
 
 /// Pause between two looks for changes.
 const PACE: Duration = Duration::from_secs(1);
@@ -81,6 +82,9 @@ impl Writer {
         if image.store_id().is_none() || image.restored_revision == UNFINISHED {
             return Ok(());
         }
+        if self.storage.store.was_wrong.swap(false, Ordering::Relaxed) {
+            self.written = Written { attempts: self.written.attempts, ..Written::default() };
+        }
         if now >= self.written.metadata_due && self.cx.is_acting_controller() {
             self.end_restore(&image).await;
             self.write_metadata(&image).await?;
@@ -104,15 +108,35 @@ impl Writer {
         if state == self.written.metadata || image.is_store_read_only() {
             return Ok(());
         }
+        let folder = backup::metadata_folder(&image.cluster_id);
+        self.check_not_outdated(image, &folder).await?;
         let (shared, now) = (Arc::clone(image), self.cx.clock.now_ms());
         let encoded = tokio::task::spawn_blocking(move || Backup::encode_image(&shared, now));
         // The blocking task returns an error only after a panic.
         let Ok(file) = encoded.await else { return Ok(()) };
         let pause = PAUSE_PER_KB * u32::try_from(file.len() / 1_000).unwrap_or(u32::MAX);
-        let folder = backup::metadata_folder(&image.cluster_id);
         self.write(image, &folder, (image.restored_revision, image.revision), file).await?;
         (self.written.metadata, self.written.metadata_due) = (state, self.cx.clock.elapsed() + pause);
         Ok(())
+    }
+
+    /// Keeps the whole cluster from changing the bucket if that has later metadata than etcd. No broker notices a snapshot of all disks
+    /// otherwise, and its retention and its backups would replace the later ones.
+    async fn check_not_outdated(&self, image: &ClusterImage, folder: &str) -> TierResult {
+        self.storage.store.check().await?;
+        let (names, metadata) = (backup::list(&self.storage.store, folder).await?, &self.cx.metadata);
+        let is_behind = |&ClusterImage { restore_generation, restored_revision, revision, .. }: &_| {
+            let own = Version { restore_generation, position: [restored_revision, revision, i64::MAX] };
+            names.first() > Some(&own.name(folder))
+        };
+        // ORDER: after the listing, etcd has all that another controller can have written.
+        if is_behind(image) && metadata.catch_up().await.is_ok() && is_behind(&metadata.image()) {
+            let entry = (OUTDATED_IN.to_owned(), image.restore_generation.to_string());
+            // If this fails, the next round tries again.
+            let _ =
+                self.cx.edit_config(ConfigEntity::RemoteStore, move |it| it.extend([entry.clone()])).await;
+        }
+        if is_behind(image) || image.is_behind_bucket() { Err(TierError::Outdated) } else { Ok(()) }
     }
 
     /// Returns whether this broker has loaded the shard of `partition`.

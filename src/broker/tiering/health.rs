@@ -105,10 +105,8 @@ fn behind(cx: &BrokerContext, led: &[Led]) -> Found {
     let store = &cx.broker_config().store;
     let limit = store.request_timeout.saturating_mul(BEHIND_TIMEOUTS).saturating_add(store.task_interval);
     let is_late = |(_, since)| cx.clock.elapsed().saturating_sub(since) > limit;
-    let behind: Vec<_> = led
-        .iter()
-        .filter(|one| one.status.failure.is_none() && one.status.backlog.is_some_and(is_late))
-        .collect();
+    let working = led.iter().filter(|one| one.status.failure.is_none());
+    let behind: Vec<_> = working.filter(|one| one.status.backlog.is_some_and(is_late)).collect();
     let text = format!(
         "the copying of {} partitions to the bucket is behind, so their disks fill, the first is {}{}: look for a slow store, a low \
          remote.log.manager.copy.max.bytes.per.second, or a transaction that stays open",

@@ -10,7 +10,7 @@ use super::context::partitions::Topic;
 use crate::client::reports::{RemoteExtent, TierReport};
 use crate::metadata::image::{ClusterImage, TopicImage};
 use crate::replication::Partition;
-use crate::tier::{Bucket as _, Marker, RemoteStorage, Tier, TierResult, prefix_of_generation};
+use crate::tier::{Bucket as _, Marker, RemoteStorage, Tier, TierError, TierResult, prefix_of_generation};
 use crate::types::TopicId;
 use crate::types::memory::MemoryPool;
 
@@ -64,7 +64,9 @@ impl Tiering {
     pub(super) fn configure(&self, image: &ClusterImage) {
         if self.cx.broker_config().store.url.is_some() {
             let storage = self.storage();
-            storage.store.set_owner(marker(image), image.is_store_read_only());
+            let marker = marker(image).ok_or(TierError::NotMarked);
+            let marker = if image.is_behind_bucket() { Err(TierError::Outdated) } else { marker };
+            storage.store.set_owner(marker, image.is_store_read_only());
             storage.set_limits(&self.cx.config.remote_limits(&self.cx.dynamic(image)));
         }
     }

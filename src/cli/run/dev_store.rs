@@ -19,11 +19,8 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#').add(b'$').add
 /// the flag, because it has the only copy of some records. Without `data`, the folder is in the first log directory.
 pub fn add_settings(is_wanted: bool, data: Option<&Path>, set: &mut Vec<(String, String)>) -> Outcome {
     let (settings, _) = config::inspect(&load_options(Mode::Dev, None, set.clone()));
-    let folder = data
-        .map(Path::to_owned)
-        .or_else(|| config::log_dirs(&settings).into_iter().next())
-        .unwrap_or_default()
-        .join(FOLDER);
+    let data = data.map(Path::to_owned).or_else(|| config::log_dirs(&settings).into_iter().next());
+    let folder = data.unwrap_or_default().join(FOLDER);
     if !is_wanted && !read::exists(&folder) {
         return Ok(());
     }

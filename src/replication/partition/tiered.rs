@@ -155,7 +155,7 @@ impl Partition {
         let (Some(tier), Some(manifest)) = (self.tier(), leader.claimed().await) else { return Ok(()) };
         // A single replica covers lost offsets with empty batches, which must not hide the bucket's records.
         let (records_end, log_end) = (self.log.end_of_records().await?, self.log.log_end_offset());
-        let (comparison, at) = (leader.compare_log(&manifest, records_end), manifest.end);
+        let (comparison, at) = (leader.compare_log(&manifest, records_end).await?, manifest.end);
         if comparison == Comparison::Continues && (records_end == log_end || records_end > at) {
             return Ok(());
         }

@@ -29,10 +29,8 @@ pub fn is_identity(name: &str) -> bool {
 
 /// The variables whose names begin with `prefix`.
 pub fn of_environment(env: &BTreeMap<String, String>, prefix: &str) -> Entries {
-    env.iter()
-        .filter(|(name, _)| name.starts_with(prefix))
-        .filter_map(|(name, value)| entry(name, value))
-        .collect()
+    let chosen = env.iter().filter(|(name, _)| name.starts_with(prefix));
+    chosen.filter_map(|(name, value)| entry(name, value)).collect()
 }
 
 /// Reads Google's JSON key, AWS's file, a file of variables or Azure's connection string. Of several profiles it takes `profile`, else

@@ -23,7 +23,7 @@ use super::manifest::{Manifest, Term};
 use super::plan::{self, Comparison};
 use super::storage::RemoteStorage;
 use super::store::Bucket as _;
-use crate::log::Log;
+use crate::log::{Log, Unusable};
 use crate::types::{Millis, Offset};
 
 /// The most pieces that a manifest lists itself, in about 10 KB: see [`Manifest::base`].
@@ -181,8 +181,12 @@ impl TierLeader {
     }
 
     /// Compares the log before `end` with `manifest`.
-    pub fn compare_log(&self, manifest: &Manifest, end: Offset) -> Comparison {
-        plan::compare(manifest, self.log.log_start_offset()..end, |offset| self.log.epoch_of(offset))
+    pub async fn compare_log(&self, manifest: &Manifest, end: Offset) -> Result<Comparison, Unusable> {
+        // Epochs do not show a log that went back together with the metadata, because it uses them again.
+        if self.log.batch_before(end.min(manifest.end)).await?.is_some_and(|last| manifest.lacks(&last)) {
+            return Ok(Comparison::Diverges);
+        }
+        Ok(plan::compare(manifest, self.log.log_start_offset()..end, |offset| self.log.epoch_of(offset)))
     }
 
     /// Deletes the copied records before `before`. The next round deletes their objects.

@@ -10,7 +10,7 @@ use super::{Failure, TierLeader};
 use crate::log::ReadError;
 use crate::tier::error::{TierError, TierResult};
 use crate::tier::fence::newest_manifest;
-use crate::tier::manifest::{Manifest, fingerprint};
+use crate::tier::manifest::Manifest;
 use crate::tier::plan::{Comparison, Local, Planner, first_gap};
 use crate::tier::store::Bucket as _;
 use crate::types::Offset;
@@ -60,7 +60,8 @@ impl Rounds<'_> {
             return Ok(Next::AfterInterval);
         }
         if self.continues.is_none() {
-            self.continues = Some(leader.continues(&manifest).await?);
+            let comparison = leader.compare_log(&manifest, leader.log.log_end_offset()).await;
+            self.continues = Some(comparison.map_err(ReadError::from)? == Comparison::Continues);
         }
         if self.continues == Some(false) {
             return Err(TierError::Diverged(manifest.end));
@@ -183,16 +184,6 @@ impl Rounds<'_> {
 }
 
 impl TierLeader {
-    /// Epochs do not show a single replica that went back to an earlier state of its disk and its metadata, because it keeps its epoch.
-    async fn continues(&self, manifest: &Manifest) -> Result<bool, ReadError> {
-        if let Some(copied) = manifest.last_crc.filter(|_| !manifest.pieces.is_empty())
-            && let Some(local) = self.log.batch_before(manifest.end).await?.as_ref().and_then(fingerprint)
-        {
-            return Ok(local == copied);
-        }
-        Ok(self.compare_log(manifest, self.log.log_end_offset()) == Comparison::Continues)
-    }
-
     async fn raise_local_start(&self, to: Offset) {
         // Tiering may have been disabled during the round.
         if to > self.log.log_start_offset() && !self.has_resigned() {

@@ -59,7 +59,7 @@ pub struct RestoreArgs {
     #[command(flatten)]
     ownership: OwnershipArgs,
     /// Use the embedded store in this directory of a stopped broker instead of an etcd
-    #[arg(long, value_name = "DIR", conflicts_with = "accept")]
+    #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     #[command(flatten)]
     etcd: EtcdArgs,
@@ -77,12 +77,9 @@ struct Source {
 
 /// Runs `ketcd meta restore`.
 pub async fn restore(mut args: RestoreArgs) -> Outcome {
-    if args.accept {
-        return accept(&args).await;
-    }
-    let source = read_source(&args).await?;
+    let source = if args.accept { None } else { Some(read_source(&args).await?) };
     let Some(data) = &args.data else { return restore_from(source, &args).await };
-    let embedded = open_embedded(data, args.yes).await?;
+    let embedded = open_embedded(data, args.yes && !args.accept).await?;
     args.etcd.endpoints = Some(embedded.endpoint());
     let outcome = restore_from(source, &args).await;
     embedded.shutdown().await;
@@ -122,7 +119,8 @@ async fn open_embedded(data: &Path, creates: bool) -> Outcome<EmbeddedEtcd> {
 }
 
 /// Prints the changes, and with --yes writes them.
-async fn restore_from(source: Source, args: &RestoreArgs) -> Outcome {
+async fn restore_from(source: Option<Source>, args: &RestoreArgs) -> Outcome {
+    let Some(source) = source else { return accept(args).await };
     let Source { backup, place, .. } = &source;
     let stored = args.etcd.stored()?;
     let present = TargetState::read(&stored).await;

@@ -10,10 +10,11 @@ use crate::broker::admin::topics::is_internal;
 use crate::cli::prelude::*;
 use crate::metadata::image::{ClusterImage, ConfigEntity, TopicImage};
 
-const ALWAYS_LOST: [&str; 4] = [
+const ALWAYS_LOST: [&str; 5] = [
+    "the brokers' configuration: start them with the same log.retention.* as before, or a shorter retention deletes records",
     "changes of the metadata and of committed offsets after their last backup",
     "the records after the copied ones; new records get their offsets",
-    "the atomicity of transactions across partitions, because each partition ends at another time",
+    "the atomicity of the last transactions: each partition ends at another time, which may be inside of one",
     "open transactions, the members of groups, and the progress of share groups",
 ];
 
@@ -33,7 +34,7 @@ fn topics(image: &ClusterImage) -> impl Iterator<Item = &TopicImage> {
 fn restored(Contents { image, partitions, groups, .. }: &Contents) -> Vec<String> {
     let users = image.configs.keys().filter(|entity| matches!(entity, ConfigEntity::User(_))).count();
     let mut lines = vec![format!(
-        "{}, {}, {}, and all settings and quotas",
+        "{}, {}, {}, and all dynamic settings and quotas",
         count(image.topic_names.len(), "topic"),
         count(users, "user"),
         count(image.acls.values().map(|entries| entries.len()).sum(), "ACL"),

@@ -404,14 +404,8 @@ impl Offsets {
             let by_name = image.topic_names.get(&**topic).filter(|_| entry.topic_id == TopicId::ZERO);
             let (group, topic, topic_id) =
                 (group.clone(), topic.clone(), *by_name.unwrap_or(&entry.topic_id));
-            SavedOffset {
-                group,
-                topic,
-                topic_id,
-                partition,
-                offset: entry.offset,
-                metadata: entry.metadata(),
-            }
+            let (offset, metadata) = (entry.offset, entry.metadata());
+            SavedOffset { group, topic, topic_id, partition, offset, metadata }
         });
         saved.collect()
     }

@@ -24,14 +24,14 @@ const LATER_SEEDS: Range<u64> = FIRST_SEEDS.end..100;
 pub const MUTATIONS: &[(Mutation, u64)] = &[
     (Mutation::R1Unstable, 0),
     (Mutation::R2Unconfirmed, 0),
-    (Mutation::R2NoClaim, 3),
+    (Mutation::R2NoClaim, 11),
     (Mutation::R2NoFence, 0),
     (Mutation::R3Unconfirmed, 2),
-    (Mutation::R3LaterTerm, 0),
+    (Mutation::R3LaterTerm, 4),
     (Mutation::R4UnknownIsDeleted, 0),
-    (Mutation::R6AnyEpoch, 1),
+    (Mutation::R6AnyEpoch, 0),
     (Mutation::R6ShortLog, 1),
-    (Mutation::R7AbsentIsEmpty, 8),
+    (Mutation::R7AbsentIsEmpty, 0),
 ];
 
 fn run(seed: u64, bug: Option<Mutation>, prints: bool) -> (Result<(), String>, Counters) {
