@@ -70,7 +70,11 @@ fn has_seen(state: &TempDir, revision: i64) -> serde_json::Value {
 
 /// Its lead shows that etcd was restored, and each entry that changes no key hides that a little more.
 async fn start_that_waits_for_an_operator_adds_nothing_to_the_raft_log(server: &mut Server) {
-    let Broker { metadata, state } = Broker::start(&server.endpoint(), 1).await;
+    let broker = Broker::start(&server.endpoint(), 1).await;
+    // A start makes these two writes in the background, and etcd could apply them after the stop.
+    broker.sees("its candidacy", |image| image.controller.is_some()).await;
+    broker.metadata.next_producer_id().await.unwrap();
+    let Broker { metadata, state } = broker;
     metadata.close().await;
     has_seen(&state, 1_000_000);
     let mut waiting = options(&server.endpoint(), Some(1), state.path());
