@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::error::MetadataError;
 use super::features::{self, STRAY_LOGS, TIERED_VERSION};
 use super::image::{ClusterImage, ConfigEntity, TopicImage};
-use super::keys::{Key, Keys, Setting};
+use super::keys::{Key, Keys, Position, Setting};
 use super::txn::{Guard, GuardedTxn};
 use crate::types::TopicId;
 
@@ -21,9 +21,9 @@ pub const STORE_ID: &str = "id";
 pub const READ_ONLY: &str = "read.only";
 /// Another one, from a restore from the bucket until all partitions have had a leader: an operator has accepted that logs are missing.
 pub const LOGS_LOST: &str = "logs.lost";
-/// Another one: the restore generation in which the controller has found later metadata in the bucket than etcd has. It is stored because
-/// etcd's revision soon passes that of the backup.
-pub const OUTDATED_IN: &str = "outdated.in";
+/// Another one: the [`Position`] of the last backup in the bucket, stored before that is written. etcd's revision does not show whether the
+/// bucket has later metadata, because it soon passes that of the backup.
+pub const LAST_BACKUP: &str = "last.backup";
 /// An entry of [`ConfigEntity::Tier`].
 const GENERATION: &str = "generation";
 /// Another one, until the earlier generations are empty.
@@ -108,9 +108,13 @@ impl ClusterImage {
         self.config(&ConfigEntity::RemoteStore)?.get(name).map(String::as_str)
     }
 
-    /// See [`OUTDATED_IN`].
-    pub fn is_behind_bucket(&self) -> bool {
-        self.store_entry(OUTDATED_IN).is_some_and(|it| it.parse() == Ok(self.restore_generation))
+    /// The last backup that this metadata continues. If the bucket has a later one, etcd and the brokers' copies went back together.
+    pub fn last_backup(&self) -> Position {
+        let noted = self.store_entry(LAST_BACKUP).and_then(|text| serde_json::from_str(text).ok());
+        // In a restore from the bucket, an operator has chosen among all earlier backups.
+        let generation = if self.are_logs_lost() { self.restore_generation } else { 0 };
+        let chosen = Position { generation, ..Position::default() };
+        self.history.iter().copied().chain(noted).fold(chosen, Ord::max)
     }
 
     pub fn store_id(&self) -> Option<&str> {

@@ -17,19 +17,15 @@ pub const FOLDER: &str = "backup/";
 /// How many earlier versions stay, in case the newest one is damaged.
 const EARLIER_KEPT: usize = 4;
 
-/// The age of a backup.
-#[derive(Debug, Clone, Copy)]
-pub struct Version {
-    pub restore_generation: u32,
-    /// Epochs or revisions within the generation, the most significant first.
-    pub position: [i64; 3],
-}
+/// The age of a backup: its restore generation, and epochs or revisions within that, the most significant first.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Version(pub u32, pub [i64; 3]);
 
 impl Version {
     /// A new name in `folder`.
     pub fn name(self, folder: &str) -> String {
-        let position = self.position.map(|number| format!("{number:019}")).join("-");
-        format!("{folder}{:010}-{position}-{:08x}", self.restore_generation, random::below(1 << 32))
+        let position = self.1.map(|number| format!("{number:019}")).join("-");
+        format!("{folder}{:010}-{position}-{:08x}", self.0, random::below(1 << 32))
     }
 }
 

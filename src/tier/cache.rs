@@ -140,18 +140,14 @@ impl<V: Clone + Send + 'static> Cache<V> {
             }
             return entry.value.clone().map_or(Poll::Pending, Poll::Ready);
         }
+        let mut has_room = || state.reserve(size_bytes, self.capacity_bytes / 2, need);
         let (stage, reserved) = match need {
             Need::Now => (Stage::Awaited, 0),
-            _ if self.queue.try_lock().is_ok()
-                && state.reserve(size_bytes, self.capacity_bytes / 2, need) =>
-            {
-                (Stage::Ahead, size_bytes)
-            }
+            Need::Ahead if self.queue.try_lock().is_ok() && has_room() => (Stage::Ahead, size_bytes),
             Need::Ahead => return Poll::Pending,
         };
-        state
-            .entries
-            .insert(key.clone(), Entry { value: None, size_bytes: reserved, stage, since: Instant::now() });
+        let entry = Entry { value: None, size_bytes: reserved, stage, since: Instant::now() };
+        state.entries.insert(key.clone(), entry);
         if !std::mem::replace(&mut state.is_expiring, true) {
             self.runtime.spawn(Arc::clone(self).expire());
         }

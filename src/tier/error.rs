@@ -60,14 +60,15 @@ impl TierError {
             Self::OtherCluster(_) => "give each cluster its own bucket or prefix in remote.storage.url",
             Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_) => {
                 "bring the partition's folder back from a copy of the bucket, or give up its evicted records: ketcd topic trim, up to the \
-                 local start that ketcd topic describe shows; if the partition is not served, disable tiering of the topic"
+                 local start that ketcd topic describe shows; if it is not served, only disabling tiering helps, which \
+                 deletes the bucket's records of all partitions of the topic"
             }
             Self::Fenced(_) => {
                 "make sure that this broker reaches etcd, and that no other cluster uses the bucket"
             }
             Self::Outdated | Self::Diverged(_) => {
-                "go on with the bucket's metadata (ketcd meta restore URL --replace --take-over) or with this one (ketcd meta restore \
-                 --accept); logs that differ from the bucket then become strays"
+                "stop the brokers, and take the bucket's metadata: ketcd meta restore URL --replace --take-over; logs that differ from \
+                 the bucket then become strays"
             }
             Self::Log(_) => "see the other problems of this broker",
         }

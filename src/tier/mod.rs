@@ -47,4 +47,4 @@ pub use leader::{Failure, Leadership, Listener, Status, TierLeader};
 pub use manifest::{Manifest, Piece, Term, Version};
 pub use replica::Tier;
 pub use storage::RemoteStorage;
-pub use store::{Bucket, Marker, Store, prefix_of, prefix_of_generation};
+pub use store::{Bucket, Marker, Owner, Store, prefix_of, prefix_of_generation};

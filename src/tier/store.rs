@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
+use super::backup::{self, Version};
 use super::connect::{Connection, connect};
 use super::error::{TierError, TierResult};
 use crate::config::StoreConfig;
@@ -77,7 +78,7 @@ pub trait Bucket {
     /// An object that does not exist is no error.
     async fn delete(&self, names: Vec<String>) -> TierResult;
 
-    /// Fails unless this is the cluster's bucket.
+    /// Fails unless this is the cluster's bucket, and the cluster's metadata is not older than its backup there.
     async fn check(&self) -> TierResult;
 }
 
@@ -89,29 +90,32 @@ pub struct Store {
     owner: Mutex<Owner>,
     /// Set when the marker is missing. Whatever was written before may be missing too.
     pub was_wrong: AtomicBool,
+    /// The bucket had no later metadata than this process, which from then on notices by itself if etcd goes back.
+    is_current: AtomicBool,
 }
 
 /// What the cluster's metadata says about its bucket.
-struct Owner {
-    /// An error: why the cluster must not use any bucket.
-    marker: TierResult<Marker>,
-    is_read_only: bool,
+#[derive(Default)]
+pub struct Owner {
+    pub marker: Option<Marker>,
+    /// All changes are refused.
+    pub is_read_only: bool,
+    /// No backup of the metadata may be later than this.
+    pub last_backup: Version,
 }
 
 impl Store {
     pub fn new(config: StoreConfig) -> Self {
-        let calls = Semaphore::new(CALLS_MAX);
-        let owner = Mutex::new(Owner { marker: Err(TierError::NotMarked), is_read_only: false });
-        Self { config, connection: None.into(), calls, owner, was_wrong: false.into() }
+        let (connection, owner, was_wrong, is_current) = Default::default();
+        Self { config, connection, calls: Semaphore::new(CALLS_MAX), owner, was_wrong, is_current }
     }
 
     pub const fn config(&self) -> &StoreConfig {
         &self.config
     }
 
-    /// Sets what [`Bucket::check`] looks for, and whether all changes are refused.
-    pub fn set_owner(&self, marker: TierResult<Marker>, is_read_only: bool) {
-        *self.owner.lock() = Owner { marker, is_read_only };
+    pub fn set_owner(&self, owner: Owner) {
+        *self.owner.lock() = owner;
     }
 
     pub fn is_read_only(&self) -> bool {
@@ -179,6 +183,18 @@ impl Store {
                 else => return self.call(name, |_, _| upload.complete()).await.map(drop),
             }
         }
+    }
+
+    /// Outdated metadata would apply its retention to the bucket, and replace the later backups (rule R7).
+    async fn check_current(&self, folder: &str) -> TierResult {
+        if !self.is_current.load(Ordering::Relaxed) && !self.is_read_only() {
+            // ORDER: a backup is noted before it is written, so the listing comes first.
+            if backup::list(self, folder).await?.first() > Some(&self.owner.lock().last_backup.name(folder)) {
+                return Err(TierError::Outdated);
+            }
+            self.is_current.store(true, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     fn check_writable(&self) -> TierResult {
@@ -283,10 +299,13 @@ impl Bucket for Store {
     async fn check(&self) -> TierResult {
         let no_url = || TierError::Store("this broker has no remote.storage.url".to_owned());
         self.config.url.as_ref().ok_or_else(no_url)?;
-        let name = self.owner.lock().marker.clone()?.name();
-        let found = self.get(&name).await;
-        let Err(TierError::Missing(_)) = found else { return found.map(drop) };
-        self.was_wrong.store(true, Ordering::Relaxed);
-        Err(TierError::WrongBucket(name))
+        let marker = self.owner.lock().marker.clone().ok_or(TierError::NotMarked)?;
+        let found = self.get(&marker.name()).await;
+        if let Err(TierError::Missing(name)) = found {
+            self.was_wrong.store(true, Ordering::Relaxed);
+            return Err(TierError::WrongBucket(name));
+        }
+        found?;
+        self.check_current(&backup::metadata_folder(&marker.cluster_id)).await
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use harness::disk::files_below;
-use harness::{Broker, Ports, Weight, directory, process, program, skip};
+use harness::{Broker, Ports, Weight, directory, program, skip};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -258,7 +258,7 @@ fn moved_back(adopted: &Path, brokers: usize) -> Vec<TempDir> {
     let logs: Vec<PathBuf> = homes.iter().map(|home| home.path().join("log")).collect();
     for (log, node) in logs.iter().zip(1u8..) {
         let data = if brokers == 1 { adopted.to_owned() } else { adopted.join(format!("node-{node}")) };
-        assert!(process::command("cp").arg("-a").arg(data).arg(log).status().unwrap().success());
+        harness::copy_directory(&data, log);
     }
     if brokers == 1 {
         // Until Kafka has started, it can be repeated, also for another version.
@@ -298,7 +298,7 @@ fn damaged_copies_are_refused(original: &Path) {
     let copy = |damage: &dyn Fn(&Path), why: &str| {
         let here = directory();
         let copy = here.path().join("copy");
-        assert!(process::command("cp").arg("-a").arg(original).arg(&copy).status().unwrap().success());
+        harness::copy_directory(original, &copy);
         damage(&copy);
         is_refused(&[&copy], &here.path().join("new"), why);
     };

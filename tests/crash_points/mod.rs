@@ -14,7 +14,7 @@ use etcd_client::{Client, DeleteOptions, GetOptions};
 use harness::client::Producer;
 use harness::process::command;
 use harness::program::{self, ketcd};
-use harness::{Broker, client, eventually_blocking, skip};
+use harness::{Broker, client, copy_directory, eventually_blocking, skip};
 use ketcd::client::ClientError;
 use ketcd::client::messages::DeleteTopicsRequest;
 use ketcd::client::messages::delete_topics_request::DeleteTopicState;
@@ -84,11 +84,6 @@ fn command_completes_after_any_kill(
         check(place.path());
         is_complete
     });
-}
-
-fn copy_directory(from: &Path, to: &Path) {
-    let copied = command("cp").args(["-a", "--"]).args([from, to]).status().unwrap();
-    assert!(copied.success());
 }
 
 fn has_strace() -> bool {

@@ -142,7 +142,7 @@ fn damaged_manifest_stops_tiering_until_the_copied_records_are_given_up() {
 }
 
 /// Deletes all objects of the partition, and returns them.
-fn remove_folder(tiered: &Tiered) -> Vec<(Bytes, String)> {
+pub fn remove_folder(tiered: &Tiered) -> Vec<(Bytes, String)> {
     let objects: Vec<_> = tiered.objects().into_iter().map(|name| (tiered.bucket.get(&name), name)).collect();
     objects.iter().for_each(|(_, name)| tiered.bucket.delete(name));
     objects

@@ -14,6 +14,7 @@ use ketcd::client::messages::{
 };
 use ketcd::protocol::error::ErrorCode;
 
+use super::damage::remove_folder;
 use super::fixture::{Tiered, pause_for_rounds, run, topic_settings};
 use super::partition::{END, FIRST_UNCOPIED, Partition};
 
@@ -448,9 +449,7 @@ fn partition_whose_folder_is_gone_is_named_and_begins_again() {
             })
         });
         lose_everything(tiered).await;
-        let objects: Vec<_> =
-            tiered.objects().into_iter().map(|name| (tiered.bucket.get(&name), name)).collect();
-        objects.iter().for_each(|(_, name)| tiered.bucket.delete(name));
+        let objects = remove_folder(tiered);
         assert_prints(&restore(tiered, TAKE_OVER), 0, &["t-0: the manifest of", "is missing"]);
         start_brokers(tiered).await;
         partition.write(0..3).await;

@@ -1,78 +1,129 @@
 //! A broker whose disk and embedded store go back to a snapshot together, while its bucket stays.
 
-use harness::{Broker, client, directory, eventually_blocking, process, program};
+use std::path::PathBuf;
+
+use harness::{Broker, client, copy_directory, directory, eventually_blocking, program};
+use tempfile::TempDir;
 
 use super::fixture::{pause_for_rounds, topic_settings};
-use super::partition::Partition;
+use super::partition::{Partition, bytes_of};
 
-/// Lets the broker lose the topic `later` and the offsets from 7 on, and take another record 7. Returns its topics after the restore with
-/// these arguments.
-async fn topics_after_restore(arguments: &str) -> String {
-    let (folder, parent) = (directory(), directory());
-    let (url, data) = (format!("file://{}", folder.path().display()), parent.path().join("data"));
-    let restore = |arguments: &str| {
-        let words = format!("meta restore --timeout 60s --data {} {arguments}", data.display());
-        program::run(&words.replace("URL", &url).split(' ').collect::<Vec<_>>())
-    };
-    let mut broker = Broker::dev(&data, &["--set", &format!("remote.storage.url={url}")]);
-    broker.add_settings(&["remote.log.manager.task.interval.ms=100"]);
-    broker.start();
-    client::create_topic(&broker.bootstrap(), "t", 1, &topic_settings(&[])).await;
-    let partition = Partition { brokers: vec![broker.bootstrap()], topic: "t".to_owned(), index: 0 };
-    let raise_revision = async |times| {
-        for number in 1..=times {
-            partition.configure(&[("flush.ms", &format!("{number}000"))]).await;
-        }
-    };
-    partition.write(0..7).await;
-    partition.until_local_start(6).await;
-    broker.stop();
-    let snapshot = parent.path().join("snapshot");
-    assert!(process::command("cp").arg("-a").args([&data, &snapshot]).status().unwrap().success());
+struct RolledBack {
+    broker: Broker,
+    partition: Partition,
+    root: TempDir,
+}
 
-    broker.start();
-    partition.write(7..11).await;
-    partition.until_local_start(10).await;
-    raise_revision(20).await;
-    client::create_topic(&broker.bootstrap(), "later", 1, &[]).await;
-    eventually_blocking("the bucket has the topic", || restore("URL").stderr.contains("topic later"));
-    broker.stop();
-    std::fs::remove_dir_all(&data).unwrap();
-    std::fs::rename(snapshot, &data).unwrap();
+impl RolledBack {
+    /// The stopped broker has lost the offsets from 7 on, the topic `later`, and that `t` keeps more than eight records.
+    async fn new() -> Self {
+        let root = directory();
+        let [data, snapshot, bucket] = ["data", "snapshot", "bucket"].map(|name| root.path().join(name));
+        std::fs::create_dir(&bucket).unwrap();
+        let mut broker =
+            Broker::dev(&data, &["--set", &format!("remote.storage.url=file://{}", bucket.display())]);
+        broker.add_settings(&["remote.log.manager.task.interval.ms=100"]);
+        broker.start();
+        client::create_topic(
+            &broker.bootstrap(),
+            "t",
+            1,
+            &topic_settings(&[("retention.bytes", &bytes_of(8))]),
+        )
+        .await;
+        let partition = Partition { brokers: vec![broker.bootstrap()], topic: "t".to_owned(), index: 0 };
+        partition.write(0..7).await;
+        partition.until_local_start(6).await;
+        broker.stop();
+        copy_directory(&data, &snapshot);
 
-    broker.start();
-    partition.write(7..8).await;
-    until_outdated(&broker);
-    raise_revision(40).await;
-    broker.stop();
-    broker.start();
-    until_outdated(&broker);
-    broker.stop();
+        broker.start();
+        partition.configure(&[("retention.bytes", "-1")]).await;
+        partition.write(7..15).await;
+        partition.until_local_start(14).await;
+        client::create_topic(&broker.bootstrap(), "later", 1, &[]).await;
+        let mut this = Self { broker, partition, root };
+        eventually_blocking("the bucket has the topic", || {
+            this.restore("URL").stderr.contains("topic later")
+        });
+        this.broker.stop();
+        std::fs::remove_dir_all(&data).unwrap();
+        std::fs::rename(snapshot, &data).unwrap();
+        this
+    }
 
-    restore(arguments).ok();
-    broker.start();
-    partition.write(10..13).await;
-    partition.until_local_start(12).await;
-    partition.assert_has(0..13).await;
+    fn bucket(&self) -> PathBuf {
+        self.root.path().join("bucket")
+    }
+
+    fn restore(&self, arguments: &str) -> program::CommandOutput {
+        let arguments = arguments.replace("URL", &format!("file://{}", self.bucket().display()));
+        let words = format!("meta restore --timeout 60s --data {} {arguments}", self.broker.data().display());
+        program::run(&words.split(' ').collect::<Vec<_>>())
+    }
+
+    fn start_until_outdated(&mut self) {
+        self.broker.start();
+        eventually_blocking("health names the cause", || {
+            pause_for_rounds();
+            self.broker.run(&["cluster", "health"]).stdout.contains("the bucket has later metadata")
+        });
+    }
+
+    async fn assert_restore_from_bucket_has_all(&mut self) {
+        self.broker.stop();
+        self.restore("URL --replace --take-over --yes").ok();
+        self.broker.start();
+        self.partition.write(14..17).await;
+        self.partition.until_local_start(16).await;
+        self.partition.assert_has(0..17).await;
+        assert!(self.broker.run(&["topic", "list"]).ok().contains("later"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_metadata_does_not_change_the_bucket_when_its_revision_has_passed_the_backup() {
+    let mut old = RolledBack::new().await;
+    let away = old.root.path().join("away");
+    std::fs::rename(old.bucket(), &away).unwrap();
+    old.broker.start();
+    old.partition.write(7..8).await;
+    for number in 1..=40 {
+        old.partition.configure(&[("flush.ms", &format!("{number}000"))]).await;
+    }
+    old.broker.stop();
+    std::fs::rename(away, old.bucket()).unwrap();
+    old.start_until_outdated();
+    old.assert_restore_from_bucket_has_all().await;
     eventually_blocking("the other record is kept", || {
-        broker.run(&["topic", "strays", "-o", "json"]).json().as_array().is_some_and(|all| all.len() == 1)
-    });
-    broker.run(&["topic", "list"]).ok()
-}
-
-fn until_outdated(broker: &Broker) {
-    eventually_blocking("health names the cause", || {
-        pause_for_rounds();
-        broker.run(&["cluster", "health"]).stdout.contains("the bucket has later metadata")
+        old.broker.run(&["topic", "strays", "-o", "json"]).json().as_array().is_some_and(|all| all.len() == 1)
     });
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn later_metadata_stays_in_the_bucket_and_can_replace_the_older_one() {
-    assert!(topics_after_restore("URL --replace --take-over --yes").await.contains("later"));
+async fn accepted_snapshot_does_not_apply_its_retention_to_the_bucket() {
+    let mut old = RolledBack::new().await;
+    old.restore("--accept --yes").ok();
+    old.start_until_outdated();
+    old.assert_restore_from_bucket_has_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn older_metadata_can_be_accepted() {
-    assert!(!topics_after_restore("--accept --yes").await.contains("later"));
+async fn restore_from_an_outdated_copy_does_not_apply_its_retention_to_the_bucket() {
+    let mut old = RolledBack::new().await;
+    old.restore(&format!("{} --replace --yes", old.broker.data().display())).ok();
+    old.start_until_outdated();
+    old.assert_restore_from_bucket_has_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn older_metadata_applies_when_the_later_backups_are_removed() {
+    let mut old = RolledBack::new().await;
+    std::fs::remove_dir_all(old.bucket().join("backup")).unwrap();
+    old.restore("--accept --yes").ok();
+    old.broker.start();
+    old.partition.write(14..17).await;
+    old.partition.until_local_start(16).await;
+    old.partition.assert_reads(10..17).await;
+    assert!(!old.broker.run(&["topic", "list"]).ok().contains("later"));
 }

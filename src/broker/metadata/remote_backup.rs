@@ -17,11 +17,11 @@ use crate::coordinator::group::offsets::backup::{self as offsets, RestoredOffset
 use crate::coordinator::group::{GroupCoordinator, OFFSETS_TOPIC};
 use crate::metadata::backup::Backup;
 use crate::metadata::image::ClusterImage;
-use crate::metadata::keys::{ConfigEntity, UNFINISHED};
-use crate::metadata::tiers::{LOGS_LOST, OUTDATED_IN};
+use crate::metadata::keys::{ConfigEntity, Position, UNFINISHED};
+use crate::metadata::tiers::{LAST_BACKUP, LOGS_LOST};
 use crate::replication::Partition;
 use crate::tier::backup::{self, Version};
-use crate::tier::{Bucket as _, RemoteStorage, TierError, TierResult};
+use crate::tier::{Bucket as _, RemoteStorage, TierResult};
 
 /// Pause between two looks for changes.
 const PACE: Duration = Duration::from_secs(1);
@@ -49,8 +49,9 @@ struct Writer {
 /// What this process has written, and when it may write again.
 #[derive(Default)]
 struct Written {
-    /// Restore generation and `events_revision` of the metadata.
-    metadata: (u32, i64),
+    /// The metadata when [`LAST_BACKUP`] was stored, and the value of that until its backup is written.
+    noted: Position,
+    unwritten: Option<Position>,
     metadata_due: Duration,
     /// A hash of the epochs and the offsets of each shard.
     offsets: BTreeMap<i32, u64>,
@@ -86,8 +87,10 @@ impl Writer {
             self.written = Written { attempts: self.written.attempts, ..Written::default() };
         }
         if now >= self.written.metadata_due && self.cx.is_acting_controller() {
+            // ORDER: without either entry, the bucket's earlier backups could count as later ones.
+            self.note_backup(&image).await?;
             self.end_restore(&image).await;
-            self.write_metadata(&image).await?;
+            self.write_metadata().await?;
         }
         if now >= self.written.offsets_due {
             let topic = self.cx.partitions.topic(OFFSETS_TOPIC);
@@ -103,40 +106,34 @@ impl Writer {
         Ok(())
     }
 
-    async fn write_metadata(&mut self, image: &Arc<ClusterImage>) -> TierResult {
-        let state = (image.restore_generation, image.events_revision);
-        if state == self.written.metadata || image.is_store_read_only() {
+    /// Stores [`LAST_BACKUP`] if the metadata has changed.
+    async fn note_backup(&mut self, image: &ClusterImage) -> TierResult {
+        let last_change = |it: &ClusterImage| Position { revision: it.events_revision, ..it.position() };
+        let at = last_change(image);
+        if at == self.written.noted || image.is_store_read_only() {
             return Ok(());
         }
-        let folder = backup::metadata_folder(&image.cluster_id);
-        self.check_not_outdated(image, &folder).await?;
-        let (shared, now) = (Arc::clone(image), self.cx.clock.now_ms());
-        let encoded = tokio::task::spawn_blocking(move || Backup::encode_image(&shared, now));
-        // The blocking task returns an error only after a panic.
-        let Ok(file) = encoded.await else { return Ok(()) };
-        let pause = PAUSE_PER_KB * u32::try_from(file.len() / 1_000).unwrap_or(u32::MAX);
-        self.write(image, &folder, (image.restored_revision, image.revision), file).await?;
-        (self.written.metadata, self.written.metadata_due) = (state, self.cx.clock.elapsed() + pause);
+        // ORDER: the entry would hide that the metadata is outdated.
+        self.storage.store.check().await?;
+        let entry = [(LAST_BACKUP.to_owned(), serde_json::json!(at).to_string())];
+        // If etcd is away, the next round tries again.
+        if self.cx.edit_config(ConfigEntity::RemoteStore, move |it| it.extend(entry.clone())).await.is_ok() {
+            (self.written.noted, self.written.unwritten) = (last_change(&self.cx.image()), Some(at));
+        }
         Ok(())
     }
 
-    /// Keeps the whole cluster from changing the bucket if that has later metadata than etcd. No broker notices a snapshot of all disks
-    /// otherwise, and its retention and its backups would replace the later ones.
-    async fn check_not_outdated(&self, image: &ClusterImage, folder: &str) -> TierResult {
-        self.storage.store.check().await?;
-        let (names, metadata) = (backup::list(&self.storage.store, folder).await?, &self.cx.metadata);
-        let is_behind = |&ClusterImage { restore_generation, restored_revision, revision, .. }: &_| {
-            let own = Version { restore_generation, position: [restored_revision, revision, i64::MAX] };
-            names.first() > Some(&own.name(folder))
-        };
-        // ORDER: after the listing, etcd has all that another controller can have written.
-        if is_behind(image) && metadata.catch_up().await.is_ok() && is_behind(&metadata.image()) {
-            let entry = (OUTDATED_IN.to_owned(), image.restore_generation.to_string());
-            // If this fails, the next round tries again.
-            let _ =
-                self.cx.edit_config(ConfigEntity::RemoteStore, move |it| it.extend([entry.clone()])).await;
-        }
-        if is_behind(image) || image.is_behind_bucket() { Err(TierError::Outdated) } else { Ok(()) }
+    async fn write_metadata(&mut self) -> TierResult {
+        let Some(at) = self.written.unwritten else { return Ok(()) };
+        let (image, now) = (self.cx.image(), self.cx.clock.now_ms());
+        let folder = backup::metadata_folder(&image.cluster_id);
+        let encoded = tokio::task::spawn_blocking(move || Backup::encode_image(&image, now));
+        // The blocking task returns an error only after a panic.
+        let Ok(file) = encoded.await else { return Ok(()) };
+        let pause = PAUSE_PER_KB * u32::try_from(file.len() / 1_000).unwrap_or(u32::MAX);
+        self.write(&folder, at.generation, (at.restored_revision, at.revision), file).await?;
+        (self.written.unwritten, self.written.metadata_due) = (None, self.cx.clock.elapsed() + pause);
+        Ok(())
     }
 
     /// Returns whether this broker has loaded the shard of `partition`.
@@ -154,22 +151,15 @@ impl Writer {
             // A write that fails may still arrive.
             self.written.offsets.remove(&index);
             let folder = backup::offsets_folder(&image.cluster_id, partition.topic_id(), index);
-            self.write(image, &folder, epochs, offsets::encode(&saved)).await?;
+            self.write(&folder, image.restore_generation, epochs, offsets::encode(&saved)).await?;
             self.written.offsets.insert(index, hash);
         }
         Ok(true)
     }
 
-    async fn write(
-        &mut self,
-        image: &ClusterImage,
-        folder: &str,
-        at: (i64, i64),
-        file: Vec<u8>,
-    ) -> TierResult {
+    async fn write(&mut self, folder: &str, generation: u32, at: (i64, i64), file: Vec<u8>) -> TierResult {
         self.written.attempts += 1;
-        let position = [at.0, at.1, self.written.attempts];
-        let version = Version { restore_generation: image.restore_generation, position };
+        let version = Version(generation, [at.0, at.1, self.written.attempts]);
         backup::write(&self.storage.store, folder, version, file.into()).await
     }
 

@@ -51,7 +51,7 @@ pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Optio
 async fn check(cx: &BrokerContext, store: &Store, image: &ClusterImage, may_write: bool) -> TierResult {
     let (expected, found) = (marker(image), store.markers().await?);
     if expected.as_ref().is_some_and(|expected| found.contains(expected)) {
-        return Ok(());
+        return store.check().await;
     }
     if let Some(other) = found.iter().find(|other| *other.cluster_id != *image.cluster_id) {
         return Err(TierError::OtherCluster(other.cluster_id.clone()));

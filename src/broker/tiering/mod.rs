@@ -10,7 +10,8 @@ use super::context::partitions::Topic;
 use crate::client::reports::{RemoteExtent, TierReport};
 use crate::metadata::image::{ClusterImage, TopicImage};
 use crate::replication::Partition;
-use crate::tier::{Bucket as _, Marker, RemoteStorage, Tier, TierError, TierResult, prefix_of_generation};
+use crate::tier::backup::Version;
+use crate::tier::{Bucket as _, Marker, Owner, RemoteStorage, Tier, TierResult, prefix_of_generation};
 use crate::types::TopicId;
 use crate::types::memory::MemoryPool;
 
@@ -64,9 +65,9 @@ impl Tiering {
     pub(super) fn configure(&self, image: &ClusterImage) {
         if self.cx.broker_config().store.url.is_some() {
             let storage = self.storage();
-            let marker = marker(image).ok_or(TierError::NotMarked);
-            let marker = if image.is_behind_bucket() { Err(TierError::Outdated) } else { marker };
-            storage.store.set_owner(marker, image.is_store_read_only());
+            let (at, is_read_only) = (image.last_backup(), image.is_store_read_only());
+            let last_backup = Version(at.generation, [at.restored_revision, at.revision, i64::MAX]);
+            storage.store.set_owner(Owner { marker: marker(image), is_read_only, last_backup });
             storage.set_limits(&self.cx.config.remote_limits(&self.cx.dynamic(image)));
         }
     }

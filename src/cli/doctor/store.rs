@@ -83,7 +83,8 @@ pub async fn check(report: &mut Report, config: StoreConfig, cluster: Option<&mu
     let mut note = |step: &str, result: Outcome, detail: &str| {
         report.note(step, result.map(|()| ((), detail.to_owned())))
     };
-    note("store write", probe.put(&small).await, &small)?;
+    let written = probe.0.put(&small, CONTENT.into()).await;
+    note("store write", written.map_err(|error| probe.fault(&error)), &small)?;
     note("store list", probe.expect_listed(&small, true).await, "shows the new object at once");
     note("store read", probe.read_range(&small, 0).await, "a range of bytes");
     note("store multipart", probe.put_parts(&large).await, "2 parts");
@@ -142,10 +143,6 @@ impl Probe {
         } else {
             format!("of no topic that this user sees: {}", strays.join(", "))
         })
-    }
-
-    async fn put(&self, path: &str) -> Outcome {
-        self.0.put(path, CONTENT.into()).await.map_err(|error| self.fault(&error))
     }
 
     async fn expect_listed(&self, path: &str, is_there: bool) -> Outcome {

@@ -187,7 +187,7 @@ impl States<'_> {
 
     fn of_entry(&self, entity: &ConfigEntity, name: &str, was: Option<&str>) -> Option<Difference> {
         let is = entry(self.after, entity, name);
-        if was == is {
+        if was == is || (*entity == ConfigEntity::RemoteStore && name == tiers::LAST_BACKUP) {
             return None;
         }
         let is_topic = matches!(entity, ConfigEntity::Topic(_));

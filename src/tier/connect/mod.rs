@@ -78,10 +78,8 @@ fn folder(path: &str) -> Result<Connection, String> {
     let failed = |error: &(dyn Error + 'static)| format!("folder {path} cannot be used: {}", cause(error));
     read::directory(path.as_ref()).map_err(|error| failed(&error))?;
     let folder = LocalFileSystem::new_with_prefix(path).map_err(|error| failed(&error))?;
-    Ok(Connection {
-        objects: Arc::new(folder.with_fsync(true).with_automatic_cleanup(true)),
-        secrets: Vec::new(),
-    })
+    let objects = Arc::new(folder.with_fsync(true).with_automatic_cleanup(true));
+    Ok(Connection { objects, secrets: Vec::new() })
 }
 
 /// The cloud's variables, and then the entries of the file, whose credentials replace all of the environment.
@@ -185,10 +183,7 @@ fn gcs(cloud: &Cloud<'_>) -> Built {
     let has = |key| builder.get_config_value(&key).is_some();
     let are_given = has(ServiceAccountKey) || has(ServiceAccount) || has(ApplicationCredentials);
     cloud.require_credentials(are_given, "the JSON key of a service account")?;
-    let built = builder.with_bucket_name(cloud.bucket).build();
-    Ok(Box::new(
-        built.map_err(|error| format!("the key of the service account cannot be used: {}", cause(&error)))?,
-    ))
+    built("the key of the service account", builder.with_bucket_name(cloud.bucket).build())
 }
 
 fn azure(cloud: &Cloud<'_>) -> Built {
@@ -208,10 +203,12 @@ fn azure(cloud: &Cloud<'_>) -> Built {
         );
     }
     // Another type, which a variable can set, could choose the metadata address although there is a key.
-    let built = builder.with_credential_type("auto").with_container_name(cloud.bucket).build();
-    Ok(Box::new(
-        built.map_err(|error| format!("the credentials for Azure cannot be used: {}", cause(&error)))?,
-    ))
+    let builder = builder.with_credential_type("auto");
+    built("the credentials for Azure", builder.with_container_name(cloud.bucket).build())
+}
+
+fn built(credentials: &str, store: object_store::Result<impl ObjectStore>) -> Built {
+    Ok(Box::new(store.map_err(|error| format!("{credentials} cannot be used: {}", cause(&error)))?))
 }
 
 /// The innermost error. The outer ones have URLs and times, and most of a response's body repeats the request with its credentials.

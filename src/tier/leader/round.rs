@@ -22,7 +22,7 @@ const COMMIT_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs until the leader resigns.
 pub(super) async fn run(leader: Arc<TierLeader>) {
-    let mut rounds = Rounds { leader: &leader, local: Local::default(), summarized: None, continues: None };
+    let mut rounds = Rounds { leader: &leader, local: Local::default(), summarized: None, compared: None };
     let rounds = async {
         while !leader.has_resigned() {
             let began = leader.storage.clock.elapsed();
@@ -46,8 +46,8 @@ struct Rounds<'a> {
     local: Local,
     /// The offsets that `local.uncopied` is about.
     summarized: Option<(Offset, Offset)>,
-    /// Whether the log continues the manifest. Decided once: a log that was too short would grow past the manifest's end.
-    continues: Option<bool>,
+    /// How the log relates to the manifest. Decided once: a log that was too short would grow past the manifest's end.
+    compared: Option<Comparison>,
 }
 
 impl Rounds<'_> {
@@ -59,11 +59,11 @@ impl Rounds<'_> {
         {
             return Ok(Next::AfterInterval);
         }
-        if self.continues.is_none() {
+        if self.compared.is_none() {
             let comparison = leader.compare_log(&manifest, leader.log.log_end_offset()).await;
-            self.continues = Some(comparison.map_err(ReadError::from)? == Comparison::Continues);
+            self.compared = Some(comparison.map_err(ReadError::from)?);
         }
-        if self.continues == Some(false) {
+        if self.compared != Some(Comparison::Continues) {
             return Err(TierError::Diverged(manifest.end));
         }
         self.apply_retention().await?;
@@ -84,6 +84,8 @@ impl Rounds<'_> {
         } else if let Err(error) = self.claim().await {
             // Until the manifest is known, health counts all local records as not copied.
             self.observe(Offset::ZERO).await?;
+            // The log may still be replaced before the role begins.
+            self.summarized.take_if(|_| !leader.has_begun());
             return Err(error);
         }
         Ok(Next::Now)

@@ -52,7 +52,7 @@ pub use cluster::Cluster;
 pub use etcd::Etcd;
 pub use java::Java;
 pub use ports::Ports;
-pub use process::Process;
+pub use process::{Process, copy_directory};
 pub use random::{Random, seed};
 pub use skip::skip;
 pub use wait::{

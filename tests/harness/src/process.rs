@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::io::{BufRead as _, BufReader, Read};
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +26,11 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     }
     command.process_group(crate::cleanup::process_group());
     command
+}
+
+/// Copies a directory, with the times and modes of its files.
+pub fn copy_directory(from: &Path, to: &Path) {
+    assert!(command("cp").args(["-a", "--"]).args([from, to]).status().expect("cp starts").success());
 }
 
 /// The lines that a process printed to stdout and stderr.

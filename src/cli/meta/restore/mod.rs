@@ -28,6 +28,8 @@ const SAME_TIME_MS: i64 = 600_000;
 /// What the brokers do about changes that only they have seen.
 const BROKERS_COMPARE: &str = "Brokers compare it with their own copies, if they have any. Where those have a longer retention or fewer permissions, their values apply: see ketcd cluster health.";
 
+const BUCKET_NOT_COMPARED: &str = "If the brokers' disks went back too, an older retention can delete records in the bucket: run ketcd meta restore URL --replace --take-over instead.";
+
 /// Options of `ketcd meta restore`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -260,6 +262,9 @@ async fn accept(args: &RestoreArgs) -> Outcome {
         print_list("These restored values can delete records or grant access:", held.iter().copied());
     } else {
         message!("The logs of topics that the metadata lacks become stray logs. {BROKERS_COMPARE}");
+        if present.image.store_id().is_some() {
+            message!("{BUCKET_NOT_COMPARED}");
+        }
     }
     if !args.yes {
         message!("Nothing was written. To go on with the metadata under {place}, add --yes.");

@@ -18,9 +18,12 @@ const ALWAYS_LOST: [&str; 5] = [
     "open transactions, the members of groups, and the progress of share groups",
 ];
 
+const OFFSETS_ON_DISKS: &str = "If brokers still have a group's offsets, those stay instead. Where a log becomes a stray, they can skip records: move them back with ketcd group seek.";
+
 pub fn print(contents: &Contents) {
     print_list("Comes back:", restored(contents).iter());
     print_list("Lost, unless brokers still have it:", lost(contents).iter());
+    message!("{OFFSETS_ON_DISKS}");
     let image = &contents.image;
     let replicas = image.partitions().flat_map(|(.., state)| &state.replicas);
     let brokers: BTreeSet<_> = image.broker_meta.keys().chain(replicas).collect();
