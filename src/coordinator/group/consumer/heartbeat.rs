@@ -90,28 +90,27 @@ impl ConsumerGroup {
         self.maybe_assign(context);
         let assignment_changed = self.reconcile(context, &id, subscription_changed, request.owned.as_ref());
         self.arm_session(context, &id);
-        self.respond(context, request, &id, assignment_changed)
+        if let Some(member) = self.members.get_mut(&id) {
+            let reported =
+                request.owned.as_ref().map(|owned| *owned == without_epochs(&member.current.assigned));
+            member.has_acknowledged = !assignment_changed && reported.unwrap_or(member.has_acknowledged);
+        }
+        self.respond(context, request, &id)
     }
 
-    /// Contains the assignment if the member may not have it: it joins, sends its full state, or the assignment
-    /// changed.
-    fn respond(
-        &self,
-        context: &Context<'_>,
-        request: &ConsumerGroupHeartbeat,
-        id: &Name,
-        assignment_changed: bool,
-    ) -> Response {
+    /// Contains the assignment if the member may not have it: it joins, sends its full state, or has not acknowledged it. Kafka sends a
+    /// change only once, but after a failed heartbeat librdkafka does not ask again, and would never read its new partitions.
+    fn respond(&self, context: &Context<'_>, request: &ConsumerGroupHeartbeat, id: &Name) -> Response {
         let is_full = request.rebalance_timeout_ms != -1
             && (request.topic_names.is_some() || request.topic_regex.is_some())
             && request.owned.is_some();
-        let current = self.members.get(id).map(|member| &member.current);
-        let assignment = current
-            .filter(|_| request.epoch == 0 || is_full || assignment_changed)
-            .map(|current| MemberAssignment { partitions: without_epochs(&current.assigned) });
+        let member = self.members.get(id);
+        let assignment = member
+            .filter(|member| request.epoch == 0 || is_full || !member.has_acknowledged)
+            .map(|member| MemberAssignment { partitions: without_epochs(&member.current.assigned) });
         Response {
             member: Some(id.clone()),
-            epoch: current.map_or(0, |current| current.epoch),
+            epoch: member.map_or(0, |member| member.current.epoch),
             heartbeat_interval_ms: self.heartbeat_interval_ms(context, id),
             assignment,
             ..Response::default()

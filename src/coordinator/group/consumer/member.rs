@@ -105,6 +105,8 @@ pub(super) struct Member {
     pub(super) metadata: ConsumerMemberValue,
     /// Its current assignment.
     pub(super) current: Current,
+    /// Whether it has reported the assigned partitions as owned. Not in the log.
+    pub(super) has_acknowledged: bool,
 }
 
 impl Member {
@@ -113,7 +115,7 @@ impl Member {
         let topic_regex = Some(Name::default());
         let metadata =
             ConsumerMemberValue { rebalance_timeout_ms: -1, topic_regex, ..ConsumerMemberValue::default() };
-        Self { id, metadata, current: Current::default() }
+        Self { id, metadata, current: Current::default(), has_acknowledged: false }
     }
 
     /// Whether it uses the classic protocol.

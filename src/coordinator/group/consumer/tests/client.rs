@@ -50,6 +50,8 @@ pub(super) struct Client {
     pub(super) is_cooperative: bool,
     /// Number of restarts: each gets another member id.
     lives: u32,
+    /// See [`Client::lost`].
+    repeats_state: bool,
 }
 
 impl Client {
@@ -78,6 +80,7 @@ impl Client {
             is_subscribed: false,
             is_cooperative,
             lives: born * 1000,
+            repeats_state: born.is_multiple_of(2),
         };
         client.begin_anew();
         client
@@ -206,10 +209,11 @@ impl Client {
         self.instance.is_none().then_some(Command::Leave(leave))
     }
 
-    /// An answer was lost.
+    /// An answer was lost. Java's client then sends its full state, and librdkafka does not.
     pub(super) fn lost(&mut self) {
-        self.is_acknowledged = false;
-        self.is_subscribed = false;
+        if self.is_classic || self.repeats_state {
+            (self.is_acknowledged, self.is_subscribed) = (false, false);
+        }
         if self.is_classic {
             self.phase = Phase::Out;
         }
@@ -246,13 +250,11 @@ impl Client {
                 self.is_acknowledged = true;
                 self.is_subscribed = true;
                 if let Some(assignment) = response.assignment {
-                    self.received = Some(
-                        assignment
-                            .partitions
-                            .into_iter()
-                            .flat_map(|(t, ps)| ps.into_iter().map(move |p| (t, p)))
-                            .collect(),
-                    );
+                    let all = assignment
+                        .partitions
+                        .into_iter()
+                        .flat_map(|(t, ps)| ps.into_iter().map(move |p| (t, p)));
+                    self.received = Some(all.collect()).filter(|all| *all != self.owned);
                 }
             }
             ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => self.lose_all(),
