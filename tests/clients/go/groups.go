@@ -33,6 +33,10 @@ func (w *watched) owned(m *member, p topicPartition) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if owner, taken := w.owners[p]; taken && owner != m && !owner.session.mayHaveEnded() {
+		if m.session.mayHaveEnded() {
+			// A stalled broker sends this assignment together with the one that follows the member's removal.
+			return
+		}
 		w.broken = append(w.broken, fmt.Sprintf("%v is assigned to %s while %s has it", p, m.name, owner.name))
 	}
 	w.owners[p] = m
