@@ -133,11 +133,13 @@ impl Reconciler {
         let changed = image.changed_topics(&self.seen);
         // Deletions come first, because a topic that was created since may have the name of a deleted one.
         let mut work = self.remover.delete_topics(image, &self.seen, &changed);
+        let mut removed = self.lost_topics(image, &changed);
         if is_restore {
             work.extend(self.set_renamed_topics_aside(image));
+            // A restored topic may need the directory of a lost one.
+            work.extend(self.remover.keep(|id| !image.topics.contains_key(&id)));
         }
         let mut put = Vec::new();
-        let mut removed = self.lost_topics(image, &changed);
         let not_opened = std::mem::take(&mut self.not_opened);
         let visited = (!defaults_changed && !all_changed).then(|| changed.union(&not_opened));
         for topic in image.topics_or_all(visited) {
@@ -292,7 +294,7 @@ impl Reconciler {
                         // Whether the replica was assigned here before this process started.
                         let was_here = !state.adding.contains(&me.id) && is_older;
                         let is_given_up = image.are_logs_lost() && image.is_from_backup(source, state);
-if was_here && !is_given_up && self.cx.log_dirs.misses_files(partition.log()) {
+                        if was_here && !is_given_up && self.cx.log_dirs.misses_files(partition.log()) {
                             drop(partition.take_offline(OfflineReason::Gone));
                             self.missing_logs += 1;
                         } else {

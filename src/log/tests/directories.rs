@@ -65,6 +65,26 @@ fn leave_log(fixture: &mut Fixture, clean: bool) {
 }
 
 #[test]
+fn log_that_is_removed_twice_leaves_the_next_log_of_its_name_alone() {
+    let mut fixture = Fixture::new();
+    let old = fixture.log(config());
+    append_ok(&old, batch(NOW, &[b"old"]));
+    let open_new = |fixture: &Fixture| {
+        fixture.dirs().open_log(&partition_of("t", 0), topic_id(2), Arc::new(config())).unwrap()
+    };
+    append_ok(&open_new(&fixture), batch(NOW, &[b"new"]));
+    fixture.dirs().keep_log(&old, "a restore").wait_blocking().unwrap();
+    fixture.dirs().delete_log(&old).wait_blocking().unwrap();
+    assert!(fixture.file("00000000000000000000.log").exists());
+    drop(old);
+    fixture.close();
+    fixture.open();
+    let new = open_new(&fixture);
+    new.ready().wait_blocking().unwrap();
+    assert_eq!(values(&new), [b"new"]);
+}
+
+#[test]
 fn log_of_another_topic_id_is_kept_as_stray() {
     for clean in [true, false] {
         let mut fixture = Fixture::new();

@@ -138,9 +138,10 @@ impl Log {
             log.set_segments(None);
             // ORDER: a running sync ends before the directory gets another name. A later one does nothing.
             let no_sync = log.syncs.running.lock();
-            log.syncs.removed.store(true, Ordering::Release);
+            let was_removed = log.syncs.removed.swap(true, Ordering::AcqRel);
             drop(no_sync);
-            if was_new {
+            // After an earlier removal, the directory with this name is that of another log.
+            if was_new || was_removed {
                 removal.finish(Ok(()));
             } else {
                 log.log_dir().remove(removal);
