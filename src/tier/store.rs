@@ -90,8 +90,8 @@ pub struct Store {
     owner: Mutex<Owner>,
     /// Set when the marker is missing. Whatever was written before may be missing too.
     pub was_wrong: AtomicBool,
-    /// The bucket had no later metadata than this process, which from then on notices by itself if etcd goes back.
-    is_current: AtomicBool,
+    /// The bucket had no later metadata than this process. [`Bucket::check`] looks again only when this is cleared.
+    pub is_current: AtomicBool,
 }
 
 /// What the cluster's metadata says about its bucket.

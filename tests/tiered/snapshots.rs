@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use harness::{Broker, client, copy_directory, directory, eventually_blocking, program};
 use tempfile::TempDir;
 
-use super::fixture::{pause_for_rounds, topic_settings};
+use super::fixture::{pause_for_rounds, run, topic_settings};
 use super::partition::{Partition, bytes_of};
 
 struct RolledBack {
@@ -62,6 +62,12 @@ impl RolledBack {
         program::run(&words.split(' ').collect::<Vec<_>>())
     }
 
+    async fn pass_revision_of_backup(&self) {
+        for number in 1..=40 {
+            self.partition.configure(&[("flush.ms", &format!("{number}000"))]).await;
+        }
+    }
+
     fn start_until_outdated(&mut self) {
         self.broker.start();
         eventually_blocking("health names the cause", || {
@@ -88,9 +94,7 @@ async fn older_metadata_does_not_change_the_bucket_when_its_revision_has_passed_
     std::fs::rename(old.bucket(), &away).unwrap();
     old.broker.start();
     old.partition.write(7..8).await;
-    for number in 1..=40 {
-        old.partition.configure(&[("flush.ms", &format!("{number}000"))]).await;
-    }
+    old.pass_revision_of_backup().await;
     old.broker.stop();
     std::fs::rename(away, old.bucket()).unwrap();
     old.start_until_outdated();
@@ -126,4 +130,31 @@ async fn older_metadata_applies_when_the_later_backups_are_removed() {
     old.partition.until_local_start(16).await;
     old.partition.assert_reads(10..17).await;
     assert!(!old.broker.run(&["topic", "list"]).ok().contains("later"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_from_the_bucket_replaces_a_log_that_begins_after_its_records() {
+    let mut old = RolledBack::new().await;
+    old.broker.start();
+    old.partition.disable_tiering().await;
+    old.partition.write(7..20).await;
+    old.partition.trim(18).await.unwrap();
+    old.pass_revision_of_backup().await;
+    old.assert_restore_from_bucket_has_all().await;
+    old.broker.stop();
+    old.broker.start();
+    old.partition.assert_has(0..17).await;
+}
+
+#[test]
+fn running_controller_does_not_replace_a_later_backup() {
+    run(1, &[], async |tiered| {
+        let partition = tiered.create_evicted(&[1]).await;
+        let own = eventually_blocking("a backup", || {
+            tiered.bucket.list("backup").into_iter().find(|name| name.contains("/metadata/"))
+        });
+        tiered.bucket.put(&own.replace("/metadata/0", "/metadata/1"), tiered.bucket.get(&own));
+        partition.configure(&[("flush.ms", "1000")]).await;
+        assert!(tiered.until_problem("remote_backup_failing").contains("the bucket has later metadata"));
+    });
 }

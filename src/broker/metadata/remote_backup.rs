@@ -113,7 +113,8 @@ impl Writer {
         if at == self.written.noted || image.is_store_read_only() {
             return Ok(());
         }
-        // ORDER: the entry would hide that the metadata is outdated.
+        // ORDER: the entry would hide that the metadata is outdated, also that of a machine that was resumed from a snapshot.
+        self.storage.store.is_current.store(false, Ordering::Relaxed);
         self.storage.store.check().await?;
         let entry = [(LAST_BACKUP.to_owned(), serde_json::json!(at).to_string())];
         // If etcd is away, the next round tries again.

@@ -132,17 +132,13 @@ impl Probe {
 
     /// The bucket is listed first, so that a topic that is created meanwhile is not taken for a stray.
     async fn strays(&self, cluster: &mut Cluster) -> Outcome<String> {
-        let folders = self.0.folders("topics").await.map_err(|error| self.fault(&error))?;
+        let mut strays = self.0.folders("topics").await.map_err(|error| self.fault(&error))?;
         let mut known: BTreeSet<String> =
             cluster.all_topics().await?.topics.iter().map(|topic| encode_uuid(topic.topic_id)).collect();
         known.extend(undelete::deleted(cluster).await?.iter().map(|topic| topic.id.to_string()));
-        let strays: Vec<_> =
-            folders.into_iter().filter(|name| !known.contains(name.trim_start_matches("topics/"))).collect();
-        Ok(if strays.is_empty() {
-            "none".to_owned()
-        } else {
-            format!("of no topic that this user sees: {}", strays.join(", "))
-        })
+        strays.retain(|name| !known.contains(name.trim_start_matches("topics/")));
+        let heading = if strays.is_empty() { "none" } else { "of no topic that this user sees: " };
+        Ok(heading.to_owned() + &strays.join(", "))
     }
 
     async fn expect_listed(&self, path: &str, is_there: bool) -> Outcome {

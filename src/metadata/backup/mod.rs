@@ -149,13 +149,14 @@ impl Backup {
             }
         }
         if is_newer {
+            // A bucket knows the generations of its tiers better than an etcd that may have gone back.
+            let is_tier = |key: &Key| matches!(key, Key::Config(ConfigEntity::Tier(_)));
+            let stays = |key: &Key| key.is_never_rolled_back() && !(is_tier(key) && image.are_logs_lost());
             // With earlier owners, `--prune` would delete what was released since. And elections would wait for a broker that has left.
-            self.retain(|key| {
-                !key.is_never_rolled_back() && !matches!(key, Key::BrokerMeta(id) if !present.knows(*id))
-            });
+            self.retain(|key| !stays(key) && !matches!(key, Key::BrokerMeta(id) if !present.knows(*id)));
             for (entity, entries) in &present.configs {
                 let key = Key::Config(entity.clone());
-                if key.is_never_rolled_back() {
+                if stays(&key) {
                     self.put(&key, ConfigValue { entries: entries.as_ref().clone() });
                 }
             }

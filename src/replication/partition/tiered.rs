@@ -120,8 +120,8 @@ impl Partition {
         };
         let had_manifest = applied.state.manifest_in == Some(tier.generation());
         self.request_isr_check();
-        let (log, listener) = (Arc::clone(&self.log), self.downgrade());
-        Some(tier.lead(Leadership { log, term, had_manifest, listener }))
+        let (log, is_restored) = (Arc::clone(&self.log), applied.image.are_logs_lost());
+        Some(tier.lead(Leadership { log, term, had_manifest, is_restored, listener: self.downgrade() }))
     }
 
     /// See [`ClusterImage::is_tier_unknown`].

@@ -168,9 +168,7 @@ fn s3(cloud: &Cloud<'_>) -> Built {
     // These go into headers, where the crate does not expect other characters.
     let is_odd = |key| value(key).is_some_and(|text| !text.bytes().all(|byte| byte.is_ascii_graphic()));
     if is_odd(AccessKeyId) || is_odd(Token) || value(Region).is_some_and(|region| !is_name(&region)) {
-        return Err(
-            "the access key id, the session token or the region has a space or a special character".into()
-        );
+        return Err("the access key id, session token or region has a space or a special character".into());
     }
     Ok(Box::new(builder.with_bucket_name(cloud.bucket).build()?))
 }
@@ -196,11 +194,8 @@ fn azure(cloud: &Cloud<'_>) -> Built {
     let is_application = has(ClientId) && has(AuthorityId) && (has(FederatedTokenFile) || has(ClientSecret));
     cloud.require_credentials(has(AccessKey) || has(SasKey) || is_application, "account_key or sas_token")?;
     if !builder.get_config_value(&AccountName).is_some_and(|name| is_name(&name)) {
-        return Err(
-            "name the storage account: account_name in remote.storage.credentials.file, or the variable \
-                    AZURE_STORAGE_ACCOUNT_NAME"
-                .into(),
-        );
+        let places = "account_name in remote.storage.credentials.file, or the variable";
+        return Err(format!("name the storage account: {places} AZURE_STORAGE_ACCOUNT_NAME").into());
     }
     // Another type, which a variable can set, could choose the metadata address although there is a key.
     let builder = builder.with_credential_type("auto");

@@ -36,6 +36,8 @@ pub struct Leadership {
     pub term: Term,
     /// An earlier leader is known to have committed a manifest.
     pub had_manifest: bool,
+    /// An operator has just restored the cluster from this bucket, so its manifest is not outdated.
+    pub is_restored: bool,
     pub listener: Weak<dyn Listener>,
 }
 
@@ -54,6 +56,7 @@ pub struct TierLeader {
     prefix: String,
     log: Arc<Log>,
     had_manifest: bool,
+    is_restored: bool,
     listener: Weak<dyn Listener>,
     /// Not held during an upload, so that DeleteRecords does not wait for one.
     fence: tokio::sync::Mutex<Fence>,
@@ -97,7 +100,7 @@ pub struct Failure {
 
 impl TierLeader {
     pub(super) fn start(storage: Arc<RemoteStorage>, prefix: String, leadership: Leadership) -> Arc<Self> {
-        let Leadership { log, term, had_manifest, listener } = leadership;
+        let Leadership { log, term, had_manifest, is_restored, listener } = leadership;
         let term = Term { count: storage.count_leadership(), ..term };
         let changed = Arc::new(Notify::new());
         let leader = Arc::new(Self {
@@ -107,6 +110,7 @@ impl TierLeader {
             finished: Mutex::default(),
             changed: Arc::clone(&changed),
             had_manifest,
+            is_restored,
             listener: Weak::clone(&listener),
             wake: Arc::new(move || {
                 changed.notify_waiters();
@@ -182,11 +186,14 @@ impl TierLeader {
 
     /// Compares the log before `end` with `manifest`.
     pub async fn compare_log(&self, manifest: &Manifest, end: Offset) -> Result<Comparison, Unusable> {
+        let last = self.log.batch_before(end.min(manifest.end)).await?;
+        let start = self.log.log_start_offset();
+        let begins_later = !manifest.pieces.is_empty() && manifest.end < start;
         // Epochs do not show a log that went back together with the metadata, because it uses them again.
-        if self.log.batch_before(end.min(manifest.end)).await?.is_some_and(|last| manifest.lacks(&last)) {
+        if last.is_some_and(|last| manifest.lacks(&last)) || (self.is_restored && begins_later) {
             return Ok(Comparison::Diverges);
         }
-        Ok(plan::compare(manifest, self.log.log_start_offset()..end, |offset| self.log.epoch_of(offset)))
+        Ok(plan::compare(manifest, start..end, |offset| self.log.epoch_of(offset)))
     }
 
     /// Deletes the copied records before `before`. The next round deletes their objects.

@@ -101,7 +101,8 @@ impl Rounds<'_> {
             return Err(TierError::NoManifest(leader.prefix.clone()));
         }
         // Retention during an outage leaves a gap too, but only after pieces that have expired.
-        if manifest.end < local_start && self.plan(manifest, |it| it.retained_from()).await? < manifest.end {
+        let has_gap = manifest.end < local_start && !leader.is_restored;
+        if has_gap && self.plan(manifest, |it| it.retained_from()).await? < manifest.end {
             return Err(TierError::Gap(local_start));
         }
         leader.commit(&mut fence).await

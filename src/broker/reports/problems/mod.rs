@@ -181,7 +181,7 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
     let text = format!(
         "etcd does not contain the topics of {} logs with {bytes} bytes, the first is {}: they are kept and not served; \
          ketcd topic strays lists them, and shows how to adopt or delete them; after a restore, `ketcd meta restore FILE --replace` with the \
-         ketcd-metadata.REVISION that it has left in the first log directory brings them back with their settings",
+         ketcd-metadata.REVISION that it has left in the first log directory brings them back with their settings, and undoes that restore",
         strays.len(),
         first.directory.display()
     );

@@ -18,7 +18,7 @@ const ALWAYS_LOST: [&str; 5] = [
     "open transactions, the members of groups, and the progress of share groups",
 ];
 
-const OFFSETS_ON_DISKS: &str = "If brokers still have a group's offsets, those stay instead. Where a log becomes a stray, they can skip records: move them back with ketcd group seek.";
+const OFFSETS_ON_DISKS: &str = "If brokers still have a group's offsets, those stay instead. A group that has read other records than the bucket has skips those there: move it back with ketcd group seek.";
 
 pub fn print(contents: &Contents) {
     print_list("Comes back:", restored(contents).iter());
