@@ -91,6 +91,8 @@ impl Plan {
             broker.add_settings(&[
                 &format!("rsm.config.dir={}", folder.display()),
                 "log.initial.task.delay.ms=0",
+                // Without a delay, a produce to Kafka can fail with KAFKA_STORAGE_ERROR under this load.
+                "log.segment.delete.delay.ms=60000",
             ]);
             broker.started()
         };
