@@ -47,6 +47,12 @@ pub fn note_emptied(entries: &mut Entries, generation: u32, is_topic_gone: bool)
     }
 }
 
+/// Raises [`LAST_BACKUP`] in the entries of the store. A deposed controller must not lower it: the cluster would seem outdated for good.
+pub fn note_backup(entries: &mut Entries, at: Position) {
+    let noted = entries.get(LAST_BACKUP).and_then(|text| serde_json::from_str(text).ok());
+    entries.insert(LAST_BACKUP.to_owned(), serde_json::json!(Some(at).max(noted)).to_string());
+}
+
 /// Adds the end of a topic's present generation to `txn`.
 pub(super) fn end_generation(
     txn: GuardedTxn,
@@ -153,5 +159,21 @@ impl ClusterImage {
             "tiered storage needs {TIERED_VERSION} 1: when all brokers run this version, run ketcd cluster features {TIERED_VERSION}=1"
         );
         Err(MetadataError::Invalid { what: ENABLE.to_owned(), why })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_note_of_an_earlier_backup_changes_nothing() {
+        let (mut entries, at) = (Entries::new(), |revision| Position { revision, ..Position::default() });
+        for revision in [8, 10, 9] {
+            note_backup(&mut entries, at(revision));
+        }
+        let mut image = ClusterImage::default();
+        image.configs.insert(ConfigEntity::RemoteStore, entries.into());
+        assert_eq!(image.last_backup(), at(10));
     }
 }

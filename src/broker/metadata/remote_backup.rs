@@ -18,7 +18,7 @@ use crate::coordinator::group::{GroupCoordinator, OFFSETS_TOPIC};
 use crate::metadata::backup::Backup;
 use crate::metadata::image::ClusterImage;
 use crate::metadata::keys::{ConfigEntity, Position, UNFINISHED};
-use crate::metadata::tiers::{LAST_BACKUP, LOGS_LOST};
+use crate::metadata::tiers::{LOGS_LOST, note_backup};
 use crate::replication::Partition;
 use crate::tier::backup::{self, Version};
 use crate::tier::{Bucket as _, RemoteStorage, TierResult};
@@ -49,7 +49,7 @@ struct Writer {
 /// What this process has written, and when it may write again.
 #[derive(Default)]
 struct Written {
-    /// The metadata when [`LAST_BACKUP`] was stored, and the value of that until its backup is written.
+    /// The metadata after the last [`note_backup`], and the noted position until its backup is written.
     noted: Position,
     unwritten: Option<Position>,
     metadata_due: Duration,
@@ -106,7 +106,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Stores [`LAST_BACKUP`] if the metadata has changed.
+    /// Notes the next backup in etcd, if the metadata has changed.
     async fn note_backup(&mut self, image: &ClusterImage) -> TierResult {
         let last_change = |it: &ClusterImage| Position { revision: it.events_revision, ..it.position() };
         let at = last_change(image);
@@ -116,9 +116,8 @@ impl Writer {
         // ORDER: the entry would hide that the metadata is outdated, also that of a machine that was resumed from a snapshot.
         self.storage.store.is_current.store(false, Ordering::Relaxed);
         self.storage.store.check().await?;
-        let entry = [(LAST_BACKUP.to_owned(), serde_json::json!(at).to_string())];
         // If etcd is away, the next round tries again.
-        if self.cx.edit_config(ConfigEntity::RemoteStore, move |it| it.extend(entry.clone())).await.is_ok() {
+        if self.cx.edit_config(ConfigEntity::RemoteStore, move |it| note_backup(it, at)).await.is_ok() {
             (self.written.noted, self.written.unwritten) = (last_change(&self.cx.image()), Some(at));
         }
         Ok(())

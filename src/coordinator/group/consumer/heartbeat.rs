@@ -91,8 +91,7 @@ impl ConsumerGroup {
         let assignment_changed = self.reconcile(context, &id, subscription_changed, request.owned.as_ref());
         self.arm_session(context, &id);
         if let Some(member) = self.members.get_mut(&id) {
-            let reported =
-                request.owned.as_ref().map(|owned| *owned == without_epochs(&member.current.assigned));
+            let reported = request.owned.as_ref().map(|it| *it == without_epochs(&member.current.assigned));
             member.has_acknowledged = !assignment_changed && reported.unwrap_or(member.has_acknowledged);
         }
         self.respond(context, request, &id)
