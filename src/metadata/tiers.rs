@@ -47,7 +47,7 @@ pub fn note_emptied(entries: &mut Entries, generation: u32, is_topic_gone: bool)
     }
 }
 
-/// Raises [`LAST_BACKUP`] in the entries of the store. A deposed controller must not lower it: the cluster would seem outdated for good.
+/// Raises [`LAST_BACKUP`] in the entries of the store. If a former controller lowered it, brokers would refuse the bucket until a restore.
 pub fn note_backup(entries: &mut Entries, at: Position) {
     let noted = entries.get(LAST_BACKUP).and_then(|text| serde_json::from_str(text).ok());
     entries.insert(LAST_BACKUP.to_owned(), serde_json::json!(Some(at).max(noted)).to_string());

@@ -87,7 +87,7 @@ impl Writer {
             self.written = Written { attempts: self.written.attempts, ..Written::default() };
         }
         if now >= self.written.metadata_due && self.cx.is_acting_controller() {
-            // ORDER: without either entry, the bucket's earlier backups could count as later ones.
+            // ORDER: etcd must have `last.backup` before `logs.lost` is removed, or backups from before the restore could count as later ones.
             self.note_backup(&image).await?;
             self.end_restore(&image).await;
             self.write_metadata().await?;
@@ -116,7 +116,7 @@ impl Writer {
         // ORDER: the entry would hide that the metadata is outdated, also that of a machine that was resumed from a snapshot.
         self.storage.store.is_current.store(false, Ordering::Relaxed);
         self.storage.store.check().await?;
-        // If etcd is away, the next round tries again.
+        // If the write to etcd fails, the next round tries again.
         if self.cx.edit_config(ConfigEntity::RemoteStore, move |it| note_backup(it, at)).await.is_ok() {
             (self.written.noted, self.written.unwritten) = (last_change(&self.cx.image()), Some(at));
         }

@@ -88,7 +88,7 @@ async fn empty(cx: &BrokerContext, store: &Store, topic: TopicId, generation: u3
         return store.delete(names).await;
     }
     let is_gone = cx.image().is_gone(topic);
-    // If etcd is away, the next round tries again.
+    // If the write to etcd fails, the next round tries again.
     let _ = cx
         .edit_config(ConfigEntity::Tier(topic), move |entries| {
             tiers::note_emptied(entries, generation, is_gone)
