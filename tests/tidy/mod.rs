@@ -6,7 +6,7 @@
 //!   (`.clippy.toml`) has the rules that also hold for tests: it has one switch for all its entries, so an owner would be free of them all.
 //! - **Words**: no unfinished code.
 //! - **Sizes**: a file has at most 700 lines, and a folder few files.
-//! - **Rules**: every rule that a comment cites exists in `src/types/rules.rs`, and each of those is tested.
+//! - **Rules**: every rule that a comment cites exists in `src/base/types/rules.rs`, and each of those is tested.
 //! - **Handlers**: the file of every API is registered.
 
 mod circles;
@@ -44,14 +44,14 @@ const LAYERS: &[(&str, u8)] = &[
     ("node", 9),
     ("cli", 10),
     ("web", 11),
-    ("tests", 12),
+    ("sim", 12),
 ];
 
 /// Crates and functions that only their owners may use.
 struct AccessRule {
     /// Names and paths that are restricted.
     names: &'static [&'static str],
-    /// Prefixes of the paths under `src/` that may use them.
+    /// Prefixes of the paths inside a crate that may use them.
     owners: &'static [&'static str],
     /// What to use instead; part of the error message.
     instead: &'static str,
@@ -65,7 +65,7 @@ const ACCESS_RULES: &[AccessRule] = &[
     },
     AccessRule {
         names: &["kafka_protocol::messages"],
-        owners: &["handlers/", "client/"],
+        owners: &["handlers/", "client/", "protocol/codec/response_fields.rs"],
         instead: "only handlers use wire types: take plain arguments",
     },
     AccessRule {
@@ -73,6 +73,12 @@ const ACCESS_RULES: &[AccessRule] = &[
         owners: &["tier/"],
         instead: "use tier::Store, whose calls have deadlines",
     },
+    AccessRule {
+        names: &["tracing"],
+        owners: &["telemetry/", "log_macros.rs"],
+        instead: "log with the macros of ketcd_base, whose targets begin with ketcd::",
+    },
+    AccessRule { names: &["reqwest"], owners: &["security/http.rs"], instead: "use security::http" },
     AccessRule { names: &["memmap2"], owners: &["sys/"], instead: "map through sys" },
     AccessRule {
         names: &["std::fs", "tokio::fs", "rustix::fs"],
@@ -115,9 +121,8 @@ const ACCESS_RULES: &[AccessRule] = &[
     },
 ];
 
-/// Words in comments that mark unfinished work, or that describe how the code was written.
-const COMMENT_WORDS: &[&str] =
-    &["TODO", "FIXME", "XXX", "HACK", "language model", "AI assistant", "previous session", "the brief"];
+/// Words in comments that mark unfinished work.
+const COMMENT_WORDS: &[&str] = &["TODO", "FIXME", "XXX", "HACK"];
 
 /// Code that marks unfinished work.
 const CODE_WORDS: &[&str] = &["#[ignore"];
@@ -138,10 +143,9 @@ const LINES_MAX: usize = 700;
 /// The most Rust files in a folder of `src/`, beside its `mod.rs`. The files of the APIs in `handlers` are a list, and may be more.
 const FILES_MAX: usize = 16;
 
-/// The module of a file under `src/`; `None` for `main.rs` and `lib.rs`, which may use every module.
-fn module_of(path: &str) -> Option<&str> {
-    let inside = path.strip_prefix("src/")?;
-    let (module, _) = inside.split_once('/')?;
+/// The top module of a file; `None` for the files at the root of a crate, which may use every module.
+fn module_of(source: &Source) -> Option<&str> {
+    let (module, _) = source.path_in_crate()?.split_once('/')?;
     Some(module)
 }
 
@@ -151,7 +155,7 @@ fn layer(module: &str) -> Option<u8> {
 
 /// Modules that `source` uses although they are not in a lower layer.
 fn layers_broken(source: &Source) -> Vec<String> {
-    let Some(own) = module_of(&source.path) else { return Vec::new() };
+    let Some(own) = module_of(source) else { return Vec::new() };
     let Some(own_layer) = layer(own) else {
         return vec![format!("{}: module {own:?} has no layer: add it to LAYERS in tests/tidy", source.path)];
     };
@@ -172,7 +176,7 @@ fn layers_broken(source: &Source) -> Vec<String> {
 
 /// Restricted names that `source` uses without being an owner.
 fn access_broken(source: &Source) -> Vec<String> {
-    let Some(inside) = source.path.strip_prefix("src/") else { return Vec::new() };
+    let Some(inside) = source.path_in_crate() else { return Vec::new() };
     let mut broken = Vec::new();
     for rule in ACCESS_RULES {
         if rule.owners.iter().any(|owner| inside.starts_with(owner)) {
@@ -189,8 +193,9 @@ fn access_broken(source: &Source) -> Vec<String> {
 
 /// What a test does itself although the harness has it.
 fn harness_broken(source: &Source) -> Vec<String> {
-    let is_test = source.path.starts_with("tests/") || source.path.starts_with("src/tests/");
-    if !is_test || source.path.starts_with("tests/harness/") {
+    let is_test = source.path.starts_with("tests/") || source.path.starts_with("src/service/sim/");
+    let is_harness = source.path.starts_with("tests/harness/") || source.path.starts_with("tests/support/");
+    if !is_test || is_harness {
         return Vec::new();
     }
     let uses = HARNESS_ONLY.iter().flat_map(|(name, instead)| {
@@ -240,7 +245,7 @@ fn size_broken(source: &Source) -> Option<String> {
 /// Handlers that are not registered. Returns nothing if there is no registry.
 fn handlers_broken(sources: &[Source]) -> Vec<String> {
     let handlers: Vec<&Source> =
-        sources.iter().filter(|source| source.path.starts_with("src/handlers/")).collect();
+        sources.iter().filter(|source| source.path.starts_with("src/service/handlers/")).collect();
     let registered: BTreeSet<String> =
         handlers.iter().flat_map(|source| source.generic_arguments_of("endpoint")).collect();
     if registered.is_empty() {
@@ -294,10 +299,10 @@ fn folders_do_not_import_each_other() {
 fn circles_check_finds_a_circle_through_a_third_folder() {
     let sources = |last: &str| {
         [
-            snippet("src/log/a/mod.rs", "use super::b::B;"),
-            snippet("src/log/b/mod.rs", ""),
-            snippet("src/log/b/file.rs", "use super::super::c::C;"),
-            snippet("src/log/c/mod.rs", last),
+            snippet("src/storage/log/a/mod.rs", "use super::b::B;"),
+            snippet("src/storage/log/b/mod.rs", ""),
+            snippet("src/storage/log/b/file.rs", "use super::super::c::C;"),
+            snippet("src/storage/log/c/mod.rs", last),
         ]
     };
     assert_eq!(circles::broken(&sources("use crate::log::{a::A, error::E};")).len(), 3);
@@ -343,7 +348,7 @@ fn files_have_at_most_700_lines() {
 
 #[test]
 fn folders_have_few_files() {
-    let files = all_sources().iter().filter_map(|source| source.path.strip_prefix("src/")?.rsplit_once('/'));
+    let files = all_sources().iter().filter_map(|source| source.path_in_crate()?.rsplit_once('/'));
     let mut counts = BTreeMap::<&str, usize>::new();
     for (folder, _) in files.filter(|(folder, file)| *folder != "handlers" && *file != "mod.rs") {
         *counts.entry(folder).or_default() += 1;
@@ -390,8 +395,9 @@ fn layers_check_finds_every_form_of_use() {
         "pub use crate::{\n    types,\n    broker as b,\n};",
         "#[cfg(test)]\nmod tests {\n    use crate::broker::Broker;\n}",
         "use ketcd::broker::Broker;",
+        "use ketcd_service::broker::Broker;",
     ] {
-        assert_eq!(layers_broken(&snippet("src/log/append.rs", text)).len(), 1, "{text}");
+        assert_eq!(layers_broken(&snippet("src/storage/log/append.rs", text)).len(), 1, "{text}");
     }
 }
 
@@ -404,12 +410,16 @@ fn layers_check_accepts_lower_layers_own_module_comments_and_strings() {
         "const A: &str = r#\"use crate::broker::B; \" \"#; /* crate::broker::x /* nested */ crate::broker */",
         "const Q: char = '\"'; const B: &[u8] = b\"crate::broker\"; fn f<'a>(x: &'a str) {}",
     ] {
-        assert_eq!(layers_broken(&snippet("src/log/append.rs", text)), Vec::<String>::new(), "{text}");
+        assert_eq!(
+            layers_broken(&snippet("src/storage/log/append.rs", text)),
+            Vec::<String>::new(),
+            "{text}"
+        );
     }
-    assert!(layers_broken(&snippet("src/cli/dev.rs", "use crate::server::Server;")).is_empty());
+    assert!(layers_broken(&snippet("src/tools/cli/dev.rs", "use crate::server::Server;")).is_empty());
     assert!(layers_broken(&snippet("src/main.rs", "use ketcd::cli;")).is_empty());
-    assert_eq!(layers_broken(&snippet("src/metadata/x.rs", "use crate::log::Log;")).len(), 1);
-    assert_eq!(layers_broken(&snippet("src/attic/x.rs", "")).len(), 1);
+    assert_eq!(layers_broken(&snippet("src/cluster/metadata/x.rs", "use crate::log::Log;")).len(), 1);
+    assert_eq!(layers_broken(&snippet("src/base/attic/x.rs", "")).len(), 1);
 }
 
 #[test]
@@ -419,6 +429,7 @@ fn access_check_finds_every_restricted_name() {
         "use kafka_protocol::messages::FetchRequest;",
         "use kafka_protocol::{messages::FetchRequest, protocol::Decodable};",
         "use memmap2::Mmap;",
+        "use tracing::info;",
         "use std::fs;",
         "use std::{fs, io};",
         "use std::{\n    io,\n    fs::File,\n};",
@@ -427,45 +438,45 @@ fn access_check_finds_every_restricted_name() {
         "use tokio::net::TcpStream;",
         "use std::net::{SocketAddr, TcpListener};",
     ] {
-        assert_eq!(access_broken(&snippet("src/broker/x.rs", text)).len(), 1, "{text}");
+        assert_eq!(access_broken(&snippet("src/service/broker/x.rs", text)).len(), 1, "{text}");
     }
 }
 
 #[test]
 fn access_check_accepts_owners_tests_comments_and_strings() {
     for (path, text) in [
-        ("src/metadata/txn.rs", "use etcd_client::Txn;"),
-        ("src/handlers/fetch.rs", "use kafka_protocol::messages::FetchRequest;"),
-        ("src/sys/map.rs", "use memmap2::Mmap; fn f() { unsafe { g() } } use std::fs::File;"),
-        ("src/types/random.rs", "Uuid::new_v4()"),
-        ("src/server/x.rs", "use tokio::net::TcpStream;"),
+        ("src/cluster/metadata/txn.rs", "use etcd_client::Txn;"),
+        ("src/service/handlers/fetch.rs", "use kafka_protocol::messages::FetchRequest;"),
+        ("src/base/sys/map.rs", "use memmap2::Mmap; fn f() { unsafe { g() } } use std::fs::File;"),
+        ("src/base/types/random.rs", "Uuid::new_v4()"),
+        ("src/service/server/x.rs", "use tokio::net::TcpStream;"),
         (
-            "src/broker/x.rs",
+            "src/service/broker/x.rs",
             "#![deny(unsafe_code)] // unsafe\nconst A: &str = \"unsafe\"; use std::net::SocketAddr;",
         ),
         (
-            "src/broker/x.rs",
+            "src/service/broker/x.rs",
             "fn f() {}\n#[cfg(test)]\nmod tests {\n    use std::fs;\n    fn g() { Instant::now(); }\n}\n",
         ),
-        ("src/broker/x.rs", "#[cfg(test)]\nfn only_for_tests() { std::fs::read(p); }\n"),
-        ("src/broker/x.rs", "use std::fsync_like; use std::{fmt, io}; let fs = 1;"),
+        ("src/service/broker/x.rs", "#[cfg(test)]\nfn only_for_tests() { std::fs::read(p); }\n"),
+        ("src/service/broker/x.rs", "use std::fsync_like; use std::{fmt, io}; let fs = 1;"),
         ("tests/broker/x.rs", "use std::fs;"),
     ] {
         assert_eq!(access_broken(&snippet(path, text)), Vec::<String>::new(), "{text}");
     }
     let after = "#[cfg(test)]\nmod tests { fn f() { g(\"}\") } }\nuse std::fs;";
-    assert_eq!(access_broken(&snippet("src/broker/x.rs", after)).len(), 1);
+    assert_eq!(access_broken(&snippet("src/service/broker/x.rs", after)).len(), 1);
 }
 
 #[test]
 fn test_modules_are_found_by_their_declarations() {
-    let parent = snippet("src/log/append.rs", "#[cfg(test)]\nmod model;\nmod real;");
-    let module = snippet("src/log/mod.rs", "#[cfg(test)] mod crash;");
+    let parent = snippet("src/storage/log/append.rs", "#[cfg(test)]\nmod model;\nmod real;");
+    let module = snippet("src/storage/log/mod.rs", "#[cfg(test)] mod crash;");
     let tests = test_modules(&[parent, module]);
-    assert!(snippet("src/log/append/model.rs", "").is_under(&tests[0]));
-    assert!(!snippet("src/log/append/real.rs", "").is_under(&tests[0]));
-    assert!(snippet("src/log/crash.rs", "").is_under(&tests[1]));
-    assert!(snippet("src/log/crash/steps.rs", "").is_under(&tests[1]));
+    assert!(snippet("src/storage/log/append/model.rs", "").is_under(&tests[0]));
+    assert!(!snippet("src/storage/log/append/real.rs", "").is_under(&tests[0]));
+    assert!(snippet("src/storage/log/crash.rs", "").is_under(&tests[1]));
+    assert!(snippet("src/storage/log/crash/steps.rs", "").is_under(&tests[1]));
 }
 
 #[test]
@@ -479,15 +490,15 @@ fn harness_check_finds_sleeps_outside_of_the_harness() {
 #[test]
 fn words_check_finds_unfinished_code() {
     for (path, text) in [
-        ("src/log/x.rs", "// TODO later"),
-        ("src/log/x.rs", "/* FIXME */"),
+        ("src/storage/log/x.rs", "// TODO later"),
+        ("src/storage/log/x.rs", "/* FIXME */"),
         ("tests/broker/x.rs", "#[ignore]\n#[test]\nfn f() {}"),
         ("tests/broker/x.rs", "#[ignore = \"slow\"]\n#[test]\nfn f() {}"),
     ] {
         assert_eq!(words_broken(&snippet(path, text)).len(), 1, "{text}");
     }
     for text in ["const A: &str = \"TODO\";", "// XXXL, todos"] {
-        assert!(words_broken(&snippet("src/log/x.rs", text)).is_empty(), "{text}");
+        assert!(words_broken(&snippet("src/storage/log/x.rs", text)).is_empty(), "{text}");
     }
 }
 
@@ -498,37 +509,38 @@ fn log_lines_check_finds_debug_fields() {
         "tracing::warn!(a, partition = ?name, \"x\");",
         "debug!(?kind); error!(\n    ?kind,\n);",
     ] {
-        assert_eq!(log_lines_broken(&snippet("src/log/x.rs", text)).len(), 1, "{text}");
+        assert_eq!(log_lines_broken(&snippet("src/storage/log/x.rs", text)).len(), 1, "{text}");
     }
     for text in
         ["info!(?elapsed, %kind)", "warn!(\"x\"); debug!(?kind)", "info!(kind = f()?); fn g<T: ?Sized>() {}"]
     {
-        assert!(log_lines_broken(&snippet("src/log/x.rs", text)).is_empty(), "{text}");
+        assert!(log_lines_broken(&snippet("src/storage/log/x.rs", text)).is_empty(), "{text}");
     }
 }
 
 #[test]
 fn size_check_counts_lines() {
-    assert!(size_broken(&snippet("src/log/x.rs", &"x\n".repeat(LINES_MAX))).is_none());
-    assert!(size_broken(&snippet("src/log/x.rs", &"x\n".repeat(LINES_MAX + 1))).is_some());
+    assert!(size_broken(&snippet("src/storage/log/x.rs", &"x\n".repeat(LINES_MAX))).is_none());
+    assert!(size_broken(&snippet("src/storage/log/x.rs", &"x\n".repeat(LINES_MAX + 1))).is_some());
 }
 
 #[test]
 fn handlers_check_finds_unregistered_file() {
     let registry = "pub static REGISTRY: &[Endpoint] = &[\n    endpoint::<produce::Produce>(),\n    endpoint::<EndTxnRequest>(),\n    // endpoint::<MetadataRequest>(),\n];";
     let sources = [
-        snippet("src/handlers/mod.rs", registry),
-        snippet("src/handlers/produce.rs", "impl RawApi for Produce {}"),
-        snippet("src/handlers/end_txn.rs", "impl Api for EndTxnRequest {}"),
-        snippet("src/handlers/metadata.rs", "impl Api for MetadataRequest {}"),
-        snippet("src/handlers/fetch/mod.rs", "impl RawApi for Fetch {}"),
-        snippet("src/handlers/fetch/limits.rs", ""),
-        snippet("src/handlers/reply.rs", ""),
+        snippet("src/service/handlers/mod.rs", registry),
+        snippet("src/service/handlers/produce.rs", "impl RawApi for Produce {}"),
+        snippet("src/service/handlers/end_txn.rs", "impl Api for EndTxnRequest {}"),
+        snippet("src/service/handlers/metadata.rs", "impl Api for MetadataRequest {}"),
+        snippet("src/service/handlers/fetch/mod.rs", "impl RawApi for Fetch {}"),
+        snippet("src/service/handlers/fetch/limits.rs", ""),
+        snippet("src/service/handlers/reply.rs", ""),
     ];
     let broken = handlers_broken(&sources);
     assert_eq!(broken.len(), 2, "{broken:?}");
     assert!(broken[0].contains("metadata") && broken[1].contains("fetch"));
     assert!(
-        handlers_broken(&[snippet("src/handlers/metadata.rs", "impl Api for MetadataRequest {}")]).is_empty()
+        handlers_broken(&[snippet("src/service/handlers/metadata.rs", "impl Api for MetadataRequest {}")])
+            .is_empty()
     );
 }

@@ -28,6 +28,12 @@ impl Source {
         Self { path, is_test_file: false, text, code, comments, tests, paths }
     }
 
+    /// The path below `src/CRATE/`; `None` for a file outside of these crates.
+    pub fn path_in_crate(&self) -> Option<&str> {
+        let (_, inside) = self.path.strip_prefix("src/")?.split_once('/')?;
+        Some(inside)
+    }
+
     pub fn lines(&self) -> usize {
         self.text.lines().count()
     }
@@ -84,17 +90,17 @@ impl Source {
         find_words(&self.comments, word).into_iter().map(|at| self.line(at)).collect()
     }
 
-    /// The modules of `src/` that the code names: the first segment after `crate::`, `ketcd::`, or the `super::`s that reach the crate's
+    /// The modules of `src/` that the code names: the first segment after `crate::`, the name of a crate, or the `super::`s that reach the crate's
     /// root.
     pub fn modules_named(&self) -> Vec<(usize, String)> {
-        let depth = self.path.trim_start_matches("src/").trim_end_matches("/mod.rs").split('/').count();
+        let depth = self.path_in_crate().unwrap_or_default().trim_end_matches("/mod.rs").split('/').count();
         let mut modules = Vec::new();
         for (at, path) in &self.paths {
             let segments: Vec<&str> = path.split("::").collect();
             let supers = segments.iter().take_while(|segment| **segment == "super").count();
             let depth = depth + usize::from(self.is_test(*at));
             let module = match segments.first() {
-                Some(&"crate" | &"ketcd") => segments.get(1),
+                Some(first) if *first == "crate" || first.starts_with("ketcd") => segments.get(1),
                 _ if supers > 0 && supers >= depth => segments.get(supers),
                 _ => None,
             };
@@ -116,7 +122,7 @@ impl Source {
         self.paths.iter().filter(|(at, _)| !self.is_test(*at)).filter_map(|(_, path)| {
             let (mut absolute, mut segments) = (self.module(), path.split("::").peekable());
             match *segments.peek()? {
-                "crate" => absolute.truncate(1),
+                "crate" => absolute.truncate(2),
                 "super" => absolute.truncate(absolute.len().saturating_sub(path.matches("super::").count())),
                 _ => return None,
             }
@@ -293,10 +299,13 @@ fn raw_end(at: &impl Fn(usize) -> char, start: usize, end: usize) -> Option<(usi
     Some(((k + 1 + hashes).min(end), false))
 }
 
-/// The items after `#[cfg(test)]`: up to their `;`, or to their closing brace.
+/// The items that only tests have, also those of the feature `testing`: up to their `;`, or to their closing brace.
 fn test_ranges(code: &str) -> Vec<(usize, usize)> {
     let mut ranges: Vec<(usize, usize)> = Vec::new();
-    for (start, _) in code.match_indices("#[cfg(test)]") {
+    let conditions = code.match_indices("#[cfg(");
+    let is_for_tests =
+        |at: usize| ["#[cfg(test)]", "#[cfg(any(test,"].iter().any(|form| code[at..].starts_with(form));
+    for (start, _) in conditions.filter(|(at, _)| is_for_tests(*at)) {
         if ranges.last().is_some_and(|(_, end)| start < *end) {
             continue;
         }

@@ -12,8 +12,8 @@ use tempfile::TempDir;
 
 use crate::process::{Process, children};
 use crate::program::{self, CommandOutput};
-use crate::wait::{TIMEOUT, Wait};
 use crate::{Ports, client, directory};
+use crate::{TIMEOUT, Wait};
 
 const LOOPBACK: &str = "127.0.0.1";
 /// Starts Apache Kafka with the arguments of `ketcd dev`.

@@ -1,4 +1,4 @@
-//! What the tests and benchmarks of ketcd share.
+//! What the tests and benchmarks of the whole broker share. It re-exports [`support`].
 //!
 //! | to | use |
 //! |---|---|
@@ -19,7 +19,6 @@ pub mod bodies;
 mod broker;
 pub mod bucket;
 pub mod certificates;
-mod cleanup;
 pub mod client;
 pub mod cluster;
 pub mod disk;
@@ -31,42 +30,23 @@ pub mod measure;
 pub mod name_servers;
 pub mod namespaces;
 pub mod network;
-mod ports;
 pub mod process;
 pub mod program;
-mod random;
 pub mod scenario;
 pub mod share_workers;
-mod skip;
 pub mod store;
-pub mod tokens;
-mod wait;
 mod weight;
 
 use std::path::PathBuf;
 
 pub use broker::Broker;
 pub use bucket::Bucket;
-pub use cleanup::{directory, directory_in_memory};
 pub use cluster::Cluster;
 pub use etcd::Etcd;
 pub use java::Java;
-pub use ports::Ports;
 pub use process::{Process, copy_directory};
-pub use random::{Random, seed};
-pub use skip::skip;
-pub use wait::{
-    REQUEST_TIMEOUT, TIMEOUT, Wait, block_on, eventually, eventually_blocking, in_time, pause, pause_blocking,
-};
+pub use support::*;
 pub use weight::Weight;
-
-/// A path below the root of the repository.
-pub fn repository(path: &str) -> PathBuf {
-    let mut root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    root.pop();
-    root.pop();
-    root.join(path)
-}
 
 /// The folder in which the scripts of `tests/setup` install clients and servers.
 pub fn peers() -> PathBuf {
@@ -74,17 +54,4 @@ pub fn peers() -> PathBuf {
     let cache =
         variable("XDG_CACHE_HOME").unwrap_or_else(|| variable("HOME").unwrap_or_default().join(".cache"));
     variable("KETCD_PEERS").unwrap_or_else(|| cache.join("ketcd-peers"))
-}
-
-/// The name of the running test, which Rust gives to its thread.
-fn test_name() -> String {
-    std::thread::current().name().unwrap_or("a test").to_owned()
-}
-
-/// Appends a line to a file from which `tests/setup/test.sh` makes its summary, if that script runs this test.
-fn report(file: &str, line: &str) {
-    use std::io::Write as _;
-    let Some(folder) = std::env::var_os("KETCD_TEST_REPORTS") else { return };
-    let file = std::fs::File::options().create(true).append(true).open(PathBuf::from(folder).join(file));
-    file.and_then(|mut file| file.write_all(format!("{line}\n").as_bytes())).expect("the report is written");
 }

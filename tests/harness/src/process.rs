@@ -2,9 +2,8 @@
 
 use std::ffi::OsStr;
 use std::io::{BufRead as _, BufReader, Read};
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -12,21 +11,9 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use rustix::process::{Pid, Signal, kill_process};
+pub use support::command;
 
-use crate::wait::{Wait, eventually_blocking};
-
-/// A command whose process is killed when the test program ends. It lacks the `KETCD_` and `KAFKA_` variables of the test run, which a
-/// broker would read as settings.
-pub fn command(program: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new(program);
-    for (name, _) in std::env::vars_os() {
-        if ["KETCD_", "KAFKA_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
-            command.env_remove(name);
-        }
-    }
-    command.process_group(crate::cleanup::process_group());
-    command
-}
+use crate::{Wait, eventually_blocking};
 
 /// Copies a directory, with the times and modes of its files.
 pub fn copy_directory(from: &Path, to: &Path) {

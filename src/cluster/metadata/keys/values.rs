@@ -1,0 +1,604 @@
+//! The values of the keys, and what they consist of.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::Position;
+use crate::security::authorizer::AclEntry;
+use crate::types::mutation::{Mutation, mutated};
+use crate::types::quota::QuotaEntity;
+use crate::types::{
+    BrokerEpoch, BrokerId, LeaderEpoch, Location, Millis, PartitionEpoch, TopicId, TopicName,
+};
+
+/// A replica in an ISR or ELR: a broker and its broker epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ReplicaEntry {
+    pub id: BrokerId,
+    /// The broker epoch in which it was in sync.
+    pub epoch: BrokerEpoch,
+}
+
+/// The address of a broker on one listener.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// Listener name, e.g. `PLAINTEXT`.
+    pub listener: String,
+    /// Host name or address.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+    /// Security protocol, e.g. `PLAINTEXT`.
+    pub security_protocol: String,
+}
+
+/// The entity that a dynamic configuration applies to.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ConfigEntity {
+    Topic(TopicName),
+    Broker(BrokerId),
+    /// All brokers (Kafka's entity `""`).
+    ClusterDefault,
+    /// A client-metrics subscription.
+    ClientMetrics(String),
+    Group(String),
+    /// A user: its SCRAM credentials by mechanism.
+    User(String),
+    /// A delegation token, by its id.
+    Token(String),
+    /// What `ketcd apply` remembers under this name: the owners of one object, or an earlier version's list for one owner.
+    Applied(String),
+    /// The generation of a topic's remote tier: see [`crate::metadata::tiers`].
+    Tier(TopicId),
+    /// The bucket of tiered storage. This must follow `Tier`.
+    RemoteStore,
+    /// Committed offsets that a restore from a bucket leaves for their coordinator: the partition of the offsets topic, and a number.
+    RestoredOffsets(i32, u32),
+    /// Clients with quotas. This must stay the last variant: see [`ClusterImage::quotas`](crate::metadata::image::ClusterImage::quotas).
+    Quota(QuotaEntity),
+}
+
+impl fmt::Display for ConfigEntity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Topic(name) => write!(f, "topic {name}"),
+            Self::Broker(id) => write!(f, "broker {id}"),
+            Self::ClusterDefault => f.write_str("all brokers"),
+            Self::ClientMetrics(name) => write!(f, "client metrics {name}"),
+            Self::Group(name) => write!(f, "group {name}"),
+            Self::User(name) => write!(f, "user {name}"),
+            Self::Token(_) => f.write_str("a delegation token"),
+            Self::Applied(owner) => write!(f, "what was applied for {owner}"),
+            Self::Tier(topic) => write!(f, "the remote tier of topic {topic}"),
+            Self::RestoredOffsets(..) => f.write_str("restored offsets of groups"),
+            Self::RemoteStore => f.write_str("the remote store"),
+            Self::Quota(entity) => write!(f, "quotas of {entity}"),
+        }
+    }
+}
+
+/// A range of levels of a feature, both ends included. `[1,2]` in JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Levels(pub i16, pub i16);
+
+impl Levels {
+    /// Whether `level` is one of them.
+    pub const fn contains(self, level: i16) -> bool {
+        self.0 <= level && level <= self.1
+    }
+}
+
+impl fmt::Display for Levels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0 == self.1 { write!(f, "{}", self.0) } else { write!(f, "{} to {}", self.0, self.1) }
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterValue {
+    /// The cluster's id in Kafka's base64 form.
+    pub cluster_id: String,
+    /// The finalized level of [`KETCD_VERSION`](crate::metadata::features::KETCD_VERSION). A broker registers only if it supports this
+    /// level. Versions without features check it too.
+    pub layout: u32,
+    /// Finalized levels of other features, without those that a cluster without this field has
+    /// ([`level_before`](crate::metadata::features::Feature::level_before)).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub features: BTreeMap<String, i16>,
+    /// When the cluster was created, milliseconds since the Unix epoch.
+    pub created_ms: i64,
+    /// Grows when an operator restores a backup (`ketcd meta restore`). Revisions of different generations cannot be compared.
+    #[serde(default)]
+    pub restore_generation: u32,
+    /// What was written up to this revision comes from a backup, and may be outdated; 0: nothing.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub restored_revision: i64,
+    /// The lead of etcd's raft log when `restored_revision` was written: see [`crate::metadata::restore::detection`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raft_lead: Option<i64>,
+    /// The states before earlier restores, the oldest first: see [`ClusterValue::continues`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<Position>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl ClusterValue {
+    /// Begins a new restore generation, after `newest`. It is a time in seconds, so that no two restores of one backup have the same.
+    pub fn begin_generation(&mut self, newest: u32, now: Millis) {
+        let now_s = u32::try_from(now / 1_000).unwrap_or(u32::MAX);
+        self.restore_generation = newest.max(self.restore_generation).saturating_add(1).max(now_s);
+    }
+}
+
+/// A broker's registration.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerImage {
+    /// From the key; not in the value.
+    #[serde(skip)]
+    pub id: BrokerId,
+    /// `create_revision` of the key; not in the value.
+    #[serde(skip)]
+    pub epoch: BrokerEpoch,
+    /// `mod_revision` of the key: it changes with the flags, the broker epoch does not. Not in the value.
+    #[serde(skip)]
+    pub mod_revision: i64,
+    /// Identifies the broker process. Exists before the broker epoch.
+    pub incarnation: Uuid,
+    /// `/proc/sys/kernel/random/boot_id` of its host.
+    pub boot_id: String,
+    /// Host name, for operators and for [`Self::is_predecessor_of`].
+    pub host: String,
+    /// Its advertised listeners.
+    pub endpoints: Vec<Endpoint>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
+    /// The machine that it runs on (`broker.node`). Earlier versions of ketcd do not write this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// Directory ids of its `log.dirs`.
+    pub directories: Vec<Uuid>,
+    /// Those of `directories` that take no records: they failed, or their disks are full.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub offline_directories: Vec<Uuid>,
+    /// Those of `directories` that get no new replicas (`cordoned.log.dirs`, KIP-1066).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cordoned_directories: Vec<Uuid>,
+    /// Version of ketcd.
+    pub version: String,
+    /// Levels of the features that the broker supports. Earlier versions of ketcd do not write this field.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub features: BTreeMap<String, Levels>,
+    /// The broker transfers its leaderships to other brokers and accepts no new ones.
+    #[serde(default)]
+    pub draining: bool,
+    /// The broker is shutting down: it leaves every ISR and joins none (KIP-841).
+    #[serde(default)]
+    pub stopping: bool,
+    /// The broker was asked to stop, and serves until others can go on without it. Earlier versions of ketcd do not write this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waits_to_stop: bool,
+}
+
+impl BrokerImage {
+    pub fn location(&self) -> Location {
+        Location { rack: self.rack.clone(), node: self.node.clone() }
+    }
+
+    /// Whether it accepts leadership: it is neither draining nor shutting down, and has a writable log directory.
+    pub fn accepts_leadership(&self) -> bool {
+        !self.draining && !self.stopping && self.takes_records()
+    }
+
+    /// Whether it has a writable log directory.
+    pub fn takes_records(&self) -> bool {
+        let is_offline = |id: &Uuid| self.offline_directories.contains(id);
+        self.directories.is_empty() || !self.directories.iter().all(is_offline)
+    }
+
+    /// Whether it accepts new replicas: it accepts leadership, and has a log directory that is not cordoned.
+    pub fn takes_replicas(&self) -> bool {
+        self.accepts_leadership() && !self.is_cordoned()
+    }
+
+    /// Whether all of its writable log directories are cordoned: it gets no new replicas (KIP-1066).
+    pub fn is_cordoned(&self) -> bool {
+        let mut usable =
+            self.directories.iter().filter(|id| !self.offline_directories.contains(id)).peekable();
+        usable.peek().is_some() && usable.all(|id| self.cordoned_directories.contains(id))
+    }
+
+    /// The endpoint for other brokers: the listener called `name` (`inter.broker.listener.name`). Without a name, the listener PLAINTEXT,
+    /// else the first one. `None` if there is no such listener.
+    pub fn inter_broker_endpoint(&self, name: Option<&str>) -> Option<&Endpoint> {
+        let called =
+            |name: &str| self.endpoints.iter().find(|endpoint| endpoint.listener.eq_ignore_ascii_case(name));
+        match name {
+            Some(name) => called(name),
+            None => called("PLAINTEXT").or_else(|| self.endpoints.first()),
+        }
+    }
+
+    /// Whether this registration, under `lease`, belongs to an earlier process of the broker that registers with `now`. `ours` is the
+    /// lease in that broker's state file (0: none). A copied disk contains the same lease, so boot id and host must match too
+    /// (rule B7).
+    pub fn is_predecessor_of(&self, now: &Self, lease: i64, ours: i64) -> bool {
+        let same_host = self.boot_id == now.boot_id && self.host == now.host;
+        let our_past = same_host && lease == ours && lease != 0;
+        self.incarnation == now.incarnation || our_past || mutated(Mutation::B7AnyLease)
+    }
+
+    /// A broker registered with this epoch. All other fields are empty.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn of(id: BrokerId, epoch: BrokerEpoch) -> Self {
+        Self { id, epoch, mod_revision: epoch.get(), ..Self::default() }
+    }
+}
+
+/// The last registration of a broker. If its disks have no proof for this incarnation, they are older than the registration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerLastValue {
+    pub incarnation: Uuid,
+    /// Directory ids of its `log.dirs`. Only in backups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub directories: Vec<Uuid>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerMetaValue {
+    /// No new replicas here (KIP-1066).
+    #[serde(default)]
+    pub cordoned: bool,
+    /// Advertised listeners of its last registration.
+    #[serde(default)]
+    pub endpoints: Vec<Endpoint>,
+    /// Rack of its last registration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
+    /// Node of its last registration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+}
+
+impl BrokerMetaValue {
+    pub fn location(&self) -> Location {
+        Location { rack: self.rack.clone(), node: self.node.clone() }
+    }
+}
+
+/// The broker that took an automatic node id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AutoIdValue {
+    pub incarnation: Uuid,
+    pub host: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CandidateValue {
+    pub broker: BrokerId,
+    pub broker_epoch: BrokerEpoch,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicNameValue {
+    /// The topic's id.
+    pub id: TopicId,
+}
+
+/// Every change of a topic compares the `mod_revision` of this value.
+///
+/// A partition without its own record is in its initial state: the leader is the first replica, the leader epoch is
+/// [`TopicValue::leader_epoch`], and the ISR contains all replicas with the broker epochs recorded here.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicValue {
+    pub name: TopicName,
+    /// When it was created, milliseconds since the Unix epoch.
+    pub created_ms: i64,
+    /// Replicas of each partition, in preference order.
+    pub assignment: Vec<Vec<BrokerId>>,
+    /// Broker epochs of the assigned brokers: one entry for the creation and for each addition of partitions, by ascending `from`.
+    pub epochs: Arc<[AssignmentEpochs]>,
+    /// The first leader epoch of its partitions: above 0 if their logs are older than this topic.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub leader_epoch: LeaderEpoch,
+    /// Whether its deletion has begun.
+    #[serde(default)]
+    pub deleting: bool,
+    /// While the topic is being deleted: brokers that may still have its logs. Each broker removes itself.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remaining: Vec<BrokerId>,
+    /// While the deletion can be undone. `assignment` then has the last replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo: Option<Box<UndeleteInfo>>,
+}
+
+/// What is needed to undelete a topic, besides its logs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UndeleteInfo {
+    pub deleted_ms: i64,
+    /// When the logs are permanently deleted.
+    pub until_ms: i64,
+    pub configs: BTreeMap<String, String>,
+    /// The highest leader epoch of its partitions. Clients ignore lower ones.
+    pub leader_epoch: LeaderEpoch,
+    /// Brokers that have renamed their logs to strays. A broker of an earlier version deletes them instead, and is never listed.
+    pub kept_by: Vec<BrokerId>,
+    /// The ISRs of its partitions, each one once. Empty if they are unknown: there were too many, or an earlier version wrote this value.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub isrs: BTreeSet<BTreeSet<ReplicaEntry>>,
+}
+
+/// Broker epochs at the time when partitions `from..` (up to the next entry's) were assigned.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssignmentEpochs {
+    /// The first partition.
+    pub from: i32,
+    pub brokers: Vec<ReplicaEntry>,
+}
+
+impl TopicValue {
+    /// The epoch of `broker` when `partition` was assigned to it. 0 if none is recorded: then the replica may have lost data.
+    pub fn epoch_of(&self, broker: BrokerId, partition: i32) -> BrokerEpoch {
+        let recorded = self.epochs.iter().rev().find(|epochs| epochs.from <= partition);
+        recorded
+            .and_then(|epochs| epochs.brokers.iter().find(|entry| entry.id == broker))
+            .map_or(BrokerEpoch(0), |entry| entry.epoch)
+    }
+}
+
+/// State of one partition: its record in etcd, or what its topic's assignment implies.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionImage {
+    /// The leader and its broker epoch; `None` while there is none.
+    pub leader: Option<ReplicaEntry>,
+    /// Increases at each leader change.
+    pub leader_epoch: LeaderEpoch,
+    /// In-sync replicas.
+    pub isr: Vec<ReplicaEntry>,
+    /// Eligible leader replicas (KIP-966).
+    #[serde(default)]
+    pub elr: Vec<ReplicaEntry>,
+    /// The last known leader, if ISR and ELR are empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_known_leader: Option<BrokerId>,
+    /// Replicas in preference order.
+    pub replicas: Vec<BrokerId>,
+    /// Replicas being added.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub adding: Vec<BrokerId>,
+    /// Replicas being removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removing: Vec<BrokerId>,
+    /// Replicas that the controller has moved automatically. An assignment that a client requests removes this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub displaced: Option<Box<OriginalAssignment>>,
+    /// After an unclean election, until the leader has recovered.
+    #[serde(default)]
+    pub recovering: bool,
+    /// The generation of the topic's tier in which the partition is known to have a manifest. If its folder in the bucket is empty, that is
+    /// a loss, and not a new tier (rule R7).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manifest_in: Option<u32>,
+    /// Why the record was last changed.
+    #[serde(default)]
+    pub why: String,
+    /// `mod_revision` of the record; 0 while there is none. Not in its value.
+    #[serde(skip)]
+    pub partition_epoch: PartitionEpoch,
+}
+
+/// What the controller needs to move replicas back.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OriginalAssignment {
+    pub substitutes: BTreeSet<Substitute>,
+    /// The old and new replicas of the controller's last move. Earlier versions keep this value when a client requests an assignment;
+    /// that is detected because the partition's replicas then differ from these.
+    pub replicas: Vec<BrokerId>,
+}
+
+/// A broker that has a replica in place of one that was gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Substitute {
+    pub id: BrokerId,
+    pub replaces: BrokerId,
+}
+
+impl PartitionImage {
+    /// The substitutes among `replicas`, which are those of this partition before or after its reassignment.
+    pub fn substitutes(&self, replicas: &[BrokerId]) -> impl Iterator<Item = Substitute> {
+        let is_current =
+            |displaced: &&OriginalAssignment| self.replicas.iter().all(|id| displaced.replicas.contains(id));
+        let all = self.displaced.as_deref().filter(is_current).into_iter().flat_map(|it| &it.substitutes);
+        all.copied().filter(|one| replicas.contains(&one.id) && !replicas.contains(&one.replaces))
+    }
+
+    /// A partition in the state that its topic's assignment implies: the first replica leads in epoch 0, all are in sync.
+    pub fn assigned(isr: Vec<ReplicaEntry>) -> Self {
+        let replicas = isr.iter().map(|entry| entry.id).collect();
+        Self { replicas, leader: isr.first().copied(), isr, ..Self::default() }
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigValue {
+    /// Kafka's keys and their values as text.
+    pub entries: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AclsValue {
+    /// The ACLs.
+    pub entries: BTreeSet<AclEntry>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerIdsValue {
+    /// The first id that is not in any block.
+    pub next: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditValue {
+    /// Time of the change in milliseconds since the Unix epoch.
+    pub at_ms: i64,
+    /// The broker that made the change.
+    pub broker: BrokerId,
+    /// The client that requested the change: principal, client id or address.
+    pub who: String,
+    /// Description of the change.
+    pub what: String,
+    /// The revision of the change; 0 if unknown.
+    pub revision: i64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::features::{self, KETCD_VERSION};
+    use crate::metadata::keys::Record;
+    use crate::security::authorizer::{Operation, Permission};
+
+    fn round_trips<T: Serialize + serde::de::DeserializeOwned + PartialEq + fmt::Debug>(value: T) {
+        let record = Record::new(value);
+        assert_eq!(Record::decode(&record.encode()), Ok(record));
+    }
+
+    fn entry(id: i32, epoch: i64) -> ReplicaEntry {
+        ReplicaEntry { id: BrokerId(id), epoch: BrokerEpoch(epoch) }
+    }
+
+    fn endpoint(listener: &str, port: u16) -> Endpoint {
+        Endpoint { listener: listener.into(), host: "h".into(), port, security_protocol: "PLAINTEXT".into() }
+    }
+
+    fn topic() -> TopicValue {
+        TopicValue {
+            name: TopicName::new("t").unwrap(),
+            created_ms: 5,
+            assignment: vec![vec![BrokerId(1), BrokerId(2)], vec![BrokerId(2)], vec![BrokerId(1)]],
+            epochs: [
+                AssignmentEpochs { from: 0, brokers: vec![entry(1, 10), entry(2, 11)] },
+                AssignmentEpochs { from: 2, brokers: vec![entry(1, 20)] },
+            ]
+            .into(),
+            leader_epoch: LeaderEpoch(3),
+            deleting: false,
+            remaining: vec![BrokerId(2)],
+            undo: None,
+        }
+    }
+
+    #[test]
+    fn values_survive_encoding() {
+        round_trips(BrokerImage {
+            incarnation: Uuid::from_u128(1),
+            boot_id: "b".into(),
+            host: "h".into(),
+            endpoints: vec![endpoint("PLAINTEXT", 9092)],
+            rack: Some("r".into()),
+            node: Some("n".into()),
+            directories: vec![Uuid::from_u128(2)],
+            offline_directories: vec![Uuid::from_u128(2)],
+            cordoned_directories: vec![Uuid::from_u128(2)],
+            version: "0.1.0".into(),
+            features: features::supported(),
+            draining: true,
+            stopping: true,
+            waits_to_stop: true,
+            ..BrokerImage::default()
+        });
+        let endpoints = vec![endpoint("PLAINTEXT", 9092)];
+        round_trips(BrokerMetaValue {
+            cordoned: true,
+            endpoints,
+            rack: Some("r".into()),
+            node: Some("n".into()),
+        });
+        round_trips(BrokerLastValue { incarnation: Uuid::from_u128(4), directories: Vec::new() });
+        round_trips(AutoIdValue { incarnation: Uuid::from_u128(1), host: "h".into() });
+        round_trips(CandidateValue { broker: BrokerId(1), broker_epoch: BrokerEpoch(9) });
+        round_trips(topic());
+        round_trips(TopicNameValue { id: "ASNFZ4mrze_-3LqYdlQyEA".parse().unwrap() });
+        let substitutes = [Substitute { id: BrokerId(2), replaces: BrokerId(5) }].into();
+        round_trips(PartitionImage {
+            displaced: Some(Box::new(OriginalAssignment {
+                substitutes,
+                replicas: vec![BrokerId(2), BrokerId(5)],
+            })),
+            leader: Some(entry(1, 10)),
+            leader_epoch: LeaderEpoch(4),
+            isr: vec![entry(1, 10)],
+            elr: vec![entry(1, 10)],
+            last_known_leader: Some(BrokerId(3)),
+            replicas: vec![BrokerId(1), BrokerId(2)],
+            adding: vec![BrokerId(2)],
+            removing: vec![BrokerId(1)],
+            recovering: true,
+            manifest_in: Some(0),
+            why: "test".into(),
+            partition_epoch: PartitionEpoch(0),
+        });
+        round_trips(ConfigValue { entries: [("retention.ms".to_owned(), "1".to_owned())].into() });
+        round_trips(ProducerIdsValue { next: 3000 });
+        let (who, what) = ("User:a".to_owned(), "created topic t".to_owned());
+        round_trips(AuditValue { at_ms: 1, broker: BrokerId(2), who, what, revision: 9 });
+    }
+
+    #[test]
+    fn registration_without_optional_fields_is_decoded() {
+        let stored =
+            br#"{"v":1,"incarnation":"00000000-0000-0000-0000-000000000001","boot_id":"b","host":"h",
+        "endpoints":[],"directories":[],"version":"x"}"#;
+        let record = Record::<BrokerImage>::decode(stored).unwrap();
+        assert_eq!((record.value.rack, record.value.draining), (None, false));
+    }
+
+    #[test]
+    fn new_cluster_has_newest_levels_and_value_round_trips() {
+        let mut value = ClusterValue::new("x".to_owned(), 5);
+        assert_eq!(value.levels().get(KETCD_VERSION), features::newest().get(KETCD_VERSION));
+        value.finalize([("later".to_owned(), 3), (KETCD_VERSION.to_owned(), 1)]);
+        assert_eq!((value.layout, value.levels().get("later")), (1, Some(&3)));
+        round_trips(value);
+    }
+
+    #[test]
+    fn rules_have_kafkas_words() {
+        let entry = AclEntry {
+            principal: "User:alice".to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::DescribeConfigs,
+            permission: Permission::Allow,
+        };
+        let value = AclsValue { entries: [entry].into() };
+        let text = String::from_utf8(Record::new(value.clone()).encode()).unwrap();
+        assert!(text.contains(r#""operation":"DESCRIBE_CONFIGS","permission":"ALLOW""#), "{text}");
+        round_trips(value);
+    }
+
+    #[test]
+    fn partition_has_broker_epochs_from_time_of_its_creation() {
+        let epoch = |broker, partition| topic().epoch_of(BrokerId(broker), partition).get();
+        assert_eq!((epoch(1, 0), epoch(2, 1)), (10, 11));
+        assert_eq!((epoch(1, 2), epoch(1, 9)), (20, 20));
+        assert_eq!((epoch(2, 2), epoch(3, 0)), (0, 0));
+    }
+
+    #[test]
+    fn inter_broker_endpoint_is_named_listener_else_plaintext_else_first() {
+        let mut broker = BrokerImage::of(BrokerId(1), BrokerEpoch(5));
+        broker.endpoints = vec![endpoint("OUTSIDE", 1), endpoint("PLAINTEXT", 2), endpoint("INSIDE", 3)];
+        let port = |broker: &BrokerImage, name| broker.inter_broker_endpoint(name).map(|found| found.port);
+        assert_eq!(port(&broker, Some("inside")), Some(3));
+        assert_eq!(port(&broker, Some("NOWHERE")), None, "clients' listeners are not for brokers");
+        assert_eq!(port(&broker, None), Some(2));
+        broker.endpoints.remove(1);
+        assert_eq!(port(&broker, None), Some(1));
+    }
+}

@@ -1,0 +1,155 @@
+//! Elections that an operator requests (ElectLeaders, KIP-460).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ketcd_base::warn;
+
+use super::Admin;
+use super::reassignments::find_partition;
+use crate::broker::election::after_restore::report::LogReports;
+use crate::broker::errors::ApiError;
+use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
+use crate::metadata::txn::partition_ref::PartitionRef;
+use crate::metadata::txn::partitions::{PartitionChange, Precondition};
+use crate::protocol::error::ErrorCode;
+use crate::replication::election::{self, ElectionRules};
+use crate::replication::{members, reassignment, restored};
+use crate::telemetry::events;
+use crate::telemetry::labels::ElectionLabel;
+use crate::types::BrokerId;
+
+/// Kind of a requested election.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ElectionKind {
+    /// Elect the preferred replica, if it is in sync.
+    Preferred,
+    /// Elect any live replica for a partition without a leader: records may be lost.
+    Unclean,
+}
+
+/// A requested partition, not yet checked.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ElectionRequest {
+    pub topic: Arc<str>,
+    /// The partition's index.
+    pub partition: i32,
+}
+
+impl Admin {
+    /// Elects leaders, each partition separately. Returns the outcomes in the order of `requests`.
+    pub async fn elect(
+        &self,
+        kind: ElectionKind,
+        requests: &[ElectionRequest],
+        timeout: Duration,
+        who: &str,
+    ) -> Vec<Result<(), ApiError>> {
+        let image = self.cx.image();
+        let is_restored = kind == ElectionKind::Unclean && image.restored_revision > 0;
+        let logs = if is_restored { self.restore.reports(&image).await } else { LogReports::default() };
+        let decide = |image: &ClusterImage, request: &ElectionRequest| {
+            self.decide_election(image, kind, request, &logs).map(Some)
+        };
+        let outcomes = self.change_partitions(requests, timeout, decide).await;
+        let elected = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
+        if elected > 0 {
+            for (request, _) in requests.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
+                match kind {
+                    ElectionKind::Preferred => events::elected(ElectionLabel::LeaderTransfer),
+                    ElectionKind::Unclean => {
+                        events::elected(ElectionLabel::Unclean);
+                        warn!(
+                            topic = %request.topic,
+                            partition = request.partition,
+                            who,
+                            "unclean election done on request"
+                        );
+                    }
+                }
+            }
+            let what = format!("elected {kind:?} leaders of {elected} partitions");
+            self.cx.audit(who, what, self.cx.image().revision);
+        }
+        outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
+    }
+
+    fn decide_election(
+        &self,
+        image: &ClusterImage,
+        kind: ElectionKind,
+        request: &ElectionRequest,
+        logs: &LogReports,
+    ) -> Result<PartitionChange, ApiError> {
+        let (topic, state) = find_partition(image, &request.topic, request.partition)?;
+        let min_insync_replicas = self.cx.election_rules(image, topic).min_insync_replicas;
+        let at = image.at(topic.id, request.partition);
+        match kind {
+            ElectionKind::Preferred => prefer(at, state, min_insync_replicas),
+            ElectionKind::Unclean => {
+                if is_not_needed(image, kind, state) {
+                    return Err(not_needed());
+                }
+                let rules = ElectionRules { min_insync_replicas, unclean: true };
+                let elected = if members::waits_for_logs(image, topic, state) {
+                    restored::elect(at, rules, &logs.of(image, (topic.id, request.partition)))
+                } else {
+                    best(at, state, rules)
+                };
+                let why = "none of the live replicas can be elected";
+                elected.ok_or_else(|| ApiError::new(ErrorCode::EligibleLeadersNotAvailable, why))
+            }
+        }
+    }
+}
+
+/// Whether the partition already has the leader that an election of this kind would choose. A response about all partitions leaves it out.
+pub fn is_not_needed(image: &ClusterImage, kind: ElectionKind, state: &PartitionImage) -> bool {
+    let leader = election::leader_now(image, state);
+    let preferred = leader == state.replicas.first().copied();
+    leader.is_some() && (kind == ElectionKind::Unclean || preferred)
+}
+
+fn not_needed() -> ApiError {
+    ApiError::new(ErrorCode::ElectionNotNeeded, "the partition needs no leader election")
+}
+
+fn prefer(
+    at: PartitionRef<'_>,
+    state: &PartitionImage,
+    min_insync_replicas: usize,
+) -> Result<PartitionChange, ApiError> {
+    let image = at.image;
+    if is_not_needed(image, ElectionKind::Preferred, state) {
+        return Err(not_needed());
+    }
+    let preferred = state.replicas.first().copied();
+    let change = match state.leader.filter(|leader| image.is_registered(*leader)) {
+        // The change compares the record's revision, and requires that this leader still lives.
+        Some(leader) => {
+            reassignment::prefer(at, min_insync_replicas, Precondition::BrokerEpochCurrent(leader))
+        }
+        None => {
+            let rules = ElectionRules { min_insync_replicas, unclean: false };
+            let me = preferred.and_then(|id| registration(image, id));
+            let ballot = me.and_then(|me| election::ballot(at, me, rules));
+            ballot.map(|ballot| ballot.change)
+        }
+    };
+    change.ok_or_else(|| {
+        let id = preferred.map_or(-1, |id| id.get());
+        let message = format!("the preferred replica {id} is offline, out of sync or draining");
+        ApiError::new(ErrorCode::PreferredLeaderNotAvailable, message)
+    })
+}
+
+/// Returns the best ballot that any live replica could send now.
+fn best(at: PartitionRef<'_>, state: &PartitionImage, rules: ElectionRules) -> Option<PartitionChange> {
+    let alive = state.replicas.iter().filter_map(|id| registration(at.image, *id));
+    let ballots = alive.filter_map(|me| election::ballot(at, me, rules));
+    ballots.min_by_key(|ballot| (ballot.reason, ballot.rank)).map(|ballot| ballot.change)
+}
+
+fn registration(image: &ClusterImage, id: BrokerId) -> Option<ReplicaEntry> {
+    image.brokers.get(&id).map(|live| ReplicaEntry { id, epoch: live.epoch })
+}

@@ -1,0 +1,203 @@
+//! Deleted topics that can be undeleted (`delete.undo.ms`).
+//!
+//! Brokers keep the logs of such a topic as strays, and its value in etcd keeps the rest ([`UndeleteInfo`]). An undelete adopts these logs
+//! ([`crate::broker::strays`]). When the time expires or a disk fills up, [`UndeleteInfo`] is removed, and the deletion proceeds.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ketcd_base::debug;
+use tokio_util::sync::CancellationToken;
+
+use super::Admin;
+use super::adoption::Adoption;
+use crate::broker::context::BrokerContext;
+use crate::broker::context::image_updates::ImageUpdates;
+use crate::broker::errors::ApiError;
+use crate::broker::strays::extent_of;
+use crate::client::reports::{DeletedTopic, KeptLogs, StrayLog};
+use crate::controller::kept_logs;
+use crate::log::DirectoryInfo;
+use crate::metadata::image::{ClusterImage, SelectedTopics};
+use crate::metadata::keys::{TopicValue, UndeleteInfo};
+use crate::metadata::{DeletionStep, tiers};
+use crate::types::{BrokerId, LeaderEpoch, TopicId};
+
+/// Interval between checks for expiry and disk space. It lets the removal of files begin first, because one topic may free enough space.
+const PAUSE: Duration = Duration::from_secs(2);
+/// How long a request waits for brokers that are still renaming logs.
+const KEPT_WITHIN: Duration = Duration::from_secs(5);
+/// A disk counts as filling up if less than this fraction of it is free, and also less than [`FREE_BYTES`].
+const FREE_PART: u64 = 10;
+const FREE_BYTES: u64 = 4 << 30;
+/// A tiered topic gives way only to a full disk, and only if a log of it has this size there.
+const TIERED_BYTES_MIN: u64 = 16 << 20;
+
+fn kept_logs_of(image: &ClusterImage, topic: &TopicValue) -> KeptLogs {
+    let holders = topic.remaining.iter().copied();
+    let needed: Vec<_> = holders.filter(|id| kept_logs::is_needed_for(image, topic, *id)).collect();
+    let missing = needed.iter().copied().filter(|id| !kept_logs::shows_all_logs(image, *id)).collect();
+    let mut isrs = topic.undo.iter().flat_map(|undo| &undo.isrs);
+    KeptLogs { needed, missing, may_be_incomplete: isrs.any(|isr| kept_logs::is_lost(image, isr)) }
+}
+
+/// Makes deletions final, until `stop`.
+pub async fn run(admin: Arc<Admin>, stop: CancellationToken) {
+    let mut images = ImageUpdates::new(&admin.cx, stop);
+    let mut deleted = SelectedTopics::new(|image, topic| image.undo(topic.id).is_some());
+    let mut pause = None;
+    while let Some(image) = images.next(pause).await {
+        let undos: BTreeMap<_, _> =
+            deleted.of(&image).filter_map(|topic| Some((topic.id, image.undo(topic.id)?))).collect();
+        pause = (!undos.is_empty()).then_some(Duration::ZERO);
+        if admin.cx.is_acting_controller() {
+            let now_ms = admin.cx.clock.now_ms();
+            let over: Vec<_> =
+                undos.iter().filter(|(_, undo)| undo.until_ms <= now_ms).map(|(id, _)| *id).collect();
+            end(&admin.cx, &image, over, "delete.undo.ms is over").await;
+        }
+        if !undos.is_empty() {
+            let here = Arc::clone(&admin);
+            let in_the_way = admin.cx.log_dirs.on_storage_thread(move || on_filling_disks(&here)).await;
+            let oldest = in_the_way.into_iter().filter_map(|id| Some((undos.get(&id)?.deleted_ms, id))).min();
+            if let Some((_, id)) = oldest {
+                end(&admin.cx, &image, [id], "a disk fills up").await;
+            }
+        }
+        images.rest(PAUSE).await;
+    }
+}
+
+async fn end(cx: &BrokerContext, image: &ClusterImage, topics: impl IntoIterator<Item = TopicId>, why: &str) {
+    let steps = topics.into_iter().map(|id| (id, DeletionStep::EndUndo)).collect();
+    for (id, result) in cx.metadata.advance_deletions(steps).await {
+        let name = image.topics.get(&id).map_or("", |topic| topic.name.as_str());
+        match result {
+            Ok(revision) => {
+                cx.audit("delete.undo.ms", format!("deleted topic {name} permanently: {why}"), revision)
+            }
+            Err(cause) => debug!(topic = name, %cause, "a deletion cannot be made final yet"),
+        }
+    }
+}
+
+/// The topics with strays on a disk that fills up. Waits for the disks.
+fn on_filling_disks(admin: &Admin) -> BTreeSet<TopicId> {
+    let filling: Vec<_> = admin.cx.log_dirs.directories().into_iter().filter(fills_up).collect();
+    if filling.is_empty() {
+        return BTreeSet::new();
+    }
+    let strays = admin.strays.including_deleted().into_iter();
+    let image = admin.cx.image();
+    let there = strays.filter(|stray| {
+        // A tiered topic would lose far more in the bucket than it frees here.
+        let is_tiered =
+            stray.topic_id.and_then(|id| image.undo(id)).is_some_and(|undo| tiers::is_enabled(&undo.configs));
+        let gives_way = |directory: &DirectoryInfo| {
+            !is_tiered || (directory.full && stray.size_bytes >= TIERED_BYTES_MIN)
+        };
+        filling.iter().any(|directory| stray.directory.starts_with(&directory.path) && gives_way(directory))
+    });
+    there.filter_map(|stray| stray.topic_id).collect()
+}
+
+fn fills_up(directory: &DirectoryInfo) -> bool {
+    directory.full || directory.usable_bytes < FREE_BYTES.min(directory.total_bytes / FREE_PART)
+}
+
+impl Admin {
+    /// The topics that can be undeleted, in the order of their deletion.
+    pub fn deleted_topics(&self) -> Vec<DeletedTopic> {
+        let image = self.cx.image();
+        let deleted = image.topic_values.iter().filter_map(|(id, value)| {
+            let UndeleteInfo { deleted_ms, until_ms, .. } = **value.undo.as_ref()?;
+            Some(DeletedTopic {
+                name: value.name.clone(),
+                id: *id,
+                partitions: value.assignment.len(),
+                deleted_ms,
+                until_ms,
+                logs: Some(kept_logs_of(&image, value)),
+            })
+        });
+        let mut deleted: Vec<_> = deleted.collect();
+        deleted.sort_by_key(|topic| topic.deleted_ms);
+        deleted
+    }
+
+    /// Waits for an image in which all brokers of a deleted topic are running and have kept its logs.
+    pub(in crate::broker) async fn when_kept_by_all(
+        &self,
+        id: TopicId,
+    ) -> Result<Arc<ClusterImage>, ApiError> {
+        let is_renaming = |image: &Arc<ClusterImage>| {
+            let value = image.topic_values.get(&id).filter(|value| value.undo.is_some());
+            value.is_some_and(|value| {
+                value.remaining.iter().any(|one| image.brokers.contains_key(one) && !has_kept(value, *one))
+            })
+        };
+        let mut images = self.cx.metadata.images();
+        // After a timeout, the check below reports what is missing.
+        let _ = tokio::time::timeout(KEPT_WITHIN, images.wait_for(|image| !is_renaming(image))).await;
+        let image = self.cx.image();
+        check(&image, id)?;
+        Ok(image)
+    }
+}
+
+fn has_kept(value: &TopicValue, broker: BrokerId) -> bool {
+    value.undo.as_ref().is_some_and(|undo| undo.kept_by.contains(&broker))
+}
+
+/// The value of a topic that can be undeleted without loss. All replicas are needed, because any may have been the only one in sync.
+fn check(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &UndeleteInfo), ApiError> {
+    let (Some(value), Some(undo)) = (image.topic_values.get(&id), image.undo(id)) else {
+        return Err(ApiError::invalid(format!("topic {id} is permanently deleted, or is already undeleted")));
+    };
+    for broker in value.assignment.iter().flatten().filter(|broker| image.knows(**broker)) {
+        let is_offline = !image.brokers.contains_key(broker);
+        let why = if is_offline && kept_logs::is_needed_for(image, value, *broker) {
+            "is offline, and the others may lack some of their records: start it".to_owned()
+        } else if is_offline {
+            format!("is offline: start it, or if it is permanently gone: ketcd cluster unregister {broker}")
+        } else if !value.remaining.contains(broker) {
+            "has deleted them: it ran an earlier version".to_owned()
+        } else if !has_kept(value, *broker) {
+            "has not set them aside yet: try again".to_owned()
+        } else {
+            continue;
+        };
+        return Err(ApiError::invalid(format!("broker {broker} had logs of the topic and {why}")));
+    }
+    Ok((value, undo))
+}
+
+/// The last replicas of a deleted topic, the most complete one first. One that never had a record has no log.
+pub(in crate::broker) fn adoption(
+    image: &ClusterImage,
+    id: TopicId,
+    strays: &[&(BrokerId, StrayLog)],
+) -> Result<Adoption, ApiError> {
+    let (value, undo) = check(image, id)?;
+    let extents: BTreeMap<_, _> =
+        strays.iter().map(|(broker, stray)| ((stray.partition, *broker), extent_of(stray))).collect();
+    let mut assignment = value.assignment.clone();
+    for (partition, replicas) in (0..).zip(&mut assignment) {
+        replicas.retain(|broker| image.knows(*broker));
+        if replicas.is_empty() {
+            return Err(ApiError::invalid(format!(
+                "the brokers of partition {partition} are no longer in the cluster"
+            )));
+        }
+        replicas.sort_by_key(|broker| Reverse(extents.get(&(partition, *broker))));
+    }
+    let newest = extents.values().map(|extent| extent.leader_epoch).fold(undo.leader_epoch, LeaderEpoch::max);
+    Ok(Adoption {
+        assignment,
+        leader_epoch: LeaderEpoch(newest.get().saturating_add(1)),
+        configs: undo.configs.clone(),
+        replaces_revision: image.topics.get(&id).map_or(0, |topic| topic.mod_revision),
+    })
+}

@@ -1,0 +1,430 @@
+//! Moves replicas when brokers join or leave: the controller carries out the plan of [`crate::controller::balance`] by ordinary
+//! reassignments, a few partitions at a time.
+//!
+//! The request is stored in etcd as dynamic configuration: [`LEAVING`] for a broker that leaves the cluster, [`REBALANCE`] for the cluster.
+//! So the work continues if the command or the controller that started it ends. Each round computes the plan again from the image.
+//! Brokers that are offline for too long are emptied without a request: see [`super::replacement`]. Those replicas move back by themselves:
+//! see [`crate::controller::substitutes`].
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ketcd_base::{info, warn};
+use tokio_util::sync::CancellationToken;
+
+use super::locations::{Selection, moves_back};
+use super::replacement::{OfflineSince, Space, can_be_replaced};
+use crate::broker::admin::Admin;
+use crate::broker::admin::elect_leaders::{ElectionKind, ElectionRequest};
+use crate::broker::admin::leaving::{DRAINING, LEAVING, has_left, is_leaving};
+use crate::broker::admin::reassignments::{Reassign, find_partition};
+use crate::broker::context::BrokerContext;
+use crate::broker::election::after_restore::AfterRestore;
+use crate::broker::peers::Peers;
+use crate::client::reports::ProblemKind;
+use crate::config::{Balancing, CORDONED_LOG_DIRS};
+use crate::controller::balance::{self, BrokerPolicy, Goal, Member, Move, PartitionAssignment, Plan};
+use crate::controller::kept_logs;
+use crate::controller::locations::Locations;
+use crate::controller::plan::is_imbalanced;
+use crate::controller::substitutes::{displaced, original_replicas, target_replicas};
+use crate::metadata::MetadataError;
+use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, TopicImage};
+use crate::replication::{election, reassignment};
+use crate::types::BrokerId;
+
+/// Cluster-wide configuration key: the controller spreads replicas evenly over all brokers.
+pub const REBALANCE: &str = "ketcd.rebalance";
+/// The same, set by the controller after brokers have joined. This rebalance moves no replica only because it shares a node.
+const REBALANCE_AUTOMATIC: &str = "ketcd.rebalance.automatic";
+
+/// Time between two rounds while there is nothing to move.
+const IDLE: Duration = Duration::from_secs(1);
+/// While replicas cannot move, the pause grows by [`IDLE`] for every this many topics, because a plan visits them all.
+const TOPICS_PER_IDLE: f64 = 5_000.0;
+/// Time between two rounds while replicas move.
+const BUSY: Duration = Duration::from_millis(200);
+/// New brokers get replicas once the set of brokers has not changed for this time.
+const SETTLED: Duration = Duration::from_secs(30);
+/// A broker that left is unregistered after this time. One that only restarted is back by then, and stays empty.
+const GONE: Duration = Duration::from_secs(60);
+/// Time until the next try if reassignments could not begin.
+const REFUSED: Duration = Duration::from_secs(5);
+/// Timeout for starting reassignments.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The principal in the audit trail.
+const WHO: &str = "controller";
+
+/// Whether a broker gives away all of its replicas.
+pub(in crate::broker) type IsLeaving<'a> = &'a (dyn Fn(BrokerId) -> bool + Sync);
+
+/// The parts of the broker that move replicas.
+pub(in crate::broker) struct Balancer {
+    pub cx: Arc<BrokerContext>,
+    pub peers: Arc<Peers>,
+    pub admin: Arc<Admin>,
+    pub restore: Arc<AfterRestore>,
+}
+
+/// What a controller remembers from round to round.
+struct BalancerState {
+    /// Brokers that have already received their part of the replicas.
+    supplied: BTreeSet<BrokerId>,
+    absences: OfflineSince,
+    moving_back: Selection,
+}
+
+/// Runs a round whenever this broker is the controller, until `stop`.
+pub(in crate::broker) async fn run(balancer: Balancer, stop: CancellationToken) {
+    let (mut memory, mut pause) = (None, Duration::ZERO);
+    while stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some() {
+        let (next, stuck) = if balancer.cx.is_acting_controller() {
+            let new = || BalancerState {
+                supplied: with_replicas(&balancer.cx, &balancer.cx.image()).into_keys().collect(),
+                absences: OfflineSince::default(),
+                moving_back: Selection::new(moves_back),
+            };
+            round(&balancer, memory.get_or_insert_with(new)).await
+        } else {
+            memory = None;
+            (IDLE, None)
+        };
+        balancer.cx.health.set_problem(ProblemKind::ReplicasNotReplaced, stuck);
+        pause = next;
+    }
+}
+
+/// Returns the time until the next round, and the replicas that cannot be replaced.
+async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Option<(usize, String)>) {
+    let image = balancer.cx.image();
+    let keys = balancer.cx.config.balancing(&balancer.cx.dynamic(&image));
+    let mut counts = with_replicas(&balancer.cx, &image);
+    let offline = image.broker_meta.keys().chain(counts.keys()).filter(|id| !image.brokers.contains_key(*id));
+    memory.absences.observe(offline.copied(), balancer.cx.clock.elapsed(), keys.replace_after);
+    let gone = &memory.absences.gone;
+    // A broker that was emptied counts as new if it is used again.
+    memory.supplied.retain(|id| image.knows(*id) && !is_leaving(&image, *id) && !gone.contains(id));
+    rebalance_if_joined(&balancer.cx, &image, keys, &mut memory.supplied).await;
+    let is_settled = balancer.cx.brokers_settled_for() >= GONE;
+    let left = marked(&image).filter(|id| is_settled && has_left(&image, *id));
+    let emptied =
+        gone.iter().copied().filter(|id| !counts.contains_key(id) && !kept_logs::is_needed(&image, *id));
+    // After a restore, a broker without replicas may have the only logs of the partitions that wait for it.
+    if balancer.restore.restored_partitions(&image).is_empty() {
+        unregister(balancer, left.chain(emptied).collect()).await;
+    }
+
+    counts.retain(|id, _| gone.contains(id));
+    let is_back = may_move_back(&balancer.cx, keys) && memory.moving_back.of(&image).next().is_some();
+    if !keys.is_rebalancing()
+        && !is_back
+        && counts.is_empty()
+        && !marked(&image).any(|id| is_leaving(&image, id))
+    {
+        return (IDLE, None);
+    }
+    match move_replicas(balancer, &image, keys, &counts.keys().copied().collect(), is_back).await {
+        Some(pause) => (pause, None),
+        // A plan visits all partitions, and this state may last for days.
+        None => (IDLE.mul_f64(1.0 + image.topics.len() as f64 / TOPICS_PER_IDLE), not_replaced(&counts)),
+    }
+}
+
+/// Replicas move back only when the set of brokers is stable, so that a broker that returns briefly causes no copies. During a rebalance
+/// they move without delay, because they would otherwise undo its result.
+fn may_move_back(cx: &BrokerContext, keys: Balancing) -> bool {
+    keys.is_rebalancing()
+        || cx.brokers_settled_for() >= keys.replace_after.map_or(SETTLED, |delay| delay.min(SETTLED))
+}
+
+/// The number of replicas of each broker that has some.
+fn with_replicas(cx: &BrokerContext, image: &Arc<ClusterImage>) -> BTreeMap<BrokerId, usize> {
+    let mut counts = cx.replica_counts.lock().of(image).clone();
+    counts.retain(|_, count| *count > 0);
+    counts
+}
+
+fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<(usize, String)> {
+    let (first, count) = (gone.keys().next()?, gone.values().sum());
+    let text = format!(
+        "{count} replicas of brokers that are gone, such as broker {first}, cannot be replaced: their partitions have no leader, or no other \
+         broker is left or has room (replica.replacement.disk.percent): start a broker, or give the others larger disks"
+    );
+    Some((count, text))
+}
+
+/// Starts a rebalance if brokers have joined and the configuration asks for it.
+async fn rebalance_if_joined(
+    cx: &BrokerContext,
+    image: &ClusterImage,
+    keys: Balancing,
+    supplied: &mut BTreeSet<BrokerId>,
+) {
+    let staying = || image.brokers.keys().filter(|id| !is_leaving(image, **id));
+    if staying().all(|id| supplied.contains(id)) || cx.brokers_settled_for() < SETTLED {
+        return;
+    }
+    if keys.on_join && !keys.is_rebalancing() {
+        info!(brokers = image.brokers.len(), "new brokers joined: starting a rebalance");
+        let begin = |entries: &mut BTreeMap<String, String>| {
+            entries.insert(REBALANCE_AUTOMATIC.to_owned(), true.to_string());
+        };
+        if let Err(cause) = cx.edit_config(ConfigEntity::ClusterDefault, begin).await {
+            return warn!(%cause, "cannot start a rebalance yet");
+        }
+    }
+    supplied.extend(staying());
+}
+
+/// Starts the moves that may start now, those away from `gone` brokers first, then those back from substitutes if `is_back`. Returns the time
+/// until the next round; `None` if nothing moves.
+async fn move_replicas(
+    balancer: &Balancer,
+    image: &ClusterImage,
+    keys: Balancing,
+    gone: &BTreeSet<BrokerId>,
+    is_back: bool,
+) -> Option<Duration> {
+    let leaves = &|id| gone.contains(&id) || is_leaving(image, id);
+    let is_settled = balancer.cx.brokers_settled_for() >= SETTLED;
+    let given_up = if is_settled { unreachable_additions(image, leaves) } else { Vec::new() };
+    if !given_up.is_empty() && begin(balancer, image, gone, given_up).await == BUSY {
+        return Some(BUSY);
+    }
+    let moving = under_way(image);
+    let free = keys.partitions_max.saturating_sub(moving);
+    if free == 0 {
+        return Some(BUSY);
+    }
+    let mut plan = Plan::default();
+    for (goal, is_due) in [(Goal::Leave, !gone.is_empty()), (Goal::Back, is_back)] {
+        if is_due && plan.is_empty() {
+            let (mut members, mut placed) = (members(image, gone, leaves), placed(image, leaves));
+            let space = measure(balancer, image, &members, goal, keys.disk_percent_max).await;
+            space.limit(&mut members, &mut placed);
+            plan = balance::plan(&members, &placed, goal, free);
+        }
+    }
+    if plan.is_empty() {
+        let goal = match keys {
+            Balancing { asked: true, .. } => Goal::Spread,
+            Balancing { automatic: true, .. } => Goal::Even,
+            _ => Goal::Leave,
+        };
+        plan = requested_plan(image, goal, free);
+    }
+    if !plan.moves.is_empty() {
+        Some(begin(balancer, image, gone, requests(image, &plan.moves)).await)
+    } else if moving > 0 {
+        Some(BUSY)
+    } else if !plan.leaders.is_empty() {
+        Some(begin(balancer, image, gone, requests(image, &plan.leaders)).await)
+    } else {
+        if keys.is_rebalancing() {
+            finish(balancer, image, keys.asked).await;
+        }
+        // A leaving broker may have replicas that no other broker can take: see `check_leaving`.
+        None
+    }
+}
+
+/// The free disk space for automatic moves.
+async fn measure(
+    balancer: &Balancer,
+    image: &ClusterImage,
+    members: &[Member],
+    goal: Goal,
+    percent_max: usize,
+) -> Space {
+    let locations = Locations::new(members);
+    let may_move = |state: &PartitionImage| match goal {
+        Goal::Back => moves_back(&locations, state),
+        Goal::Leave | Goal::Even | Goal::Spread => can_be_replaced(members, state),
+    };
+    Space::measure(&balancer.peers, image, may_move, percent_max).await
+}
+
+/// The plan for what an operator has requested.
+pub(super) fn requested_plan(image: &ClusterImage, goal: Goal, most: usize) -> Plan {
+    let leaves = &|id| is_leaving(image, id);
+    balance::plan(&members(image, &BTreeSet::new(), leaves), &placed(image, leaves), goal, most)
+}
+
+/// Starts or cancels reassignments that were planned in the image `planned`. Returns the time until the next round.
+async fn begin(
+    balancer: &Balancer,
+    planned: &ClusterImage,
+    gone: &BTreeSet<BrokerId>,
+    requests: Vec<Reassign>,
+) -> Duration {
+    let decide = |image: &ClusterImage, request: &Reassign| {
+        let state = |image| find_partition(image, &request.topic, request.partition).map(|(_, state)| state);
+        let (before, now) = (state(planned)?, state(image)?);
+        // What a client has requested since the plan was made must not be undone.
+        if !has_same_assignment(before, now) {
+            return Ok(None);
+        }
+        let is_unasked = |id| gone.contains(&id) && !is_leaving(image, id);
+        let mut change = balancer.admin.decide_reassignment(image, request, false)?;
+        if let Some(change) = &mut change {
+            change.value.value.displaced = displaced(now, request.target.as_deref(), is_unasked);
+        }
+        Ok(change)
+    };
+    let outcomes = balancer.admin.reassign_by(&requests, TIMEOUT, WHO, decide).await;
+    let outcomes = requests.iter().zip(outcomes);
+    let refused: Vec<_> = outcomes.filter_map(|(request, outcome)| Some((request, outcome.err()?))).collect();
+    if let Some((request, cause)) = refused.first() {
+        let partitions = refused.len();
+        warn!(partitions, topic = %request.topic, partition = request.partition, %cause, "replicas do not move yet");
+    }
+    if refused.len() < requests.len() { BUSY } else { REFUSED }
+}
+
+fn has_same_assignment(a: &PartitionImage, b: &PartitionImage) -> bool {
+    (&a.replicas, &a.adding, &a.removing, &a.displaced) == (&b.replicas, &b.adding, &b.removing, &b.displaced)
+}
+
+/// Ends a rebalance: elects the preferred leaders and clears its keys. A request that came after an automatic one was planned stays.
+async fn finish(balancer: &Balancer, image: &ClusterImage, was_asked: bool) {
+    let elect: Vec<ElectionRequest> = image
+        .partitions()
+        .filter(|(_, _, state)| is_imbalanced(image, state))
+        .map(|(topic, partition, _)| ElectionRequest { topic: topic.name.as_str().into(), partition })
+        .collect();
+    if !elect.is_empty() {
+        // `auto.leader.rebalance.enable` retries the elections that fail now.
+        drop(balancer.admin.elect(ElectionKind::Preferred, &elect, TIMEOUT, WHO).await);
+    }
+    let end = move |entries: &mut BTreeMap<String, String>| {
+        entries.retain(|key, _| key != REBALANCE_AUTOMATIC && !(was_asked && key == REBALANCE));
+    };
+    match balancer.cx.edit_config(ConfigEntity::ClusterDefault, end).await {
+        Ok(()) => info!("rebalance finished"),
+        Err(cause) => warn!(%cause, "cannot mark the rebalance as finished yet"),
+    }
+}
+
+/// Unregisters brokers that gave away all of their replicas and are gone, so that the cluster's health does not list them.
+async fn unregister(balancer: &Balancer, left: BTreeSet<BrokerId>) {
+    for id in left {
+        let unregistered = match balancer.admin.unregister(id, WHO).await {
+            // Clear the mark last: while it is set, this is tried again. A broker that returns with this id is an ordinary one.
+            Ok(()) | Err(MetadataError::NotFound { .. }) => {
+                balancer.cx.edit_config(ConfigEntity::Broker(id), clear_marks).await
+            }
+            Err(cause) => Err(cause),
+        };
+        match unregistered {
+            Ok(()) => info!(broker = %id, "unregistered a broker that left the cluster"),
+            Err(cause) => warn!(broker = %id, %cause, "cannot unregister the broker yet"),
+        }
+    }
+}
+
+/// Clears what the configuration of a broker that left says about that machine. The next broker with the same id takes leaderships and
+/// replicas.
+fn clear_marks(entries: &mut BTreeMap<String, String>) {
+    entries.retain(|key, _| ![LEAVING, DRAINING, CORDONED_LOG_DIRS].contains(&key.as_str()));
+}
+
+/// The brokers with a configuration of their own, which may mark them as leaving.
+fn marked(image: &ClusterImage) -> impl Iterator<Item = BrokerId> {
+    image.configs.range(ConfigEntity::Broker(BrokerId(0))..).map_while(|(entity, _)| match entity {
+        ConfigEntity::Broker(id) => Some(*id),
+        _ => None,
+    })
+}
+
+/// Number of reassignments that make progress. One that waits for a broker that is offline, or for a leader, does not count.
+fn under_way(image: &ClusterImage) -> usize {
+    let goes_on = |state: &PartitionImage| {
+        election::leader_now(image, state).is_some()
+            && state.adding.iter().all(|id| takes_records(image, *id))
+            && !waits_for_others(state)
+    };
+    image.partitions().filter(|(_, _, state)| reassignment::in_progress(state) && goes_on(state)).count()
+}
+
+/// Whether a broker is registered and can store records: its disks may have failed or be full.
+fn takes_records(image: &ClusterImage, id: BrokerId) -> bool {
+    image.brokers.get(&id).is_some_and(|live| live.takes_records())
+}
+
+/// Whether the new replicas of a reassignment are in sync, but too few of the replicas that stay.
+fn waits_for_others(state: &PartitionImage) -> bool {
+    let is_in_sync = |id: &BrokerId| state.isr.iter().any(|entry| entry.id == *id);
+    reassignment::in_progress(state)
+        && state.adding.iter().all(is_in_sync)
+        && !target_replicas(state).iter().all(is_in_sync)
+}
+
+/// Cancels moves from a leaving broker or a substitute to a broker that is offline or takes no records, so that the next plan chooses
+/// another target; and moves to a broker that has left before they were complete.
+fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Reassign> {
+    image
+        .partitions()
+        .filter(|(_, _, state)| {
+            let is_substitute =
+                |id: &BrokerId| state.substitutes(&original_replicas(state)).any(|one| one.id == *id);
+            let is_left = state.removing.iter().any(|id| leaves(*id) || is_substitute(id));
+            // Otherwise the next plan would choose the full disk again, as soon as the incomplete copy is deleted.
+            let has_other_target = || {
+                image.brokers.values().any(|live| {
+                    live.takes_replicas() && !leaves(live.id) && !state.replicas.contains(&live.id)
+                })
+            };
+            let is_offline = |id: &&BrokerId| {
+                !image.brokers.contains_key(*id) || (!takes_records(image, **id) && has_other_target())
+            };
+            state.adding.iter().filter(is_offline).any(|id| is_left || leaves(*id))
+        })
+        .map(|(topic, partition, _)| Reassign { topic: topic.name.as_str().into(), partition, target: None })
+        .collect()
+}
+
+/// All known brokers, and the `gone` ones, which may be known only by their replicas.
+pub(in crate::broker) fn members(
+    image: &ClusterImage,
+    gone: &BTreeSet<BrokerId>,
+    leaves: IsLeaving<'_>,
+) -> Vec<Member> {
+    let ids: BTreeSet<_> =
+        image.brokers.keys().chain(image.broker_meta.keys()).chain(gone).copied().collect();
+    let member = |id| {
+        let live = image.brokers.get(&id);
+        let part = match (leaves(id), live.is_some_and(|live| live.takes_replicas())) {
+            (true, _) => BrokerPolicy::Leaves,
+            (false, true) => BrokerPolicy::Takes,
+            (false, false) => BrokerPolicy::Keeps,
+        };
+        Member { id, location: image.location_of(id), part, room_bytes: u64::MAX }
+    };
+    ids.into_iter().map(member).collect()
+}
+
+fn placed(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<PartitionAssignment> {
+    let place = |(topic, partition, state): (&TopicImage, i32, &PartitionImage)| {
+        let replicas = target_replicas(state);
+        // If one of the brokers that it waits for leaves too, another target completes the reassignment.
+        let is_stuck = waits_for_others(state) && replicas.iter().any(|id| leaves(*id));
+        let is_moving = (reassignment::in_progress(state) && !is_stuck)
+            // Without a leader, no new replica can get the records.
+            || election::leader_now(image, state).is_none();
+        let substitutes = state.substitutes(&replicas).collect();
+        PartitionAssignment { topic: topic.id, partition, replicas, substitutes, is_moving, size_bytes: 0 }
+    };
+    image.partitions().map(place).collect()
+}
+
+fn requests(image: &ClusterImage, moves: &[Move]) -> Vec<Reassign> {
+    let request = |one: &Move| {
+        let topic = image.topics.get(&one.topic)?.name.as_str().into();
+        Some(Reassign { topic, partition: one.partition, target: Some(one.replicas.clone()) })
+    };
+    moves.iter().filter_map(request).collect()
+}

@@ -1,0 +1,107 @@
+//! Controlled shutdown: a broker that is asked to stop waits while its partitions need it (rule U6). On Kubernetes, nothing else keeps a
+//! rolling update from stopping a broker while the node of another one is dead.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ketcd_base::{info, warn};
+
+use super::Elections;
+use crate::broker::context::BrokerContext;
+use crate::client::reports::ProblemKind;
+use crate::metadata::MetadataError;
+use crate::metadata::image::ClusterImage;
+use crate::replication::members;
+use crate::replication::stop_order::{Step, StopOrder};
+use crate::types::TopicPartition;
+
+/// The wait in a pod if none is configured. It leaves 10 s of Kubernetes' default grace period for the stop itself.
+const WAIT_IN_POD: Duration = Duration::from_secs(20);
+/// Interval between two checks of the partitions.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Returns when this broker may stop, or after `controlled.shutdown.wait.ms`. It serves as before meanwhile.
+pub async fn wait_until_safe_to_stop(elections: &Elections) {
+    let keys = elections.cx.broker_config();
+    let limit = keys.replication.shutdown_wait.or(keys.pod.as_ref().map(|_| WAIT_IN_POD)).unwrap_or_default();
+    if limit.is_zero() || !keys.replication.controlled_shutdown || !has_replicas_to_spare(&elections.cx) {
+        return;
+    }
+    if tokio::time::timeout(limit, wait(elections, limit)).await.is_err() {
+        warn!(
+            "controlled.shutdown.wait.ms has passed: stopping although writes may fail without this broker"
+        );
+    }
+    elections.cx.health.set_problem(ProblemKind::Draining, None);
+}
+
+async fn wait(elections: &Elections, limit: Duration) {
+    let cx = &elections.cx;
+    let (mut order, begun) = (StopOrder::new(cx.id(), &cx.image()), cx.clock.elapsed());
+    let mut was_needed = false;
+    loop {
+        let needed = match order.next(&cx.image(), cx.clock.elapsed().saturating_sub(begun)) {
+            Step::StopNow => return info!("all brokers were asked to stop, and none comes back: stopping"),
+            Step::Wait => needed_by(cx, &cx.image()),
+            Step::StopIfSafe => match try_to_leave(elections).await {
+                None if was_needed => return info!("the other brokers can go on without this one"),
+                None => return,
+                needed => needed,
+            },
+        };
+        was_needed |= needed.is_some();
+        let text =
+            |why| format!("it was asked to stop, and waits at most {} s because {why}", limit.as_secs());
+        cx.health.set_problem(ProblemKind::Draining, needed.map(|(count, why)| (count, text(why))));
+        if cx.image().brokers.get(&cx.id()).is_some_and(|live| !live.waits_to_stop) {
+            // After a failure the next round tries again. Until then, other brokers only wait longer than they have to.
+            drop(cx.metadata.set_waits_to_stop().await);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Whether waiting can help any partition of this broker.
+fn has_replicas_to_spare(cx: &BrokerContext) -> bool {
+    let image = cx.image();
+    image.partitions().any(|(topic, _, state)| {
+        let min = || cx.election_rules(&image, topic).min_insync_replicas;
+        state.replicas.contains(&cx.id()) && members::has_replicas_to_spare(state, min())
+    })
+}
+
+/// Announces that this broker stops, or returns how many partitions still need it, and why.
+async fn try_to_leave(elections: &Elections) -> Option<(usize, String)> {
+    loop {
+        let image = elections.cx.image();
+        if let Some(needed) = needed_by(&elections.cx, &image) {
+            return Some(needed);
+        }
+        let _locked = elections.flags.lock().await;
+        match elections.cx.metadata.stop_if_brokers_are_as_in(Arc::clone(&image)).await {
+            Ok(false) => {}
+            // Without a registration, no partition counts on this broker.
+            Ok(true) | Err(MetadataError::NotFound { .. }) => {
+                elections.leaving.store(true, Ordering::Release);
+                return None;
+            }
+            Err(error) => return Some((1, format!("no other broker can take over without etcd: {error}"))),
+        }
+    }
+}
+
+fn needed_by(cx: &BrokerContext, image: &ClusterImage) -> Option<(usize, String)> {
+    let mut needing = image.partitions().filter(|(topic, _, state)| {
+        members::needs(image, state, cx.id(), cx.election_rules(image, topic).min_insync_replicas)
+    });
+    let (topic, index, state) = needing.next()?;
+    let (first, count) = (TopicPartition::new(topic.name.clone(), index), 1 + needing.count());
+    let staying: Vec<_> = members::staying(image, state).collect();
+    let missing = state.replicas.iter().filter(|id| !staying.contains(id)).map(ToString::to_string);
+    let why = format!(
+        "{count} partitions would have fewer than min.insync.replicas in sync without it; the first is {first}, which waits for broker {}",
+        missing.collect::<Vec<_>>().join(" or ")
+    );
+    Some((count, why))
+}

@@ -1,0 +1,268 @@
+//! Applies the leader's fetch response for one partition: appends, truncates, restarts the log, or reports why the partition must wait.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ketcd_base::warn;
+
+use crate::protocol::error::ErrorCode;
+use crate::protocol::messages::fetch_response::{EpochEndOffset, FetchedPartition};
+use crate::protocol::records::batch;
+use crate::replication::follower::{self, OutOfRange};
+use crate::replication::{Partition, PartitionError};
+use crate::telemetry::events;
+use crate::types::{LeaderEpoch, MaybeFuture, Offset};
+
+/// Why a partition cannot continue immediately.
+#[derive(Debug, thiserror::Error)]
+pub enum FetchFailure {
+    /// The leader returned an error. Usually the leader or this broker does not know the newest leader epoch yet.
+    #[error("the leader returned {0}")]
+    Refused(ErrorCode),
+    /// The partition or the log of this broker returned an error.
+    #[error(transparent)]
+    Local(#[from] PartitionError),
+    #[error("invalid response from the leader: {0}")]
+    InvalidResponse(&'static str),
+    /// The leader lacks records that were committed.
+    #[error(
+        "the leader of epoch {epoch} has the log end at {to}, below the high watermark {high_watermark} known here, \
+         though this replica is in sync and no unclean election is recorded: the replica is stopped"
+    )]
+    CommittedDataMissing {
+        /// The leader's epoch.
+        epoch: LeaderEpoch,
+        /// Offset that this log would be truncated to.
+        to: Offset,
+        /// High watermark of this replica.
+        high_watermark: Offset,
+    },
+}
+
+impl FetchFailure {
+    /// Whether the error is normal during a change of leaders, and ends by itself.
+    pub const fn is_expected(&self) -> bool {
+        matches!(
+            self,
+            Self::Refused(
+                ErrorCode::FencedLeaderEpoch
+                    | ErrorCode::UnknownLeaderEpoch
+                    | ErrorCode::NotLeaderOrFollower
+                    | ErrorCode::UnknownTopicId
+                    | ErrorCode::UnknownTopicOrPartition
+                    | ErrorCode::StaleBrokerEpoch
+            ) | Self::Local(PartitionError::NotFollowing { .. })
+        )
+    }
+}
+
+/// Outcome of a response: ready immediately, or after a disk access.
+pub type ResponseApplied = MaybeFuture<Result<(), FetchFailure>>;
+
+/// State of this replica under the leader that it follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FollowerState {
+    /// Leader epoch of the fetch request.
+    pub epoch: LeaderEpoch,
+    /// The partition record lists this replica in the ISR, and its leader has all committed records.
+    pub in_sync: bool,
+}
+
+/// Applies the leader's response for one partition. The partition refuses responses that belong to another leader epoch.
+pub fn apply(
+    partition: &Arc<Partition>,
+    follows: FollowerState,
+    response: FetchedPartition,
+) -> ResponseApplied {
+    match response.error {
+        ErrorCode::None => {}
+        ErrorCode::OffsetOutOfRange => return out_of_range(partition, follows, &response),
+        error => return failed(FetchFailure::Refused(error)),
+    }
+    if response.diverging_epoch != EpochEndOffset::default() {
+        return diverged(partition, follows, response.diverging_epoch);
+    }
+    let (Some(high_watermark), Some(log_start)) =
+        (Offset::new(response.high_watermark), Offset::new(response.log_start_offset))
+    else {
+        return failed(FetchFailure::InvalidResponse("a negative offset"));
+    };
+    if !follows.in_sync && has_unchecked_end(partition, log_start) {
+        return restart(partition, follows.epoch, log_start);
+    }
+    let this = Arc::clone(partition);
+    let update_offsets = move || this.update_from_leader(follows.epoch, high_watermark, log_start);
+    let Some(records) = response.records.into_iter().next() else {
+        // The next fetch then has the new log start: DeleteRecords waits for it.
+        return update_offsets().map(Ok);
+    };
+    if leaves_out_uncommitted(&records, partition.log().log_end_offset(), high_watermark) {
+        return failed(FetchFailure::InvalidResponse("uncommitted offsets are missing"));
+    }
+    partition.append_as_follower(records, follows.epoch).map(move |appended| {
+        if appended.is_ok() {
+            drop(update_offsets());
+        }
+        appended.map_err(FetchFailure::from)
+    })
+}
+
+/// Whether a tiered log ends where its leader's begins, with records that are not committed or not decided. The leader lacks the epochs
+/// that would show a divergence, and perhaps the marker (rule R6), so a transaction among such records could stay open.
+fn has_unchecked_end(partition: &Partition, leader_start: Offset) -> bool {
+    let log = partition.log();
+    log.log_end_offset() == leader_start
+        && log.last_stable_offset() < leader_start
+        && partition.tier().is_some()
+}
+
+/// Whether `records`, which follow `end`, skip offsets at or above the high watermark. Only compaction removes offsets, and only below the
+/// high watermark. A base offset must then be wrong, which no checksum covers (rule F5).
+fn leaves_out_uncommitted(records: &Bytes, end: Offset, high_watermark: Offset) -> bool {
+    let mut next = end.get();
+    // The log refuses bytes that cannot be split.
+    for (header, _) in batch::split(records).map_while(Result::ok) {
+        if header.base_offset > next && header.base_offset > high_watermark.get() {
+            return true;
+        }
+        next = header.next_offset();
+    }
+    false
+}
+
+const fn failed(failure: FetchFailure) -> ResponseApplied {
+    MaybeFuture::Ready(Err(failure))
+}
+
+/// Truncates the log to where the leader's epoch ends (rule F2). The next fetch compares the epochs again.
+fn diverged(
+    partition: &Arc<Partition>,
+    follows: FollowerState,
+    diverging: EpochEndOffset,
+) -> ResponseApplied {
+    let Some(leader_end) = Offset::new(diverging.end_offset) else {
+        return failed(FetchFailure::InvalidResponse("a negative end offset of an epoch"));
+    };
+    let log = partition.log();
+    let epoch_end = (LeaderEpoch(diverging.epoch), leader_end);
+    let cut = follower::truncation(log.as_ref(), log.high_watermark(), epoch_end);
+    let ends_with_empty_epoch = || {
+        log.epoch_of(cut.to)
+            != cut.to.get().checked_sub(1).and_then(Offset::new).and_then(|last| log.epoch_of(last))
+    };
+    if cut.to >= log.log_end_offset() && !ends_with_empty_epoch() {
+        return failed(FetchFailure::InvalidResponse("the logs diverge only after the end of this one"));
+    }
+    truncate(partition, follows, cut.to)
+}
+
+/// Truncates the log, but no committed records (rule F3): an in-sync replica has no record below its high watermark that the leader lacks.
+/// A replica that is not in sync may have been skipped by an unclean election, or by a leader that lost its data: that election was logged
+/// where it was decided, and the truncation is counted here.
+fn truncate(partition: &Arc<Partition>, follows: FollowerState, to: Offset) -> ResponseApplied {
+    let high_watermark = partition.log().high_watermark();
+    let epoch = follows.epoch;
+    if to < high_watermark {
+        events::CUTS_BELOW_HIGH_WATERMARK.count();
+        if follows.in_sync {
+            return failed(FetchFailure::CommittedDataMissing { epoch, to, high_watermark });
+        }
+        warn!(
+            partition = %partition.name(), %epoch, %to, %high_watermark,
+            "truncating records that this replica knew as committed: the leader was elected without them"
+        );
+        let log_start = partition.log().log_start_offset();
+        if to <= log_start || partition.is_after_restore() {
+            // For example, the disk of the last in-sync replica was replaced by an empty one.
+            return partition
+                .follow(epoch, |log| log.set_aside(to.min(log_start)))
+                .map(|done| done.map_err(FetchFailure::from));
+        }
+    }
+    let log = Arc::clone(partition.log());
+    let before = (log.log_end_offset(), log.latest_epoch());
+    partition.follow(epoch, |log| log.truncate_diverged(to)).map(move |cut| {
+        cut.map_err(FetchFailure::from)?;
+        // The next fetch would get the same response immediately.
+        let is_same = before == (log.log_end_offset(), log.latest_epoch());
+        if is_same {
+            Err(FetchFailure::InvalidResponse("nothing to truncate where the logs diverge"))
+        } else {
+            Ok(())
+        }
+    })
+}
+
+/// Empties the log, which then begins at `at`. A tiered one gets the state of its producers from the bucket.
+fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> ResponseApplied {
+    let Some(tier) = partition.tier() else {
+        return partition
+            .follow(epoch, |log| log.restart_at(at))
+            .map(|done| done.map_err(FetchFailure::from));
+    };
+    let (partition, position) = (Arc::clone(partition), partition.position());
+    MaybeFuture::Pending(Box::pin(async move {
+        let snapshot = tier.producer_snapshot(at).await;
+        // Another fetcher may have taken the partition over meanwhile.
+        if partition.position() == position {
+            partition.follow(epoch, |log| log.restart_at(at)).await?;
+            partition.follow(epoch, |log| log.restore_producers(at, snapshot)).await?;
+        }
+        Ok(())
+    }))
+}
+
+/// Handles OFFSET_OUT_OF_RANGE (rule F8). A ketcd leader sends its log start offset with it, and its log end offset as high watermark.
+fn out_of_range(
+    partition: &Arc<Partition>,
+    follows: FollowerState,
+    response: &FetchedPartition,
+) -> ResponseApplied {
+    let bounds = (Offset::new(response.log_start_offset), Offset::new(response.high_watermark));
+    let (Some(leader_start), Some(leader_end)) = bounds else {
+        return failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange));
+    };
+    let high_watermark = partition.log().high_watermark();
+    match follower::out_of_range(partition.position(), leader_start, leader_end) {
+        OutOfRange::StartAt(to) if to < high_watermark && follows.in_sync => {
+            if leader_end < partition.log().log_end_offset() {
+                failed(FetchFailure::CommittedDataMissing { epoch: follows.epoch, to, high_watermark })
+            } else {
+                // The leader refuses only replicas outside of the ISR: the image of this broker is older.
+                failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange))
+            }
+        }
+        OutOfRange::StartAt(start) => restart(partition, follows.epoch, start),
+        OutOfRange::TruncateTo(end) => truncate(partition, follows, end),
+        OutOfRange::Retry => failed(FetchFailure::Refused(ErrorCode::OffsetOutOfRange)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::records::{BatchBuilder, NewRecord};
+
+    fn batches(bases: &[i64]) -> Bytes {
+        let one = |base: &i64| {
+            let mut builder = BatchBuilder::new();
+            builder.push(NewRecord { timestamp: 0, key: None, value: Some(b"v"), headers: &[] }).unwrap();
+            let mut bytes = builder.build().to_vec();
+            bytes[..8].copy_from_slice(&base.to_be_bytes());
+            bytes
+        };
+        bases.iter().flat_map(one).collect::<Vec<u8>>().into()
+    }
+
+    #[test]
+    fn offsets_may_be_missing_only_below_the_high_watermark() {
+        let at = |offset| Offset::new(offset).unwrap();
+        let refused = |bases: &[i64], high_watermark| {
+            leaves_out_uncommitted(&batches(bases), at(5), at(high_watermark))
+        };
+        assert!(!refused(&[5, 6, 7], 0));
+        assert!(!refused(&[7, 10, 11], 10), "compaction leaves offsets out");
+        assert!(refused(&[5, 6 | 1 << 56], 10));
+        assert!(refused(&[6], 5));
+    }
+}

@@ -1,0 +1,159 @@
+//! Sends ISR changes of the partitions that this broker leads to etcd in batches, and reports the outcomes to the partitions.
+//! [`Leader`](crate::replication::leader::Leader) decides the changes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ketcd_base::debug;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::Replicas;
+use super::offline::{self, RETRY_AFTER};
+use crate::broker::context::BrokerContext;
+use crate::broker::context::health::LASTING;
+use crate::metadata::PartitionOutcome;
+use crate::metadata::image::{ClusterImage, ReplicaEntry};
+use crate::metadata::txn::partitions::PartitionChange;
+use crate::replication::{Partition, PartitionSet};
+use crate::telemetry::events;
+use crate::types::LeaderEpoch;
+
+/// Bounds of the interval at which partitions are checked for followers that lag.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// Most idle partitions in one batch.
+const IDLE_BATCH: usize = 1_024;
+/// Pause after a full batch while a broker stops.
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Runs until `stop`.
+pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
+    let checks = Checks { replicas, again: PartitionSet::default(), batches: TaskTracker::new() };
+    stop.run_until_cancelled(async { tokio::join!(checks.of_busy(), checks.of_idle()) }).await;
+    checks.batches.close();
+    checks.batches.wait().await;
+}
+
+struct Checks {
+    replicas: Arc<Replicas>,
+    /// Partitions that are not idle and must be checked again. The others cost nothing until they request a check.
+    again: PartitionSet,
+    batches: TaskTracker,
+}
+
+impl Checks {
+    /// Batches run concurrently, so that a slow one does not delay other partitions.
+    async fn of_busy(&self) {
+        let lag_max = self.replicas.cx.broker_config().replication.lag_max;
+        let mut intervals =
+            tokio::time::interval((lag_max / 4).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX));
+        intervals.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                _ = intervals.tick() => self.check_again(),
+                partitions = self.replicas.isr_checks.busy.next(usize::MAX) => drop(self.check(partitions)),
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn check_again(&self) {
+        let partitions = self.again.take(usize::MAX);
+        partitions.iter().for_each(|partition| partition.begin_check_interval());
+        let (busy, idle): (Vec<_>, Vec<_>) = partitions.into_iter().partition(|one| one.log().is_open());
+        idle.iter().for_each(|partition| self.replicas.isr_checks.idle.add(partition));
+        drop(self.check(busy));
+    }
+
+    /// One batch at a time, and none during elections: after the loss of a broker, partitions without a leader need etcd first. So do those
+    /// that a stopping broker hands over.
+    async fn of_idle(&self) {
+        loop {
+            let partitions = self.replicas.isr_checks.idle.next(IDLE_BATCH).await;
+            drop(self.replicas.elections.campaign.lock().await);
+            let is_full = partitions.len() == IDLE_BATCH;
+            let Some(batch) = self.check(partitions) else {
+                tokio::task::yield_now().await;
+                continue;
+            };
+            drop(batch.await);
+            if is_full && self.replicas.cx.image().brokers.values().any(|live| live.stopping) {
+                tokio::time::sleep(IDLE_PAUSE).await;
+            }
+        }
+    }
+
+    /// Returns the task that sends the changes of ISRs, if there are any.
+    fn check(&self, partitions: Vec<Arc<Partition>>) -> Option<JoinHandle<()>> {
+        let Self { replicas, again, batches } = self;
+        let offline_changes = offline::take_changes(&replicas.cx, &partitions);
+        if !offline_changes.is_empty() {
+            batches.spawn(offline::send(Arc::clone(replicas), offline_changes));
+        }
+        offline::repair(replicas, &partitions, batches);
+        let taken = take_changes(&replicas.cx, &partitions);
+        for partition in partitions.iter().filter(|partition| !partition.is_idle()) {
+            again.add(partition);
+            // It may become a problem before the next check.
+            if !partition.waits_for(LASTING.saturating_sub(CHECK_INTERVAL_MAX)).is_empty() {
+                replicas.isr_checks.troubled.add(partition);
+            }
+        }
+        (!taken.is_empty()).then(|| batches.spawn(send(Arc::clone(&replicas.cx), taken)))
+    }
+}
+
+/// A change that is being sent, with its partition, and the leader epoch if the leader waits for the outcome.
+type SentChange = (Arc<Partition>, Option<LeaderEpoch>, PartitionChange);
+
+fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentChange> {
+    let (image, me) = (cx.image(), cx.replica_entry());
+    let take = |partition: &Arc<Partition>| {
+        let (change, epoch) = match partition.take_isr_change(&image) {
+            Some((change, epoch)) => (change, Some(epoch)),
+            None => (partition.next_tier_change(&image, me)?, None),
+        };
+        debug!(partition = %partition.name(), why = change.value.value.why, "ISR change");
+        Some((Arc::clone(partition), epoch, change))
+    };
+    partitions.iter().filter_map(take).collect()
+}
+
+async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>) {
+    let image = cx.image();
+    let moves: Vec<_> = taken.iter().map(|(.., change)| moves(&image, change)).collect();
+    let changes = taken.iter().map(|(.., change)| change.clone()).collect();
+    let outcomes = cx.metadata.change_partitions(changes).await;
+    let mut again = Vec::new();
+    for (((partition, epoch, change), outcome), (left, joined)) in taken.into_iter().zip(&outcomes).zip(moves)
+    {
+        if let Some(epoch) = epoch {
+            partition.isr_outcome(epoch, change.read, outcome);
+        }
+        if matches!(outcome, PartitionOutcome::Written(_)) {
+            events::ISR_SHRINKS.add(left.into());
+            events::ISR_EXPANDS.add(joined.into());
+        } else {
+            events::ISR_FAILED_CHANGES.count();
+            debug!(partition = %partition.name(), ?outcome, "ISR change not made");
+            again.push(partition);
+        }
+    }
+    if !again.is_empty() {
+        tokio::time::sleep(RETRY_AFTER).await;
+        for partition in again {
+            partition.request_isr_check();
+        }
+    }
+}
+
+/// Returns whether replicas leave the ISR by `change`, and whether replicas join it, for the metrics.
+fn moves(image: &ClusterImage, change: &PartitionChange) -> (bool, bool) {
+    let state = image.partition(change.topic, change.partition);
+    let (old, new) = (state.map_or(&[][..], |state| &state.isr), &change.value.value.isr);
+    let lacks = |all: &[ReplicaEntry], entry: &ReplicaEntry| all.iter().all(|other| other.id != entry.id);
+    (old.iter().any(|entry| lacks(new, entry)), new.iter().any(|entry| lacks(old, entry)))
+}

@@ -1,0 +1,172 @@
+//! The guards of reads and repairs. Each test fails without its guard; the simulation has only models of both.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use tokio::runtime::Runtime;
+use tokio::time::Instant;
+
+use super::context::BrokerContext;
+use super::fetch::Fetches;
+use super::fetch::session::FetchPartition;
+use super::fetch::{FetchParams, PartitionData, read_one};
+use super::replicas::repair::repair;
+use crate::config::{self, LoadOptions, Mode, TopicConfig};
+use crate::embedded_etcd::{EmbeddedEtcd, EmbeddedOptions};
+use crate::log::testing::{Fixture, NOW, append_ok, at, batch};
+use crate::log::{Log, ReadOptions};
+use crate::metadata::image::BrokerImage;
+use crate::metadata::{ConnectionOptions, Metadata, MetadataOptions};
+use crate::protocol::error::ErrorCode;
+use crate::replication::fetch_waiter::TopicKey;
+use crate::replication::tests::world::{World, rules, topic};
+use crate::replication::{Applied, OfflineReason, Partition, Stage};
+use crate::types::mutation::{Mutation, guarded};
+use crate::types::{BrokerId, Clock, LeaderEpoch};
+
+/// Longer than any test takes.
+const NEVER: Duration = Duration::from_secs(600);
+
+/// Broker 1 with an embedded etcd. None of its tasks runs: a test calls their steps on its own thread.
+struct IdleBroker {
+    cx: Arc<BrokerContext>,
+    _etcd: EmbeddedEtcd,
+    runtime: Runtime,
+    _logs: Fixture,
+}
+
+impl IdleBroker {
+    fn start() -> Self {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let logs = Fixture::new();
+        let etcd = runtime.block_on(EmbeddedEtcd::start(EmbeddedOptions::default())).unwrap();
+        let connection =
+            ConnectionOptions { request_timeout: NEVER, ..ConnectionOptions::new(vec![etcd.endpoint()]) };
+        let options = MetadataOptions {
+            node_id: Some(BrokerId(1)),
+            session_ttl: NEVER,
+            start_timeout: Duration::MAX,
+            ..MetadataOptions::new(connection, "test", BrokerImage::default(), logs.path())
+        };
+        let no_files = Arc::new(|_: &Path| Err(io::ErrorKind::NotFound.into()));
+        let defaults = LoadOptions { env: BTreeMap::new(), ..LoadOptions::from_process(Mode::Dev, no_files) };
+        let config = Arc::new(config::load(&defaults).unwrap());
+        let cx = runtime.block_on(async {
+            let metadata = Metadata::connect(options).await.unwrap();
+            BrokerContext::new(config, metadata, Arc::new(logs.dirs().clone()), Clock::system())
+        });
+        Self { cx, _etcd: etcd, runtime, _logs: logs }
+    }
+
+    /// Reads as a consumer that knows the leader epoch `epoch`.
+    fn consume(&self, partition: &Arc<Partition>, from: i64, epoch: i32) -> Result<PartitionData, ErrorCode> {
+        let asked = FetchPartition {
+            key: (TopicKey::Id(topic()), 0),
+            fetch_offset: from,
+            max_bytes: 1_000,
+            current_leader_epoch: Some(LeaderEpoch(epoch)),
+            last_fetched_epoch: None,
+            log_start: at(0),
+            cursor: None,
+            sent: None,
+        };
+        let params = FetchParams {
+            max_wait: Duration::ZERO,
+            min_bytes: 0,
+            max_bytes: 1_000,
+            read_committed: false,
+            follower: None,
+            may_read_follower: false,
+            near: None,
+            permissions: None,
+        };
+        let fetches = Fetches::new(self.cx.clone());
+        let read = read_one(&fetches, partition, &asked, params, (0, Instant::now() + NEVER));
+        self.runtime.block_on(read).map_err(|error| error.code)
+    }
+}
+
+impl Drop for IdleBroker {
+    fn drop(&mut self) {
+        self.runtime.block_on(self.cx.metadata.close());
+    }
+}
+
+/// A log of three records that are not committed, each in its own segment.
+fn filled_log(fixture: &Fixture) -> Arc<Log> {
+    let log = fixture.log(TopicConfig { segment_bytes: 1_000, ..TopicConfig::default() });
+    for _ in 0..3 {
+        append_ok(&log, batch(NOW, &[&[0; 600]]));
+    }
+    log
+}
+
+/// Broker 1 leads this log in epoch 1, and broker 2 is in sync.
+fn leader_of(log: Arc<Log>) -> Arc<Partition> {
+    let world = World::with(&[1, 2], |state| state.leader_epoch = LeaderEpoch(1));
+    let partition = Partition::new(log.partition().clone(), topic(), log, Clock::manual(NOW), Arc::default());
+    let (state, me) = (Arc::clone(world.state()), world.me(1));
+    partition.apply(&Applied { state, image: Arc::new(world.image), me, rules: rules(1) });
+    partition.ready().wait_blocking().unwrap();
+    partition
+}
+
+#[test]
+fn consumer_with_another_leader_epoch_gets_no_records() {
+    let broker = IdleBroker::start();
+    guarded(&[Mutation::L8NoEpochCheck], || {
+        let fixture = Fixture::new();
+        let log = filled_log(&fixture);
+        log.update_high_watermark(at(3));
+        let partition = leader_of(log);
+        let has_records = |epoch| broker.consume(&partition, 0, epoch).map(|data| data.size_bytes > 0);
+        assert_eq!(has_records(0), Err(ErrorCode::FencedLeaderEpoch));
+        assert_eq!(has_records(1), Ok(true));
+        assert_eq!(has_records(2), Err(ErrorCode::UnknownLeaderEpoch));
+    });
+}
+
+#[test]
+fn consumer_beyond_the_high_watermark_of_a_new_leader_is_not_out_of_range() {
+    let broker = IdleBroker::start();
+    guarded(&[Mutation::C3OutOfRange], || {
+        let fixture = Fixture::new();
+        let partition = leader_of(filled_log(&fixture));
+        let read = broker.consume(&partition, 2, 1).map(|data| (data.high_watermark, data.size_bytes));
+        assert_eq!(read, Ok((at(0), 0)));
+    });
+}
+
+#[test]
+fn damaged_records_are_not_truncated_while_the_replica_is_in_the_record() {
+    let broker = IdleBroker::start();
+    guarded(&[Mutation::S9CutInService], || {
+        let mut fixture = Fixture::new();
+        filled_log(&fixture).update_high_watermark(at(3));
+        fixture.close();
+        let segment = fixture.file("00000000000000000001.log");
+        let mut bytes = fs::read(&segment).unwrap();
+        bytes[300] ^= 1;
+        fs::write(&segment, bytes).unwrap();
+        fixture.open();
+        let partition = leader_of(fixture.log(TopicConfig::default()));
+        let log = partition.log();
+        let options = ReadOptions { max_bytes: 1_000, min_one_batch: true, end: at(3), cursor: None };
+        assert!(log.read(at(1), options).wait_blocking().is_err());
+        let damaged = log.damaged_records().unwrap();
+
+        let _timers = broker.runtime.enter();
+        let repaired = repair(&broker.cx, &partition, &damaged).now_or_never();
+        fixture.storage.settle();
+        assert_eq!(log.log_end_offset(), at(3), "the record after the damage is committed");
+        assert_eq!(
+            (repaired, partition.offline_state()),
+            (None, Some((OfflineReason::Damaged, Stage::Pending)))
+        );
+    });
+}

@@ -1,0 +1,281 @@
+//! DescribeConfigs (key 32), v1-4. The effective configuration of topics, brokers and groups, with source, synonyms, type and
+//! documentation, all from the one registry of keys.
+//!
+//! - Resources: 2 topic; 4 broker (its own id, or the empty name for the cluster-wide dynamic values); 32 group,
+//!   whether it exists or not; 99, only in ketcd: what `ketcd apply` remembers ([`stored`]).
+
+use std::sync::Arc;
+
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::wire::{config_entity, keep_first, text};
+use crate::broker::admin::configs::entries;
+use crate::broker::admin::topics::not_found;
+use crate::broker::controller::rebalance_preview;
+use crate::broker::errors::ApiError;
+use crate::broker::reports::why;
+use crate::broker::{Broker, tiering};
+use crate::client::reports::{
+    DELETED_TOPICS_ENTRY, NODES_ENTRY, PREVIEW_ENTRY, PROBLEMS_ENTRY, RESTORED_LOGS_ENTRY,
+    RESTORED_REPLICAS_ENTRY, STATUS_ENTRY, STRAYS_ENTRY, TIERS_ENTRY, WARNINGS_ENTRY, WHY_ENTRY,
+};
+use crate::config::key::Kind;
+use crate::config::{ConfigRow, ConfigSource};
+use crate::metadata::image::ConfigEntity;
+use crate::protocol::error::ErrorCode;
+use crate::resources::owners::stored;
+
+impl AsyncApi for DescribeConfigsRequest {
+    const VERSIONS: Versions = 1..=4;
+
+    async fn handle(mut self, context: RequestContext, access: Access) -> Self::Response {
+        keep_first(&mut self.resources, |one| (one.resource_type, one.resource_name.clone()));
+        let reports = reports(&context, &access, &self.resources).await;
+        let (synonyms, documentation) = (self.include_synonyms, self.include_documentation);
+        let mut results = Vec::with_capacity(self.resources.len());
+        for resource in &self.resources {
+            let described = async {
+                let rows = rows(&context, &access, resource, &reports)?;
+                let wanted = rows.into_iter().filter(|row| is_asked(resource, row.name));
+                let mut entries: Vec<_> = wanted.map(|row| entry(row, synonyms, documentation)).collect();
+                entries.extend(without_keys(&context, &access, resource).await?.into_iter().map(read_only));
+                Ok::<_, ApiError>(entries)
+            };
+            let result = DescribeConfigsResult::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone());
+            results.push(match described.await {
+                Ok(entries) => result.with_configs(entries),
+                Err(error) => result.with_error_code(error.code.code()).with_error_message(error.text()),
+            });
+        }
+        DescribeConfigsResponse::default().with_results(results)
+    }
+}
+
+/// What this broker reports about itself, as far as the request asks for it.
+async fn reports(
+    context: &RequestContext,
+    access: &Access,
+    resources: &[DescribeConfigsResource],
+) -> Vec<ConfigRow> {
+    let is_wanted = |report: &&Report| {
+        let is_wanted = if report.only_by_name { is_named } else { is_asked };
+        resources.iter().any(|resource| {
+            let entity = entity(access, resource);
+            entity.is_ok_and(|entity| entity == ConfigEntity::Broker(context.broker.id()))
+                && is_wanted(resource, report.name)
+        })
+    };
+    let wanted: Vec<&'static Report> = REPORTS.iter().filter(is_wanted).collect();
+    if wanted.is_empty() {
+        return Vec::new();
+    }
+    let broker = Arc::clone(&context.broker);
+    let rows = move || wanted.into_iter().map(|report| report.row(&broker)).collect();
+    context.broker.cx.log_dirs.describe(rows).await
+}
+
+/// An entry that this broker reports about itself. Every Kafka client can read it.
+struct Report {
+    name: &'static str,
+    /// The entry is returned only if it is requested by name, because it is expensive.
+    only_by_name: bool,
+    /// As JSON. May wait for a disk.
+    value: fn(&Broker) -> serde_json::Result<String>,
+    documentation: &'static str,
+}
+
+const REPORTS: &[Report] = &[
+    Report {
+        name: PROBLEMS_ENTRY,
+        only_by_name: false,
+        value: |broker| serde_json::to_string(&broker.reports.problems()),
+        documentation: "Problems of this broker that an operator should solve, as JSON; not a setting",
+    },
+    Report {
+        name: WARNINGS_ENTRY,
+        only_by_name: true,
+        value: |broker| serde_json::to_string(&broker.reports.warnings()),
+        documentation: "Risks that this broker sees and that are not yet failures, as JSON; not a setting",
+    },
+    Report {
+        name: STATUS_ENTRY,
+        only_by_name: true,
+        value: |broker| serde_json::to_string(&broker.reports.status()),
+        documentation: "Version of this broker and its traffic in the last ten minutes, as JSON; not a setting",
+    },
+    Report {
+        name: NODES_ENTRY,
+        only_by_name: true,
+        value: |broker| serde_json::to_string(&broker.reports.nodes()),
+        documentation: "The node (broker.node) of each registered broker that has one, as JSON; not a setting",
+    },
+    Report {
+        name: STRAYS_ENTRY,
+        only_by_name: true,
+        value: |broker| serde_json::to_string(&broker.strays.stray_logs()),
+        documentation: "Logs on this broker whose topic is not in etcd, as JSON; not a setting",
+    },
+    Report {
+        name: DELETED_TOPICS_ENTRY,
+        only_by_name: true,
+        value: |broker| serde_json::to_string(&broker.admin.deleted_topics()),
+        documentation: "Deleted topics that can be undeleted, as JSON; not a setting",
+    },
+    Report {
+        name: RESTORED_LOGS_ENTRY,
+        only_by_name: true,
+        value: |broker| serde_json::to_string(&[broker.restore.report_logs()]),
+        documentation: "All logs on this broker that a restore of etcd concerns, as JSON; not a setting",
+    },
+    Report {
+        name: RESTORED_REPLICAS_ENTRY,
+        only_by_name: true,
+        value: |broker| serde_json::to_string(&broker.restore.report_replicas()),
+        documentation: "Logs on this broker that elect leaders after a restore of etcd, as JSON; not a setting",
+    },
+    Report {
+        name: PREVIEW_ENTRY,
+        only_by_name: true,
+        value: |broker| serde_json::to_string(&rebalance_preview::of(&broker.cx)),
+        documentation: "What a rebalance of the cluster would move now, as JSON; not a setting",
+    },
+];
+
+impl Report {
+    /// Reported as a default, so that tools that compare configurations ignore it.
+    fn row(&self, broker: &Broker) -> ConfigRow {
+        ConfigRow {
+            name: self.name,
+            value: (self.value)(broker).ok(),
+            read_only: true,
+            source: ConfigSource::Default,
+            sensitive: false,
+            synonyms: Vec::new(),
+            kind: Kind::String,
+            documentation: self.documentation,
+        }
+    }
+}
+
+fn entity(access: &Access, resource: &DescribeConfigsResource) -> Result<ConfigEntity, ApiError> {
+    config_entity(access, Operation::DescribeConfigs, resource.resource_type, &resource.resource_name)
+}
+
+fn rows(
+    context: &RequestContext,
+    access: &Access,
+    resource: &DescribeConfigsResource,
+    reports: &[ConfigRow],
+) -> Result<Vec<ConfigRow>, ApiError> {
+    let broker = &context.broker;
+    let image = broker.image();
+    let dynamic = broker.cx.dynamic(&image);
+    let entity = entity(access, resource)?;
+    let entries = entries(&image, &entity);
+    match entity {
+        ConfigEntity::Topic(name) if image.topic(name.as_str()).is_none() => Err(not_found(name)),
+        ConfigEntity::Topic(_) => {
+            Ok(broker.cx.config.describe_topic(entries, &dynamic, |name| is_asked(resource, name)))
+        }
+        ConfigEntity::Group(_) => Ok(broker.cx.config.describe_group(entries, &dynamic)),
+        ConfigEntity::ClusterDefault => Ok(broker.cx.config.describe_cluster_default(entries)),
+        ConfigEntity::Broker(id) if id == broker.id() => {
+            let mut rows = broker.cx.config.describe_broker(id, &dynamic);
+            rows.extend(reports.iter().cloned());
+            Ok(rows)
+        }
+        ConfigEntity::Broker(id) => Err(ApiError::invalid(format!(
+            "broker {} returns only its own configuration: send the request to broker {id}",
+            broker.id()
+        ))),
+        ConfigEntity::Applied(_) => Ok(Vec::new()),
+        ConfigEntity::ClientMetrics(_)
+        | ConfigEntity::User(_)
+        | ConfigEntity::Token(_)
+        | ConfigEntity::Tier(_)
+        | ConfigEntity::RemoteStore
+        | ConfigEntity::RestoredOffsets(..)
+        | ConfigEntity::Quota(_) => Err(ApiError::invalid("client metrics have no configuration here")),
+    }
+}
+
+/// The entries whose names are not in the registry of keys: what was applied, the report about one partition, and the tiers of a topic.
+async fn without_keys(
+    context: &RequestContext,
+    access: &Access,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<(String, String)>, ApiError> {
+    let mut keys = resource.configuration_keys.iter().flatten();
+    let asked = keys.find_map(|key| Some((key, key.strip_prefix(WHY_ENTRY)?.parse::<usize>().ok()?)));
+    let image = context.broker.image();
+    match (entity(access, resource)?, asked) {
+        (ConfigEntity::Applied(name), _) if name == stored::OBJECT => {
+            Ok(stored::all_entries(image.configs.iter().filter_map(|(entity, entries)| match entity {
+                ConfigEntity::Applied(name) => Some((name, &**entries)),
+                _ => None,
+            })))
+        }
+        (entity @ ConfigEntity::Applied(_), _) => Ok(entries(&image, &entity).clone().into_iter().collect()),
+        (ConfigEntity::Topic(name), Some((key, index))) => {
+            // The audit trail names other clients.
+            access.cluster(Operation::DescribeConfigs)?;
+            let topic = image.topic(name.as_str()).ok_or_else(|| not_found(&name))?;
+            let state = topic.partitions.get(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            // The rest of the report is also useful while etcd is unavailable.
+            let trail = context.broker.cx.metadata.audit_trail().await.unwrap_or_default();
+            let report = serde_json::to_string(&why::report(&image, topic, index, state, &trail));
+            Ok(vec![(key.to_string(), report.unwrap_or_default())])
+        }
+        (ConfigEntity::Topic(name), None) if is_named(resource, TIERS_ENTRY) => {
+            let held = context.broker.cx.partitions.topic(name.as_str());
+            let tiers = held.map(|topic| tiering::reports(&topic)).unwrap_or_default();
+            Ok(vec![(TIERS_ENTRY.to_owned(), serde_json::to_string(&tiers).unwrap_or_default())])
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+fn read_only((name, value): (String, String)) -> DescribeConfigsResourceResult {
+    DescribeConfigsResourceResult::default()
+        .with_name(text(name))
+        .with_value(Some(text(value)))
+        .with_read_only(true)
+        .with_config_source(ConfigSource::Default.code())
+        .with_config_type(Kind::String.code())
+}
+
+/// Whether a key is requested. A null or empty list requests all of them.
+fn is_asked(resource: &DescribeConfigsResource, name: &str) -> bool {
+    resource.configuration_keys.as_ref().is_none_or(Vec::is_empty) || is_named(resource, name)
+}
+
+fn is_named(resource: &DescribeConfigsResource, name: &str) -> bool {
+    resource.configuration_keys.iter().flatten().any(|key| key.as_str() == name)
+}
+
+fn entry(row: ConfigRow, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
+    let names = if synonyms { row.synonyms.as_slice() } else { &[] };
+    let synonyms = names.iter().map(|synonym| {
+        DescribeConfigsSynonym::default()
+            .with_name(text(synonym.name))
+            .with_value(synonym.value.as_ref().map(text))
+            .with_source(synonym.source.code())
+    });
+    DescribeConfigsResourceResult::default()
+        .with_name(text(row.name))
+        .with_value(row.value.as_ref().map(text))
+        .with_read_only(row.read_only)
+        .with_config_source(row.source.code())
+        .with_is_sensitive(row.sensitive)
+        .with_synonyms(synonyms.collect())
+        .with_config_type(row.kind.code())
+        .with_documentation(documentation.then(|| text(row.documentation)))
+}

@@ -1,0 +1,12 @@
+//! What all APIs share: decoding, authorization, quotas and the response.
+
+pub(super) mod access;
+pub mod endpoint;
+pub mod in_process;
+pub(super) mod outcome;
+pub(super) mod quotas;
+pub mod refused_batches;
+pub mod reply;
+pub mod service;
+pub(super) mod wire;
+pub(super) mod wire_groups;

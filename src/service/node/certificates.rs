@@ -1,0 +1,205 @@
+//! Watches the certificates of a running broker: reads changed files again, and reports those that expire or do not work.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ketcd_base::info;
+use rustls::ClientConfig;
+use tokio_util::sync::CancellationToken;
+
+use super::security::Security;
+use crate::broker::context::BrokerContext;
+use crate::client::reports::{ProblemKind, WarningKind};
+use crate::config::BrokerConfig;
+use crate::metadata::image::Endpoint;
+use crate::security::tls::{Summary, TlsError, handshake};
+use crate::telemetry::metrics::{Scrape, on_scrape, report};
+use crate::types::{Clock, Millis};
+
+/// Interval between two reads of the certificate files.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// A certificate with fewer days left is a warning. The alert `KetcdCertificateExpires` has the same number.
+const DAYS_WARNED: f64 = 14.0;
+
+const ADMIN_PORT: &str = "admin port";
+const TO_BROKERS: &str = "connections to other brokers";
+
+/// A certificate, and what uses it: `listener SSL`, [`ADMIN_PORT`] or [`TO_BROKERS`].
+type InUse = (String, Summary);
+
+/// Why a broker cannot connect to itself on the listener between brokers.
+struct Unreachable {
+    text: String,
+    /// The certificate is self-signed, so the trust stores of the other brokers may have it although this one does not.
+    may_work_for_others: bool,
+}
+
+impl Security {
+    /// What is wrong with the certificates although a broker starts with them.
+    pub fn certificate_warnings(&self, keys: &BrokerConfig) -> Vec<String> {
+        let (in_use, now_ms) = (self.certificates(), Clock::system().now_ms());
+        let listener = keys.replication.inter_broker_listener.as_deref();
+        let advertised = keys.advertised_listeners.iter().find(|one| Some(one.name.as_str()) == listener);
+        let unreachable = advertised.and_then(|one| self.connect_to_itself(&one.name, &one.host));
+        let found = [invalid(&in_use, now_ms), expiring(&in_use, now_ms)].into_iter().flatten();
+        found.map(|(_, text)| text).chain(unreachable.map(|one| one.text)).collect()
+    }
+
+    fn certificates(&self) -> Vec<InUse> {
+        let listeners =
+            self.listeners.iter().map(|(name, tls)| (format!("listener {name}"), tls.certificate()));
+        let admin = self.admin_tls.iter().map(|tls| (ADMIN_PORT.to_owned(), tls.certificate()));
+        let client = self.to_brokers.tls().map(|tls| (TO_BROKERS.to_owned(), tls.certificate()));
+        let all = listeners.chain(admin).chain(client);
+        all.filter_map(|(user, certificate)| Some((user, certificate?))).collect()
+    }
+
+    /// Reads the files of each user of certificates again, whatever happens to the others. Returns the errors.
+    ///
+    /// While the broker can connect to itself at `own`, its endpoint for other brokers, it takes no files with which it could not.
+    fn reload(&self, own: Option<&Endpoint>, now_ms: Millis) -> Vec<(String, TlsError)> {
+        let client = self.to_brokers.tls();
+        // The handshake is needed only when a file has changed.
+        let working =
+            LazyCell::new(|| own.filter(|own| self.connect_to_itself(&own.listener, &own.host).is_none()));
+        let listeners = self.listeners.iter().map(|(name, tls)| {
+            let reloaded = tls.reload_if(now_ms, |server| {
+                let Some((own, client)) = working.filter(|own| own.listener == *name).zip(client) else {
+                    return Ok(());
+                };
+                // Both sides usually have the same files, so a new CA works only if both are reloaded together.
+                let connects = |client: &ClientConfig| Ok(handshake::attempt(server, client, &own.host)?);
+                client.reload_if(now_ms, connects).and_then(|_| connects(&client.config()))
+            });
+            (format!("listener {name}"), reloaded)
+        });
+        let admin = self.admin_tls.iter().map(|tls| (ADMIN_PORT.to_owned(), tls.reload(now_ms)));
+        let client = client.into_iter().map(|tls| {
+            let reloaded = tls.reload_if(now_ms, |client| {
+                match working.and_then(|own| Some((own, self.listeners.get(&own.listener)?))) {
+                    Some((own, server)) => Ok(handshake::attempt(&server.config(), client, &own.host)?),
+                    None => Ok(()),
+                }
+            });
+            (TO_BROKERS.to_owned(), reloaded)
+        });
+        let mut errors = Vec::new();
+        for (user, reloaded) in listeners.chain(admin).chain(client) {
+            match reloaded {
+                Ok(true) => info!(used_by = user, "new certificates are in use"),
+                Ok(false) => {}
+                Err(error) => errors.push((user, error)),
+            }
+        }
+        errors
+    }
+
+    fn connect_to_itself(&self, listener: &str, host: &str) -> Option<Unreachable> {
+        let (server, client) = (self.listeners.get(listener)?, self.to_brokers.tls()?);
+        let failure = handshake::attempt(&server.config(), &client.config(), host).err()?;
+        let text = format!(
+            "a TLS handshake of the broker with itself fails on listener {listener} at {host} ({failure}), so brokers with these \
+             settings cannot replicate: {}",
+            failure.repair()
+        );
+        let is_self_signed = server.certificate().is_some_and(|own| own.is_self_signed);
+        Some(Unreachable { text, may_work_for_others: is_self_signed && failure.is_untrusted() })
+    }
+}
+
+/// Reports the state of the certificates immediately. The future reads the files again and repeats the report, until `stop`.
+pub fn follow(
+    security: Arc<Security>,
+    cx: Arc<BrokerContext>,
+    stop: CancellationToken,
+) -> impl Future<Output = ()> {
+    let metrics = on_scrape({
+        let (security, clock) = (Arc::clone(&security), cx.clock.clone());
+        move |scrape| write_metrics(scrape, &security.certificates(), clock.now_ms())
+    });
+    report_state(&security, &cx);
+    async move {
+        let _metrics = metrics;
+        while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
+            let (security, cx) = (Arc::clone(&security), Arc::clone(&cx));
+            let reloaded = tokio::task::spawn_blocking(move || {
+                let errors = security.reload(own_endpoint(&cx).as_ref(), cx.clock.now_ms());
+                cx.health.set_warning(WarningKind::CertificateNotReloaded, not_reloaded(errors));
+                report_state(&security, &cx);
+            });
+            if reloaded.await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Where other brokers connect to this one.
+fn own_endpoint(cx: &BrokerContext) -> Option<Endpoint> {
+    let listener = cx.inter_broker_listener();
+    cx.image().brokers.get(&cx.id())?.inter_broker_endpoint(listener).cloned()
+}
+
+fn write_metrics(scrape: &mut Scrape<'_>, in_use: &[InUse], now_ms: Millis) {
+    let samples = in_use
+        .iter()
+        .map(|(user, certificate)| ([("used_by", user.as_str())], certificate.days_left(now_ms)));
+    report! { scrape =>
+        /// Days until a certificate of this broker expires; negative afterwards
+        gauge ketcd_certificate_days_left each samples;
+    }
+}
+
+fn report_state(security: &Security, cx: &BrokerContext) {
+    let (in_use, now_ms) = (security.certificates(), cx.clock.now_ms());
+    cx.health.set_problem(ProblemKind::CertificateInvalid, invalid(&in_use, now_ms));
+    cx.health.set_warning(WarningKind::CertificateExpires, expiring(&in_use, now_ms));
+
+    let unreachable = own_endpoint(cx).and_then(|own| security.connect_to_itself(&own.listener, &own.host));
+    // A single broker serves its clients without this handshake.
+    let (failure, risk) = match unreachable {
+        Some(one) if cx.image().brokers.len() > 1 && !one.may_work_for_others => (Some((1, one.text)), None),
+        other => (None, other.map(|one| (1, one.text))),
+    };
+    cx.health.set_problem(ProblemKind::InterBrokerTls, failure);
+    cx.health.set_warning(WarningKind::InterBrokerTls, risk);
+}
+
+fn invalid(in_use: &[InUse], now_ms: Millis) -> Option<(usize, String)> {
+    let found = in_use.iter().filter_map(|(user, certificate)| {
+        let why = certificate.why_invalid(now_ms)?;
+        Some((user.clone(), format!("the certificate of {} {why}", certificate.subject)))
+    });
+    sentence(found, "new connections fail until ssl.keystore.location has a valid one")
+}
+
+fn expiring(in_use: &[InUse], now_ms: Millis) -> Option<(usize, String)> {
+    let found = in_use.iter().filter_map(|(user, certificate)| {
+        let days = Some(certificate.days_left(now_ms)).filter(|days| (0.0..DAYS_WARNED).contains(days))?;
+        let (subject, expiry) = (&certificate.subject, certificate.expiry());
+        let days = days.floor() + 1.0;
+        let text = format!("the certificate of {subject} expires in less than {days:.0} days, at {expiry}");
+        Some((user.clone(), text))
+    });
+    sentence(found, "renew ssl.keystore.location; the broker reads a changed file without a restart")
+}
+
+fn not_reloaded(errors: Vec<(String, TlsError)>) -> Option<(usize, String)> {
+    let found = errors.into_iter().map(|(user, error)| (user, error.to_string()));
+    let repair =
+        "the changed certificates cannot be used and the old ones stay; correct the files before a restart";
+    sentence(found, repair)
+}
+
+/// The number of different findings, and a sentence that has each once: listeners usually share their files.
+fn sentence(found: impl Iterator<Item = (String, String)>, repair: &str) -> Option<(usize, String)> {
+    let mut users_by_finding: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (user, finding) in found {
+        users_by_finding.entry(finding).or_default().push(user);
+    }
+    let findings: Vec<String> =
+        users_by_finding.iter().map(|(finding, users)| format!("{finding} ({})", users.join(", "))).collect();
+    (!findings.is_empty()).then(|| (findings.len(), format!("{}: {repair}", findings.join("; "))))
+}

@@ -1,0 +1,287 @@
+//! A whole broker in this process: starts the modules in order and stops them in reverse order.
+
+mod addresses;
+mod certificates;
+mod health;
+mod last_error;
+mod metrics;
+mod options;
+mod resources;
+pub mod security;
+mod token_keys;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ketcd_base::{info, warn};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::health::Health;
+use self::options::state_dir;
+use self::security::Security;
+use crate::broker::admin::initial_topics;
+use crate::broker::context::BrokerContext;
+use crate::broker::election::drain;
+use crate::broker::metadata::backup;
+use crate::broker::{Broker, reconcile};
+use crate::config::{Config, EtcdEndpoints};
+use crate::embedded_etcd::EmbeddedEtcd;
+use crate::handlers::BrokerService;
+use crate::log::LogDirs;
+use crate::metadata::image::BrokerImage;
+use crate::metadata::{Metadata, WaitReason};
+use crate::protocol::records::compression;
+use crate::server::http::AdminServer;
+use crate::server::{BoundListener, BoundServer, Server};
+use crate::types::memory::MemoryPool;
+use crate::types::{BrokerId, Clock};
+
+/// Time limit for sending pending responses when the broker stops.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+/// Time limit for handing over leaderships, and for other brokers to see that this one leaves, when the broker stops.
+const LEAVE_LIMIT: Duration = Duration::from_secs(5);
+/// Time limit of the first reconcile.
+const FIRST_RECONCILE: Duration = Duration::from_secs(60);
+/// `node.id` of a broker with embedded metadata, which is a cluster of one.
+const LONE_NODE_ID: BrokerId = BrokerId(0);
+/// Stray logs that the log line at the start lists by name; the count includes all.
+const STRAYS_NAMED: usize = 10;
+
+/// A running broker.
+pub struct Node {
+    broker: Arc<Broker>,
+    server: Arc<Server>,
+    admin: Option<AdminServer>,
+    embedded: Option<EmbeddedEtcd>,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl Node {
+    /// Starts a broker with `config`, whose admin port also serves the routes of `web_ui`. Must be called on the control runtime.
+    pub async fn start(config: Config, web_ui: axum::Router) -> anyhow::Result<Self> {
+        let config = Arc::new(config);
+        let keys = config.broker();
+        let clock = Clock::system();
+        let security = Arc::new(Security::load(keys).await?);
+        let bound = BoundServer::bind(options::server(&config, &security, &clock))?;
+        let waits_for = WaitReason::default();
+        let health = Health::new(waits_for.clone());
+        let admin = match keys.admin_listen {
+            Some(address) => {
+                Some(AdminServer::start(address, health.clone(), web_ui, security.admin(keys)?)?)
+            }
+            None => None,
+        };
+        let node_id = node_id(&config, &clock, &waits_for).await?;
+        let log_dirs = open_log_dirs(&config, node_id, &clock).await?;
+        let unused = LogDirsGuard(Some(Arc::clone(&log_dirs)));
+        let (embedded, etcd) = options::start_etcd(&config, &clock).await?;
+        let registration = BrokerImage {
+            directories: log_dirs.directories().iter().filter_map(|directory| directory.id).collect(),
+            incarnation: log_dirs.incarnation_id(),
+            ..options::registration(keys, bound.listeners())
+        };
+        let mut options = options::metadata(keys, etcd, registration);
+        options.node_id = Some(node_id);
+        options.data_may_be_lost = log_dirs.data_may_be_lost();
+        options.clock = clock.clone();
+        options.start_waits_for = waits_for;
+        options.topic_defaults = options::topic_defaults(&config);
+        options.known_cluster_id = log_dirs.cluster_id();
+        options.intact_incarnations = log_dirs.intact_incarnations();
+        let metadata = Metadata::connect(options).await?;
+        // The registration has published the address.
+        bound.listen()?;
+        unused.disarm();
+        log_dirs.set_cluster_id(&metadata.image().cluster_id)?;
+        log_dirs.registered()?;
+        log_dirs.when_failed({
+            let metadata = metadata.clone();
+            move || metadata.note_data_lost()
+        });
+        let to_brokers = Arc::clone(&security.to_brokers);
+        let broker =
+            Broker::new(BrokerContext::new(Arc::clone(&config), metadata, log_dirs, clock), to_brokers);
+        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        tasks.spawn(reconcile::run(Arc::clone(&broker), stop.clone()));
+        broker.cx.wait_until_applied(broker.image().revision, FIRST_RECONCILE).await?;
+        // The tasks start only now, because most begin by scanning all topics, which clients need not wait for.
+        start_tasks(&broker, &tasks, &stop);
+        broker.auth.create_initial_users().await?;
+        if !initial_topics::create(&broker.admin).await {
+            tasks.spawn(initial_topics::keep_trying(Arc::clone(&broker.admin), stop.clone()));
+        }
+        tasks.spawn(certificates::follow(Arc::clone(&security), Arc::clone(&broker.cx), stop.clone()));
+        tasks.spawn(security.tokens.clone().follow(Arc::clone(&broker.cx), stop.clone()));
+        warn_of_strays(&broker);
+        let bound = bound.with_connection_limits(broker.auth.connection_limits.subscribe());
+        let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);
+        health.serves(&broker, &server);
+        tasks.spawn(watch_for_hangs(Arc::clone(&broker), Arc::clone(&server), stop.clone()));
+        let listeners = server.listeners().to_vec();
+        tasks.spawn(addresses::follow_files(Arc::clone(&broker.cx), listeners, stop.clone()));
+        tasks.spawn(addresses::check(Arc::clone(&broker.cx), stop.clone()));
+        info!(node = %broker.id(), cluster = %broker.image().cluster_id, "broker serves");
+        Ok(Self { broker, server, admin, embedded, tasks, stop })
+    }
+
+    pub const fn broker(&self) -> &Arc<Broker> {
+        &self.broker
+    }
+
+    /// The addresses of the listeners.
+    pub fn listeners(&self) -> &[BoundListener] {
+        self.server.listeners()
+    }
+
+    /// The address of the admin port, if it is open.
+    pub fn admin_address(&self) -> Option<SocketAddr> {
+        self.admin.as_ref().map(AdminServer::address)
+    }
+
+    /// The address of the embedded etcd, if it runs.
+    pub fn etcd_endpoint(&self) -> Option<String> {
+        self.embedded.as_ref().map(EmbeddedEtcd::endpoint)
+    }
+
+    /// Stops in order. The lease is revoked last: no other broker may take over before the logs are closed.
+    pub async fn stop(self) {
+        // Leaderships are handed over first, while clients still get responses that name the new leader (rule U5).
+        drain::leave(&self.broker.elections, LEAVE_LIMIT).await;
+        self.broker.cx.metadata.end_with_registration();
+        // Parked fetches and joins end immediately, appends in flight get their responses, then the sockets close.
+        self.broker.stop_waiting();
+        let stopped = self.server.shutdown(STOP_GRACE).await;
+        if stopped.cut_off > 0 {
+            warn!(connections = stopped.cut_off, "connections were closed before their responses were sent");
+        }
+        self.broker.step_down();
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+        let epoch = self.broker.cx.metadata.session().broker_epoch;
+        self.broker.cx.log_dirs.close(Some(epoch)).await;
+        self.broker.cx.metadata.close().await;
+        if let Some(admin) = self.admin {
+            admin.stop(STOP_GRACE).await;
+        }
+        if let Some(embedded) = self.embedded {
+            embedded.shutdown().await;
+        }
+    }
+}
+
+/// The configured `node.id`, else the one stored in the data directories, else a new one from etcd.
+async fn node_id(config: &Arc<Config>, clock: &Clock, waits_for: &WaitReason) -> anyhow::Result<BrokerId> {
+    let keys = config.broker();
+    let known = match keys.node_id {
+        Some(id) => Some(id),
+        None => LogDirs::node_id_on_disk(&keys.log_dirs)?,
+    };
+    let endpoints = match (known, &keys.etcd.endpoints) {
+        (Some(id), _) => return Ok(id),
+        (None, EtcdEndpoints::Embedded { .. }) => return Ok(LONE_NODE_ID),
+        (None, EtcdEndpoints::Servers(endpoints)) => endpoints,
+    };
+    let etcd = options::etcd_servers(config, endpoints);
+    let mut options = options::metadata(keys, etcd, options::registration(keys, &[]));
+    options.clock = clock.clone();
+    options.start_waits_for = waits_for.clone();
+    let id = Metadata::choose_node_id(options).await?;
+    info!(node = %id, directory = %state_dir(keys).display(), "took a node.id, kept in meta.properties");
+    Ok(id)
+}
+
+/// Waits for disks on another thread: the admin port responds in the meantime.
+async fn open_log_dirs(
+    config: &Arc<Config>,
+    node_id: BrokerId,
+    clock: &Clock,
+) -> anyhow::Result<Arc<LogDirs>> {
+    let (config, clock) = (Arc::clone(config), clock.clone());
+    tokio::task::spawn_blocking(move || {
+        let keys = config.broker();
+        compression::set_memory(MemoryPool::Decompression.of(keys.memory_limit_bytes));
+        if let Some(pod) = keys.pod.as_ref().filter(|_| !keys.accept_moved) {
+            LogDirs::check_pod(&keys.log_dirs, pod)?;
+        }
+        let log_dirs = LogDirs::open(options::log_dirs(&config, node_id, &clock))?;
+        if let Some(pod) = &keys.pod {
+            log_dirs.set_pod(pod)?;
+        }
+        Ok(Arc::new(log_dirs))
+    })
+    .await?
+}
+
+/// A guard for the log directories of a broker that has not registered yet.
+struct LogDirsGuard(Option<Arc<LogDirs>>);
+
+impl LogDirsGuard {
+    /// Disarms the guard, because the broker has registered.
+    fn disarm(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for LogDirsGuard {
+    fn drop(&mut self) {
+        if let Some(log_dirs) = &self.0 {
+            log_dirs.close_unused();
+        }
+    }
+}
+
+/// Starts what runs until the broker stops.
+fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationToken) {
+    broker.start_tasks(tasks, stop);
+    tasks.spawn(write_run_markers(Arc::clone(&broker.cx), stop.clone()));
+    if let Some(folder) = broker.broker_config().resources_path.clone() {
+        tasks.spawn(resources::follow(Arc::clone(broker), folder, stop.clone()));
+    }
+    let directory = state_dir(broker.broker_config());
+    tasks.spawn(backup::run(Arc::clone(&broker.cx), directory, stop.clone()));
+}
+
+/// Keeps the other log directories working when threads that they also depend on are blocked on a disk that hangs.
+async fn watch_for_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: CancellationToken) {
+    while stop.run_until_cancelled(broker.cx.log_dirs.hang_began()).await.is_some() {
+        broker.replicas.fetchers.restart();
+        server.leave_blocked_threads().await;
+        // No producer may have to wait for a task on a blocked thread.
+        broker.cx.partitions.all().iter().for_each(|partition| partition.cancel_waiting_appends());
+    }
+}
+
+/// Writes the marker that shows the data to be intact after each new registration, because each has a new broker epoch.
+async fn write_run_markers(cx: Arc<BrokerContext>, stop: CancellationToken) {
+    let mut registrations = cx.metadata.registrations();
+    registrations.mark_unchanged();
+    while let Some(Ok(())) = stop.run_until_cancelled(registrations.changed()).await {
+        let log_dirs = Arc::clone(&cx.log_dirs);
+        let written = tokio::task::spawn_blocking(move || log_dirs.registered()).await;
+        if let Ok(Err(cause)) = written {
+            warn!(%cause, "the run marker of this registration could not be written: the next start counts as unclean");
+        }
+    }
+}
+
+/// Logs a warning about logs whose topics are not in etcd, or that were set aside. They are never removed automatically: an operator decides.
+fn warn_of_strays(broker: &Broker) {
+    let strays = broker.strays.strays();
+    if strays.is_empty() {
+        return;
+    }
+    let bytes: u64 = strays.iter().map(|stray| stray.size_bytes).sum();
+    let first: Vec<_> =
+        strays.iter().take(STRAYS_NAMED).map(|stray| stray.directory.display().to_string()).collect();
+    warn!(
+        logs = strays.len(),
+        bytes,
+        first = first.join(", "),
+        "some logs belong to no partition in etcd: they are kept as strays and not served"
+    );
+}

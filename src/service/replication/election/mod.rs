@@ -1,0 +1,238 @@
+//! Leader election: ballots and leadership transfers as changes of the partition's record (rules E1, E10, U1 to U5). Pure.
+//!
+//! A ballot is computed from one image, and its transaction compares every key that it relies on: the first valid ballot that etcd
+//! commits wins.
+
+#[cfg(test)]
+mod tests;
+
+use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
+use crate::metadata::txn::partitions::{PartitionChange, Precondition};
+use crate::types::BrokerId;
+use crate::types::mutation::{Mutation, mutated};
+
+use super::members;
+pub use super::members::is_leaderless;
+use crate::metadata::txn::partition_ref::PartitionRef;
+
+/// Why a candidate may become leader (rule U1), best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ElectionReason {
+    /// It is in the ISR.
+    InSync,
+    /// It is in the ELR (KIP-966).
+    Eligible,
+    /// It was the last leader, and every other member of ISR and ELR may have lost data.
+    LastKnownLeader,
+    /// No better candidate is available, and the topic allows unclean elections: records may be lost.
+    Unclean,
+}
+
+/// The topic's configuration for elections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ElectionRules {
+    /// `min.insync.replicas` as configured.
+    pub min_insync_replicas: usize,
+    /// `unclean.leader.election.enable`, or an operator's ElectLeaders of type UNCLEAN.
+    pub unclean: bool,
+}
+
+/// A broker's attempt to become leader of one partition.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Ballot {
+    /// The change of the record that makes the broker the leader.
+    pub change: PartitionChange,
+    /// Why the broker may lead.
+    pub reason: ElectionReason,
+    /// The number of candidates with a higher priority: they try first.
+    pub rank: usize,
+}
+
+/// The current leader as other brokers and clients should see it: `None` unless it is registered and leads.
+pub fn leader_now(image: &ClusterImage, state: &PartitionImage) -> Option<BrokerId> {
+    let leader = state.leader.filter(|_| !is_leaderless(image, state))?;
+    image.brokers.contains_key(&leader.id).then_some(leader.id)
+}
+
+/// Whether the record was readable: every written record names a leader, a last known leader, or a member of ISR or ELR.
+const fn is_readable(state: &PartitionImage) -> bool {
+    state.leader.is_some()
+        || state.last_known_leader.is_some()
+        || !state.isr.is_empty()
+        || !state.elr.is_empty()
+}
+
+/// This broker's ballot for a partition, if the partition has no leader and this broker may lead it (rules E10, B3). The caller has
+/// recovered the log.
+///
+/// Also returns `None` if the record cannot be read.
+pub fn ballot(at: PartitionRef<'_>, me: ReplicaEntry, rules: ElectionRules) -> Option<Ballot> {
+    let (image, (entry, state)) = (at.image, at.found()?);
+    let waits_for_logs = members::waits_for_logs(image, entry, state);
+    if !is_leaderless(image, state) || !is_readable(state) || waits_for_logs || !can_lead(image, me, state) {
+        return None;
+    }
+    let min_isr = members::min_isr_of(rules.min_insync_replicas, state);
+    let (reason, rank) = candidacy(image, state, me, rules.unclean)?;
+    // A member whose broker is not registered leaves the ISR now, as Kafka's controller removes a fenced broker. It joins the ELR if
+    // the remaining ISR is too small.
+    let is_intact_and_registered = |entry: &&ReplicaEntry| {
+        state.replicas.contains(&entry.id) && image.replica_data(**entry) == ReplicaData::Intact
+    };
+    let isr: Vec<ReplicaEntry> = match reason {
+        ElectionReason::InSync => state.isr.iter().filter(is_intact_and_registered).copied().collect(),
+        ElectionReason::Eligible => {
+            let mine = state.elr.iter().filter(|entry| entry.id == me.id);
+            state.isr.iter().filter(is_intact_and_registered).chain(mine).copied().collect()
+        }
+        ElectionReason::LastKnownLeader | ElectionReason::Unclean => vec![me],
+    };
+    let unclean = reason >= ElectionReason::LastKnownLeader;
+    let elr = if unclean { Vec::new() } else { members::next_elr(image, state, &isr, min_isr) };
+    let mut preconditions = vec![Precondition::BrokerEpochCurrent(me)];
+    preconditions.extend(state.leader.map(Precondition::BrokerEpochEnded));
+    if reason == ElectionReason::LastKnownLeader {
+        // Every member may have lost data (rule U1), unless a test's mutation disables a guard.
+        preconditions.extend(members::lost(image, state.isr.iter().chain(&state.elr)));
+    } else if !unclean {
+        preconditions.extend(members::intact(isr.iter().chain(&elr)));
+    }
+    let why = format!("broker {} elected: {}", me.id, describe(reason));
+    let change = at.change(preconditions, |value| {
+        value.leader = Some(me);
+        value.leader_epoch = state.leader_epoch.next();
+        value.isr = isr;
+        value.elr = elr;
+        value.last_known_leader = None;
+        // A clean election does not end the recovery after an unclean one (rule L13).
+        value.recovering |= unclean;
+        value.why = why;
+    })?;
+    Some(Ballot { change, reason, rank })
+}
+
+const fn describe(reason: ElectionReason) -> &'static str {
+    match reason {
+        ElectionReason::InSync => "in sync, the leader is gone",
+        ElectionReason::Eligible => "eligible, the leader is gone",
+        ElectionReason::LastKnownLeader => "the last known leader, all others lost data",
+        ElectionReason::Unclean => "UNCLEAN, records may be lost",
+    }
+}
+
+/// Whether the broker is registered with this broker epoch, is not shutting down, and is a replica (rule B3).
+fn can_lead(image: &ClusterImage, me: ReplicaEntry, state: &PartitionImage) -> bool {
+    let live = image.brokers.get(&me.id);
+    let live = live.filter(|live| live.epoch == me.epoch || mutated(Mutation::B3TooEarly));
+    live.is_some_and(|live| !live.stopping) && state.replicas.contains(&me.id)
+}
+
+/// Whether the broker is registered and accepts leadership.
+pub(super) fn accepts_leadership(image: &ClusterImage, id: BrokerId) -> bool {
+    image.brokers.get(&id).is_some_and(|live| live.accepts_leadership())
+}
+
+/// Why this broker may become leader, and how many candidates come before it (rule U1).
+///
+/// A draining broker becomes leader only if no other member can: else the partition would be offline until the operator is done.
+fn candidacy(
+    image: &ClusterImage,
+    state: &PartitionImage,
+    me: ReplicaEntry,
+    unclean: bool,
+) -> Option<(ElectionReason, usize)> {
+    let is_available = |entry: &ReplicaEntry| image.replica_data(*entry) == ReplicaData::Intact;
+    let ready = |entry: &ReplicaEntry| is_available(entry) && accepts_leadership(image, entry.id);
+    let is_mine = |entry: &ReplicaEntry| entry.id == me.id && is_available(entry);
+    let members = || state.isr.iter().chain(&state.elr);
+    if !accepts_leadership(image, me.id) && members().any(|entry| entry.id != me.id && ready(entry)) {
+        return None;
+    }
+    let more_preferred = || state.replicas.iter().copied().take_while(|id| *id != me.id);
+    let rank_in = |entries: &[ReplicaEntry]| {
+        more_preferred().filter(|id| entries.iter().any(|entry| entry.id == *id && ready(entry))).count()
+    };
+    if state.isr.iter().any(is_mine) {
+        return Some((ElectionReason::InSync, rank_in(&state.isr)));
+    }
+    if state.elr.iter().any(is_mine) {
+        let in_sync = state.isr.iter().filter(|entry| ready(entry)).count();
+        return Some((ElectionReason::Eligible, in_sync + rank_in(&state.elr)));
+    }
+    let all_may_have_lost_data = members().all(|entry| match image.replica_data(*entry) {
+        ReplicaData::MaybeLost => true,
+        ReplicaData::BrokerOffline => mutated(Mutation::U1UnknownIgnored),
+        ReplicaData::Intact => mutated(Mutation::U1LastKnownFirst),
+    });
+    let last_known = state.last_known_leader.or(state.leader.map(|leader| leader.id));
+    if all_may_have_lost_data && last_known == Some(me.id) {
+        return Some((ElectionReason::LastKnownLeader, 0));
+    }
+    // The last known leader tries first: it has the most records.
+    let tries_first = |id: &BrokerId| {
+        last_known == Some(*id) || (last_known != Some(me.id) && more_preferred().any(|other| other == *id))
+    };
+    // A member that drains or shuts down has all records too: no unclean election while it is registered.
+    ((unclean || mutated(Mutation::U1Unclean)) && !members().any(is_available)).then(|| {
+        let others = state.replicas.iter().filter(|id| **id != me.id && accepts_leadership(image, **id));
+        (ElectionReason::Unclean, others.filter(|id| tries_first(id)).count())
+    })
+}
+
+/// The replica that can take over the leadership from `from` now: in the ISR, registered, accepting leaderships; the first one in
+/// assignment order.
+pub fn successor(image: &ClusterImage, state: &PartitionImage, from: BrokerId) -> Option<BrokerId> {
+    state.replicas.iter().copied().find(|id| *id != from && may_take_over(image, state, *id))
+}
+
+/// Rule U4: only a member of the ISR may take over a leadership.
+pub fn may_take_over(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> bool {
+    let mut mine = state.isr.iter().filter(|entry| entry.id == id && state.replicas.contains(&id));
+    accepts_leadership(image, id)
+        && (mine.any(|entry| image.replica_data(*entry) == ReplicaData::Intact)
+            || mutated(Mutation::U4OutsideIsr))
+}
+
+/// A transfer of a leadership.
+#[derive(Debug, Clone, Copy)]
+pub struct LeaderTransfer<'a> {
+    /// The new leader. It must be able to take over ([`may_take_over`]).
+    pub to: BrokerId,
+    /// Proves that the sender may do this: the leader's registration or the controller's candidate key.
+    pub sender: Precondition,
+    /// The old leader, if it is shutting down: it leaves the ISR (rule U5).
+    pub leaving: Option<BrokerId>,
+    /// `min.insync.replicas` as configured.
+    pub min_insync_replicas: usize,
+    /// The reason, stored in the record.
+    pub why: &'a str,
+}
+
+/// Computes the change that transfers a leadership; `None` if [`LeaderTransfer::to`] cannot take over in `image`, or leads already.
+pub fn hand_over(at: PartitionRef<'_>, hand_over: LeaderTransfer<'_>) -> Option<PartitionChange> {
+    let LeaderTransfer { to, sender, leaving, min_insync_replicas, why } = hand_over;
+    let (image, (_, state)) = (at.image, at.found()?);
+    let leads_already = state.leader.is_some_and(|leader| leader.id == to && image.is_registered(leader));
+    if leads_already || !may_take_over(image, state, to) {
+        return None;
+    }
+    let (leader, unchanged) = members::registered(image.brokers.get(&to)?);
+    let min_isr = members::min_isr_of(min_insync_replicas, state);
+    let remains = |entry: &&ReplicaEntry| {
+        Some(entry.id) != leaving
+            && state.replicas.contains(&entry.id)
+            && image.replica_data(**entry) != ReplicaData::MaybeLost
+    };
+    let isr: Vec<ReplicaEntry> = state.isr.iter().filter(remains).copied().collect();
+    let elr = members::next_elr(image, state, &isr, min_isr);
+    let mut preconditions = vec![unchanged];
+    preconditions.extend(members::sender(sender));
+    preconditions.extend(members::intact(isr.iter().chain(&elr)));
+    at.change(preconditions, |value| {
+        value.leader = Some(leader);
+        value.leader_epoch = state.leader_epoch.next();
+        value.isr = isr;
+        value.elr = elr;
+        value.why = why.to_owned();
+    })
+}

@@ -1,0 +1,146 @@
+//! An offline replica: its broker removes it from the partition's record (rules S9, B5).
+
+use std::sync::atomic::Ordering;
+
+use ketcd_base::{error, info, warn};
+use tokio::sync::watch;
+
+use super::Partition;
+use crate::log::{Missing, Unusable};
+use crate::metadata::image::{ClusterImage, ReplicaEntry};
+use crate::metadata::txn::partitions::PartitionChange;
+use crate::replication::election::ElectionRules;
+use crate::replication::offline::{self, Decision, OfflineReason, Stage};
+use crate::telemetry::events;
+use crate::types::LeaderEpoch;
+
+pub(super) struct OfflineReplica {
+    reason: OfflineReason,
+    /// The newest leader epoch in which it led or followed.
+    last_role: LeaderEpoch,
+    stage: watch::Sender<Stage>,
+    /// The role was applied since the replica went offline, so it does not fetch any more. Before that, the leader could add it to
+    /// the ISR again.
+    pub applied: bool,
+    in_flight: bool,
+}
+
+impl Partition {
+    /// Takes this replica offline for `reason`: it neither leads nor follows nor sends ballots, and its broker removes it
+    /// from the record in etcd ([`offline::decide`]), with retries. The offline state is not stored on the disk: after a restart the
+    /// reason must be found again, so the damaged files must stay until [`Stage::Replaceable`].
+    ///
+    /// The returned receiver follows the [`Stage`]. At [`Stage::Replaceable`] another replica leads: the caller repairs the log, for
+    /// example by truncating it before the damage, and calls [`Partition::rejoin`]. Any stage can follow any other: a last copy
+    /// becomes replaceable as soon as another replica leads. A second call can only change the reason from offline to damaged.
+    pub fn take_offline(&self, reason: OfflineReason) -> watch::Receiver<Stage> {
+        let mut assigned = self.assigned.write();
+        if let Some(offline_state) = &mut assigned.offline_state {
+            if reason == OfflineReason::Damaged {
+                offline_state.reason = reason;
+            }
+            return offline_state.stage.subscribe();
+        }
+        // A new disk lacks all logs: the caller logs one line for them.
+        if reason != OfflineReason::Gone {
+            warn!(partition = %self.name, reason = reason.reason(), "replica is offline");
+        }
+        let (stage, stages) = watch::channel(Stage::Pending);
+        let last_role = assigned.last_begun;
+        assigned.offline_state =
+            Some(OfflineReplica { reason, last_role, stage, applied: false, in_flight: false });
+        self.end_role(assigned);
+        self.isr_checks.troubled.add(self);
+        self.isr_checks.request_roles();
+        stages
+    }
+
+    /// Why this replica is offline; `None` if it is online.
+    pub fn offline_state(&self) -> Option<(OfflineReason, Stage)> {
+        let assigned = self.assigned.read();
+        assigned.offline_state.as_ref().map(|it| (it.reason, *it.stage.borrow()))
+    }
+
+    /// Brings the replica back online: it takes its role from the newest image. The log must be intact to its end, or be the best copy
+    /// that exists.
+    pub fn rejoin(&self) {
+        let Some(offline_state) = self.assigned.write().offline_state.take() else { return };
+        if offline_state.reason != OfflineReason::Gone {
+            info!(partition = %self.name, "replica is online again");
+        }
+        self.isr_checks.request_roles();
+    }
+
+    /// Returns the change that removes this replica from the record, if `image` requires one, and marks it as sent until
+    /// [`Partition::end_offline_change`].
+    pub fn next_offline_change(
+        &self,
+        image: &ClusterImage,
+        me: ReplicaEntry,
+        rules: ElectionRules,
+    ) -> Option<PartitionChange> {
+        let mut assigned = self.assigned.write();
+        let offline_state = assigned.offline_state.as_mut().filter(|it| it.applied && !it.in_flight)?;
+        let at = image.at(self.topic_id, self.name.partition);
+        let (reason, last_role) = (offline_state.reason, offline_state.last_role);
+        match offline::decide(at, me, reason, last_role, rules) {
+            Decision::Write(change) => {
+                offline_state.in_flight = true;
+                Some(*change)
+            }
+            Decision::Reached(stage) => {
+                let is_new =
+                    offline_state.stage.send_if_modified(|known| std::mem::replace(known, stage) != stage);
+                if is_new && stage == Stage::LastCopy {
+                    warn!(partition = %self.name, reason = reason.reason(), "no other replica has the committed records");
+                }
+                None
+            }
+        }
+    }
+
+    /// Returns the stage if a damaged log can be recovered now up to its damage: another replica has the remaining records, or no
+    /// replica has them and only the end of the log is missing. Damage in the middle of a last copy needs an operator. The repair
+    /// counts as running until [`Partition::end_offline_change`].
+    pub fn take_repair(&self) -> Option<Stage> {
+        let mut assigned = self.assigned.write();
+        let offline_state = assigned.offline_state.as_mut().filter(|it| it.applied && !it.in_flight)?;
+        let stage = *offline_state.stage.borrow();
+        let due = match (stage, self.log.damage()?) {
+            (Stage::Pending, _) => false,
+            (Stage::Replaceable, _) | (Stage::LastCopy, Unusable::EndMissing { .. }) => true,
+            (Stage::LastCopy, _) => false,
+        };
+        offline_state.in_flight = due;
+        due.then_some(stage)
+    }
+
+    /// Reports that recovery removed records that no other replica has. An empty range means that the log is new, and the number of
+    /// records in the old one is unknown.
+    pub fn note_lost(&self, missing: Missing) {
+        if missing.is_empty() {
+            warn!(partition = %self.name, "an empty log replaces a missing one: no other replica has its records, if it had any");
+        } else {
+            error!(
+                partition = %self.name, from = %missing.from, to = %missing.to,
+                "records are lost: this log had them, at least up to there, and no other replica is known to have them"
+            );
+            events::LOST_RECORDS.add((missing.to.get() - missing.from.get()) as f64);
+        }
+        *self.lost.lock() = Some(missing);
+        self.has_new_loss.store(true, Ordering::Relaxed);
+    }
+
+    /// The offset range (end exclusive) of records that no replica had any more when this broker recovered the log.
+    pub fn lost(&self) -> Option<Missing> {
+        *self.lost.lock()
+    }
+
+    /// Call this when the change has an outcome, also an unknown one, or the repair has ended. The image shows the outcome of a
+    /// change.
+    pub fn end_offline_change(&self) {
+        if let Some(offline_state) = &mut self.assigned.write().offline_state {
+            offline_state.in_flight = false;
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! A partition with a remote tier: its offsets across both tiers, and the beginning of its leadership (rule R6).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use ketcd_base::warn;
+
+use super::{ActiveRole, Applied, Partition, PartitionError, Start};
+use crate::log::{AbortedTransaction, FoundOffset, Read, ReadOptions, Unusable};
+use crate::metadata::image::{ClusterImage, ReplicaEntry};
+use crate::metadata::txn::partitions::PartitionChange;
+use crate::replication::tiered;
+use crate::tier::plan::{self, Comparison};
+use crate::tier::{Leadership, Listener, Manifest, Term, Tier, TierError, TierLeader};
+use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
+
+/// Requests wait for a role that needs the bucket only during this time after the election.
+const BUCKET_WAIT: Duration = Duration::from_secs(1);
+
+impl Partition {
+    /// `None` unless the topic is tiered.
+    pub fn tier(&self) -> Option<Arc<Tier>> {
+        self.tier.load_full()
+    }
+
+    /// To be called before [`Partition::apply`].
+    pub fn set_tier(&self, tier: Option<Arc<Tier>>) {
+        self.tier.swap(tier).inspect(|earlier| earlier.resign());
+        self.end_waits();
+    }
+
+    /// `None` unless this broker leads a tiered partition, and has loaded its manifest.
+    pub fn manifest(&self) -> Option<Arc<Manifest>> {
+        self.tier()?.leader()?.manifest()
+    }
+
+    /// The first offset that clients can read, in either tier. `None` while that is unknown (rule R4).
+    pub fn start(&self) -> Option<Offset> {
+        // ORDER: the manifest has all that was evicted before.
+        let local_start = self.log.log_start_offset();
+        if self.tier.load().is_none() {
+            return Some(local_start);
+        }
+        plan::start(self.manifest().as_deref(), local_start)
+    }
+
+    /// A lower bound of [`Partition::start`], for responses that do not wait for the store.
+    pub fn start_or_zero(&self) -> Offset {
+        self.start().unwrap_or_default()
+    }
+
+    /// What reads and changes the bucket; `None` if the topic is not tiered.
+    pub fn tier_leader(&self) -> Result<Option<Arc<TierLeader>>, PartitionError> {
+        let Some(tier) = self.tier() else { return Ok(None) };
+        self.check_leader(None)?;
+        Ok(Some(tier.leader().ok_or(TierError::ManifestUnknown)?))
+    }
+
+    /// Reads at an offset before the local log. There are no records while they are downloaded: fetches that watch the partition are woken.
+    pub fn read_remote(
+        &self,
+        from: Offset,
+        options: ReadOptions,
+    ) -> Result<(Read, Vec<AbortedTransaction>), PartitionError> {
+        match self.tier_leader()?.map(|leader| leader.read(from, options)) {
+            Some(Poll::Ready(read)) => Ok(read?),
+            _ => Ok(Default::default()),
+        }
+    }
+
+    /// The leader epoch of the record at `offset`.
+    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.log.epoch_of(offset).or_else(|| self.manifest()?.epoch_of(offset))
+    }
+
+    /// As [`Log::end_offset_for_epoch`](crate::log::Log::end_offset_for_epoch). Without the manifest, an evicted epoch seems to end at the
+    /// local start: too late, which makes no consumer go back.
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        let local = self.log.end_offset_for_epoch(epoch)?;
+        let remote = self.manifest().and_then(|manifest| manifest.epochs.end_offset_for(epoch, local.1));
+        Some(remote.filter(|(_, end)| *end < local.1).unwrap_or(local))
+    }
+
+    /// The first record before `end` whose timestamp is at least `timestamp`.
+    pub async fn offset_for_timestamp(
+        &self,
+        timestamp: Millis,
+        end: Offset,
+    ) -> Result<Option<FoundOffset>, PartitionError> {
+        // ORDER: what is evicted during the search of the log is found in the bucket.
+        let local = self.log.offset_for_timestamp(timestamp, end).await?;
+        let Some((leader, local_start)) = self.remote_part()? else { return Ok(local) };
+        let remote = leader.offset_for_timestamp(timestamp, local_start).await?;
+        Ok(remote.filter(|found| found.offset < end).or(local))
+    }
+
+    /// The first record with the largest timestamp among those before `end`.
+    pub async fn max_timestamp_offset(&self, end: Offset) -> Result<Option<FoundOffset>, PartitionError> {
+        let local = self.log.max_timestamp_offset(end).await?;
+        let Some((leader, local_start)) = self.remote_part()? else { return Ok(local) };
+        let remote = leader.max_timestamp_offset(local.map_or(0, |it| it.timestamp), local_start).await?;
+        Ok(remote.filter(|found| found.offset < end).or(local))
+    }
+
+    /// The leader of the tier and the local start, if there may be records before that.
+    fn remote_part(&self) -> Result<Option<(Arc<TierLeader>, Offset)>, PartitionError> {
+        Ok(self.tier_leader()?.zip(Some(self.log.log_start_offset()).filter(|start| *start > Offset::ZERO)))
+    }
+
+    /// Begins to lead the tier, if there is one without a leader. The caller holds the lock of the role.
+    pub(super) fn lead_tier(&self, applied: &Applied) -> Option<Arc<TierLeader>> {
+        let tier = self.tier().filter(|tier| tier.leader().is_none() && !self.is_tier_unknown(applied))?;
+        let term = Term {
+            restore_generation: applied.image.restore_generation,
+            leader_epoch: applied.state.leader_epoch,
+            broker_epoch: applied.me.epoch,
+            count: 0,
+        };
+        let had_manifest = applied.state.manifest_in == Some(tier.generation());
+        self.request_isr_check();
+        let (log, is_restored) = (Arc::clone(&self.log), applied.image.are_logs_lost());
+        Some(tier.lead(Leadership { log, term, had_manifest, is_restored, listener: self.downgrade() }))
+    }
+
+    /// See [`ClusterImage::is_tier_unknown`].
+    pub(super) fn is_tier_unknown(&self, Applied { image, .. }: &Applied) -> bool {
+        image.topic_by_id(self.topic_id).is_some_and(|topic| image.is_tier_unknown(topic))
+    }
+
+    /// Whether the log may lack records that the bucket has.
+    pub(super) fn may_be_behind_bucket(&self, applied: &Applied) -> bool {
+        self.has_new_loss.load(Ordering::Relaxed)
+            || tiered::may_lack_records(&applied.image, &applied.state, applied.me.id)
+    }
+
+    /// How long a request may still wait, if the role waits for the bucket. While one waits, so do the later ones of
+    /// its connection, which may be for other partitions (rule R5).
+    pub(super) fn bucket_wait_left(&self) -> Option<Duration> {
+        match &*self.active.lock() {
+            ActiveRole::Starting(Start { waits_for: Some(leader), .. }) if !leader.has_resigned() => {
+                Some(BUCKET_WAIT.saturating_sub(leader.age()))
+            }
+            _ => None,
+        }
+    }
+
+    /// Waits for the manifest, and makes the log continue it. Otherwise the leader would use offsets again that the bucket has.
+    pub(super) async fn catch_up_with_bucket(
+        self: Arc<Self>,
+        leader: Arc<TierLeader>,
+    ) -> Result<(), Unusable> {
+        self.log.settled().await?;
+        let (Some(tier), Some(manifest)) = (self.tier(), leader.claimed().await) else { return Ok(()) };
+        // A single replica covers lost offsets with empty batches, which must not hide the bucket's records.
+        let (records_end, log_end) = (self.log.end_of_records().await?, self.log.log_end_offset());
+        let (comparison, at) = (leader.compare_log(&manifest, records_end).await?, manifest.end);
+        if comparison == Comparison::Continues && (records_end == log_end || records_end > at) {
+            return Ok(());
+        }
+        let snapshot = tier.producer_snapshot(at).await;
+        let restart = |_| {
+            warn!(partition = %self.name, %records_end, %at, "the log lacks records: it continues after those in the bucket");
+            self.lost.lock().iter_mut().for_each(|lost| lost.from = lost.from.max(at));
+            if comparison == Comparison::Diverges { self.log.set_aside(at) } else { self.log.restart_at(at) }
+        };
+        self.before_role(&leader, restart).await?;
+        self.before_role(&leader, |_| self.log.restore_producers(at, snapshot)).await?;
+        if records_end < log_end {
+            self.before_role(&leader, |epoch| self.log.skip_to(log_end, epoch)).await?;
+        }
+        Ok(())
+    }
+
+    /// Changes the log, if the role of `leader` is still to begin. The log queues the change under the lock of the role (rule L11).
+    fn before_role(
+        &self,
+        leader: &TierLeader,
+        change: impl FnOnce(LeaderEpoch) -> MaybeFuture<Result<(), Unusable>>,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        let assigned = self.assigned.read();
+        if leader.has_resigned() || leader.has_begun() {
+            MaybeFuture::Ready(Ok(()))
+        } else {
+            change(assigned.role.epoch())
+        }
+    }
+
+    /// The next change of the record that the leader of a tiered partition needs, if any.
+    pub fn next_tier_change(&self, image: &ClusterImage, me: ReplicaEntry) -> Option<PartitionChange> {
+        let tier = self.tier()?;
+        let assigned = self.assigned.read();
+        let (leader, at) = (tier.leader()?, image.at(self.topic_id, self.name.partition));
+        let recovery = |is_recovering| tiered::note_recovery(at, me, assigned.role.epoch(), is_recovering);
+        let manifest = || {
+            leader.manifest().filter(|_| !image.is_store_read_only())?;
+            tiered::note_manifest(at, me, tier.generation())
+        };
+        match &*self.active.lock() {
+            ActiveRole::Starting(Start { waits_for: Some(_), .. }) => recovery(true),
+            ActiveRole::Single => recovery(false).or_else(manifest),
+            ActiveRole::Leader(_) => manifest(),
+            _ => None,
+        }
+    }
+}
+
+impl Listener for Partition {
+    fn claimed(&self) {
+        self.request_isr_check();
+    }
+
+    fn evicted(&self) {
+        // Followers of an idle partition would not learn the new start.
+        self.watches.offsets_changed(true);
+    }
+
+    fn readable(&self) {
+        self.watches.downloaded();
+    }
+}

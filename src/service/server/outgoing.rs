@@ -1,0 +1,244 @@
+//! The bytes that wait for the socket of a connection. Consecutive pieces are sent in one vectored write, and those that come with their
+//! file by `sendfile`, unless the connection has TLS.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use smallvec::SmallVec;
+use socket2::SockRef;
+use tokio::io::{AsyncWrite, Interest};
+use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
+
+use crate::handlers::Response;
+use crate::security::stream::{self, Stream};
+use crate::sys::files::{pages, sendfile::MappedFile};
+
+/// Maximum number of pieces in one write.
+const WRITE_PIECES_MAX: usize = 64;
+/// Fetched records were in memory when they were read. After this time in the queue they may have been evicted.
+const RESIDENT_FOR: Duration = Duration::from_millis(500);
+
+/// Where the bytes go.
+pub(super) trait Destination: AsyncWrite + Unpin {
+    /// The socket, if bytes are sent as they are.
+    fn plain_socket(&self) -> Option<&TcpStream>;
+}
+
+impl Destination for Stream {
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        match self {
+            stream::Plain(socket) => Some(socket),
+            stream::Tls(_) => None,
+        }
+    }
+}
+
+struct Piece {
+    bytes: Bytes,
+    file: Option<Box<MappedFile>>,
+}
+
+#[derive(Default)]
+pub(super) struct Outgoing {
+    pieces: VecDeque<Piece>,
+    size_bytes: usize,
+    /// The time of the first write since the queue was empty.
+    writes_since: Option<Duration>,
+    /// Reads evicted pages of the first pieces again.
+    loading: Option<JoinHandle<io::Result<()>>>,
+}
+
+impl Outgoing {
+    pub(super) const fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+
+    pub(super) fn push(&mut self, Response { chunks, mut files, .. }: Response) {
+        for bytes in chunks.into_iter().filter(|chunk| !chunk.is_empty()) {
+            self.size_bytes += bytes.len();
+            self.pieces.push_back(Piece { file: files.take(&bytes).map(Box::new), bytes });
+        }
+    }
+
+    /// Makes one write of at most `bytes_max`, and returns its size. The queue must not be empty.
+    pub(super) fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: &mut impl Destination,
+        now: Duration,
+        bytes_max: usize,
+    ) -> Poll<io::Result<usize>> {
+        if now > *self.writes_since.get_or_insert(now) + RESIDENT_FOR {
+            ready!(self.poll_resident(cx, bytes_max))?;
+        }
+        let has_file = self.pieces.iter().take(WRITE_PIECES_MAX).any(|piece| piece.file.is_some());
+        let written = match to.plain_socket().filter(|_| has_file) {
+            Some(socket) => ready!(self.poll_send(cx, socket, bytes_max))?,
+            None => ready!(Pin::new(to).poll_write_vectored(cx, &slices(self.pieces.iter(), bytes_max)))?,
+        };
+        if written == 0 {
+            return Poll::Ready(Err(ErrorKind::WriteZero.into()));
+        }
+        self.remove(written);
+        Poll::Ready(Ok(written))
+    }
+
+    /// Ready when the next `bytes_max` are in memory, so that this thread does not wait for a disk.
+    fn poll_resident(&mut self, cx: &mut Context<'_>, bytes_max: usize) -> Poll<io::Result<()>> {
+        if self.loading.is_none() {
+            let next = slices(self.pieces.iter(), bytes_max);
+            let evicted = next.iter().zip(&self.pieces).filter(|(slice, _)| !pages::are_resident(slice));
+            let evicted: Vec<Bytes> =
+                evicted.map(|(slice, piece)| piece.bytes.slice(..slice.len())).collect();
+            let load =
+                |evicted: Vec<Bytes>| move || evicted.iter().try_for_each(|bytes| pages::populate(bytes));
+            self.loading = (!evicted.is_empty()).then(|| tokio::task::spawn_blocking(load(evicted)));
+        }
+        let Some(loading) = &mut self.loading else { return Poll::Ready(Ok(())) };
+        let loaded = ready!(Pin::new(loading).poll(cx));
+        self.loading = None;
+        Poll::Ready(loaded?)
+    }
+
+    fn poll_send(
+        &mut self,
+        cx: &mut Context<'_>,
+        socket: &TcpStream,
+        bytes_max: usize,
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            ready!(socket.poll_write_ready(cx))?;
+            match socket.try_io(Interest::WRITABLE, || self.send(socket, bytes_max)) {
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+                Err(error) if error.kind() == ErrorKind::Unsupported && self.forget_first_file() => {}
+                sent => return Poll::Ready(sent),
+            }
+        }
+    }
+
+    /// Sends the first piece from its file, or else the pieces before the next file.
+    fn send(&self, socket: &TcpStream, bytes_max: usize) -> io::Result<usize> {
+        if let Some(Piece { bytes, file: Some(file) }) = self.pieces.front() {
+            return file.send(bytes.get(..bytes_max).unwrap_or(bytes), socket);
+        }
+        let before = slices(self.pieces.iter().take_while(|piece| piece.file.is_none()), bytes_max);
+        // They share a packet with the bytes that follow.
+        let more = if before.len() < self.pieces.len() { libc::MSG_MORE } else { 0 };
+        SockRef::from(socket).send_vectored_with_flags(&before, more | libc::MSG_NOSIGNAL)
+    }
+
+    /// Returns whether the first piece had a file.
+    fn forget_first_file(&mut self) -> bool {
+        self.pieces.front_mut().and_then(|piece| piece.file.take()).is_some()
+    }
+
+    /// Removes the bytes that were written.
+    fn remove(&mut self, mut written: usize) {
+        self.size_bytes = self.size_bytes.saturating_sub(written);
+        while let Some(piece) = self.pieces.front_mut() {
+            if written < piece.bytes.len() {
+                return piece.bytes.advance(written);
+            }
+            written -= piece.bytes.len();
+            self.pieces.pop_front();
+        }
+    }
+
+    /// To be called when all responses are sent. Releases memory after a burst.
+    pub(super) fn rest(&mut self) {
+        self.writes_since = None;
+        if self.pieces.capacity() > WRITE_PIECES_MAX {
+            self.pieces = VecDeque::new();
+        }
+    }
+}
+
+/// The first pieces, with at most `bytes_max` in total.
+fn slices<'a>(
+    pieces: impl Iterator<Item = &'a Piece>,
+    bytes_max: usize,
+) -> SmallVec<[IoSlice<'a>; WRITE_PIECES_MAX]> {
+    let mut left = bytes_max;
+    let parts = pieces.take(WRITE_PIECES_MAX).map_while(|Piece { bytes, .. }| {
+        let part = bytes.get(..left).unwrap_or(bytes);
+        left -= part.len();
+        (!part.is_empty()).then(|| IoSlice::new(part))
+    });
+    parts.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::sync::Arc;
+
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::sys::{FilesOfSlices, Map, Volume};
+
+    /// More than the buffers of a socket hold.
+    const FILE_BYTES: usize = 12 << 20;
+
+    fn contents(seed: usize) -> Vec<u8> {
+        (seed..seed + 251).map(|at| at as u8).collect::<Vec<_>>().repeat(FILE_BYTES / 251)
+    }
+
+    /// A map of one file, and another file in its place: the received bytes then show which way they took.
+    fn map_and_other_file(directory: &std::path::Path) -> (Map, MappedFile) {
+        std::fs::write(directory.join("mapped"), contents(0)).unwrap();
+        std::fs::write(directory.join("sent"), contents(1)).unwrap();
+        let volume = Volume::open(directory).unwrap();
+        let map = volume.open_file("mapped").unwrap().map(contents(0).len()).unwrap();
+        (map.clone(), MappedFile { file: Arc::new(volume.open_to_send("sent").unwrap()), map })
+    }
+
+    /// Sends a response, with this time between two writes.
+    async fn received(response: Response, between_writes: Duration) -> Vec<u8> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut stream: Stream = stream::Plain(listener.accept().await.unwrap().0);
+        let (mut outgoing, mut now, mut received) = (Outgoing::default(), Duration::ZERO, Vec::new());
+        outgoing.push(response);
+        let send = async move {
+            while outgoing.size_bytes() > 0 {
+                poll_fn(|cx| outgoing.poll_write(cx, &mut stream, now, 1 << 20)).await.unwrap();
+                now += between_writes;
+            }
+        };
+        tokio::join!(send, client.read_to_end(&mut received)).1.unwrap();
+        received
+    }
+
+    #[tokio::test]
+    async fn pieces_with_a_file_are_sent_from_it_in_their_order() {
+        let directory = support::directory();
+        let (map, file) = map_and_other_file(directory.path());
+        let [first, second, third] = [7..9_000_000, 5..100, 9_000_000..map.len()];
+        let slice = |range: &std::ops::Range<usize>| map.slice(range.clone()).unwrap();
+        let mut files = FilesOfSlices::default();
+        files.add(&slice(&first), file.clone());
+        files.add(&slice(&third), file);
+        let chunks = ["head".into(), slice(&first), slice(&second), slice(&third), "end".into()];
+        let response = Response { chunks: chunks.into_iter().collect(), files, ..Response::default() };
+        let (mapped, sent) = (contents(0), contents(1));
+        let expected = [b"head", &sent[first], &mapped[second], &sent[third], b"end"].concat();
+        assert!(received(response, Duration::ZERO).await == expected);
+    }
+
+    #[tokio::test]
+    async fn records_that_are_evicted_while_they_wait_are_sent_whole() {
+        let directory = support::directory();
+        let (map, _) = map_and_other_file(directory.path());
+        let file = std::fs::File::open(directory.path().join("mapped")).unwrap();
+        file.sync_all().unwrap();
+        rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        assert!(received(map.slice(0..map.len()).unwrap().into(), 2 * RESIDENT_FOR).await == contents(0));
+    }
+}

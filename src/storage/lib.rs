@@ -1,0 +1,10 @@
+//! Where ketcd keeps records: the log on disk, and tiered storage.
+#![cfg(target_os = "linux")]
+#![deny(unsafe_code)]
+#![cfg_attr(not(test), warn(unused_crate_dependencies))]
+#![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]
+
+pub mod log;
+pub mod tier;
+
+use ketcd_base::{config, protocol, security, sys, telemetry, types};

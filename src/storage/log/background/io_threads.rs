@@ -1,0 +1,194 @@
+//! The storage threads: they may wait for disks, so that the data runtimes never do.
+//!
+//! Each kind of work ([`Work`]) has a blocking pool of tokio for itself: a sync that takes a second does not delay reads, and a look-up that
+//! decompresses for a second does not delay appends. A pool starts its threads when it needs them. Its queue holds at most one job per segment
+//! plus one per read or look-up in flight; the server's memory budget limits the requests, and so the queues.
+//!
+//! Each log directory has its own pools for the work on logs, so that a disk that hangs blocks only its own threads.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use tokio::runtime::{Builder, Runtime};
+
+use crate::types::MaybeFuture;
+
+/// Kinds of work. They do not wait for each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::log) enum Work {
+    /// Changes of a log, in order: appends that need the disk, opening, truncation.
+    Append,
+    /// The same for a log that is not recovered yet. A recovery may take minutes: recovered logs do not wait for it.
+    Recover,
+    /// Extending files ahead of time.
+    Extend,
+    /// Appends whose batch must be decompressed first. The work of that log continues on this thread in its order; other logs do not
+    /// wait.
+    Check,
+    /// Reads of pages that are not in memory.
+    Read,
+    /// The same before a reader asks for them.
+    ReadAhead,
+    /// Look-ups of offsets by time, which decompress batches.
+    LookUp,
+    Sync,
+    /// Removing the files of deleted logs.
+    Remove,
+    /// Start and shutdown of a broker, and operator requests.
+    Maintenance,
+    /// Descriptions of the directories, which must also be possible while one of them hangs.
+    Describe,
+}
+
+impl Work {
+    /// Whether all directories share its thread, which keeps the order of its jobs.
+    const fn is_common(self) -> bool {
+        matches!(self, Self::Remove | Self::Maintenance | Self::Describe)
+    }
+}
+
+/// Each kind of work, the name of its threads, and their number if `storage.threads` is `threads`.
+const fn kinds(threads: usize) -> [(Work, &'static str, usize); 11] {
+    [
+        (Work::Append, "storage", threads),
+        (Work::Recover, "recover", threads),
+        (Work::Check, "check", threads),
+        (Work::Read, "read", threads),
+        (Work::ReadAhead, "read-ahead", threads),
+        // Two threads: two disks can sync concurrently, and one slow sync or look-up does not delay all others.
+        (Work::Sync, "sync", 2),
+        (Work::LookUp, "look-up", 2),
+        (Work::Extend, "extend", 1),
+        (Work::Remove, "remove", 1),
+        (Work::Maintenance, "maintenance", 1),
+        (Work::Describe, "describe", 1),
+    ]
+}
+
+fn pool((work, name, threads): (Work, &str, usize)) -> (Work, Arc<Runtime>) {
+    let pool = Builder::new_current_thread().thread_name(name).max_blocking_threads(threads).build();
+    (work, Arc::new(pool.expect("a runtime without I/O needs no resources")))
+}
+
+/// A handle to the storage threads. Cheap to clone; the threads end when the last handle is gone and the queues are empty.
+#[derive(Debug, Clone)]
+pub struct Storage(Arc<Pools>);
+
+#[derive(Debug)]
+struct Pools {
+    threads: usize,
+    by_work: BTreeMap<Work, Arc<Runtime>>,
+    #[cfg(any(test, feature = "testing"))]
+    unfinished: tokio_util::task::TaskTracker,
+}
+
+impl Storage {
+    /// Up to `threads` threads for appends, as many for reads, recoveries and checks (at least one), and a few for other work.
+    pub fn start(threads: usize) -> Self {
+        let threads = threads.max(1);
+        Self(Arc::new(Pools {
+            threads,
+            by_work: kinds(threads).map(pool).into(),
+            #[cfg(any(test, feature = "testing"))]
+            unfinished: tokio_util::task::TaskTracker::new(),
+        }))
+    }
+
+    /// The threads for one more log directory.
+    pub(in crate::log) fn for_another_directory(&self) -> Self {
+        let common = self.0.by_work.iter().filter(|(work, _)| work.is_common());
+        let common = common.map(|(work, pool)| (*work, Arc::clone(pool)));
+        let own = kinds(self.0.threads).into_iter().filter(|(work, ..)| !work.is_common()).map(pool);
+        Self(Arc::new(Pools {
+            threads: self.0.threads,
+            by_work: own.chain(common).collect(),
+            #[cfg(any(test, feature = "testing"))]
+            unfinished: self.0.unfinished.clone(),
+        }))
+    }
+
+    /// Queues `job` for a thread of `work`. A panic ends only this job, and drops its promise.
+    pub(in crate::log) fn run(&self, work: Work, job: impl FnOnce() + Send + 'static) {
+        #[cfg(any(test, feature = "testing"))]
+        let job = {
+            let (job, unfinished) = (crate::types::mutation::with_mutation(job), self.0.unfinished.token());
+            move || {
+                job();
+                drop(unfinished);
+            }
+        };
+        // A pool that ends drops its queue, with appends that were accepted: each job keeps the pools alive.
+        let alive = self.clone();
+        if let Some(pool) = self.0.by_work.get(&work) {
+            pool.spawn_blocking(move || {
+                job();
+                drop(alive);
+            });
+        }
+    }
+
+    /// Waits until all queued jobs, and the jobs that they queued, are done.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn settle(&self) {
+        // A closed tracker still counts new jobs.
+        self.0.unfinished.close();
+        pollster::block_on(self.0.unfinished.wait());
+    }
+
+    /// Runs `job` on a thread for `work` and returns its result; `None` if it panicked.
+    pub(in crate::log) fn call<T: Send + 'static>(
+        &self,
+        work: Work,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> MaybeFuture<Option<T>> {
+        let (sender, step) = MaybeFuture::promise(|| None);
+        self.run(work, move || {
+            // The caller may have dropped the future.
+            let _ = sender.send(Some(job()));
+        });
+        step
+    }
+}
+
+impl Drop for Pools {
+    fn drop(&mut self) {
+        // No job is left, and this may be a thread that must not block, or one of a pool.
+        let pools = std::mem::take(&mut self.by_work).into_values();
+        pools.filter_map(Arc::into_inner).for_each(Runtime::shutdown_background);
+    }
+}
+
+/// Waits for the end of a thread, unless it is the calling thread, which happens if it drops the last handle itself.
+pub(in crate::log) fn join(thread: JoinHandle<()>) {
+    if thread.thread().id() != std::thread::current().id() {
+        // A panic of the thread is already logged.
+        let _ = thread.join();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jobs_run_in_order_and_a_panic_ends_only_its_job() {
+        let storage = Storage::start(1);
+        let first = storage.call(Work::Maintenance, || 1);
+        let second: MaybeFuture<Option<i32>> =
+            storage.call(Work::Maintenance, || panic!("expected in this test"));
+        let third = storage.call(Work::Maintenance, || 3);
+        assert_eq!(first.wait_blocking(), Some(1));
+        assert_eq!(second.wait_blocking(), None);
+        assert_eq!(third.wait_blocking(), Some(3));
+    }
+
+    #[test]
+    fn jobs_queued_before_shutdown_still_run() {
+        let storage = Storage::start(2);
+        let steps: Vec<_> = (0..100).map(|i| storage.call(Work::Maintenance, move || i)).collect();
+        drop(storage);
+        let sum: i32 = steps.into_iter().map(|step| step.wait_blocking().unwrap()).sum();
+        assert_eq!(sum, 4950);
+    }
+}

@@ -1,0 +1,167 @@
+//! Rereads all sealed segments regularly, so that damage is found while other replicas still have the records (`log.scrub.*`).
+//!
+//! One thread checks one log after the other, at most at the configured rate. A file stores the progress, so that a pass continues after a
+//! restart.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ketcd_base::debug;
+use serde::{Deserialize, Serialize};
+
+use super::LogDirsInner;
+use crate::log::background::stop_signal::Stop;
+use crate::log::error::ReadError;
+use crate::log::format::file_names::SCRUB_PROGRESS;
+use crate::log::partition_log::Log;
+use crate::log::segment::scan::next_position;
+use crate::log::segment::{BlockingIo, Segment};
+use crate::types::Millis;
+use crate::types::throttle::Throttle;
+
+/// Bytes checked at a time.
+const STRIDE_BYTES: u32 = 1 << 20;
+/// Time between two checks whether a pass is due.
+const ROUND: Duration = Duration::from_secs(1);
+/// Pause after each log, because opening many idle logs costs time too.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The progress of the scrub, in a file of the first log directory.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct Progress {
+    /// When the last pass ended.
+    ended_ms: Millis,
+    /// Directory name of the last partition that this pass has checked.
+    after: Option<String>,
+}
+
+impl Progress {
+    /// Whether a pass must begin or go on. If the last one ended in the future, the clock was wrong.
+    fn is_due(&self, now: Millis, interval_ms: Millis) -> bool {
+        let age = now.saturating_sub(self.ended_ms);
+        self.after.is_some() || !(0..interval_ms).contains(&age)
+    }
+}
+
+/// Runs until `stop` is set or the directories are dropped.
+pub(in crate::log) fn serve(shared: &Weak<LogDirsInner>, stop: &Stop) {
+    let mut progress = None;
+    // The rest of the pass, the next one last.
+    let mut rest: Option<Vec<Weak<Log>>> = None;
+    let mut throttle = Throttle::default();
+    let mut pause = ROUND;
+    while !stop.wait(pause) {
+        let Some(all) = shared.upgrade() else { return };
+        let (options, now) = (all.options.scrub, all.clock.now_ms());
+        let progress = progress.get_or_insert_with(|| read_progress(&all));
+        pause = ROUND;
+        if options.interval_ms <= 0 || !progress.is_due(now, options.interval_ms) {
+            continue;
+        }
+        let logs = rest.get_or_insert_with(|| logs_after(&all, progress.after.as_deref()));
+        let Some(log) = std::iter::from_fn(|| logs.pop()).find_map(|log| log.upgrade()) else {
+            rest = None;
+            *progress = Progress { ended_ms: now, after: None };
+            write_progress(&all, progress);
+            continue;
+        };
+        // Release the directories before the work: they may be closed meanwhile.
+        drop(all);
+        let mut moved = |bytes: u32| {
+            let rate = options.bytes_per_second as f64;
+            let wait = throttle.add(f64::from(bytes), rate, log.log_dir().clock.elapsed());
+            !stop.wait(wait)
+        };
+        if !scrub(&log, stop, &mut moved) {
+            return;
+        }
+        progress.after = Some(log.directory());
+        if let Some(all) = shared.upgrade() {
+            write_progress(&all, progress);
+        }
+        pause = PAUSE;
+    }
+}
+
+/// The logs with records after the one called `after`, in the reverse order of their names.
+fn logs_after(shared: &LogDirsInner, after: Option<&str>) -> Vec<Weak<Log>> {
+    let logs = shared.logs.lock();
+    let recovered = logs.values().filter(|log| log.is_recovered() && log.size_bytes() > 0);
+    let named = recovered.map(|log| (log.directory(), log));
+    let mut later: Vec<_> =
+        named.filter(|(name, _)| after.is_none_or(|after| name.as_str() > after)).collect();
+    later.sort_unstable_by(|(a, _), (b, _)| b.cmp(a));
+    later.into_iter().map(|(_, log)| Arc::downgrade(log)).collect()
+}
+
+/// Checks the sealed segments of a log. `moved` waits as long as the rate requires. Returns `false` if the broker stops.
+pub(in crate::log) fn scrub(log: &Arc<Log>, stop: &Stop, moved: &mut impl FnMut(u32) -> bool) -> bool {
+    if !matches!(log.open_and_wait(stop), Some(Ok(()))) {
+        return !stop.is_set();
+    }
+    let segments = log.segments().unwrap_or_default();
+    let sealed = segments.len().saturating_sub(1);
+    for segment in segments.iter().take(sealed) {
+        let mut position = 0;
+        while position < segment.size_bytes() && segment.damage().is_none() && !segment.is_replaced() {
+            let Ok(end) = check_stride(log, segment, position) else { break };
+            if !moved(end - position) {
+                return false;
+            }
+            position = end;
+        }
+    }
+    true
+}
+
+/// Checks some batches, beginning with the one at `from`, and returns the position after them.
+fn check_stride(log: &Log, segment: &Arc<Segment>, from: u32) -> Result<u32, ReadError> {
+    // Closing the log would forget the damage that is found.
+    log.touch();
+    let end_position = segment.size_bytes();
+    let stride = log.retry(|| {
+        let map = segment.map(end_position, end_position)?;
+        let (end, _) = segment.boundary_before(&map, from, from.saturating_add(STRIDE_BYTES))?;
+        // A single batch is larger than the stride.
+        if end > from {
+            Ok(end)
+        } else {
+            Ok(next_position(from, &segment.header_at(&map, from, end_position)?))
+        }
+    });
+    let end = match stride {
+        Ok(end) => end,
+        Err(ReadError::Damaged { .. }) => end_position,
+        Err(error) => return Err(error),
+    };
+    log.satisfy(BlockingIo::Check(Arc::clone(segment), from..end))?;
+    Ok(end)
+}
+
+fn read_progress(shared: &LogDirsInner) -> Progress {
+    let read = shared.log_dirs.first().and_then(|log_dir| log_dir.volume.read(SCRUB_PROGRESS).ok()?);
+    // Without the file a pass begins now.
+    read.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+}
+
+fn write_progress(shared: &LogDirsInner, progress: &Progress) {
+    let Some(log_dir) = shared.log_dirs.first().filter(|log_dir| log_dir.check().is_ok()) else { return };
+    let written = serde_json::to_vec(progress)
+        .map_err(std::io::Error::from)
+        .and_then(|bytes| log_dir.volume.write_rebuildable(SCRUB_PROGRESS, &bytes));
+    if let Err(error) = written {
+        debug!(%error, "cannot write the progress of the scrub");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pass_is_due_after_the_interval_or_if_the_last_one_ended_in_the_future() {
+        let ended = |ended_ms| Progress { ended_ms, after: None };
+        let due = [900, 901, 1000, 1001].map(|ended_ms| ended(ended_ms).is_due(1000, 100));
+        assert_eq!(due, [true, false, false, true]);
+    }
+}

@@ -1,0 +1,132 @@
+//! Renames the directories of closed logs, and removes their partitions from the checkpoints, in batches.
+
+use std::fmt::Debug;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ketcd_base::warn;
+use tokio::sync::oneshot;
+
+use super::offset_checkpoints::Checkpoint;
+use super::{LogDir, strays};
+use crate::log::background::io_threads::Work;
+use crate::log::error::Unusable;
+use crate::log::format::file_names::{DELETE_DIRECTORY_SUFFIX, aside_directory_name};
+use crate::sys::files::small_file::if_present;
+use crate::types::{Millis, Offset, TopicPartition, random};
+
+/// What happens to a log's directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::log) enum Disposal {
+    /// Removed after this delay.
+    Deleted(Millis),
+    /// Kept as a stray with this log start offset, for this reason.
+    Stray(Offset, &'static str),
+}
+
+/// A log whose files are closed and wait for their removal.
+#[derive(Debug)]
+pub(in crate::log) struct Removal {
+    pub partition: TopicPartition,
+    /// Keeps the name of the directory from the next log until it is dropped.
+    pub name: Box<dyn Debug + Send>,
+    pub disposal: Disposal,
+    pub done: oneshot::Sender<Result<(), Unusable>>,
+}
+
+impl Removal {
+    pub fn finish(self, result: Result<(), Unusable>) {
+        let Self { name, done, .. } = self;
+        // ORDER: free the name before the caller gets the result.
+        drop(name);
+        // The caller may have dropped the receiver.
+        let _ = done.send(result);
+    }
+}
+
+/// The pending removals of one log directory. One thread at a time runs them, in batches.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Removals {
+    pub queue: Vec<Removal>,
+    pub running: bool,
+}
+
+impl LogDir {
+    /// Queues the removal of a closed log.
+    pub fn remove(self: &Arc<Self>, removal: Removal) {
+        self.removals.lock().queue.push(removal);
+        self.resume_removals();
+    }
+
+    /// Runs the queued removals on a storage thread, including those that failed before.
+    pub fn resume_removals(self: &Arc<Self>) {
+        let mut removals = self.removals.lock();
+        if removals.queue.is_empty() || removals.running {
+            return;
+        }
+        removals.running = true;
+        drop(removals);
+        let log_dir = Arc::clone(self);
+        self.storage.run(Work::Remove, move || log_dir.run_removals());
+    }
+
+    fn run_removals(&self) {
+        loop {
+            let together = {
+                let mut removals = self.removals.lock();
+                removals.running = !removals.queue.is_empty();
+                std::mem::take(&mut removals.queue)
+            };
+            if together.is_empty() {
+                return;
+            }
+            let result = self.check().and_then(|()| {
+                self.remove_all(&together).map_err(|error| self.write_error("deletion of logs", error))
+            });
+            if let Err(error) = &result
+                && !matches!(error, Unusable::Offline { .. })
+            {
+                warn!(logs = together.len(), %error, "logs cannot be deleted yet");
+                let mut removals = self.removals.lock();
+                if !self.stopped.load(Ordering::Acquire) {
+                    // Keep the name reserved: a new log would open the old files. The housekeeping retries.
+                    removals.queue.extend(together);
+                    removals.running = false;
+                    return;
+                }
+            }
+            for removal in together {
+                removal.finish(result.clone());
+            }
+        }
+    }
+
+    /// Renames a partition's directory and schedules its removal after `delay_ms`.
+    pub(in crate::log) fn set_aside(&self, partition: &TopicPartition, delay_ms: Millis) -> io::Result<()> {
+        let unique = random::uuid().simple().to_string();
+        let aside = aside_directory_name(partition, &unique, DELETE_DIRECTORY_SUFFIX);
+        self.volume.rename(&partition.to_string(), &aside)?;
+        self.schedule_delete(vec![aside], delay_ms);
+        Ok(())
+    }
+
+    /// Renames the directories and removes the partitions from the checkpoints. Idempotent.
+    fn remove_all(&self, removals: &[Removal]) -> io::Result<()> {
+        // ORDER: the high watermarks first: a start that finds one without a directory takes the log for lost, and gives its offsets to a new
+        // topic of that name. A full disk must not keep the files that fill it: then this is only done by the last step.
+        let _ =
+            self.forget_kind(Checkpoint::HighWatermark, removals.iter().map(|removal| &removal.partition));
+        for Removal { partition, disposal, .. } in removals {
+            let renamed = match disposal {
+                Disposal::Deleted(delay_ms) => self.set_aside(partition, *delay_ms),
+                Disposal::Stray(log_start, why) => strays::keep(self, partition, *log_start, why),
+            };
+            if_present(renamed)?;
+            self.root_dirty.store(true, Ordering::Release);
+        }
+        self.sync_root()?;
+        // ORDER: rename first. The other offsets are harmless without a log: the next log of that name waits until they are removed.
+        self.forget(removals.iter().map(|removal| &removal.partition))
+    }
+}

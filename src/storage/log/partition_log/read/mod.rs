@@ -1,0 +1,389 @@
+//! Reads slices of mapped segments, located by cursor or by index. The calling thread never waits for a disk.
+//!
+//! For a reader that is behind, `ahead.rs` loads and checks the records, and `may_send_from_file` chooses how they are sent.
+
+mod ahead;
+pub(in crate::log) mod by_timestamp;
+pub(super) mod read_committed;
+mod uncommitted;
+
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use ketcd_base::info;
+use smallvec::SmallVec;
+
+use self::uncommitted::UncommittedRead;
+use super::Log;
+use super::recovery::replay::load_aborted;
+use crate::log::background::io_threads::Work;
+use crate::log::error::{ReadError, Unusable};
+use crate::log::format::file_names::SegmentFile;
+use crate::log::format::index::{
+    OFFSET_ENTRY_BYTES, OffsetEntry, OffsetIndex, TimeEntry, decode_times, encode_times,
+};
+use crate::log::format::offset;
+use crate::log::segment::scan::{index_of, next_position};
+use crate::log::segment::verified_ranges::Damage;
+use crate::log::segment::{BlockingIo, Segment};
+use crate::sys::{FilesOfSlices, Map, MappedFile};
+use crate::types::{MaybeFuture, Offset};
+
+/// Attempts of a read that must first open segments or load pages.
+const ATTEMPTS: usize = 64;
+/// Fewer bytes are cheaper to copy together with the rest of a response than to send with a call of their own.
+const SENDFILE_BYTES_MIN: usize = 64 << 10;
+
+/// What to read.
+#[derive(Debug, Clone, Copy)]
+pub struct ReadOptions {
+    /// Maximum number of bytes.
+    pub max_bytes: usize,
+    /// Return one whole batch even if it is larger than `max_bytes`.
+    pub min_one_batch: bool,
+    /// Only batches that end at or before this offset: high watermark, last stable offset or log end.
+    pub end: Offset,
+    /// The end of this reader's last read. Saves the index lookup; ignored if its offset is not the requested one.
+    pub cursor: Option<ReadCursor>,
+}
+
+/// A position in a log that a reader keeps between reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReadCursor {
+    segment: i64,
+    /// A cleaned segment has the base offset of the segment that it replaces, but other positions.
+    id: u32,
+    position: u32,
+    offset: i64,
+}
+
+impl ReadCursor {
+    /// A cursor outside of all segments, which only knows its offset.
+    pub const fn at(offset: Offset) -> Self {
+        Self { segment: -1, id: 0, position: 0, offset: offset.get() }
+    }
+
+    /// The offset of the next read.
+    pub fn offset(&self) -> Offset {
+        offset(self.offset)
+    }
+
+    /// The index of its segment, unless that is gone or replaced.
+    fn segment_in(&self, segments: &[Arc<Segment>]) -> Option<usize> {
+        let at = segments.binary_search_by_key(&self.segment, |segment| segment.base_offset()).ok()?;
+        (segments.get(at)?.id() == self.id).then_some(at)
+    }
+}
+
+/// The result of a read: whole batches, in order.
+#[derive(Debug, Clone, Default)]
+pub struct Read {
+    /// Slices of mapped segments. They keep the segments mapped, and never change (rule S3).
+    pub chunks: SmallVec<[Bytes; 2]>,
+    /// The files of those `chunks` that may be sent with `sendfile`.
+    pub files: FilesOfSlices,
+    /// Total size of `chunks`.
+    pub size_bytes: usize,
+    /// The start of the next read. `None` if it is unknown, or if nothing was read and there was no cursor.
+    pub cursor: Option<ReadCursor>,
+}
+
+impl Log {
+    /// Reads batches, starting with the one that contains `from`. Records before `from` in that batch are included: the client skips them,
+    /// as with Kafka.
+    ///
+    /// Empty if `from` is at `options.end`, or the first batch is larger than `max_bytes` and `min_one_batch` is not set.
+    /// # Cost
+    /// No copy. With a cursor there is no search; without one, two binary searches and a scan of about `index.interval.bytes`. A storage
+    /// thread first loads pages that are not in memory.
+    pub fn read(
+        self: &Arc<Self>,
+        from: Offset,
+        options: ReadOptions,
+    ) -> MaybeFuture<Result<Read, ReadError>> {
+        let uncommitted = UncommittedRead::begin(self, options.end);
+        let attempt = move |log: &Self| {
+            let mut read = log.read_now(from.get(), &options)?;
+            uncommitted.iter().for_each(|uncommitted| uncommitted.extend_to(&mut read));
+            Ok(read)
+        };
+        match attempt(self) {
+            Ok(read) => MaybeFuture::Ready(Ok(read)),
+            Err(BlockingIo::Failed(error)) => MaybeFuture::Ready(Err(error)),
+            Err(_) => self.when_open(Work::Read, move |log| log.retry(|| attempt(log))),
+        }
+    }
+
+    /// Repeats `step` until it has all that it needs. Waits for the disk.
+    pub(in crate::log) fn retry<T>(
+        &self,
+        mut step: impl FnMut() -> Result<T, BlockingIo>,
+    ) -> Result<T, ReadError> {
+        for _ in 0..ATTEMPTS {
+            match step() {
+                Ok(value) => return Ok(value),
+                Err(need) => self.satisfy(need)?,
+            }
+        }
+        // The system evicts pages as fast as they are loaded.
+        Err(ReadError::Unusable(Unusable::Io(Arc::new(ErrorKind::OutOfMemory.into()))))
+    }
+
+    /// Does what a read needs before its next attempt. Blocks on the disk.
+    pub(in crate::log) fn satisfy(&self, need: BlockingIo) -> Result<(), ReadError> {
+        match need {
+            BlockingIo::Failed(error) => Err(error),
+            BlockingIo::Open => Err(self.why_closed().into()),
+            BlockingIo::Segment(segment) => match self.open_segment(&segment) {
+                Ok(()) => Ok(()),
+                // Deleted meanwhile: the next attempt sees the new list.
+                Err(error) if error.kind() == ErrorKind::NotFound && !self.has_segment(&segment) => Ok(()),
+                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => {
+                    let (offset, reason) = (segment.base_offset(), error.to_string().into());
+                    Err(self.mark_damaged(&segment, Damage { position: 0, offset, reason }))
+                }
+                Err(error) => Err(self.log_dir().write_error("open of a segment", error).into()),
+            },
+            BlockingIo::Check(segment, range) => match self.check(&segment, range) {
+                // The segment keeps the position of the damage: the next attempt reads up to it.
+                Err(ReadError::Damaged { .. }) => Ok(()),
+                checked => checked,
+            },
+            BlockingIo::Pages(segment, range) => {
+                let Ok(map) = segment.map(range.end, range.end) else { return Ok(()) };
+                segment.forget_checks_if_evicted(&map, range.clone());
+                let log_dir = self.log_dir();
+                let _call = log_dir.volume.pending().begin("read");
+                map.populate(range.start as usize..range.end as usize)
+                    .map_err(|error| log_dir.fail_unless_temporary("read", error).into())
+            }
+        }
+    }
+
+    /// Maps a sealed segment and its index. Rebuilds a missing or damaged index. Blocks on the disk.
+    ///
+    /// Errors: `NotFound` if the segment was replaced or deleted; otherwise the error of the system call.
+    pub(super) fn open_segment(&self, segment: &Arc<Segment>) -> io::Result<()> {
+        let _no_swap = self.swapping.read();
+        if segment.is_replaced() {
+            return Err(ErrorKind::NotFound.into());
+        }
+        let directory = self.directory();
+        let volume = &self.log_dir().volume;
+        let (end_offset, end_position) = segment.tail();
+        let base = segment.base_offset();
+        let file = volume.open_file(&SegmentFile::Log.path(&directory, base))?;
+        if file.size()? < u64::from(end_position) {
+            return Err(io::Error::new(ErrorKind::InvalidData, "a segment is shorter than it was"));
+        }
+        let map = file.map(end_position as usize)?;
+        let path = SegmentFile::Index.path(&directory, base);
+        let index = match self.stored_index(base, end_offset, end_position)? {
+            Some(entries) if entries.is_empty() => OffsetIndex::Memory(entries),
+            Some(entries) => {
+                let bytes = entries.len() * OFFSET_ENTRY_BYTES;
+                OffsetIndex::Mapped(volume.open_file(&path)?.map(bytes)?.slice(0..bytes).unwrap_or_default())
+            }
+            None => {
+                let interval = self.config_ref().index_interval_bytes;
+                let (entries, times) = index_of(&map, base, end_position, interval);
+                let is_lost = !entries.is_empty();
+                let index = OffsetIndex::Memory(entries);
+                // A segment of few large batches has no index entries: nothing was lost.
+                if is_lost {
+                    info!(partition = %self.partition(), segment = base, "the index of a segment is rebuilt");
+                    self.store_indexes(base, &index, &times)?;
+                }
+                index
+            }
+        };
+        if segment.with_aborted(|_| ()).is_none() {
+            load_aborted(self, segment)?;
+        }
+        segment.set_opened(map, index);
+        self.log_dir().opened_sealed(segment);
+        Ok(())
+    }
+
+    /// Writes the index files of the segment at `base`, unless the disk is full. Waits for the disk.
+    pub(super) fn store_indexes(
+        &self,
+        base: i64,
+        index: &OffsetIndex,
+        times: &[TimeEntry],
+    ) -> io::Result<()> {
+        let (directory, log_dir) = (self.directory(), self.log_dir());
+        log_dir.volume.write_unless_full(&SegmentFile::Index.path(&directory, base), &index.encode())?;
+        log_dir.volume.write_unless_full(&SegmentFile::TimeIndex.path(&directory, base), &encode_times(times))
+    }
+
+    /// The offset index in the file of the segment at `base`; `None` if it is missing or damaged. Waits for the disk.
+    pub(super) fn stored_index(
+        &self,
+        base: i64,
+        end_offset: i64,
+        end_position: u32,
+    ) -> io::Result<Option<Vec<OffsetEntry>>> {
+        let bytes = self.log_dir().volume.read(&SegmentFile::Index.path(&self.directory(), base))?;
+        let relative_end = u32::try_from(end_offset - base).unwrap_or(u32::MAX);
+        let entries = OffsetIndex::decode(&bytes.unwrap_or_default(), end_position, relative_end);
+        // An empty index of a segment larger than two index intervals was lost.
+        let may_be_empty = end_position / 2 <= self.config_ref().index_interval_bytes;
+        Ok(entries.filter(|entries| !entries.is_empty() || may_be_empty))
+    }
+
+    /// As [`Log::stored_index`], for the time index. Only that of an empty segment is empty.
+    pub(super) fn stored_times(
+        &self,
+        base: i64,
+        end_offset: i64,
+        end_position: u32,
+    ) -> io::Result<Option<Vec<TimeEntry>>> {
+        let bytes = self.log_dir().volume.read(&SegmentFile::TimeIndex.path(&self.directory(), base))?;
+        let relative_end = u32::try_from(end_offset - base).unwrap_or(u32::MAX);
+        let times = decode_times(&bytes.unwrap_or_default(), relative_end);
+        Ok(times.filter(|times| !times.is_empty() || end_position == 0))
+    }
+
+    fn read_now(&self, from: i64, options: &ReadOptions) -> Result<Read, BlockingIo> {
+        self.dir_for_read().map_err(|error| BlockingIo::Failed(error.into()))?;
+        if !self.is_recovered() {
+            return Err(BlockingIo::Open);
+        }
+        let (start, log_end) = (self.log_start_offset(), self.log_end_offset());
+        if from < start.get() || from > log_end.get() {
+            let error = ReadError::OffsetOutOfRange { offset: from, start, end: log_end };
+            return Err(BlockingIo::Failed(error));
+        }
+        let end = options.end.get().min(log_end.get());
+        if from >= end {
+            return Ok(Read { cursor: options.cursor, ..Read::default() });
+        }
+        let segments = self.segments_ref();
+        let segments = segments.as_ref().ok_or(BlockingIo::Open)?;
+        let cursor = options.cursor.filter(|cursor| cursor.offset == from);
+        let resumed = cursor.and_then(|cursor| Some((cursor.segment_in(segments)?, Some(cursor.position))));
+        let (mut at, mut position) = resumed.unwrap_or_else(|| (segment_of(segments, from), None));
+        let mut read = Read { cursor: options.cursor, ..Read::default() };
+        while let Some(segment) = segments.get(at) {
+            let is_last = at + 1 == segments.len();
+            match self.read_segment(segment, position, from, end, options, &mut read) {
+                Ok(ReadOn::More) if !is_last => {
+                    at += 1;
+                    position = Some(0);
+                }
+                Ok(_) => break,
+                // Return the batches that are available instead of waiting for more.
+                Err(_) if read.size_bytes > 0 => break,
+                // A batch header is unreadable: check the whole segment once.
+                Err(BlockingIo::Failed(ReadError::Damaged { .. })) if segment.damage().is_none() => {
+                    return Err(BlockingIo::Check(Arc::clone(segment), 0..segment.size_bytes()));
+                }
+                Err(need) => return Err(need),
+            }
+        }
+        Ok(read)
+    }
+
+    /// Adds the batches of one segment, starting at `position`, or at the batch that contains `from`.
+    fn read_segment(
+        &self,
+        segment: &Arc<Segment>,
+        position: Option<u32>,
+        from: i64,
+        end: i64,
+        options: &ReadOptions,
+        read: &mut Read,
+    ) -> Result<ReadOn, BlockingIo> {
+        // ORDER: a truncation lowers the end before it replaces the file, so this file has everything before the end.
+        let file = segment.sendable_file();
+        let (end_offset, end_position) = segment.tail();
+        let damage = segment.damage();
+        let damage = damage.as_deref();
+        if let Some(damage) = damage
+            && position.map_or(from >= damage.offset, |position| position >= damage.position)
+        {
+            return Err(BlockingIo::Failed(damage.error(segment)));
+        }
+        if end_position == 0 {
+            return Ok(ReadOn::More);
+        }
+        let map = segment.map(end_position, self.config_ref().segment_bytes)?;
+        let position = match position {
+            Some(position) if position <= end_position => position,
+            _ => segment.position_with(&map, from, self.config_ref().cleanup_compact)?,
+        };
+        // `bound` is the position of `end`; `limit` below is the position of `max_bytes`.
+        let bound = if end >= end_offset { end_position } else { segment.position_of(&map, end)? };
+        let (bound, end) = match damage {
+            Some(damage) if damage.position <= bound => (damage.position, damage.offset),
+            _ => (bound, end),
+        };
+        let left = options.max_bytes.saturating_sub(read.size_bytes);
+        let limit = u32::try_from((position as usize).saturating_add(left)).unwrap_or(u32::MAX);
+        // Before the search for a boundary, which begins at the limit: Linux reads large pieces only if pages are used in their order.
+        let probed = bound.min(limit);
+        segment.probe(&map, position..probed)?;
+        let (mut cut, mut next_offset) = if bound <= limit {
+            (bound.max(position), (bound == end_position).then_some(end_offset).or(Some(end)))
+        } else {
+            segment.boundary_before(&map, position, limit)?
+        };
+        if cut == position && bound > position && read.size_bytes == 0 && options.min_one_batch {
+            let header = segment.header_at(&map, position, end_position)?;
+            cut = next_position(position, &header);
+            next_offset = Some(header.next_offset());
+        }
+        if cut > position {
+            segment.probe(&map, probed.max(position)..cut)?;
+            if let Some(unchecked) = segment.unchecked(position..cut) {
+                return Err(BlockingIo::Check(Arc::clone(segment), unchecked));
+            }
+            let chunk = map
+                .slice(position as usize..cut as usize)
+                .ok_or_else(|| BlockingIo::Segment(Arc::clone(segment)))?;
+            if let Some(file) = file.filter(|_| self.may_send_from_file(segment, position..cut, next_offset))
+            {
+                read.files.add(&chunk, MappedFile { file, map: Map::clone(&map) });
+            }
+            read.size_bytes += chunk.len();
+            read.chunks.push(chunk);
+            read.cursor = next_offset.map(|offset| ReadCursor {
+                segment: segment.base_offset(),
+                id: segment.id(),
+                position: cut,
+                offset,
+            });
+        }
+        let wants_more = damage.is_none()
+            && cut == end_position
+            && end > end_offset
+            && read.size_bytes < options.max_bytes;
+        Ok(if wants_more { ReadOn::More } else { ReadOn::Done })
+    }
+
+    /// Whether the checked batches in `range`, which end at `next_offset`, are sent with `sendfile` instead of from the map. Only committed
+    /// records are never overwritten. A socket keeps their pages even if this process is killed, so the next one must know that they are
+    /// committed. The map is as cheap for readers at the end of the log, which share its pages.
+    fn may_send_from_file(&self, segment: &Segment, range: Range<u32>, next_offset: Option<i64>) -> bool {
+        let committed =
+            self.high_watermark().get().min(segment.stored_high_watermark.load(Ordering::Relaxed));
+        range.len() >= SENDFILE_BYTES_MIN
+            && !segment.is_hot(range.start)
+            && next_offset.is_some_and(|next| next <= committed)
+    }
+}
+
+/// Whether the read continues in the next segment.
+enum ReadOn {
+    More,
+    Done,
+}
+
+/// Index of the segment that contains `offset`.
+pub(super) fn segment_of(segments: &[Arc<Segment>], offset: i64) -> usize {
+    segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1)
+}

@@ -1,0 +1,64 @@
+//! The sealed segments of a log that is being opened.
+
+use std::io;
+use std::sync::Arc;
+
+use ketcd_base::warn;
+
+use crate::log::format::file_names::SegmentFile;
+use crate::log::format::index;
+use crate::log::partition_log::Log;
+use crate::log::segment::Segment;
+use crate::log::segment::scan::{map_segment, next_position};
+use crate::protocol::records::batch::BatchHeader;
+use crate::sys::Volume;
+
+/// The first `count` of the segments at `bases`, closed. Each ends where the next begins.
+pub(super) fn sealed_before(log: &Log, bases: &[i64], count: usize) -> io::Result<Vec<Arc<Segment>>> {
+    let (directory, volume) = (log.directory(), &log.log_dir().volume);
+    let ends = bases.iter().skip(1);
+    let mut segments = Vec::with_capacity(count + 1);
+    for (base, end) in bases.iter().zip(ends).take(count) {
+        remove_foreign_batches(log, *base, *end)?;
+        let path = SegmentFile::Log.path(&directory, *base);
+        let size = u32::try_from(volume.file_size(&path)?.unwrap_or_default()).unwrap_or(u32::MAX);
+        segments.push(Arc::new(Segment::sealed(*base, size, *end)));
+    }
+    Ok(segments)
+}
+
+/// Removes batches that another broker appended to the segment at `base`, which ends where the one at `end` begins. On a file system without
+/// reflinks, an adopted log has the same files as the old directory ([`crate::log::adopt`]). If a broker uses that directory again, it appends to
+/// the last one of them.
+pub(super) fn remove_foreign_batches(log: &Log, base: i64, end: i64) -> io::Result<()> {
+    let (directory, volume) = (log.directory(), &log.log_dir().volume);
+    let path = SegmentFile::Log.path(&directory, base);
+    let is_last_shared =
+        volume.is_hard_linked(&path)? && !volume.is_hard_linked(&SegmentFile::Log.path(&directory, end))?;
+    if !is_last_shared {
+        return Ok(());
+    }
+    if let Some(position) = start_of_foreign(volume, &directory, base, end)? {
+        warn!(partition = %log.partition(), segment = base, end, "another broker appended to this segment after the log was adopted: its records are removed here");
+        // Without the old directory, the file would not be recognized as a hard link.
+        volume.keep_start(&path, u64::from(position))?;
+        log.note_names_changed();
+    }
+    Ok(())
+}
+
+/// The position of the first batch that follows the offset `end` in the segment at `base`. `None` if no batch follows exactly there: then the
+/// base offset of a batch may be damaged.
+fn start_of_foreign(volume: &Arc<Volume>, directory: &str, base: i64, end: i64) -> io::Result<Option<u32>> {
+    let map = map_segment(volume, directory, base)?;
+    let mut position = index::last_position_before(volume, directory, base, map.len(), end)?;
+    let mut next = None;
+    while let Ok(header) = BatchHeader::parse(map.get(position as usize..map.len()).unwrap_or_default()) {
+        if header.base_offset >= end {
+            return Ok((next == Some(end)).then_some(position));
+        }
+        next = Some(header.next_offset());
+        position = next_position(position, &header);
+    }
+    Ok(None)
+}

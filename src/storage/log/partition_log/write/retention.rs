@@ -1,0 +1,225 @@
+//! Deletes old records: by age, by size, by DeleteRecords. Never above the high watermark, never bytes that a reader holds (rule S3).
+//!
+//! A tiered log deletes only what lies before its start. Its leader applies the retention to both tiers, and raises that start (rule R2).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ketcd_base::{info, warn};
+
+use crate::config::TopicConfig;
+use crate::log::error::{ReadError, Unusable};
+use crate::log::format::file_names::SegmentFile;
+use crate::log::format::index::TimeEntry;
+use crate::log::log_dir::offset_checkpoints::Checkpoint;
+use crate::log::partition_log::Log;
+use crate::log::partition_log::recovery::open::{first_offset, remove_segment};
+use crate::log::partition_log::writer_queue::WriterState;
+use crate::log::segment::Segment;
+use crate::log::segment::scan::{index_of, map_segment};
+use crate::types::{MaybeFuture, Millis, Offset};
+
+impl Log {
+    /// Deletes whole segments that the topic's retention no longer keeps, as of `now` on the wall clock. Returns how many.
+    pub fn apply_retention(self: &Arc<Self>, now: Millis) -> MaybeFuture<Result<usize, Unusable>> {
+        self.submit(move |log, state| log.retain(state, now))
+    }
+
+    /// Deletes the records before `before`: the log start offset moves immediately, and the next retention check deletes whole segments.
+    /// Returns the new log start offset once it is on the disk. On a full disk it is stored later, as with Kafka.
+    ///
+    /// Errors: [`ReadError::OffsetOutOfRange`] if `before` is above the high watermark.
+    pub fn delete_records_before(self: &Arc<Self>, before: Offset) -> MaybeFuture<Result<Offset, ReadError>> {
+        if let Err(hangs) = self.check_responsive() {
+            return MaybeFuture::Ready(Err(hangs.into()));
+        }
+        self.submit(move |log, state| {
+            log.writer(state)?;
+            if before > log.high_watermark() {
+                let (start, end) = (log.log_start_offset(), log.high_watermark());
+                return Err(ReadError::OffsetOutOfRange { offset: before.get(), start, end });
+            }
+            if before > log.log_start_offset() {
+                match log.store_offset(Checkpoint::LogStart, before) {
+                    Ok(()) | Err(Unusable::DiskFull { .. }) => {}
+                    Err(error) => return Err(error.into()),
+                }
+                log.begin_later(state, before)?;
+            }
+            Ok(log.log_start_offset())
+        })
+    }
+
+    /// Raises the log start offset in memory. Housekeeping writes the offsets of all logs together.
+    pub(in crate::log) fn begin_later(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        start: Offset,
+    ) -> Result<(), Unusable> {
+        self.writer(state)?;
+        self.set_log_start(start.get());
+        self.change_epochs(|epochs| epochs.truncate_from_start(start.get()));
+        if self.config_ref().remote_storage_enable {
+            // The disk may be small. After a failure, the next retention check tries again.
+            let _ = self.retain(state, self.log_dir().clock.now_ms());
+        }
+        Ok(())
+    }
+
+    /// Whether an open log has segments before its start offset.
+    pub(in crate::log) fn has_deleted_segments(&self) -> bool {
+        let segments = self.segments_ref();
+        let second = segments.as_ref().and_then(|all| all.get(1));
+        second.is_some_and(|second| second.base_offset() <= self.log_start_offset().get())
+    }
+
+    /// Whether [`Log::apply_retention`] could find something to delete at `now`. Touches no file, also if the log is closed.
+    pub(in crate::log) fn is_retention_due(&self, now: Millis) -> bool {
+        let config = self.config_ref();
+        let segments = self.segments_ref();
+        let first =
+            segments.as_ref().and_then(|all| all.first()?.largest_timestamp()).filter(|first| *first >= 0);
+        let first = first.unwrap_or_else(|| self.first_largest_timestamp.load(Ordering::Relaxed));
+        let is_too_large = config.retention_bytes.is_some_and(|most| self.size_bytes() > most);
+        let is_too_old = config.retention_ms.is_some_and(|most| now.saturating_sub(first) > most);
+        let has_records = self.log_end_offset() > self.log_start_offset();
+        self.is_recovered()
+            && (self.has_deleted_segments()
+                || (applies_retention(&config) && has_records && (is_too_large || is_too_old)))
+    }
+
+    /// Stores the first segment's largest timestamp for [`Log::is_retention_due`]. Waits for the disk.
+    pub(in crate::log) fn note_first_timestamp(&self) {
+        let first = self.segments().and_then(|all| all.first().cloned());
+        // An empty segment may get records later, and one that cannot be read may be readable later: check them each time.
+        let first = first.filter(|first| first.size_bytes() > 0).map(|first| self.last_written_of(&first));
+        let first = first.filter(|first| *first != Millis::MAX);
+        self.first_largest_timestamp.store(first.unwrap_or(Millis::MIN), Ordering::Relaxed);
+    }
+
+    fn retain(self: &Arc<Self>, state: &mut WriterState, now: Millis) -> Result<usize, Unusable> {
+        let deleted = self.delete_segments(state, now);
+        if let Err(error) = &deleted {
+            warn!(partition = %self.partition(), %error, "old segments cannot be deleted");
+        }
+        self.note_first_timestamp();
+        deleted
+    }
+
+    pub(in crate::log) fn delete_segments(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        now: Millis,
+    ) -> Result<usize, Unusable> {
+        let config = self.config();
+        let writer = self.writer(state)?;
+        let Some(segments) = self.segments() else { return Ok(0) };
+        let count = self.deletable(&segments, &config, now);
+        if count == 0 {
+            return Ok(0);
+        }
+        // If the active segment is deleted too, the log needs a new one first (`UnifiedLog.deleteSegments`). Without it the others are still
+        // deleted: that may free the space or the inode that it needs.
+        let rolled = if count == segments.len() { writer.roll(self, &config) } else { Ok(()) };
+        if rolled.is_err() && (count == 1 || self.log_dir().check().is_err()) {
+            return rolled.map(|()| 0);
+        }
+        let Some(segments) = self.segments() else { return Ok(0) };
+        let (deleted, kept) = segments.split_at(count.min(segments.len().saturating_sub(1)));
+        let start = first_offset(kept).get();
+        // ORDER: readers stop finding the segments before their files are removed.
+        self.set_log_start(start);
+        self.set_segments(Some(kept.to_vec()));
+        self.change_epochs(|epochs| epochs.truncate_from_start(self.log_start_offset().get()));
+        for segment in deleted {
+            self.size_bytes.fetch_sub(u64::from(segment.size_bytes()), Ordering::Relaxed);
+            remove_segment(self, segment.base_offset())
+                .map_err(|error| self.log_dir().write_error("deletion of a segment", error))?;
+        }
+        info!(partition = %self.partition(), segments = deleted.len(), start, "segments deleted");
+        rolled.map(|()| deleted.len())
+    }
+
+    /// How many of the first segments may be deleted (`UnifiedLog.deleteOldSegments`).
+    fn deletable(&self, segments: &[Arc<Segment>], config: &TopicConfig, now: Millis) -> usize {
+        let start = self.log_start_offset().get();
+        let high_watermark = self.high_watermark().get();
+        let excess = config.retention_bytes.map_or(0, |most| self.size_bytes().saturating_sub(most));
+        let mut excess = if applies_retention(config) { excess } else { 0 };
+        let mut count = 0;
+        for (at, segment) in segments.iter().enumerate() {
+            let size = u64::from(segment.size_bytes());
+            let is_active = at + 1 == segments.len();
+            if size == 0 && segment.damage().is_some() {
+                continue; // lost records have no age: they are deleted with the next segment
+            }
+            // A segment that compaction emptied has no records to keep.
+            let is_hollow = size == 0 && !is_active && applies_retention(config);
+            if (size == 0 && !is_hollow) || segment.end_offset() > high_watermark {
+                break;
+            }
+            let before_start = (!is_active || config.remote_storage_enable) && segment.end_offset() <= start;
+            let too_large = excess > 0 && excess >= size;
+            if !before_start && !too_large && !is_hollow && !self.is_too_old(segment, config, now) {
+                break;
+            }
+            excess = excess.saturating_sub(size);
+            count = at + 1;
+        }
+        count
+    }
+
+    fn is_too_old(&self, segment: &Arc<Segment>, config: &TopicConfig, now: Millis) -> bool {
+        let Some(retention_ms) = config.retention_ms.filter(|_| applies_retention(config)) else {
+            return false;
+        };
+        now.saturating_sub(self.last_written_of(segment)) > retention_ms
+    }
+
+    /// The time from which a segment ages: its largest timestamp or, if its records have no timestamps, the last write of its file
+    /// (`LogSegment.largestTimestamp`). Waits for the disk.
+    pub(in crate::log) fn last_written_of(&self, segment: &Arc<Segment>) -> Millis {
+        let largest = self.largest_timestamp_of(segment);
+        if largest >= 0 {
+            return largest;
+        }
+        let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
+        // A segment without a file time does not age: a disk error must not cause a deletion.
+        self.log_dir().volume.modified_ms(&path).ok().flatten().unwrap_or(Millis::MAX)
+    }
+
+    /// The largest timestamp in a segment, from its time index if it is sealed. -1 if it has none; [`Millis::MAX`] if it cannot be read now,
+    /// so that the segment does not look old. Waits for the disk.
+    pub(in crate::log) fn largest_timestamp_of(&self, segment: &Arc<Segment>) -> Millis {
+        if let Some(timestamp) = segment.largest_timestamp() {
+            return timestamp;
+        }
+        let Some(times) = self.times_of(segment) else { return Millis::MAX };
+        let timestamp = times.last().map_or(-1, |entry| entry.timestamp);
+        segment.set_largest_timestamp(timestamp);
+        timestamp
+    }
+
+    /// The time index of a segment; rebuilt if its file is missing or wrong. `None` if the segment was replaced or cannot be read. Waits for
+    /// the disk.
+    pub(in crate::log) fn times_of(&self, segment: &Arc<Segment>) -> Option<Vec<TimeEntry>> {
+        let times = segment.times();
+        if !times.is_empty() || segment.size_bytes() == 0 {
+            return Some(times);
+        }
+        let (base, (end_offset, end_position)) = (segment.base_offset(), segment.tail());
+        let _no_swap = self.swapping.read();
+        if segment.is_replaced() {
+            return None;
+        }
+        self.stored_times(base, end_offset, end_position).ok().flatten().or_else(|| {
+            let map = map_segment(&self.log_dir().volume, &self.directory(), base).ok()?;
+            Some(index_of(&map, base, end_position, self.config_ref().index_interval_bytes).1)
+        })
+    }
+}
+
+/// Whether the log itself deletes segments by age and size.
+const fn applies_retention(config: &TopicConfig) -> bool {
+    config.cleanup_delete && !config.remote_storage_enable
+}

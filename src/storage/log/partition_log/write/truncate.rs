@@ -1,0 +1,298 @@
+//! Truncates logs: a follower removes the records that diverge from its leader (rules F2 to F4).
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use ketcd_base::info;
+
+use crate::log::error::{FileError, Unusable};
+use crate::log::format::file_names::SegmentFile;
+use crate::log::format::leader_epochs::Epochs;
+use crate::log::format::offset;
+use crate::log::log_dir::offset_checkpoints::Checkpoint;
+use crate::log::partition_log::Log;
+use crate::log::partition_log::recovery::open::{
+    create_segment, first_offset, forget_epochs, remove_segment, writer_after,
+};
+use crate::log::partition_log::recovery::replay::{load_producers, remove_snapshots};
+use crate::log::partition_log::writer::Writer;
+use crate::log::partition_log::writer_queue::WriterState;
+use crate::log::producers::transactions::OngoingTransactions;
+use crate::log::segment::Segment;
+use crate::log::segment::listing::Listing;
+use crate::log::segment::scan::{ScanOptions, scan};
+use crate::sys::DataFile;
+use crate::types::{MaybeFuture, Offset};
+
+impl Log {
+    /// Truncates the log so that it ends at `end`, even if compaction left no record there. If `end` is inside a batch, the log ends where
+    /// that batch begins. An `end` at or after the log's end only removes epochs without records (`UnifiedLog.truncateTo`). An `end` before
+    /// the log's start leaves the log empty, beginning at `end`.
+    ///
+    /// Bytes that readers hold do not change. After a crash the disk has the old log, the new log, or an
+    /// intermediate state that recovery cuts to a batch boundary.
+    pub(in crate::log) fn truncate(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        end: Offset,
+    ) -> Result<(), Unusable> {
+        self.rewrite(state, "truncation", |writer| {
+            if end.get() < writer.end.offset {
+                return self.truncate_files(writer, end);
+            }
+            // An epoch that began there without a record is not in the leader's log either.
+            let log_end = writer.end.offset;
+            self.change_epochs(|epochs| epochs.truncate_from_end(log_end));
+            Ok(())
+        })
+    }
+
+    fn truncate_files(self: &Arc<Self>, writer: &mut Writer, end: Offset) -> Result<(), FileError> {
+        let _no_sync = self.syncs.running.lock();
+        let start = self.log_start_offset();
+        let cut = if end < start { None } else { self.find_cut(end.get())? };
+        // If the cut is inside a batch that DeleteRecords deleted in part, nothing remains.
+        let Some(cut) = cut.filter(|cut| cut.end_offset >= start.get()) else {
+            return self.restart(writer, end.min(start));
+        };
+        let new_end = cut.end_offset;
+        let is_committed = new_end < self.high_watermark().get();
+        // ORDER: first the recovery point on the disk moves below the cut; then the cut; then the epochs. Only the cut finds the
+        // end of the last batch before it.
+        let recovery_point = self.recovery_point().get().min(new_end);
+        let certain = recovery_point.min(cut.target.base_offset());
+        // ORDER: housekeeping writes the offsets in memory to the disk at any time.
+        self.lower_known_end(certain, new_end);
+        self.store_offset(Checkpoint::RecoveryPoint, offset(certain))?;
+        // New records after the cut are neither cleaned nor committed: after a crash the checkpoints must not cover them.
+        self.limit_checkpoints(new_end)?;
+        let last = self.cut(writer, &cut, is_committed)?;
+        let sync =
+            |writer: &Writer| writer.file.sync().map_err(|error| self.log_dir().fail("truncation", &error));
+        sync(writer)?;
+        if last < new_end {
+            // Compaction left no record just before the cut: an empty segment at `new_end` preserves the log's end.
+            self.seal_gap(writer, new_end)?;
+            sync(writer)?;
+        }
+        self.change_epochs(|epochs| epochs.truncate_from_end(new_end));
+        self.set_offsets(start.get(), new_end, recovery_point);
+        self.recount();
+        self.write_epochs()?;
+        info!(partition = %self.partition(), end = new_end, "log truncated");
+        Ok(())
+    }
+
+    /// Removes all records and restarts the log, empty, at `at`.
+    ///
+    /// After a crash the disk has the old log, a part of it, or the new one.
+    pub fn restart_at(self: &Arc<Self>, at: Offset) -> MaybeFuture<Result<(), Unusable>> {
+        self.submit(move |log, state| log.restart_now(state, at))
+    }
+
+    pub(in crate::log) fn restart_now(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        at: Offset,
+    ) -> Result<(), Unusable> {
+        self.rewrite(state, "truncation", |writer| {
+            let _no_sync = self.syncs.running.lock();
+            self.restart(writer, at)
+        })
+    }
+
+    fn restart(self: &Arc<Self>, writer: &mut Writer, at: Offset) -> Result<(), FileError> {
+        // ORDER: first the recovery point, so that segments left by a crash do not count as damaged and their epochs are restored from
+        // their batches. Then the log start offset: recovery restarts the log there if no remaining segment reaches it.
+        let first = self.segments().map_or(Offset::ZERO, |all| first_offset(&all));
+        let recovery_point = self.recovery_point().min(first).min(at);
+        self.lower_known_end(recovery_point.get(), at.get());
+        self.store_offset(Checkpoint::RecoveryPoint, recovery_point)?;
+        self.limit_checkpoints(at.get())?;
+        forget_epochs(self)?;
+        self.store_offset(Checkpoint::LogStart, at)?;
+        self.set_log_start(at.get());
+        self.replace_segments(writer, at.get())?;
+        self.change_epochs(Epochs::clear);
+        self.set_offsets(at.get(), at.get(), at.get());
+        self.recount();
+        info!(partition = %self.partition(), start = %at, "log cleared and restarted");
+        Ok(())
+    }
+
+    /// Lowers the log's cleaner and high-watermark checkpoints to at most `end`, on the disk.
+    pub(in crate::log) fn limit_checkpoints(&self, end: i64) -> Result<(), Unusable> {
+        for kind in [Checkpoint::Cleaner, Checkpoint::HighWatermark] {
+            self.log_dir().store(kind, |offsets| {
+                if let Some(known) = offsets.get_mut(self.partition()) {
+                    *known = end.min(*known);
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Restarts an empty log at `base`, where a batch begins that contains the log start offset: the leader deleted records up to the
+    /// middle of this batch. The log start offset stays.
+    pub(super) fn begin_within(self: &Arc<Self>, state: &mut WriterState, base: i64) -> Result<(), Unusable> {
+        self.rewrite(state, "truncation", |writer| {
+            let _no_sync = self.syncs.running.lock();
+            // ORDER: first the recovery point: the new segment ends before the old one.
+            self.store_offset(Checkpoint::RecoveryPoint, offset(base))?;
+            self.recovery_point.fetch_min(base, Ordering::AcqRel);
+            self.replace_segments(writer, base)
+        })
+    }
+
+    /// Begins a new segment at `base`, after offsets that the leader's log does not have any more.
+    pub(super) fn begin_after_gap(
+        self: &Arc<Self>,
+        state: &mut WriterState,
+        base: i64,
+    ) -> Result<(), Unusable> {
+        self.rewrite(state, "truncation", |writer| {
+            writer.end.offset = base;
+            self.seal_gap(writer, base)?;
+            self.set_offsets(self.log_start_offset().get(), base, self.recovery_point().get());
+            Ok(())
+        })
+    }
+
+    /// Removes all segments and creates an empty one at `at`.
+    fn replace_segments(self: &Arc<Self>, writer: &mut Writer, at: i64) -> Result<(), FileError> {
+        let old = self.segments();
+        // ORDER: readers must not take removed files for damage.
+        self.set_segments(Some(Vec::new()));
+        // ORDER: the last one first. After an error or a crash, a log without its first segments would look like one after retention.
+        for segment in old.iter().flat_map(|all| all.iter().rev()) {
+            remove_segment(self, segment.base_offset())?;
+        }
+        remove_snapshots(self)?;
+        *writer = create_segment(self, at)?;
+        self.set_undecided(OngoingTransactions::default());
+        self.set_segments(Some(vec![Arc::clone(&writer.segment)]));
+        Ok(())
+    }
+
+    /// Creates an empty segment at `end`, the log's end, which is after the last batch.
+    fn seal_gap(self: &Arc<Self>, writer: &mut Writer, end: i64) -> Result<(), FileError> {
+        let base = writer.segment.base_offset();
+        if writer.end.position > 0 {
+            return Ok(writer.roll(self, &self.config())?);
+        }
+        if base == end {
+            return Ok(());
+        }
+        // The log keeps its first segment, empty, because the log begins there.
+        writer.finish_segment(self)?;
+        let producers = std::mem::take(&mut writer.producers);
+        *writer = create_segment(self, end)?;
+        writer.producers = producers;
+        self.push_segment(Arc::clone(&writer.segment));
+        Ok(())
+    }
+
+    /// Truncates the segments. Returns the end offset of the last remaining batch. `is_committed`: committed records are removed.
+    fn cut(
+        self: &Arc<Self>,
+        writer: &mut Writer,
+        cut: &TruncationPoint,
+        is_committed: bool,
+    ) -> io::Result<i64> {
+        let Some(segments) = self.segments() else { return Ok(cut.end_offset) };
+        let TruncationPoint { at, ref target, position, .. } = *cut;
+        // ORDER: an extension may be queued for the old segment. It must not change the file of the new one.
+        target.end_extensions();
+        let old_end = target.size_bytes();
+        // ORDER: readers must not take removed files and zeros for damage.
+        target.publish(cut.end_offset, position);
+        self.set_segments(Some(segments.iter().take(at + 1).cloned().collect()));
+        for later in segments.iter().skip(at + 1).rev() {
+            remove_segment(self, later.base_offset())?;
+        }
+        // Readers of committed records are not counted: only an unclean election or a restore removes those. If the copy fails, as on a
+        // full disk, the high watermark is lowered already, and the next attempt needs no space.
+        let file = if position < old_end && (is_committed || self.has_uncommitted_reads()) {
+            self.cut_copy(target, position)?
+        } else {
+            self.cut_in_place(target, position, old_end)?
+        };
+        let map = file.map(position as usize)?;
+        let interval_bytes = self.config_ref().index_interval_bytes;
+        let options = ScanOptions { interval_bytes, ..ScanOptions::known(target.base_offset()) };
+        let mut found = scan(&map, options, |_, _| {})?;
+        let last = std::mem::replace(&mut found.end.offset, cut.end_offset);
+        let file_bytes = u32::try_from(file.size()?).unwrap_or(u32::MAX);
+        *writer = writer_after(self, file, found, file_bytes);
+        let sealed: Vec<_> = segments.iter().take(at).cloned().collect();
+        let listing = Listing::read(&self.log_dir().volume, &self.directory())?.unwrap_or_default();
+        writer.producers = load_producers(self, &listing, &sealed, writer)?;
+        let mut all = sealed;
+        all.push(Arc::clone(&writer.segment));
+        self.set_segments(Some(all));
+        Ok(last)
+    }
+
+    /// Replaces the file of a segment by a copy that ends at `position`. Readers keep the old file.
+    fn cut_copy(&self, segment: &Segment, position: u32) -> io::Result<Arc<DataFile>> {
+        let (directory, volume) = (self.directory(), &self.log_dir().volume);
+        let path = SegmentFile::Log.path(&directory, segment.base_offset());
+        volume.keep_start(&path, u64::from(position))?;
+        // ORDER: the name is synced before the epochs are cut, and before the copy gets records.
+        volume.sync_directory(&directory)?;
+        volume.open_to_change(&path).map(Arc::new)
+    }
+
+    /// Overwrites the records of a segment from `position` to `end` with zeros. This costs nothing for the records before them.
+    fn cut_in_place(&self, segment: &Segment, position: u32, end: u32) -> io::Result<Arc<DataFile>> {
+        let (file, end) = match segment.file() {
+            Some(file) => (file, u64::from(end)),
+            None => {
+                let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
+                let file = Arc::new(self.log_dir().volume.open_to_change(&path)?);
+                // If the log was adopted, the old broker may have appended to the file.
+                let end = file.size()?.max(u64::from(end));
+                (file, end)
+            }
+        };
+        file.write_zeros(u64::from(position), end - u64::from(position))?;
+        Ok(file)
+    }
+
+    /// Finds where the batch with offset `end` begins; `None` if the log has no segments.
+    fn find_cut(&self, end: i64) -> io::Result<Option<TruncationPoint>> {
+        let Some(segments) = self.segments() else { return Ok(None) };
+        // The future active segment: the last one that begins before the cut, or the first.
+        let at = segments.partition_point(|segment| segment.base_offset() < end).saturating_sub(1);
+        let Some(target) = segments.get(at).cloned() else { return Ok(None) };
+        let (own_end, end_position) = target.tail();
+        let end_offset = segments.get(at + 1).map_or(own_end, |next| next.base_offset());
+        let found = self.retry(|| {
+            let map = target.map(end_position, self.config_ref().segment_bytes)?;
+            let position = target.position_of(&map, end)?;
+            if position == end_position {
+                return Ok((position, end_offset.min(end)));
+            }
+            Ok((position, target.header_at(&map, position, end_position)?.base_offset.min(end)))
+        });
+        let (position, end_offset) = found.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+        Ok(Some(TruncationPoint { at, target, position, end_offset }))
+    }
+
+    fn recount(&self) {
+        let size = self.segments().iter().flat_map(|all| all.iter()).map(|s| u64::from(s.size_bytes())).sum();
+        self.size_bytes.store(size, Ordering::Relaxed);
+    }
+}
+
+/// The position of a truncation.
+struct TruncationPoint {
+    /// Index of the segment that will be the last.
+    at: usize,
+    target: Arc<Segment>,
+    /// Where it will end.
+    position: u32,
+    /// The log's new end.
+    end_offset: i64,
+}

@@ -1,0 +1,270 @@
+//! Scans the batches of a segment file: for recovery, and to rebuild indexes and producer state. Waits for the disk.
+
+use std::io;
+use std::sync::Arc;
+
+use ketcd_base::warn;
+
+use crate::log::format::file_names::SegmentFile;
+use crate::log::format::index::{OffsetEntry, TimeEntry};
+use crate::protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use crate::sys::{Map, Volume};
+use crate::types::{LeaderEpoch, Millis};
+
+/// Bytes read ahead at a time.
+const STRIDE_BYTES: usize = 4 << 20;
+
+#[derive(Debug, Clone, Copy)]
+pub(in crate::log) struct ScanOptions {
+    /// Base offset of the segment, which the first batch must have unless `gaps`.
+    pub base_offset: i64,
+    /// Batches from this offset on may not be synced: their CRC is checked, and an invalid one ends the scan.
+    pub verify_from: i64,
+    /// Epoch of the last batch before the segment.
+    pub epoch: LeaderEpoch,
+    /// Whether offsets may be missing, as in a compacted log.
+    pub gaps: bool,
+    /// No batch ends after this offset.
+    pub end_offset: i64,
+    /// `index.interval.bytes`.
+    pub interval_bytes: u32,
+}
+
+impl ScanOptions {
+    /// For a segment whose batches are synced and were checked before. Builds no index.
+    pub const fn known(base_offset: i64) -> Self {
+        Self {
+            base_offset,
+            verify_from: i64::MAX,
+            epoch: LeaderEpoch(-1),
+            gaps: true,
+            end_offset: i64::MAX,
+            interval_bytes: u32::MAX,
+        }
+    }
+}
+
+/// Where the batches of a segment end, and what its next index entries depend on.
+#[derive(Debug, Clone, Copy, Default)]
+pub(in crate::log) struct SegmentEnd {
+    pub base_offset: i64,
+    pub position: u32,
+    /// The offset after the last batch.
+    pub offset: i64,
+    /// Largest timestamp, and the last offset of the batch that has it; -1 if there is none.
+    pub largest: (Millis, i64),
+    /// Timestamp of the first batch.
+    pub first_timestamp: Option<Millis>,
+    pub bytes_since_entry: u32,
+    /// Timestamp of the last time index entry.
+    pub last_time_entry: Millis,
+    pub index_entries: u32,
+    pub time_entries: u32,
+}
+
+impl SegmentEnd {
+    pub fn of_empty(base_offset: i64) -> Self {
+        Self { base_offset, offset: base_offset, largest: (-1, -1), last_time_entry: -1, ..Self::default() }
+    }
+
+    /// Moves the end after the next batch. Returns the index entries that are due.
+    pub fn add(
+        &mut self,
+        header: &BatchHeader,
+        interval_bytes: u32,
+    ) -> Option<(OffsetEntry, Option<TimeEntry>)> {
+        self.first_timestamp.get_or_insert(header.max_timestamp);
+        if header.max_timestamp > self.largest.0 {
+            self.largest = (header.max_timestamp, header.last_offset());
+        }
+        let mut entries = None;
+        if self.bytes_since_entry > interval_bytes {
+            let relative_offset = self.relative(header.last_offset());
+            let entry = OffsetEntry { relative_offset, position: self.position };
+            entries = Some((entry, self.next_time_entry()));
+            self.index_entries += 1;
+            self.bytes_since_entry = 0;
+        }
+        let next = next_position(self.position, header);
+        self.bytes_since_entry = self.bytes_since_entry.saturating_add(next - self.position);
+        self.position = next;
+        self.offset = header.next_offset();
+        entries
+    }
+
+    /// The next time index entry, if the largest timestamp grew since the last one.
+    pub fn next_time_entry(&mut self) -> Option<TimeEntry> {
+        let (timestamp, offset) = self.largest;
+        if timestamp <= self.last_time_entry {
+            return None;
+        }
+        self.last_time_entry = timestamp;
+        self.time_entries += 1;
+        Some(TimeEntry { timestamp, relative_offset: self.relative(offset) })
+    }
+
+    fn relative(&self, offset: i64) -> u32 {
+        u32::try_from(offset - self.base_offset).unwrap_or_default()
+    }
+}
+
+/// The result of a scan.
+#[derive(Debug)]
+pub(in crate::log) struct Scan {
+    /// The end of the last valid batch.
+    pub end: SegmentEnd,
+    /// Epoch of the last valid batch, or the given one.
+    pub epoch: LeaderEpoch,
+    pub index: Vec<OffsetEntry>,
+    pub times: Vec<TimeEntry>,
+    /// Why the scan ended early; `None` at zeros or at the end of the file.
+    pub stopped_by: Option<String>,
+}
+
+impl Scan {
+    pub fn of_empty(base_offset: i64) -> Self {
+        Self {
+            end: SegmentEnd::of_empty(base_offset),
+            epoch: LeaderEpoch(-1),
+            index: Vec::new(),
+            times: Vec::new(),
+            stopped_by: None,
+        }
+    }
+
+    /// Adds the next batch to the indexes and moves the end.
+    pub fn add(&mut self, header: &BatchHeader, interval_bytes: u32) {
+        if let Some((entry, time)) = self.end.add(header, interval_bytes) {
+            self.index.push(entry);
+            self.times.extend(time);
+        }
+        self.epoch = LeaderEpoch(header.partition_leader_epoch);
+    }
+
+    /// Adds the time index entry for the largest timestamp.
+    pub fn finish_times(&mut self) {
+        self.times.extend(self.end.next_time_entry());
+    }
+}
+
+/// Scans the file in `map` while its batches are valid, and calls `each` for every batch, with its bytes. Those of a control batch are in
+/// memory.
+pub(in crate::log) fn scan(
+    map: &Map,
+    options: ScanOptions,
+    each: impl FnMut(&BatchHeader, &[u8]),
+) -> io::Result<Scan> {
+    scan_from(map, 0, options, each)
+}
+
+/// As [`scan`], from the batch at `position` on. Indexes of the segment then lack the batches before it.
+pub(in crate::log) fn scan_from(
+    map: &Map,
+    position: u32,
+    options: ScanOptions,
+    mut each: impl FnMut(&BatchHeader, &[u8]),
+) -> io::Result<Scan> {
+    let mut found = Scan { epoch: options.epoch, ..Scan::of_empty(options.base_offset) };
+    found.end.position = position;
+    let mut present = position as usize;
+    loop {
+        let start = found.end.position as usize;
+        let rest = map.len().saturating_sub(start);
+        present = read_ahead(map, present, start + rest.min(BATCH_HEADER_BYTES))?;
+        let head = map.get(start..start + rest.min(BATCH_HEADER_BYTES)).unwrap_or_default();
+        // Zeros are space for later records: the log ends here (rule S7).
+        if head.iter().all(|byte| *byte == 0) {
+            return Ok(found);
+        }
+        let header = match BatchHeader::parse(head) {
+            Ok(header) => header,
+            Err(error) => return Ok(stopped(found, error.to_string())),
+        };
+        let Some(whole) = start.checked_add(header.size_bytes()).filter(|end| *end <= map.len()) else {
+            return Ok(stopped(found, "the batch is longer than the file".to_owned()));
+        };
+        if let Err(reason) = continues(&found, &header, options) {
+            return Ok(stopped(found, reason));
+        }
+        if header.next_offset() > options.verify_from {
+            present = read_ahead(map, present, whole)?;
+            if let Err(error) = header.verify_crc(map.get(start..whole).unwrap_or_default()) {
+                return Ok(stopped(found, error.to_string()));
+            }
+        }
+        if header.is_control() {
+            present = read_ahead(map, present, whole)?;
+        }
+        found.add(&header, options.interval_bytes);
+        each(&header, map.get(start..whole).unwrap_or_default());
+    }
+}
+
+/// Maps the file of a segment, whole.
+pub(in crate::log) fn map_segment(
+    volume: &Arc<Volume>,
+    directory: &str,
+    base_offset: i64,
+) -> io::Result<Map> {
+    let file = volume.open_file(&SegmentFile::Log.path(directory, base_offset))?;
+    // Positions have 32 bits.
+    file.map(usize::try_from(file.size()?).unwrap_or(usize::MAX).min(u32::MAX as usize))
+}
+
+/// Builds the indexes of a segment whose batches are valid up to `end_position`.
+pub(in crate::log) fn index_of(
+    map: &Map,
+    base_offset: i64,
+    end_position: u32,
+    interval_bytes: u32,
+) -> (Vec<OffsetEntry>, Vec<TimeEntry>) {
+    let options = ScanOptions { interval_bytes, ..ScanOptions::known(base_offset) };
+    match scan(&map.first(end_position as usize), options, |_, _| {}) {
+        Ok(mut found) => {
+            found.finish_times();
+            (found.index, found.times)
+        }
+        Err(error) => {
+            warn!(%error, "a segment cannot be scanned for its index");
+            (Vec::new(), Vec::new())
+        }
+    }
+}
+
+/// The position after the batch at `position`.
+pub(in crate::log) fn next_position(position: u32, header: &BatchHeader) -> u32 {
+    position.saturating_add(u32::try_from(header.size_bytes()).unwrap_or(u32::MAX))
+}
+
+fn stopped(mut found: Scan, reason: String) -> Scan {
+    found.stopped_by = Some(reason);
+    found
+}
+
+/// Checks that `header` continues the log: offsets are contiguous, epochs do not decrease (rule S8).
+pub(in crate::log) fn continues(
+    found: &Scan,
+    header: &BatchHeader,
+    options: ScanOptions,
+) -> Result<(), String> {
+    let expected = found.end.offset;
+    let is_in_order = header.base_offset == expected || (options.gaps && header.base_offset > expected);
+    if !is_in_order || header.next_offset() > options.end_offset {
+        return Err(format!("base offset {} follows end offset {expected}", header.base_offset));
+    }
+    let epoch = LeaderEpoch(header.partition_leader_epoch);
+    if epoch < found.epoch {
+        return Err(format!("leader epoch {epoch} follows {}", found.epoch));
+    }
+    Ok(())
+}
+
+/// Reads the bytes up to `needed` into memory, with read-ahead; returns the end of the loaded bytes.
+pub(in crate::log) fn read_ahead(map: &Map, present: usize, needed: usize) -> io::Result<usize> {
+    if needed <= present {
+        return Ok(present);
+    }
+    let end = needed.saturating_add(STRIDE_BYTES).min(map.len());
+    map.populate(present..end)?;
+    Ok(end)
+}

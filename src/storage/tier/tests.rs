@@ -1,0 +1,107 @@
+//! The planner, the formats and the cache. The fence runs in `src/service/sim/tiering`.
+
+use std::sync::Arc;
+use std::task::Poll;
+
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+
+use super::cache::{Cache, Need, Wake};
+use super::plan::{self, Local, Planner};
+use super::{Manifest, Piece, Version};
+use crate::config::TopicConfig;
+use crate::log::SegmentSummary;
+use crate::types::Offset;
+
+fn at(offset: i64) -> Offset {
+    Offset::new(offset).unwrap()
+}
+
+/// Pieces of ten records and 100 bytes. Each was written and uploaded at the time of its first offset.
+fn manifest(starts: &[i64]) -> Manifest {
+    let piece = |start: &i64| Piece {
+        start: at(*start),
+        end: at(start + 10),
+        size_bytes: 100,
+        largest_timestamp: *start,
+        uploaded_ms: *start,
+        ..Piece::default()
+    };
+    let pieces: Vec<_> = starts.iter().map(piece).collect();
+    Manifest { start: pieces[0].start, end: pieces.last().unwrap().end, pieces, ..Manifest::default() }
+}
+
+/// A log from offset 0 to 40, whose last 100 bytes are not copied.
+fn local() -> Local {
+    let uncopied =
+        vec![SegmentSummary { end: at(40), size_bytes: 100, last_written_ms: 30, is_sealed: true }];
+    Local { last_stable_offset: at(40), high_watermark: at(40), uncopied, ..Local::default() }
+}
+
+#[test]
+fn retention_by_time_goes_through_pieces_and_then_through_committed_segments() {
+    let (manifest, config) =
+        (&manifest(&[0, 10, 20]), &TopicConfig { retention_ms: Some(100), ..TopicConfig::default() });
+    let start = |local: &Local, now| Planner { manifest, local, config, now }.retained_from().get();
+    assert_eq!([100, 101, 121, 131].map(|now| start(&local(), now)), [0, 10, 30, 40]);
+    assert_eq!(start(&Local { high_watermark: at(39), ..local() }, 131), 30);
+}
+
+#[test]
+fn retention_by_size_keeps_at_least_that_many_bytes() {
+    let start = |bytes| {
+        let config = &TopicConfig { retention_bytes: Some(bytes), ..TopicConfig::default() };
+        Planner { manifest: &manifest(&[0, 10, 20]), local: &local(), config, now: 0 }.retained_from().get()
+    };
+    assert_eq!([400, 301, 300, 1].map(start), [0, 0, 10, 30]);
+}
+
+#[test]
+fn log_keeps_the_records_that_a_gap_in_the_bucket_lacks() {
+    let (manifest, config) =
+        (&manifest(&[0, 20]), &TopicConfig { local_retention_ms: Some(1), ..TopicConfig::default() });
+    assert_eq!(Planner { manifest, local: &local(), config, now: 100 }.local_from(), at(10));
+    assert_eq!(plan::first_gap(manifest, at(10)), None);
+    assert_eq!(plan::first_gap(manifest, at(30)), Some(at(10)..at(20)));
+}
+
+#[test]
+fn manifest_with_any_flipped_bit_or_missing_end_is_not_mistaken_for_another() {
+    let (manifest, object) = (manifest(&[0, 10]), manifest(&[0, 10]).encode());
+    assert_eq!(Manifest::decode(&object).as_ref(), Some(&manifest));
+    for bit in 0..object.len() * 8 {
+        let mut damaged = object.clone();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        assert!(Manifest::decode(&damaged).is_none_or(|read| read == manifest), "bit {bit}");
+        assert_eq!(Manifest::decode(&object[..bit / 8]), None);
+    }
+}
+
+#[test]
+fn versions_are_ordered_as_numbers_and_foreign_names_have_none() {
+    let version = |name| Version::of_manifest(name).unwrap();
+    assert!(version("p/0.9.99.0-99") < version("p/0.10.1.0-0"));
+    assert_eq!(Version::of_piece("p/00000000000000000007-0.9.1.0-3.log"), Some(version("p/0.9.1.0-3")));
+    for name in ["p/.DS_Store", "p/0.9.1.0-3.bak", "p/7-0.9.1.0-3 (copy).log"] {
+        assert_eq!((Version::of_manifest(name), Version::of_piece(name)), (None, None), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn more_readers_than_the_cache_holds_all_get_their_blocks_within_its_budget() {
+    let cache = &Cache::new(25, Handle::current());
+    let readers = (0..20).map(|number| async move {
+        let (key, woken) = ((String::new(), number), Arc::new(Notify::new()));
+        let notified = Arc::clone(&woken);
+        let wake: Wake = Arc::new(move || notified.notify_one());
+        loop {
+            match cache.get(key.clone(), 10, Need::Now, &wake, || Box::pin(async move { Ok(number) })) {
+                Poll::Ready(block) => break assert_eq!(block.unwrap(), number),
+                Poll::Pending => woken.notified().await,
+            }
+        }
+        assert!(cache.used_bytes() <= 25);
+        cache.finish(&key);
+    });
+    futures_util::future::join_all(readers).await;
+}

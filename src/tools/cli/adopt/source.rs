@@ -1,0 +1,305 @@
+//! The cluster in the given directories.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+use crate::cli::log::verify::walk_records;
+use crate::cli::meta::backup::read_backup;
+use crate::cli::prelude::*;
+use crate::config::registry::BROKER_KEYS;
+use crate::config::{self, AlterOp, Change, Config, Dynamic, LoadOptions, Mode, Owner, validate_change};
+use crate::log::adopt::{SourceDirectory, SourceError, SourceLog};
+use crate::log::format::file_names::KRAFT_DIRECTORY;
+use crate::metadata::backup::{self, Backup};
+use crate::metadata::image::ConfigEntity;
+use crate::migration::kraft::export::is_exported;
+use crate::migration::kraft::log::MetadataLog;
+use crate::migration::kraft::{KafkaMetadata, import, log as metadata_log};
+use crate::migration::replicas::Difference;
+use crate::protocol::records::segment_reader::SegmentReader;
+use crate::sys::files::read;
+use crate::types::{Clock, ids};
+
+/// The system that wrote the directories.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SourceKind {
+    /// Apache Kafka.
+    Kafka,
+    Ketcd,
+}
+
+/// A stopped cluster.
+pub struct SourceCluster {
+    /// What wrote the directories.
+    pub system: SourceKind,
+    pub cluster_id: String,
+    pub directories: Vec<SourceDirectory>,
+    /// Its metadata, as ketcd's keys.
+    pub metadata: Backup,
+    /// How new the metadata is: of several directories, the one with the greatest value has the newest.
+    pub age: (i32, i64),
+    /// What is not imported.
+    pub differences: Vec<Difference>,
+}
+
+impl SourceCluster {
+    /// Reads and checks the directories.
+    pub fn read(paths: &[PathBuf]) -> Outcome<Self> {
+        let directories = read_directories(paths)?;
+        let cluster_id = cluster_id(&directories)?;
+        if let Some(kafka) = newest_log(&directories)? {
+            let brokers = &kafka.metadata.brokers;
+            check_all_named(&directories, |id| {
+                brokers.get(&id).map(|it| it.log_dirs.clone()).unwrap_or_default()
+            })?;
+            let config = defaults()?;
+            let check =
+                |entity: &ConfigEntity, key: &str, value: &str| check_config(&config, entity, key, value);
+            let now = Clock::system().now_ms();
+            let (metadata, differences) = import::import(&kafka.metadata, &cluster_id, now, &check);
+            check_logs(&directories, &kafka.metadata)?;
+            let age = kafka.end;
+            return Ok(Self {
+                system: SourceKind::Kafka,
+                cluster_id,
+                directories,
+                metadata,
+                age,
+                differences,
+            });
+        }
+        let Some(metadata) = newest_backup(&directories)? else {
+            return Err(CliError::failure("none of these directories has the cluster's metadata")
+                .help("Apache Kafka stores it in __cluster_metadata-0 of metadata.log.dir (by default the first of log.dirs): name that directory too")
+                .help(format!("ketcd stores it in {} of the first of log.dirs", backup::FILE_NAME)));
+        };
+        check_all_named(&directories, |broker| metadata.directories_of(broker))?;
+        let (generation, revision) = metadata.age();
+        let age = (i32::try_from(generation).unwrap_or(i32::MAX), revision);
+        Ok(Self {
+            system: SourceKind::Ketcd,
+            cluster_id,
+            directories,
+            metadata,
+            age,
+            differences: Vec::new(),
+        })
+    }
+
+    /// Reads and checks every record.
+    pub fn verify(&self) -> Outcome {
+        let logs: Vec<_> = logs_in(&self.directories).collect();
+        let mut progress = Progress::start();
+        for (done, (directory, log)) in logs.iter().enumerate() {
+            progress.show(|| format!("{done} of {} logs verified", logs.len()));
+            for (name, end) in log.segments() {
+                verify(&directory.path().join(log.partition.to_string()).join(name), end)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// All logs, each with the directory that has it.
+pub fn logs_in(directories: &[SourceDirectory]) -> impl Iterator<Item = (&SourceDirectory, &SourceLog)> {
+    directories.iter().flat_map(|directory| directory.logs.iter().map(move |log| (directory, log)))
+}
+
+/// Checks the batches of a segment up to the position `end`.
+fn verify(path: &Path, end: u64) -> Outcome {
+    let bad = |what: String| CliError::failure(what).at(path.display());
+    for placed in SegmentReader::open(path).map_err(|error| bad(error.to_string()))? {
+        let placed = match placed {
+            Err(_) if end < u64::MAX => break,
+            placed => placed.map_err(|error| bad(error.to_string()))?,
+        };
+        if placed.position >= end {
+            break;
+        }
+        let checked = placed.header.verify_crc(&placed.bytes).map_err(|error| error.to_string());
+        checked
+            .and_then(|()| walk_records(&placed))
+            .map_err(|error| bad(format!("position {}: {error}", placed.position)))?;
+    }
+    Ok(())
+}
+
+fn refused(error: SourceError) -> CliError {
+    let help = match &error {
+        SourceError::InUse { .. } => "adopt works with the files of stopped brokers",
+        SourceError::BadLog { .. } => {
+            "if this is a copy, copy it again while the broker is stopped; what is wrong with the files: ketcd log verify DIR"
+        }
+        SourceError::Io { .. } | SourceError::NoLogDirectory { .. } => {
+            "name the directories in log.dirs of the brokers"
+        }
+    };
+    CliError::failure(error.to_string()).help(help)
+}
+
+/// Reads the directories of stopped brokers.
+pub fn read_directories(paths: &[PathBuf]) -> Outcome<Vec<SourceDirectory>> {
+    let (mut progress, mut done) = (Progress::start(), 0);
+    let mut each = || {
+        done += 1;
+        progress.show(|| format!("{done} logs checked"));
+    };
+    paths.iter().map(|path| SourceDirectory::read(path, &mut each).map_err(refused)).collect()
+}
+
+fn cluster_id(directories: &[SourceDirectory]) -> Outcome<String> {
+    let mut ids = directories.iter().map(|directory| (directory, directory.meta.cluster_id.clone()));
+    let (first, id) = ids.next().ok_or_else(|| CliError::usage("name a directory"))?;
+    if let Some((other, _)) = ids.find(|(_, other)| *other != id) {
+        let place = format!("{} and {}", first.path().display(), other.path().display());
+        return Err(CliError::failure("the directories belong to different clusters").at(place));
+    }
+    id.ok_or_else(|| {
+        CliError::failure("the directory was never used: it has no cluster.id").at(first.path().display())
+    })
+}
+
+/// The newest of the metadata logs. Brokers that were stopped early have an older one.
+fn newest_log(directories: &[SourceDirectory]) -> Outcome<Option<MetadataLog>> {
+    let mut newest: Option<MetadataLog> = None;
+    for directory in directories {
+        if !has_metadata_of_kafka(directory.path())? {
+            continue;
+        }
+        let path = directory.path().join(KRAFT_DIRECTORY);
+        let log = metadata_log::read(&path).map_err(|error| {
+            CliError::failure(format!("the cluster's metadata cannot be read: {error}"))
+                .help("the metadata log of another broker or controller may be intact")
+        })?;
+        if newest.as_ref().is_none_or(|newest| log.end > newest.end) {
+            newest = Some(log);
+        }
+    }
+    Ok(newest)
+}
+
+/// The newest metadata that the brokers kept; `None` if no directory has any.
+pub fn newest_backup(directories: &[SourceDirectory]) -> Outcome<Option<Backup>> {
+    newest_of(&directories.iter().map(|it| it.path().join(backup::FILE_NAME)).collect::<Vec<_>>())
+}
+
+/// The newest of these files; `None` if there is none.
+pub fn newest_of(files: &[PathBuf]) -> Outcome<Option<Backup>> {
+    let found = files.iter().filter(|path| read::exists(path));
+    let found: Vec<Backup> = found.map(|path| read_backup(path)).collect::<Outcome<_>>()?;
+    Ok(found.into_iter().max_by_key(Backup::age))
+}
+
+/// Whether there is a metadata log that Apache Kafka wrote or used. The result of an earlier export does not count.
+pub fn has_metadata_of_kafka(directory: &Path) -> std::io::Result<bool> {
+    let path = directory.join(KRAFT_DIRECTORY);
+    if !read::is_directory(&path) {
+        return Ok(false);
+    }
+    let is_ours = |path: &Path| path.file_name().and_then(|name| name.to_str()).is_some_and(is_exported);
+    Ok(!read::directory(&path)?.iter().all(|(path, _)| is_ours(path)))
+}
+
+/// A broker with several log directories must be taken over with all of them: `of` returns their ids.
+fn check_all_named(directories: &[SourceDirectory], of: impl Fn(i32) -> Vec<uuid::Uuid>) -> Outcome {
+    let mut given: BTreeMap<i32, Vec<&SourceDirectory>> = BTreeMap::new();
+    for directory in directories {
+        given.entry(directory.meta.node_id).or_default().push(directory);
+    }
+    for (broker, given) in given {
+        let is_given = |id: &uuid::Uuid| given.iter().any(|directory| directory.meta.directory_id == *id);
+        let all = of(broker);
+        if let Some(missing) = all.iter().find(|id| !is_given(id)) {
+            return Err(CliError::failure(format!(
+                "broker {broker} has {} log directories, and the one with directory.id={} is not named",
+                all.len(),
+                ids::encode_uuid(*missing)
+            ))
+            .help("name all directories in its log.dirs"));
+        }
+    }
+    Ok(())
+}
+
+/// Kafka creates the log of a replica immediately. If it is missing, the directory was copied incompletely.
+fn check_logs(directories: &[SourceDirectory], metadata: &KafkaMetadata) -> Outcome {
+    let brokers: BTreeSet<i32> = directories.iter().map(|directory| directory.meta.node_id).collect();
+    let logs = logs_in(directories).map(|(it, log)| (it.meta.node_id, log.topic_id, log.partition.partition));
+    let logs: BTreeSet<_> = logs.collect();
+    for (id, topic) in &metadata.topics {
+        for partition in topic.partitions.values() {
+            for broker in brokers.iter().filter(|broker| partition.replicas.contains(broker)) {
+                if !logs.contains(&(*broker, *id, partition.partition_id)) {
+                    return Err(CliError::failure(format!(
+                        "the directories of broker {broker} have no log of {}-{}",
+                        topic.name, partition.partition_id
+                    ))
+                    .help("they are incomplete: copy them again")
+                    .help("if the broker was killed while the topic was created, start it once more and stop it"));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// ketcd's configuration without files and options.
+fn defaults() -> Outcome<Config> {
+    let read = std::sync::Arc::new(|path: &Path| read::text(path));
+    let options = LoadOptions { env: BTreeMap::new(), ..LoadOptions::from_process(Mode::Dev, read) };
+    config::load(&options)
+        .map_err(|errors| CliError::failure(format!("the default configuration is refused: {errors}")))
+}
+
+fn check_config(config: &Config, entity: &ConfigEntity, key: &str, value: &str) -> Result<(), String> {
+    let owner = match entity {
+        ConfigEntity::Topic(_) => Owner::Topic,
+        ConfigEntity::Group(_) => Owner::Group,
+        ConfigEntity::Broker(_) | ConfigEntity::ClusterDefault
+            if BROKER_KEYS.get(key).is_some_and(|key| key.sensitive()) =>
+        {
+            return Err("set this secret in the configuration file of the brokers".to_owned());
+        }
+        ConfigEntity::Broker(_) => Owner::Broker,
+        ConfigEntity::ClusterDefault => Owner::AllBrokers,
+        _ => return Err("ketcd has no such configuration".to_owned()),
+    };
+    let change = [Change::new(key, AlterOp::Set, Some(value))];
+    let checked = validate_change(config, &Dynamic::default(), owner, &BTreeMap::new(), &change);
+    checked.map(drop).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::keys::ClusterValue;
+
+    #[test]
+    fn metadata_after_a_restore_is_newer_than_higher_revisions_before_it() {
+        let directory = support::directory();
+        let file = |name: &str, restore_generation, revision| {
+            let cluster = ClusterValue { restore_generation, ..ClusterValue::new("one".to_owned(), 0) };
+            let path = directory.path().join(name);
+            std::fs::write(&path, Backup::new(cluster, revision, 0).encode()).unwrap();
+            path
+        };
+        let files = [file("restored", 1, 10), file("stopped-before", 0, 900), directory.path().join("none")];
+        assert_eq!(newest_of(&files).unwrap().unwrap().revision, 10);
+        assert_eq!(newest_of(&files[2..]).unwrap(), None);
+    }
+
+    #[test]
+    fn only_an_unused_export_may_be_replaced() {
+        let directory = support::directory();
+        let has_metadata = || has_metadata_of_kafka(directory.path()).unwrap();
+        assert!(!has_metadata());
+        let log = directory.path().join(KRAFT_DIRECTORY);
+        std::fs::create_dir(&log).unwrap();
+        std::fs::write(log.join("00000000000000000042-0000000001.checkpoint"), "").unwrap();
+        assert!(!has_metadata(), "Kafka was not started");
+        std::fs::write(log.join("00000000000000000042.log"), "").unwrap();
+        assert!(has_metadata(), "Kafka was started");
+    }
+}
