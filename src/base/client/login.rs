@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
@@ -55,12 +56,14 @@ impl BrokerConn {
         }
     }
 
-    async fn log_in_with(&mut self, credentials: &Credentials) -> Result<(), ClientError> {
-        let begun = tokio::time::Instant::now();
-        self.choose(credentials.mechanism).await?;
-        let lifetime_ms = self.authenticate(credentials).await?.session_lifetime_ms;
-        self.next_login = Reauthentication::of_session(credentials, begun, lifetime_ms).map(Box::new);
-        Ok(())
+    fn log_in_with<'a>(&'a mut self, credentials: &'a Credentials) -> BoxFuture<'a, Result<(), ClientError>> {
+        Box::pin(async move {
+            let begun = tokio::time::Instant::now();
+            self.choose(credentials.mechanism).await?;
+            let lifetime_ms = self.authenticate(credentials).await?.session_lifetime_ms;
+            self.next_login = Reauthentication::of_session(credentials, begun, lifetime_ms).map(Box::new);
+            Ok(())
+        })
     }
 
     /// Whether the broker accepts the credentials, on a connection that is not authenticated. `None` if the mechanism is not enabled.

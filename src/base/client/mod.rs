@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
+use futures_util::future::BoxFuture;
 use messages::{ApiVersionsRequest, ApiVersionsResponse};
 
 use self::login::Reauthentication;
@@ -143,25 +144,29 @@ impl BrokerConn {
     }
 
     /// As [`BrokerConn::connect`], with TLS and SASL if `security` has them.
-    pub async fn connect_as(
-        security: &ClientSecurity,
-        address: &str,
-        client_id: &str,
+    pub fn connect_as<'a>(
+        security: &'a ClientSecurity,
+        address: &'a str,
+        client_id: &'a str,
         timeout: Duration,
-    ) -> Result<Self, ClientError> {
-        Self::connect_bare(security, address, client_id, timeout).await?.introduce(security).await
+    ) -> BoxFuture<'a, Result<Self, ClientError>> {
+        Box::pin(async move {
+            Self::connect_bare(security, address, client_id, timeout).await?.introduce(security).await
+        })
     }
 
     /// As [`BrokerConn::connect_as`], for a caller that needs to know whether the port refuses: see [`net::probe`].
-    pub async fn probe(
-        security: &ClientSecurity,
-        address: &str,
-        client_id: &str,
+    pub fn probe<'a>(
+        security: &'a ClientSecurity,
+        address: &'a str,
+        client_id: &'a str,
         timeout: Duration,
-    ) -> Result<Self, ClientError> {
-        let address: Arc<str> = with_port(address).into();
-        let connected = net::probe(&address, timeout).await;
-        Self::secure(connected, security, address, client_id, timeout).await?.introduce(security).await
+    ) -> BoxFuture<'a, Result<Self, ClientError>> {
+        Box::pin(async move {
+            let address: Arc<str> = with_port(address).into();
+            let connected = net::probe(&address, timeout).await;
+            Self::secure(connected, security, address, client_id, timeout).await?.introduce(security).await
+        })
     }
 
     async fn introduce(mut self, security: &ClientSecurity) -> Result<Self, ClientError> {
@@ -328,19 +333,21 @@ impl BrokerConn {
         (self.reader, self.writer)
     }
 
-    async fn exchange(
-        &mut self,
+    fn exchange<'a>(
+        &'a mut self,
         api: &'static str,
-        frame: &[u8],
+        frame: &'a [u8],
         timeout: Duration,
-    ) -> Result<Bytes, ClientError> {
-        self.check_remote()?;
-        let answered = async {
-            self.writer.send(frame).await?;
-            self.reader.recv().await
-        };
-        let late = || ClientError::Timeout { address: Arc::clone(&self.address), api, after: timeout };
-        tokio::time::timeout(timeout, answered).await.map_err(|_| late())?
+    ) -> BoxFuture<'a, Result<Bytes, ClientError>> {
+        Box::pin(async move {
+            self.check_remote()?;
+            let answered = async {
+                self.writer.send(frame).await?;
+                self.reader.recv().await
+            };
+            let late = || ClientError::Timeout { address: Arc::clone(&self.address), api, after: timeout };
+            tokio::time::timeout(timeout, answered).await.map_err(|_| late())?
+        })
     }
 
     /// Fails if the connection was made to a cached address, and DNS has since returned other addresses for the name.

@@ -74,6 +74,11 @@ pub async fn probe(address: &str, timeout: Duration) -> Result<Connection, Conne
     connect_with(&DNS_CACHE, address, timeout, OnRememberedFailure::AwaitLookUp).await
 }
 
+/// The address of `host:port` for a library that opens its own connection. Of several, it is the one that [`connect`] reaches.
+pub async fn choose_address(address: &str, timeout: Duration) -> Result<SocketAddr, ConnectError> {
+    choose_address_with(&DNS_CACHE, address, timeout).await
+}
+
 /// Begins the first look-up of the name in `host:port`, for a later connection.
 pub fn look_up_ahead(address: &str) {
     if let Ok(Target::Name(name, _)) = Target::parse(address)
@@ -117,6 +122,26 @@ async fn until_resolved_with(names: &DnsCache, address: &str) -> Result<(), Conn
         Some(known) => known,
     };
     found.map(drop).map_err(ConnectError::Unresolved)
+}
+
+async fn choose_address_with(
+    names: &DnsCache,
+    address: &str,
+    timeout: Duration,
+) -> Result<SocketAddr, ConnectError> {
+    let (name, port) = match Target::parse(address)? {
+        Target::Address(address) => return Ok(address),
+        Target::Name(name, port) => (name, port),
+    };
+    if let Ok(Ok(found)) = tokio::time::timeout(LOOK_UP_GRACE, names.look_up(name)).await
+        && let [mut only] = *found
+    {
+        only.set_port(port);
+        return Ok(only);
+    }
+
+    let connection = connect_with(names, address, timeout, OnRememberedFailure::Fail).await?;
+    connection.socket.peer_addr().map_err(ConnectError::Io)
 }
 
 async fn connect_with(

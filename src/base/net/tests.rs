@@ -200,3 +200,24 @@ fn addresses_of_both_families_need_no_look_up() {
     assert!(matches!(Target::parse("host:1"), Ok(Target::Name("host", 1))));
     assert!(Target::parse("host").is_err() && Target::parse("host:65536").is_err());
 }
+
+#[tokio::test]
+async fn library_gets_the_address_that_accepts_connections() {
+    let fixture = Fixture::new();
+    let _silent = fixture.drop_packets(1);
+    let _listener = fixture.listen(2).await;
+    let found = vec![fixture.at(1), fixture.at(2)];
+    let names = DnsCache::new(move |_| Ok(found.clone()));
+
+    let address = format!("host:{}", fixture.ports.first());
+    assert_eq!(choose_address_with(&names, &address, TIMEOUT).await.unwrap(), fixture.at(2));
+}
+
+#[tokio::test]
+async fn library_gets_the_remembered_address_while_the_name_server_is_silent() {
+    let fixture = Fixture::remembering(1).await;
+    let _listener = fixture.listen(1).await;
+
+    let address = format!("host:{}", fixture.ports.first());
+    assert_eq!(in_time(choose_address_with(&fixture.names, &address, TIMEOUT)).await.unwrap(), fixture.at(1));
+}

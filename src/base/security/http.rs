@@ -1,30 +1,27 @@
-//! Fetches the public keys of a token provider and the schemas of a registry, with hyper's client over the connections of [`net`].
+//! Fetches the public keys of a token provider and the schemas of a registry, with the HTTP client that tiered storage has too.
+//!
+//! [`net`] chooses the address, and the certificates are checked as those of brokers are.
 
 use std::error::Error;
 use std::io;
 use std::path::Path;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
-use http_body_util::{BodyExt as _, Empty, LengthLimitError, Limited};
-use hyper::body::{Bytes, Incoming};
-use hyper::header::{ACCEPT, AUTHORIZATION, LOCATION, USER_AGENT};
-use hyper::{Request, Response, StatusCode, Uri};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::{Connected, Connection};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper::Uri;
 use iri_string::types::{UriAbsoluteStr, UriReferenceStr};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use reqwest::header::{ACCEPT, LOCATION};
+use reqwest::redirect::Policy;
+use reqwest::{Client, Response, StatusCode, Url};
+use rustls::ClientConfig;
+
+use futures_util::future::BoxFuture;
 
 use crate::net;
 use crate::security::Secret;
-use crate::security::client::{ClientSecurity, ClientSettings};
-use crate::security::stream::Stream;
-use crate::security::tls::TlsSettings;
+use crate::security::tls::{Tls, TlsSettings};
 use crate::sys;
 use crate::sys::files::text_file;
+use crate::types::task;
 
 /// Time limit of a connection attempt, and of a request. The first lookup of a name has its own time.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,17 +46,14 @@ impl FetchError {
         Self::Permanent(error.to_string())
     }
 
-    /// The innermost cause of an error of the client, whose own text only names the step that failed.
-    fn of_client(error: &(dyn Error + 'static)) -> Self {
-        let cause = std::iter::successors(Some(error), |error| (*error).source()).last().unwrap_or(error);
-        if cause.is::<LengthLimitError>() {
-            return Self::Permanent(format!("the response has more than {BYTES_MAX} bytes"));
-        }
-        cause.downcast_ref().cloned().unwrap_or_else(|| Self::Temporary(cause.to_string()))
+    fn temporary(error: impl ToString) -> Self {
+        Self::Temporary(error.to_string())
     }
 
-    fn of_handshake(error: &io::Error, ca_setting: &str) -> Self {
-        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+    /// The innermost cause of an error of the client, whose own text only names the step that failed.
+    fn of_client(error: &reqwest::Error, ca_setting: &str) -> Self {
+        let error = innermost(error);
+        match error.downcast_ref() {
             Some(rustls::Error::InvalidCertificate(
                 rustls::CertificateError::NotValidForName
                 | rustls::CertificateError::NotValidForNameContext { .. },
@@ -67,7 +61,8 @@ impl FetchError {
             Some(rustls::Error::InvalidCertificate(_)) => {
                 Self::Permanent(format!("{error}; {ca_setting} names a private CA"))
             }
-            _ => Self::Temporary(format!("no TLS connection: {error}")),
+            Some(_) => Self::Temporary(format!("no TLS connection: {error}")),
+            None => Self::temporary(error),
         }
     }
 
@@ -76,6 +71,14 @@ impl FetchError {
             || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
         let text = format!("status {status}");
         if is_temporary { Self::Temporary(text) } else { Self::Permanent(text) }
+    }
+}
+
+fn innermost<'e>(error: &'e (dyn Error + 'static)) -> &'e (dyn Error + 'static) {
+    // The source of an `io::Error` is not the error that it wraps, but the source of that.
+    match error.downcast_ref().and_then(io::Error::get_ref) {
+        Some(wrapped) => innermost(wrapped),
+        None => error.source().map_or(error, innermost),
     }
 }
 
@@ -94,52 +97,89 @@ pub struct HttpClient {
 
 impl HttpClient {
     /// The content behind a `file:`, `http:` or `https:` URL.
-    pub async fn get(&self, url: &str) -> Result<Vec<u8>, FetchError> {
-        if let Some(path) = url.strip_prefix("file:") {
-            return read_file(path.strip_prefix("//").unwrap_or(path)).await.map_err(FetchError::Permanent);
-        }
-        let first: Uri = url.parse().map_err(FetchError::permanent)?;
-        let mut url = first.clone();
-        for _ in 0..=REDIRECTS_MAX {
-            let resolved = net::until_resolved(&net::address_of_url(&url)).await;
-            resolved.map_err(|error| FetchError::Temporary(error.to_string()))?;
-            // A redirect must not hand the password to another server.
-            let is_first_server = url.scheme() == first.scheme() && url.authority() == first.authority();
-            let login = self.login.as_ref().filter(|_| is_first_server);
-            let late = |_| FetchError::Temporary(format!("no response within {TIMEOUT:?}"));
-            match tokio::time::timeout(TIMEOUT, self.request(&url, login)).await.map_err(late)?? {
-                FetchOutcome::Content(content) => return Ok(content),
-                FetchOutcome::Redirect(location) => {
-                    url = redirected(&url, &location).map_err(FetchError::Permanent)?
+    pub fn get<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Vec<u8>, FetchError>> {
+        Box::pin(async move {
+            if let Some(path) = url.strip_prefix("file:") {
+                return read_file(path.strip_prefix("//").unwrap_or(path))
+                    .await
+                    .map_err(FetchError::Permanent);
+            }
+            let first: Uri = url.parse().map_err(FetchError::permanent)?;
+            let mut url = first.clone();
+            for _ in 0..=REDIRECTS_MAX {
+                let resolved = net::until_resolved(&net::address_of_url(&url)).await;
+                resolved.map_err(FetchError::temporary)?;
+                // A redirect must not hand the password to another server.
+                let is_first_server = url.scheme() == first.scheme() && url.authority() == first.authority();
+                let login = self.login.as_ref().filter(|_| is_first_server);
+                let late = |_| FetchError::Temporary(format!("no response within {TIMEOUT:?}"));
+                match tokio::time::timeout(TIMEOUT, self.request(&url, login)).await.map_err(late)?? {
+                    FetchOutcome::Content(content) => return Ok(content),
+                    FetchOutcome::Redirect(location) => {
+                        url = redirected(&url, &location).map_err(FetchError::Permanent)?
+                    }
                 }
             }
-        }
-        Err(FetchError::Permanent(format!("more than {REDIRECTS_MAX} redirects")))
+            Err(FetchError::Permanent(format!("more than {REDIRECTS_MAX} redirects")))
+        })
     }
 
     async fn request(&self, url: &Uri, login: Option<&Secret>) -> Result<FetchOutcome, FetchError> {
-        let (tls, ca_setting) = (self.tls.clone(), self.ca_setting);
-        let connector = tower::service_fn(move |url| Box::pin(connect(url, tls.clone(), ca_setting)));
-        let mut request = Request::get(url)
-            .header(ACCEPT, "application/json, */*")
-            .header(USER_AGENT, concat!("ketcd/", env!("CARGO_PKG_VERSION")));
+        let target = without_login(url)?;
+        let mut request = self.client_for(url).await?.get(target).header(ACCEPT, "application/json, */*");
         if let Some(login) = login {
-            request =
-                request.header(AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login.reveal())));
+            let (user, password) = login.reveal().split_once(':').unwrap_or((login.reveal(), ""));
+            request = request.basic_auth(user, Some(password));
         }
-        let request = request.body(Empty::<Bytes>::new()).map_err(FetchError::permanent)?;
-        let response = Client::builder(TokioExecutor::new()).build(connector).request(request).await;
-        let response = response.map_err(|error| FetchError::of_client(&error))?;
+
+        let response =
+            request.send().await.map_err(|error| FetchError::of_client(&error, self.ca_setting))?;
         if let (status @ StatusCode::UNAUTHORIZED, Some(setting)) = (response.status(), self.login_setting) {
             return Err(FetchError::Permanent(format!("status {status}; the login is in {setting}")));
         }
         outcome_of(response).await
     }
+
+    /// Each request gets a new client, so that renewed certificates and changed addresses are used.
+    async fn client_for(&self, url: &Uri) -> Result<Client, FetchError> {
+        let builder = Client::builder()
+            .user_agent(concat!("ketcd/", env!("CARGO_PKG_VERSION")))
+            .redirect(Policy::none())
+            .no_proxy();
+        let builder = if url.scheme_str() == Some("https") {
+            let settings = self.tls.clone();
+            let loaded = task::spawn_blocking(|| Tls::<ClientConfig>::load(settings)).await;
+            let tls = loaded.map_err(FetchError::permanent)?.map_err(FetchError::permanent)?;
+            builder.tls_backend_preconfigured(ClientConfig::clone(&tls.config()))
+        } else {
+            // Otherwise reqwest asks for the CA certificates of the system, which may have none.
+            install_crypto_provider();
+            builder.tls_certs_only([])
+        };
+
+        let address =
+            net::choose_address(&net::address_of_url(url), TIMEOUT).await.map_err(FetchError::temporary)?;
+        builder.resolve(url.host().unwrap_or_default(), address).build().map_err(FetchError::permanent)
+    }
+}
+
+/// reqwest builds a client only if rustls has a default provider.
+pub fn install_crypto_provider() {
+    // This fails only if the provider is installed already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+}
+
+/// reqwest would send the login of a URL beside the configured one.
+fn without_login(url: &Uri) -> Result<Url, FetchError> {
+    let mut url = Url::parse(&url.to_string()).map_err(FetchError::permanent)?;
+    let removed = url.set_username("").and(url.set_password(None));
+    removed.map_err(|()| FetchError::permanent("it is not the URL of a server"))?;
+    Ok(url)
 }
 
 async fn read_file(path: &str) -> Result<Vec<u8>, String> {
     let path = Path::new(path).to_owned();
-    let read = tokio::task::spawn_blocking(move || sys::files::read::small(&path, BYTES_MAX as u64)).await;
+    let read = task::spawn_blocking(move || sys::files::read::small(&path, BYTES_MAX as u64)).await;
     let bytes = read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     text_file::decode(bytes).map(String::into_bytes).map_err(|error| error.to_string())
 }
@@ -149,7 +189,7 @@ enum FetchOutcome {
     Redirect(String),
 }
 
-async fn outcome_of(response: Response<Incoming>) -> Result<FetchOutcome, FetchError> {
+async fn outcome_of(mut response: Response) -> Result<FetchOutcome, FetchError> {
     let status = response.status();
     if let Some(location) = response.headers().get(LOCATION).filter(|_| status.is_redirection()) {
         return Ok(FetchOutcome::Redirect(String::from_utf8_lossy(location.as_bytes()).into_owned()));
@@ -157,8 +197,17 @@ async fn outcome_of(response: Response<Incoming>) -> Result<FetchOutcome, FetchE
     if !status.is_success() {
         return Err(FetchError::of_status(status));
     }
-    let body = Limited::new(response.into_body(), BYTES_MAX).collect().await;
-    Ok(FetchOutcome::Content(body.map_err(|error| FetchError::of_client(&*error))?.to_bytes().to_vec()))
+
+    let mut content = Vec::new();
+    while let Some(chunk) =
+        response.chunk().await.map_err(|error| FetchError::temporary(innermost(&error)))?
+    {
+        content.extend_from_slice(&chunk);
+        if content.len() > BYTES_MAX {
+            return Err(FetchError::Permanent(format!("the response has more than {BYTES_MAX} bytes")));
+        }
+    }
+    Ok(FetchOutcome::Content(content))
 }
 
 /// The target of a redirect. It never leaves HTTPS: anyone on the way could then supply the keys.
@@ -173,50 +222,6 @@ fn redirected(from: &Uri, location: &str) -> Result<Uri, String> {
     match (from.scheme_str(), to.scheme_str()) {
         (_, Some("https")) | (Some("http"), Some("http")) => Ok(to),
         _ => Err(format!("a redirect leads to {to}, which is not HTTPS")),
-    }
-}
-
-async fn connect(url: Uri, tls: TlsSettings, ca_setting: &str) -> Result<TokioIo<HttpStream>, FetchError> {
-    // The files are read for each connection, so that renewed certificates are used.
-    let keys = ClientSettings { tls: (url.scheme_str() == Some("https")).then_some(tls), credentials: None };
-    let security = tokio::task::spawn_blocking(|| ClientSecurity::load(keys)).await;
-    let security = security.map_err(FetchError::permanent)?.map_err(FetchError::permanent)?;
-    let connected = net::connect(&net::address_of_url(&url), TIMEOUT).await;
-    let socket = connected.map_err(|error| FetchError::Temporary(error.to_string()))?.socket;
-    let stream = security.secure(socket, url.host().unwrap_or_default()).await;
-    Ok(TokioIo::new(HttpStream(stream.map_err(|error| FetchError::of_handshake(&error, ca_setting))?)))
-}
-
-/// A [`Stream`] with the trait that hyper's client asks for.
-struct HttpStream(Stream);
-
-impl Connection for HttpStream {
-    fn connected(&self) -> Connected {
-        Connected::new()
-    }
-}
-
-impl AsyncRead for HttpStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for HttpStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
     }
 }
 

@@ -18,6 +18,7 @@ pub mod names;
 pub mod quota;
 pub mod random;
 pub mod rules;
+pub mod task;
 pub mod text;
 pub mod throttle;
 

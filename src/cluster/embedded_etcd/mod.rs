@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::proto::{PbClusterServer, PbKvServer, PbLeaseServer, PbMaintenanceServer, PbWatchServer};
+use futures_util::future::BoxFuture;
 use ketcd_base::{error, warn};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
@@ -144,39 +145,41 @@ pub struct EmbeddedEtcd {
 impl EmbeddedEtcd {
     /// Opens the file and starts to serve, on the current runtime. All acknowledged changes are restored, and all leases
     /// restart with their full TTL.
-    pub async fn start(options: EmbeddedOptions) -> Result<Self, StartError> {
-        let EmbeddedOptions { path, fsync, listen, clock, progress_interval, retention, .. } = options;
-        if !listen.ip().is_loopback() && !options.allow_remote {
-            return Err(StartError::NotLoopback { listen });
-        }
-        let cannot_listen = |source| StartError::Listen { listen, source };
-        let listener = TcpListener::bind(listen).await.map_err(cannot_listen)?;
-        let address = listener.local_addr().map_err(cannot_listen)?;
+    pub fn start(options: EmbeddedOptions) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let EmbeddedOptions { path, fsync, listen, clock, progress_interval, retention, .. } = options;
+            if !listen.ip().is_loopback() && !options.allow_remote {
+                return Err(StartError::NotLoopback { listen });
+            }
+            let cannot_listen = |source| StartError::Listen { listen, source };
+            let listener = TcpListener::bind(listen).await.map_err(cannot_listen)?;
+            let address = listener.local_addr().map_err(cannot_listen)?;
 
-        let (commands, requests) = mpsc::channel(writer::QUEUE);
-        let writer_clock = clock.clone();
-        let opened = spawn_blocking(move || Writer::open(path, writer_clock, fsync, retention)).await;
-        let (writer, identity, state) = opened.map_err(|_| StartError::Died)??;
-        let closed = spawn_blocking(move || writer.run(requests));
+            let (commands, requests) = mpsc::channel(writer::QUEUE);
+            let writer_clock = clock.clone();
+            let opened = spawn_blocking(move || Writer::open(path, writer_clock, fsync, retention)).await;
+            let (writer, identity, state) = opened.map_err(|_| StartError::Died)??;
+            let closed = spawn_blocking(move || writer.run(requests));
 
-        let closing = CancellationToken::new();
-        let tasks = TaskTracker::new();
-        let endpoint: Arc<str> = format!("http://{address}").into();
-        let service = Service {
-            state,
-            commands,
-            identity,
-            clock,
-            leases_changed: Arc::new(Notify::new()),
-            progress_interval,
-            login: options.password.map(|password| Arc::new(Login::new(password))),
-            closing: closing.clone(),
-            tasks: tasks.clone(),
-            endpoint: Arc::clone(&endpoint),
-        };
-        tasks.spawn(expiry::run(service.clone()));
-        tasks.spawn(serve(listener, service, closing.clone()));
-        Ok(Self { address, endpoint, closing: closing.drop_guard(), tasks, closed })
+            let closing = CancellationToken::new();
+            let tasks = TaskTracker::new();
+            let endpoint: Arc<str> = format!("http://{address}").into();
+            let service = Service {
+                state,
+                commands,
+                identity,
+                clock,
+                leases_changed: Arc::new(Notify::new()),
+                progress_interval,
+                login: options.password.map(|password| Arc::new(Login::new(password))),
+                closing: closing.clone(),
+                tasks: tasks.clone(),
+                endpoint: Arc::clone(&endpoint),
+            };
+            tasks.spawn(expiry::run(service.clone()));
+            tasks.spawn(serve(listener, service, closing.clone()));
+            Ok(Self { address, endpoint, closing: closing.drop_guard(), tasks, closed })
+        })
     }
 
     /// The URL for clients, e.g. `http://127.0.0.1:2379`.

@@ -19,7 +19,7 @@ use super::etcd::maintenance::EtcdDatabase;
 use super::image::ClusterImage;
 use super::keys::{AuditValue, Key, Record};
 use super::session::SessionState;
-use crate::types::{BrokerEpoch, BrokerId, ProducerId};
+use crate::types::{BrokerEpoch, BrokerId, ProducerId, task};
 
 /// How long a graceful stop waits for the last audit entries.
 const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -156,7 +156,7 @@ impl Metadata {
         let (id, fetch) = self.0.producer_ids.take();
         if let Some(fetch) = fetch {
             let (ids, context) = (Arc::clone(&self.0.producer_ids), self.0.context.clone());
-            self.0.runtime.spawn(async move {
+            task::spawn_on(&self.0.runtime, async move {
                 if let Err(error) = ids.refill(&context, fetch).await {
                     debug!(%error, "no new block of producer ids");
                 }
@@ -205,6 +205,6 @@ impl Metadata {
         &self,
         call: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, MetadataError> {
-        self.0.runtime.spawn(call).await.map_err(|_| MetadataError::Closed)
+        task::run_on(&self.0.runtime, call).await.map_err(|_| MetadataError::Closed)
     }
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::error::MetadataError;
 use super::image::ClusterImage;
 use crate::sys::files::small_file;
+use crate::types::task;
 
 const FILE_NAME: &str = "etcd-session.json";
 
@@ -138,7 +139,7 @@ impl StateFile {
     /// [`StateFile::update`] on a blocking thread. Waits only briefly: a slow disk must not cost the lease or stop the image.
     pub async fn update_soon(&self, change: impl FnOnce(&mut PersistedSession) + Send + 'static) {
         let file = self.clone();
-        let written = tokio::task::spawn_blocking(move || file.update(change));
+        let written = task::spawn_blocking(move || file.update(change));
         match tokio::time::timeout(WRITE_MAX, written).await {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(error))) => warn!(%error, "cannot write the session state file"),

@@ -67,7 +67,7 @@ use self::transactions::Transactions;
 use crate::config::BrokerConfig;
 use crate::metadata::image::ClusterImage;
 use crate::security::client::ClientSecurity;
-use crate::types::BrokerId;
+use crate::types::{BrokerId, task};
 
 /// The parts of one running broker.
 pub struct Broker {
@@ -142,36 +142,34 @@ impl Broker {
     /// Starts what runs until `stop`, except [`reconcile::run`]. Each task gets the part that it uses.
     pub fn start_tasks(&self, tasks: &TaskTracker, stop: &CancellationToken) {
         for coordinator in self.coordinators.all() {
-            tasks.spawn(coordinator.run_timers(stop.clone()));
+            task::spawn_tracked(tasks, coordinator.run_timers(stop.clone()));
         }
-        tasks.spawn(election::run(self.elections.clone(), stop.clone()));
-        tasks.spawn(drain::run(self.elections.clone(), stop.clone()));
-        tasks.spawn(failure_detector::run(self.elections.clone(), stop.clone()));
-        tasks.spawn(isr::run(self.replicas.clone(), stop.clone()));
-        tasks.spawn(repair::run(self.cx.clone(), stop.clone()));
-        tasks.spawn(failed_disks::run(self.cx.clone(), stop.clone()));
-        tasks.spawn(status::run(self.reports.clone(), stop.clone()));
-        tasks.spawn(last_address::run(self.cx.clone(), stop.clone()));
-        tasks.spawn(fetch::session::cache::run(self.fetches.clone(), stop.clone()));
-        tasks.spawn(share::idle::run(self.share_groups.clone(), stop.clone()));
-        tasks.spawn(share::lost::run(self.share_groups.clone(), stop.clone()));
-        tasks.spawn(controller::run(self.cx.clone(), stop.clone()));
-        tasks.spawn(after_restore::run(self.restore.clone(), stop.clone()));
-        tasks.spawn(internal_topics::run(self.coordinators.clone(), stop.clone()));
+        task::spawn_tracked(tasks, election::run(self.elections.clone(), stop.clone()));
+        task::spawn_tracked(tasks, drain::run(self.elections.clone(), stop.clone()));
+        task::spawn_tracked(tasks, failure_detector::run(self.elections.clone(), stop.clone()));
+        task::spawn_tracked(tasks, isr::run(self.replicas.clone(), stop.clone()));
+        task::spawn_tracked(tasks, repair::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, failed_disks::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, status::run(self.reports.clone(), stop.clone()));
+        task::spawn_tracked(tasks, last_address::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, fetch::session::cache::run(self.fetches.clone(), stop.clone()));
+        task::spawn_tracked(tasks, share::idle::run(self.share_groups.clone(), stop.clone()));
+        task::spawn_tracked(tasks, share::lost::run(self.share_groups.clone(), stop.clone()));
+        task::spawn_tracked(tasks, controller::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, after_restore::run(self.restore.clone(), stop.clone()));
+        task::spawn_tracked(tasks, internal_topics::run(self.coordinators.clone(), stop.clone()));
         let balancer = Balancer {
             cx: self.cx.clone(),
             peers: self.peers.clone(),
             admin: self.admin.clone(),
             restore: self.restore.clone(),
         };
-        tasks.spawn(balance::run(balancer, stop.clone()));
-        tasks.spawn(undelete::run(self.admin.clone(), stop.clone()));
+        task::spawn_tracked(tasks, balance::run(balancer, stop.clone()));
+        task::spawn_tracked(tasks, undelete::run(self.admin.clone(), stop.clone()));
         if self.broker_config().store.url.is_some() {
             let (groups, storage) = (self.coordinators.group.clone(), self.tiering.storage());
-            tasks.spawn_on(
-                remote_backup::run(self.cx.clone(), groups, storage.clone(), stop.clone()),
-                &storage.runtime,
-            );
+            let backups = remote_backup::run(self.cx.clone(), groups, storage.clone(), stop.clone());
+            task::spawn_on(&storage.runtime, tasks.track_future(backups));
         }
     }
 

@@ -21,7 +21,7 @@ use crate::metadata::image::{ClusterImage, ConfigEntity, PartitionImage, Replica
 use crate::replication::leader::Rules;
 use crate::replication::{Applied, OfflineReason, Partition};
 use crate::types::mutation::{Mutation, mutated};
-use crate::types::{BrokerEpoch, BrokerId, MaybeFuture, TopicId, TopicPartition};
+use crate::types::{BrokerEpoch, BrokerId, MaybeFuture, TopicId, TopicPartition, task};
 
 /// Time until a partition that could not be opened is tried again.
 const OPEN_AGAIN: Duration = Duration::from_secs(5);
@@ -377,7 +377,7 @@ fn configure_log_dirs(cx: &BrokerContext, dynamic: &Dynamic<'_>) {
 fn begin_in_background(partition: &Arc<Partition>) {
     if let MaybeFuture::Pending(recovered) = partition.ready() {
         let name = partition.name().clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             // The log reports damage itself, and the replica is taken offline.
             if let Err(cause) = recovered.await
                 && !cause.is_damage()

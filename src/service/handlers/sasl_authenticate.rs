@@ -24,7 +24,7 @@ use crate::security::sasl::login::Client;
 use crate::security::sasl::scram::{ClientFirst, Hash, Verifier};
 use crate::security::sasl::{Mechanism, ServerExchange, Step};
 use crate::security::{Principal, Secret};
-use crate::types::{MaybeFuture, random};
+use crate::types::{MaybeFuture, random, task};
 
 /// Hides which users exist ([`crate::security::sasl::scram::Verifier::of_unknown_user`]).
 static PROCESS_KEY: LazyLock<Uuid> = LazyLock::new(random::uuid);
@@ -149,7 +149,7 @@ async fn accepts(checks: Arc<Semaphore>, verifier: Verifier, hash: Hash, passwor
         drop(permit);
         is_right
     };
-    tokio::task::spawn_blocking(check).await.unwrap_or_default()
+    task::spawn_blocking(check).await.unwrap_or_default()
 }
 
 fn check_token(context: &RequestContext, bearer: Bearer) -> MaybeFuture<Outcome> {

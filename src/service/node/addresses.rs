@@ -14,6 +14,7 @@ use crate::config::{AdvertisedListener, BrokerConfig};
 use crate::metadata::image::Endpoint;
 use crate::net::{self, ConnectError};
 use crate::server::BoundListener;
+use crate::types::task;
 
 /// Interval between two reads of the files in `advertised.listeners`. Kubernetes itself takes up to a minute to update a mounted file.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -59,7 +60,7 @@ async fn update(
     registered: &mut Vec<Endpoint>,
 ) -> anyhow::Result<()> {
     let config = Arc::clone(&cx.config);
-    let now = tokio::task::spawn_blocking(move || config.advertised_now()).await??;
+    let now = task::spawn_blocking(move || config.advertised_now()).await??;
     let now = endpoints(cx.broker_config(), &now, listeners);
     if now == *registered {
         return Ok(());

@@ -16,7 +16,7 @@ use crate::config::BrokerConfig;
 use crate::metadata::image::Endpoint;
 use crate::security::tls::{Summary, TlsError, handshake};
 use crate::telemetry::metrics::{Scrape, on_scrape, report};
-use crate::types::{Clock, Millis};
+use crate::types::{Clock, Millis, task};
 
 /// Interval between two reads of the certificate files.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -124,7 +124,7 @@ pub fn follow(
         let _metrics = metrics;
         while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
             let (security, cx) = (Arc::clone(&security), Arc::clone(&cx));
-            let reloaded = tokio::task::spawn_blocking(move || {
+            let reloaded = task::spawn_blocking(move || {
                 let errors = security.reload(own_endpoint(&cx).as_ref(), cx.clock.now_ms());
                 cx.health.set_warning(WarningKind::CertificateNotReloaded, not_reloaded(errors));
                 report_state(&security, &cx);

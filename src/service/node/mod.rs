@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ketcd_base::{info, warn};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -36,7 +37,7 @@ use crate::protocol::records::compression;
 use crate::server::http::AdminServer;
 use crate::server::{BoundListener, BoundServer, Server};
 use crate::types::memory::MemoryPool;
-use crate::types::{BrokerId, Clock};
+use crate::types::{BrokerId, Clock, task};
 
 /// Time limit for sending pending responses when the broker stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
@@ -61,71 +62,87 @@ pub struct Node {
 
 impl Node {
     /// Starts a broker with `config`, whose admin port also serves the routes of `web_ui`. Must be called on the control runtime.
-    pub async fn start(config: Config, web_ui: axum::Router) -> anyhow::Result<Self> {
-        let config = Arc::new(config);
-        let keys = config.broker();
-        let clock = Clock::system();
-        let security = Arc::new(Security::load(keys).await?);
-        let bound = BoundServer::bind(options::server(&config, &security, &clock))?;
-        let waits_for = WaitReason::default();
-        let health = Health::new(waits_for.clone());
-        let admin = match keys.admin_listen {
-            Some(address) => {
-                Some(AdminServer::start(address, health.clone(), web_ui, security.admin(keys)?)?)
+    ///
+    /// As an `async fn`, this and all tasks that it starts would be compiled in the crate of the commands, which is not optimised.
+    pub fn start(config: Config, web_ui: axum::Router) -> BoxFuture<'static, anyhow::Result<Self>> {
+        Box::pin(async move {
+            let config = Arc::new(config);
+            let keys = config.broker();
+            let clock = Clock::system();
+            let security = Arc::new(Security::load(keys).await?);
+            let bound = BoundServer::bind(options::server(&config, &security, &clock))?;
+            let waits_for = WaitReason::default();
+            let health = Health::new(waits_for.clone());
+            let admin = match keys.admin_listen {
+                Some(address) => {
+                    Some(AdminServer::start(address, health.clone(), web_ui, security.admin(keys)?)?)
+                }
+                None => None,
+            };
+            let node_id = node_id(&config, &clock, &waits_for).await?;
+            let log_dirs = open_log_dirs(&config, node_id, &clock).await?;
+            let unused = LogDirsGuard(Some(Arc::clone(&log_dirs)));
+            let (embedded, etcd) = options::start_etcd(&config, &clock).await?;
+            let registration = BrokerImage {
+                directories: log_dirs.directories().iter().filter_map(|directory| directory.id).collect(),
+                incarnation: log_dirs.incarnation_id(),
+                ..options::registration(keys, bound.listeners())
+            };
+            let mut options = options::metadata(keys, etcd, registration);
+            options.node_id = Some(node_id);
+            options.data_may_be_lost = log_dirs.data_may_be_lost();
+            options.clock = clock.clone();
+            options.start_waits_for = waits_for;
+            options.topic_defaults = options::topic_defaults(&config);
+            options.known_cluster_id = log_dirs.cluster_id();
+            options.intact_incarnations = log_dirs.intact_incarnations();
+            let metadata = Metadata::connect(options).await?;
+            // The registration has published the address.
+            bound.listen()?;
+            unused.disarm();
+            log_dirs.set_cluster_id(&metadata.image().cluster_id)?;
+            log_dirs.registered()?;
+            log_dirs.when_failed({
+                let metadata = metadata.clone();
+                move || metadata.note_data_lost()
+            });
+            let to_brokers = Arc::clone(&security.to_brokers);
+            let broker =
+                Broker::new(BrokerContext::new(Arc::clone(&config), metadata, log_dirs, clock), to_brokers);
+            let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+            task::spawn_tracked(&tasks, reconcile::run(Arc::clone(&broker), stop.clone()));
+            broker.cx.wait_until_applied(broker.image().revision, FIRST_RECONCILE).await?;
+            // The tasks start only now, because most begin by scanning all topics, which clients need not wait for.
+            start_tasks(&broker, &tasks, &stop);
+            broker.auth.create_initial_users().await?;
+            if !initial_topics::create(&broker.admin).await {
+                task::spawn_tracked(
+                    &tasks,
+                    initial_topics::keep_trying(Arc::clone(&broker.admin), stop.clone()),
+                );
             }
-            None => None,
-        };
-        let node_id = node_id(&config, &clock, &waits_for).await?;
-        let log_dirs = open_log_dirs(&config, node_id, &clock).await?;
-        let unused = LogDirsGuard(Some(Arc::clone(&log_dirs)));
-        let (embedded, etcd) = options::start_etcd(&config, &clock).await?;
-        let registration = BrokerImage {
-            directories: log_dirs.directories().iter().filter_map(|directory| directory.id).collect(),
-            incarnation: log_dirs.incarnation_id(),
-            ..options::registration(keys, bound.listeners())
-        };
-        let mut options = options::metadata(keys, etcd, registration);
-        options.node_id = Some(node_id);
-        options.data_may_be_lost = log_dirs.data_may_be_lost();
-        options.clock = clock.clone();
-        options.start_waits_for = waits_for;
-        options.topic_defaults = options::topic_defaults(&config);
-        options.known_cluster_id = log_dirs.cluster_id();
-        options.intact_incarnations = log_dirs.intact_incarnations();
-        let metadata = Metadata::connect(options).await?;
-        // The registration has published the address.
-        bound.listen()?;
-        unused.disarm();
-        log_dirs.set_cluster_id(&metadata.image().cluster_id)?;
-        log_dirs.registered()?;
-        log_dirs.when_failed({
-            let metadata = metadata.clone();
-            move || metadata.note_data_lost()
-        });
-        let to_brokers = Arc::clone(&security.to_brokers);
-        let broker =
-            Broker::new(BrokerContext::new(Arc::clone(&config), metadata, log_dirs, clock), to_brokers);
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        tasks.spawn(reconcile::run(Arc::clone(&broker), stop.clone()));
-        broker.cx.wait_until_applied(broker.image().revision, FIRST_RECONCILE).await?;
-        // The tasks start only now, because most begin by scanning all topics, which clients need not wait for.
-        start_tasks(&broker, &tasks, &stop);
-        broker.auth.create_initial_users().await?;
-        if !initial_topics::create(&broker.admin).await {
-            tasks.spawn(initial_topics::keep_trying(Arc::clone(&broker.admin), stop.clone()));
-        }
-        tasks.spawn(certificates::follow(Arc::clone(&security), Arc::clone(&broker.cx), stop.clone()));
-        tasks.spawn(security.tokens.clone().follow(Arc::clone(&broker.cx), stop.clone()));
-        warn_of_strays(&broker);
-        let bound = bound.with_connection_limits(broker.auth.connection_limits.subscribe());
-        let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);
-        health.serves(&broker, &server);
-        tasks.spawn(watch_for_hangs(Arc::clone(&broker), Arc::clone(&server), stop.clone()));
-        let listeners = server.listeners().to_vec();
-        tasks.spawn(addresses::follow_files(Arc::clone(&broker.cx), listeners, stop.clone()));
-        tasks.spawn(addresses::check(Arc::clone(&broker.cx), stop.clone()));
-        info!(node = %broker.id(), cluster = %broker.image().cluster_id, "broker serves");
-        Ok(Self { broker, server, admin, embedded, tasks, stop })
+            task::spawn_tracked(
+                &tasks,
+                certificates::follow(Arc::clone(&security), Arc::clone(&broker.cx), stop.clone()),
+            );
+            task::spawn_tracked(&tasks, security.tokens.clone().follow(Arc::clone(&broker.cx), stop.clone()));
+            warn_of_strays(&broker);
+            let bound = bound.with_connection_limits(broker.auth.connection_limits.subscribe());
+            let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);
+            health.serves(&broker, &server);
+            task::spawn_tracked(
+                &tasks,
+                watch_for_hangs(Arc::clone(&broker), Arc::clone(&server), stop.clone()),
+            );
+            let listeners = server.listeners().to_vec();
+            task::spawn_tracked(
+                &tasks,
+                addresses::follow_files(Arc::clone(&broker.cx), listeners, stop.clone()),
+            );
+            task::spawn_tracked(&tasks, addresses::check(Arc::clone(&broker.cx), stop.clone()));
+            info!(node = %broker.id(), cluster = %broker.image().cluster_id, "broker serves");
+            Ok(Self { broker, server, admin, embedded, tasks, stop })
+        })
     }
 
     pub const fn broker(&self) -> &Arc<Broker> {
@@ -148,29 +165,34 @@ impl Node {
     }
 
     /// Stops in order. The lease is revoked last: no other broker may take over before the logs are closed.
-    pub async fn stop(self) {
-        // Leaderships are handed over first, while clients still get responses that name the new leader (rule U5).
-        drain::leave(&self.broker.elections, LEAVE_LIMIT).await;
-        self.broker.cx.metadata.end_with_registration();
-        // Parked fetches and joins end immediately, appends in flight get their responses, then the sockets close.
-        self.broker.stop_waiting();
-        let stopped = self.server.shutdown(STOP_GRACE).await;
-        if stopped.cut_off > 0 {
-            warn!(connections = stopped.cut_off, "connections were closed before their responses were sent");
-        }
-        self.broker.step_down();
-        self.stop.cancel();
-        self.tasks.close();
-        self.tasks.wait().await;
-        let epoch = self.broker.cx.metadata.session().broker_epoch;
-        self.broker.cx.log_dirs.close(Some(epoch)).await;
-        self.broker.cx.metadata.close().await;
-        if let Some(admin) = self.admin {
-            admin.stop(STOP_GRACE).await;
-        }
-        if let Some(embedded) = self.embedded {
-            embedded.shutdown().await;
-        }
+    pub fn stop(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            // Leaderships are handed over first, while clients still get responses that name the new leader (rule U5).
+            drain::leave(&self.broker.elections, LEAVE_LIMIT).await;
+            self.broker.cx.metadata.end_with_registration();
+            // Parked fetches and joins end immediately, appends in flight get their responses, then the sockets close.
+            self.broker.stop_waiting();
+            let stopped = self.server.shutdown(STOP_GRACE).await;
+            if stopped.cut_off > 0 {
+                warn!(
+                    connections = stopped.cut_off,
+                    "connections were closed before their responses were sent"
+                );
+            }
+            self.broker.step_down();
+            self.stop.cancel();
+            self.tasks.close();
+            self.tasks.wait().await;
+            let epoch = self.broker.cx.metadata.session().broker_epoch;
+            self.broker.cx.log_dirs.close(Some(epoch)).await;
+            self.broker.cx.metadata.close().await;
+            if let Some(admin) = self.admin {
+                admin.stop(STOP_GRACE).await;
+            }
+            if let Some(embedded) = self.embedded {
+                embedded.shutdown().await;
+            }
+        })
     }
 }
 
@@ -202,7 +224,7 @@ async fn open_log_dirs(
     clock: &Clock,
 ) -> anyhow::Result<Arc<LogDirs>> {
     let (config, clock) = (Arc::clone(config), clock.clone());
-    tokio::task::spawn_blocking(move || {
+    task::spawn_blocking(move || {
         let keys = config.broker();
         compression::set_memory(MemoryPool::Decompression.of(keys.memory_limit_bytes));
         if let Some(pod) = keys.pod.as_ref().filter(|_| !keys.accept_moved) {
@@ -238,12 +260,12 @@ impl Drop for LogDirsGuard {
 /// Starts what runs until the broker stops.
 fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationToken) {
     broker.start_tasks(tasks, stop);
-    tasks.spawn(write_run_markers(Arc::clone(&broker.cx), stop.clone()));
+    task::spawn_tracked(tasks, write_run_markers(Arc::clone(&broker.cx), stop.clone()));
     if let Some(folder) = broker.broker_config().resources_path.clone() {
-        tasks.spawn(resources::follow(Arc::clone(broker), folder, stop.clone()));
+        task::spawn_tracked(tasks, resources::follow(Arc::clone(broker), folder, stop.clone()));
     }
     let directory = state_dir(broker.broker_config());
-    tasks.spawn(backup::run(Arc::clone(&broker.cx), directory, stop.clone()));
+    task::spawn_tracked(tasks, backup::run(Arc::clone(&broker.cx), directory, stop.clone()));
 }
 
 /// Keeps the other log directories working when threads that they also depend on are blocked on a disk that hangs.
@@ -262,7 +284,7 @@ async fn write_run_markers(cx: Arc<BrokerContext>, stop: CancellationToken) {
     registrations.mark_unchanged();
     while let Some(Ok(())) = stop.run_until_cancelled(registrations.changed()).await {
         let log_dirs = Arc::clone(&cx.log_dirs);
-        let written = tokio::task::spawn_blocking(move || log_dirs.registered()).await;
+        let written = task::spawn_blocking(move || log_dirs.registered()).await;
         if let Ok(Err(cause)) = written {
             warn!(%cause, "the run marker of this registration could not be written: the next start counts as unclean");
         }

@@ -28,6 +28,7 @@ use crate::resources::files::Files;
 use crate::resources::owners::stored;
 use crate::resources::plan::{Change, Plan};
 use crate::security::sasl::scram::{Hash, ITERATIONS};
+use crate::types::task;
 
 /// For `ketcd apply --prune --owner`, and in the audit trail.
 const OWNER: &str = "resources.path";
@@ -116,7 +117,7 @@ pub async fn follow(broker: Arc<Broker>, folder: PathBuf, stop: CancellationToke
     let runtime = tokio::runtime::Handle::current();
     let follow = move || runtime.block_on(stop.run_until_cancelled(rounds(&broker, &folder)));
     // A panic is logged already.
-    let _ = tokio::task::spawn_blocking(follow).await;
+    let _ = task::spawn_blocking(follow).await;
 }
 
 async fn rounds(broker: &Arc<Broker>, folder: &Path) {

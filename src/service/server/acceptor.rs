@@ -23,6 +23,7 @@ use crate::handlers::dispatch::refused_batches::RefusedBatches;
 use crate::sys;
 use crate::telemetry::events;
 use crate::telemetry::labels::CloseLabel;
+use crate::types::task;
 
 /// Pause after an accept error such as EMFILE: the connection stays in the queue, so another accept would fail at
 /// once.
@@ -49,7 +50,10 @@ pub(super) fn start(
         for socket in sockets {
             let socket = tokio::net::TcpListener::from_std(socket).map_err(failed)?;
             let (shared, runtimes) = (shared.clone(), runtimes.clone());
-            runtime.spawn(Acceptor { listener: listener.clone(), socket, shared, runtimes }.run());
+            task::spawn_on(
+                runtime.handle(),
+                Acceptor { listener: listener.clone(), socket, shared, runtimes }.run(),
+            );
         }
     }
     let thread = std::thread::Builder::new().name(name.clone());
@@ -142,7 +146,7 @@ impl Acceptor {
         };
         let (shared, stop) = (self.shared.clone(), runtime.stop.clone());
         let identification = self.listener.identification.clone();
-        runtime.handle.spawn(async move {
+        task::spawn_on(&runtime.handle, async move {
             let mut open = open; // captures the whole value: its drop ends the count
             open.because = CloseLabel::Network;
             let Ok(stream) = prepare(stream) else { return };

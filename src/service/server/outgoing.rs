@@ -12,11 +12,11 @@ use smallvec::SmallVec;
 use socket2::SockRef;
 use tokio::io::{AsyncWrite, Interest};
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 
 use crate::handlers::Response;
 use crate::security::stream::{self, Stream};
 use crate::sys::files::{pages, sendfile::MappedFile};
+use crate::types::task;
 
 /// Maximum number of pieces in one write.
 const WRITE_PIECES_MAX: usize = 64;
@@ -50,7 +50,7 @@ pub(super) struct Outgoing {
     /// The time of the first write since the queue was empty.
     writes_since: Option<Duration>,
     /// Reads evicted pages of the first pieces again.
-    loading: Option<JoinHandle<io::Result<()>>>,
+    loading: Option<task::Output<io::Result<()>>>,
 }
 
 impl Outgoing {
@@ -97,7 +97,7 @@ impl Outgoing {
                 evicted.map(|(slice, piece)| piece.bytes.slice(..slice.len())).collect();
             let load =
                 |evicted: Vec<Bytes>| move || evicted.iter().try_for_each(|bytes| pages::populate(bytes));
-            self.loading = (!evicted.is_empty()).then(|| tokio::task::spawn_blocking(load(evicted)));
+            self.loading = (!evicted.is_empty()).then(|| task::spawn_blocking(load(evicted)));
         }
         let Some(loading) = &mut self.loading else { return Poll::Ready(Ok(())) };
         let loaded = ready!(Pin::new(loading).poll(cx));

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::listener::ServerError;
 use super::options::ServerOptions;
 use crate::sys;
+use crate::types::task;
 
 /// A thread counts as blocked if it runs no new task for this long.
 const BLOCKED_AFTER: Duration = Duration::from_millis(500);
@@ -80,7 +81,10 @@ impl DataRuntimes {
         for runtime in &blocked {
             runtime.is_blocked.store(true, Ordering::Relaxed);
             let continues = Arc::clone(runtime);
-            runtime.handle.spawn(async move { continues.is_blocked.store(false, Ordering::Relaxed) });
+            task::spawn_on(
+                &runtime.handle,
+                async move { continues.is_blocked.store(false, Ordering::Relaxed) },
+            );
         }
         self.start_missing()?;
         Ok(blocked.len())
@@ -104,7 +108,7 @@ impl DataRuntimes {
     /// The runtimes in use that do not run a new task within `timeout`.
     pub(super) async fn without_response(&self, timeout: Duration) -> Vec<Arc<DataRuntime>> {
         let ask = |runtime: Arc<DataRuntime>| async move {
-            let ran = tokio::time::timeout(timeout, runtime.handle.spawn(async {})).await;
+            let ran = tokio::time::timeout(timeout, task::spawn_on(&runtime.handle, async {})).await;
             (!matches!(ran, Ok(Ok(())))).then_some(runtime)
         };
         join_all(self.in_use().into_iter().map(ask)).await.into_iter().flatten().collect()

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use super::error::TierResult;
+use crate::types::task;
 
 /// How long a reader may take to come back for what it has asked for.
 const READER_RETURNS: Duration = Duration::from_secs(5);
@@ -149,11 +150,11 @@ impl<V: Clone + Send + 'static> Cache<V> {
         let entry = Entry { value: None, size_bytes: reserved, stage, since: Instant::now() };
         state.entries.insert(key.clone(), entry);
         if !std::mem::replace(&mut state.is_expiring, true) {
-            self.runtime.spawn(Arc::clone(self).expire());
+            task::spawn_on(&self.runtime, Arc::clone(self).expire());
         }
         drop(state);
         let (cache, wake, download) = (Arc::clone(self), Arc::clone(wake), download());
-        self.runtime.spawn(async move {
+        task::spawn_on(&self.runtime, async move {
             if need == Need::Ahead || cache.wait_for_memory(&key, size_bytes).await {
                 cache.complete(&key, download.await);
             }

@@ -13,8 +13,8 @@ use super::error::TierResult;
 use super::piece::PieceMeta;
 use super::store::Store;
 use crate::config::{RemoteLimits, StoreConfig};
-use crate::types::Clock;
 use crate::types::throttle::SharedThrottle;
+use crate::types::{Clock, task};
 
 /// The most pieces that are uploaded at a time.
 const UPLOADS_MAX: u32 = 8;
@@ -78,7 +78,9 @@ impl RemoteStorage {
     /// Runs `work` on the store's threads, to its end even if the caller stops waiting.
     pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         // The threads live as long as `self`, so the task is not cancelled.
-        self.runtime.spawn(work).await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+        task::run_on(&self.runtime, work)
+            .await
+            .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
 }
 

@@ -18,7 +18,7 @@ use super::connect::{Connection, connect};
 use super::error::{TierError, TierResult};
 use crate::config::StoreConfig;
 use crate::telemetry::events;
-use crate::types::{TopicId, random};
+use crate::types::{TopicId, random, task};
 
 const MARKERS: &str = "store";
 /// The most concurrent calls. Each needs a socket.
@@ -231,7 +231,7 @@ impl Store {
             return Ok(Arc::clone(connection));
         }
         let config = self.config.clone();
-        let connected = tokio::task::spawn_blocking(move || connect(&config)).await;
+        let connected = task::spawn_blocking(move || connect(&config)).await;
         let connection =
             connected.unwrap_or_else(|panic| Err(panic.to_string())).map_err(TierError::Store)?;
         Ok(Arc::clone(&known.insert((Arc::new(connection), Instant::now())).0))

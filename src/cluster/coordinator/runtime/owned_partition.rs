@@ -17,7 +17,7 @@ use super::shard::{Context, CoordinatorResult, Shard};
 use super::shared::Shared;
 use super::timer_waker::NEVER;
 use crate::protocol::error::ErrorCode;
-use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset, TopicId};
+use crate::types::{LeaderEpoch, MaybeFuture, Millis, Offset, TopicId, task};
 
 /// Pause before a shard is loaded again after it was dropped or failed to load.
 const RELOAD_AFTER: Duration = Duration::from_secs(1);
@@ -183,7 +183,7 @@ impl<S: Shard> OwnedShard<S> {
             .and_then(|()| active.finish_step(result, &self.target(), self.shared.options.codec, wall_ms));
         if let Some(work) = self.after(state, done) {
             let shard = Arc::clone(self);
-            self.shared.runtime.spawn(async move { shard.wait_for_log(attempt, work).await });
+            task::spawn_on(&self.shared.runtime, async move { shard.wait_for_log(attempt, work).await });
         }
     }
 
@@ -322,7 +322,7 @@ impl<S: Shard> OwnedShard<S> {
 
     fn load_later(self: &Arc<Self>, attempt: u64) {
         let shard = Arc::clone(self);
-        self.shared.runtime.spawn(async move {
+        task::spawn_on(&self.shared.runtime, async move {
             tokio::time::sleep(RELOAD_AFTER).await;
             if shard.state.lock().is_loading(attempt) {
                 shard.load(attempt);
@@ -339,7 +339,7 @@ impl<S: Shard> OwnedShard<S> {
             return;
         }
         let this = Arc::clone(self);
-        self.shared.runtime.spawn(async move {
+        task::spawn_on(&self.shared.runtime, async move {
             let begun = this.shared.clock.elapsed();
             match this.replayed(attempt).await {
                 Ok(Some((shard, end, replayed))) => {
@@ -378,7 +378,7 @@ impl<S: Shard> OwnedShard<S> {
         let _permit = self.shared.loads.acquire().await;
         let this = Arc::clone(self);
         // A million records take a while, so the replay runs on a blocking thread.
-        let replay = tokio::task::spawn_blocking(move || this.replay(attempt)).await;
+        let replay = task::spawn_blocking(move || this.replay(attempt)).await;
         replay.unwrap_or(Err(ShardLogError::Panicked))
     }
 

@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -61,6 +62,9 @@ pub(super) enum Decision {
     Wait(MetadataError),
 }
 
+/// Decides on the key as it was read, and on whether an earlier attempt conflicted.
+type Decide<'a> = dyn FnMut(Option<Stored>, bool) -> Result<Decision, MetadataError> + Send + 'a;
+
 impl<T> CurrentState<T> {
     pub fn bytes(&self, key: &Key) -> Vec<u8> {
         self.keys.bytes(key)
@@ -92,46 +96,66 @@ impl EtcdContext {
     pub async fn change<T, E>(
         &self,
         key: &Key,
-        mut decide: impl FnMut(&CurrentState<T>) -> Result<Decision, E>,
+        mut decide: impl FnMut(&CurrentState<T>) -> Result<Decision, E> + Send,
     ) -> Result<i64, E>
     where
         T: Serialize + DeserializeOwned,
-        E: From<MetadataError>,
+        E: From<MetadataError> + Send,
     {
-        let mut error = MetadataError::Conflict { what: key.to_string(), attempts: ATTEMPTS };
-        let _locked = self.key_locks.take(key).await;
-        let (mut attempt, mut read_before) = (0, None);
-        while attempt < ATTEMPTS {
-            let stored = self.read(&self.keys.bytes(key)).await?.0;
-            let read = stored.as_ref().map_or(0, |stored| stored.mod_revision);
-            let is_retry = read_before.is_some();
-            attempt = if read_before.replace(read) == Some(read) { attempt + 1 } else { 1 };
-            let (txn, is_reservation) = match decide(&self.current(stored, is_retry)?)? {
-                Decision::Unchanged => return Ok(self.visible(read).await?),
-                Decision::Write(txn) => (txn, false),
-                Decision::Reserve(txn) => (txn, true),
-                Decision::Wait(missing) => {
-                    error = missing;
-                    self.back_off(attempt).await;
-                    continue;
-                }
-            };
-            let (what, first) = (txn.what.clone(), txn.operations.first().cloned());
-            match self.submit(txn.when(Guard::ChangedAt(self.keys.bytes(key), read))).await? {
-                Outcome::Applied { revision } if is_reservation => return Ok(revision),
-                Outcome::Applied { revision } => return Ok(self.visible(revision).await?),
-                Outcome::Rejected { revision, .. } => {
-                    self.visible(revision).await?;
-                    // The first retry has no pause: otherwise the broker that won would always be ahead with its next change.
-                    if attempt > 1 {
+        let mut refusal = None;
+        let mut decide_on_bytes = |stored, is_retry| {
+            decide(&self.current(stored, is_retry)?).map_err(|error| {
+                refusal = Some(error);
+                // Any error ends the attempts. The caller gets the refusal instead.
+                MetadataError::Closed
+            })
+        };
+        let changed = self.attempt_change(key, &mut decide_on_bytes).await;
+        changed.map_err(|error| refusal.unwrap_or_else(|| error.into()))
+    }
+
+    /// The attempts of [`Self::change`], which are compiled once for all types of values and errors.
+    fn attempt_change<'a>(
+        &'a self,
+        key: &'a Key,
+        decide: &'a mut Decide<'a>,
+    ) -> BoxFuture<'a, Result<i64, MetadataError>> {
+        Box::pin(async move {
+            let mut error = MetadataError::Conflict { what: key.to_string(), attempts: ATTEMPTS };
+            let _locked = self.key_locks.take(key).await;
+            let (mut attempt, mut read_before) = (0, None);
+            while attempt < ATTEMPTS {
+                let stored = self.read(&self.keys.bytes(key)).await?.0;
+                let read = stored.as_ref().map_or(0, |stored| stored.mod_revision);
+                let is_retry = read_before.is_some();
+                attempt = if read_before.replace(read) == Some(read) { attempt + 1 } else { 1 };
+                let (txn, is_reservation) = match decide(stored, is_retry)? {
+                    Decision::Unchanged => return self.visible(read).await,
+                    Decision::Write(txn) => (txn, false),
+                    Decision::Reserve(txn) => (txn, true),
+                    Decision::Wait(missing) => {
+                        error = missing;
                         self.back_off(attempt).await;
+                        continue;
                     }
+                };
+                let (what, first) = (txn.what.clone(), txn.operations.first().cloned());
+                match self.submit(txn.when(Guard::ChangedAt(self.keys.bytes(key), read))).await? {
+                    Outcome::Applied { revision } if is_reservation => return Ok(revision),
+                    Outcome::Applied { revision } => return self.visible(revision).await,
+                    Outcome::Rejected { revision, .. } => {
+                        self.visible(revision).await?;
+                        // The first retry has no pause: otherwise the broker that won would always be ahead with its next change.
+                        if attempt > 1 {
+                            self.back_off(attempt).await;
+                        }
+                    }
+                    Outcome::Unknown { .. } if is_reservation => {}
+                    Outcome::Unknown { why } => return self.after_lost_response(first, what, why).await,
                 }
-                Outcome::Unknown { .. } if is_reservation => {}
-                Outcome::Unknown { why } => return Ok(self.after_lost_response(first, what, why).await?),
             }
-        }
-        Err(error.into())
+            Err(error)
+        })
     }
 
     fn current<T>(&self, stored: Option<Stored>, is_retry: bool) -> Result<CurrentState<T>, MetadataError>

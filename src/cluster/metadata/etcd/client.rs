@@ -10,6 +10,7 @@ use etcd_client::{
     Client, ConnectOptions, Error, GetOptions, GetResponse, LeaseKeepAliveStream, LeaseKeeper, WatchOptions,
     WatchStream,
 };
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::call_error::{AUTH_DISABLED, AUTH_REQUIRED, CallError};
@@ -71,27 +72,31 @@ impl Connector {
     }
 
     /// The current client, or a new one for the next endpoint.
-    async fn client(&self) -> Result<(Client, u64), Error> {
-        let _connecting = self.0.connecting.lock().await;
-        let (endpoint, generation) = {
-            let state = self.0.state.lock();
-            if let Some(client) = &state.client {
-                return Ok((client.clone(), state.generation));
+    fn client(&self) -> BoxFuture<'_, Result<(Client, u64), Error>> {
+        Box::pin(async move {
+            let _connecting = self.0.connecting.lock().await;
+            let (endpoint, generation) = {
+                let state = self.0.state.lock();
+                if let Some(client) = &state.client {
+                    return Ok((client.clone(), state.generation));
+                }
+                (self.endpoint(&state), state.generation)
+            };
+            let endpoint = endpoint.ok_or_else(|| Error::InvalidArgs("no endpoint".into()))?;
+            let (client, is_authenticated) = match self.open(endpoint, true).await {
+                Err(error)
+                    if self.0.options.is_login_optional && error.to_string().contains(AUTH_DISABLED) =>
+                {
+                    (self.open(endpoint, false).await?, false)
+                }
+                connected => (connected?, self.0.options.user.is_some()),
+            };
+            let mut state = self.0.state.lock();
+            if state.generation == generation && state.client.is_none() {
+                (state.client, state.is_authenticated) = (Some(client.clone()), is_authenticated);
             }
-            (self.endpoint(&state), state.generation)
-        };
-        let endpoint = endpoint.ok_or_else(|| Error::InvalidArgs("no endpoint".into()))?;
-        let (client, is_authenticated) = match self.open(endpoint, true).await {
-            Err(error) if self.0.options.is_login_optional && error.to_string().contains(AUTH_DISABLED) => {
-                (self.open(endpoint, false).await?, false)
-            }
-            connected => (connected?, self.0.options.user.is_some()),
-        };
-        let mut state = self.0.state.lock();
-        if state.generation == generation && state.client.is_none() {
-            (state.client, state.is_authenticated) = (Some(client.clone()), is_authenticated);
-        }
-        Ok((client, generation))
+            Ok((client, generation))
+        })
     }
 
     fn endpoint(&self, state: &CurrentClient) -> Option<&str> {
@@ -225,18 +230,20 @@ impl Connector {
     }
 
     /// A linearizable read of a key or a range.
-    pub async fn get(
+    pub fn get(
         &self,
         key: impl Into<Vec<u8>>,
         options: Option<GetOptions>,
-    ) -> Result<GetResponse, CallError> {
+    ) -> BoxFuture<'_, Result<GetResponse, CallError>> {
         let key = key.into();
-        self.call(|client: Client| {
-            let (key, options) = (key.clone(), options.clone());
-            let mut client = client.kv_client().max_decoding_message_size(DECODED_BYTES_MAX);
-            async move { client.get(key, options).await }
+        Box::pin(async move {
+            self.call(|client: Client| {
+                let (key, options) = (key.clone(), options.clone());
+                let mut client = client.kv_client().max_decoding_message_size(DECODED_BYTES_MAX);
+                async move { client.get(key, options).await }
+            })
+            .await
         })
-        .await
     }
 
     /// A linearizable read of one key; `None` if it does not exist. Also returns the revision of the header.
@@ -261,32 +268,34 @@ impl Connector {
     /// Sends one guarded change. A lost response is an outcome, not an error.
     ///
     /// Errors: [`MetadataError`] if nothing was changed and the request cannot take effect later: too large, refused, or never sent.
-    pub async fn submit(&self, txn: GuardedTxn) -> Result<Outcome, MetadataError> {
-        txn.check()?;
-        let what = txn.what.clone();
-        let request = txn.into_request();
-        let call = self.call(|client: Client| {
-            let request = request.clone();
-            let mut client = client.kv_client().max_decoding_message_size(DECODED_BYTES_MAX);
-            async move { client.txn(request).await }
-        });
-        match call.await {
-            Ok(txn) => {
-                let revision = txn.header().map_or(0, etcd_client::ResponseHeader::revision);
-                if txn.succeeded() {
-                    return Ok(Outcome::Applied { revision });
-                }
-                let mut found = Vec::new();
-                for response in txn.op_responses() {
-                    if let etcd_client::TxnOpResponse::Get(get) = response {
-                        found.extend(get.kvs().iter().map(Stored::from));
+    pub fn submit(&self, txn: GuardedTxn) -> BoxFuture<'_, Result<Outcome, MetadataError>> {
+        Box::pin(async move {
+            txn.check()?;
+            let what = txn.what.clone();
+            let request = txn.into_request();
+            let call = self.call(|client: Client| {
+                let request = request.clone();
+                let mut client = client.kv_client().max_decoding_message_size(DECODED_BYTES_MAX);
+                async move { client.txn(request).await }
+            });
+            match call.await {
+                Ok(txn) => {
+                    let revision = txn.header().map_or(0, etcd_client::ResponseHeader::revision);
+                    if txn.succeeded() {
+                        return Ok(Outcome::Applied { revision });
                     }
+                    let mut found = Vec::new();
+                    for response in txn.op_responses() {
+                        if let etcd_client::TxnOpResponse::Get(get) = response {
+                            found.extend(get.kvs().iter().map(Stored::from));
+                        }
+                    }
+                    Ok(Outcome::Rejected { revision, found })
                 }
-                Ok(Outcome::Rejected { revision, found })
+                Err(CallError::Transient { why, changed_nothing: false }) => Ok(Outcome::Unknown { why }),
+                Err(error) => Err(error.about(&what)),
             }
-            Err(CallError::Transient { why, changed_nothing: false }) => Ok(Outcome::Unknown { why }),
-            Err(error) => Err(error.about(&what)),
-        }
+        })
     }
 
     /// Grants a lease. Returns its id and the granted time to live.

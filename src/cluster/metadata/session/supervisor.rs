@@ -21,7 +21,7 @@ use crate::metadata::etcd::call_error::CallError;
 use crate::metadata::keys::Key;
 use crate::metadata::restore::detection::STALE_READS_MAX;
 use crate::metadata::txn::{Outcome, builders};
-use crate::types::BrokerEpoch;
+use crate::types::{BrokerEpoch, task};
 
 /// Time between attempts while etcd does not respond.
 const RETRY: Duration = Duration::from_millis(500);
@@ -143,7 +143,7 @@ impl Supervisor {
         {
             // The lease of the ended registration may still hold a candidacy.
             let connector = self.registrar.connector.clone();
-            tokio::spawn(async move { connector.revoke(over.lease).await });
+            task::spawn(async move { drop(connector.revoke(over.lease).await) });
         }
         match self.held.as_ref().map(|held| (held.lease, held.granted, held.epoch)) {
             Some((lease, granted, epoch)) => self.keep(lease, granted, epoch).await,
@@ -293,7 +293,7 @@ impl Supervisor {
         let session = Arc::clone(&self.session);
         let connector = self.registrar.connector.clone();
         let txn = builders::candidacy(&self.registrar.keys, id, epoch, lease);
-        self.campaign = Some(tokio::spawn(async move {
+        self.campaign = Some(task::spawn(async move {
             match connector.submit(txn).await {
                 Ok(Outcome::Applied { revision }) => session.set_candidacy(lease, revision),
                 Ok(Outcome::Rejected { found, .. }) => {

@@ -40,6 +40,7 @@ use super::restore::detection::{self, RestoreSigns};
 use super::restore::history;
 use super::state_file::StateFile;
 use crate::types::mutation::{Mutation, mutated};
+use crate::types::task;
 
 /// Time between two attempts to reach etcd.
 const RETRY: Duration = Duration::from_millis(300);
@@ -143,8 +144,8 @@ impl ImageWatcher {
             let present = self.context.cell.image();
             // With many topics, this takes as long as the read.
             let state_dir = self.options.state_dir.clone();
-            let copy = (present.revision == 0)
-                .then(|| tokio::task::spawn_blocking(move || detection::copy_in(&state_dir)));
+            let copy =
+                (present.revision == 0).then(|| task::spawn_blocking(move || detection::copy_in(&state_dir)));
             let (Applied { image, anomalies }, revisions) =
                 self.load(&present).await.map_err(|error| error.to_string())?;
             let lead = self.context.connector.raft_lead().await.map_err(|error| error.to_string())?;

@@ -18,6 +18,7 @@ use crate::metadata::restore::history::{Fork, contradiction};
 use crate::metadata::txn::Outcome;
 use crate::sys::files::small_file;
 use crate::types::mutation::{Mutation, mutated};
+use crate::types::task;
 
 impl ImageWatcher {
     /// Decides whether `fresh` may follow `known`, and writes to etcd what other brokers must know of a restore. Returns whether etcd has to
@@ -104,7 +105,7 @@ impl ImageWatcher {
             );
             let (known, now) = (Arc::clone(known), self.context.clock.now_ms());
             let keep = move || small_file::replace_secret(&path, &Backup::encode_image(&known, now));
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(keep).await {
+            if let Ok(Err(error)) = task::spawn_blocking(keep).await {
                 warn!(%error, "the newer metadata cannot be kept in a file");
             }
         }

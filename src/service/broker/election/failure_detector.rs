@@ -25,7 +25,7 @@ use crate::client::{BrokerConn, ClientError};
 use crate::metadata::image::{BrokerImage, ClusterImage, ReplicaEntry};
 use crate::security::client::ClientSecurity;
 use crate::telemetry::events;
-use crate::types::{BrokerId, TopicId};
+use crate::types::{BrokerId, TopicId, task};
 
 /// Most brokers that one broker watches.
 const WATCHED_MAX: usize = 8;
@@ -101,7 +101,7 @@ pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
         watches.retain(|watched, _| wanted.contains(watched));
         for watched in wanted {
             let begin = |watched: &Watched| {
-                AbortOnDropHandle::new(tokio::spawn(watch(Arc::clone(&elections), watched.clone())))
+                AbortOnDropHandle::new(task::spawn(watch(Arc::clone(&elections), watched.clone())))
             };
             watches.entry(watched).or_insert_with_key(begin);
         }
@@ -139,7 +139,7 @@ async fn watch(elections: Arc<Elections>, watched: Watched) {
                 }
                 // This needs a separate task, because the current one ends as soon as the image shows that the session ended.
                 Err(ClientError::Refused { .. }) => {
-                    let ended = tokio::spawn(end_dead_session(Arc::clone(&elections), watched.clone()));
+                    let ended = task::spawn(end_dead_session(Arc::clone(&elections), watched.clone()));
                     let _ = ended.await;
                 }
                 Err(_) => detector.clear(watched.entry),

@@ -16,7 +16,7 @@ use crate::metadata::backup::{Backup, FILE_NAME};
 use crate::metadata::image::ClusterImage;
 use crate::sys::Volume;
 use crate::sys::files::small_file;
-use crate::types::Millis;
+use crate::types::{Millis, task};
 
 /// Shortest pause between two writes.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -60,7 +60,7 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
         if is_due && !is_deleted {
             let topics = u32::try_from(image.topics.len()).unwrap_or(u32::MAX);
             let (revision, now) = (image.events_revision, cx.clock.now_ms());
-            let write = tokio::task::spawn_blocking(move || {
+            let write = task::spawn_blocking(move || {
                 let result =
                     if is_whole { copies.write_whole(&image, now) } else { copies.write(&image, now) };
                 (copies, result)

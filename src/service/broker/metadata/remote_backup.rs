@@ -22,6 +22,7 @@ use crate::metadata::tiers::{LOGS_LOST, note_backup};
 use crate::replication::Partition;
 use crate::tier::backup::{self, Version};
 use crate::tier::{Bucket as _, RemoteStorage, TierResult};
+use crate::types::task;
 
 /// Pause between two looks for changes.
 const PACE: Duration = Duration::from_secs(1);
@@ -127,7 +128,7 @@ impl Writer {
         let Some(at) = self.written.unwritten else { return Ok(()) };
         let (image, now) = (self.cx.image(), self.cx.clock.now_ms());
         let folder = backup::metadata_folder(&image.cluster_id);
-        let encoded = tokio::task::spawn_blocking(move || Backup::encode_image(&image, now));
+        let encoded = task::spawn_blocking(move || Backup::encode_image(&image, now));
         // The blocking task returns an error only after a panic.
         let Ok(file) = encoded.await else { return Ok(()) };
         let pause = PAUSE_PER_KB * u32::try_from(file.len() / 1_000).unwrap_or(u32::MAX);

@@ -33,7 +33,7 @@ use crate::metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use crate::replication::Partition;
 use crate::security::client::ClientSecurity;
 use crate::types::throttle::SharedThrottle;
-use crate::types::{BrokerId, LeaderEpoch};
+use crate::types::{BrokerId, LeaderEpoch, task};
 
 /// Most threads that the fetchers share. One thread can append the records of several leaders at the speed of a network.
 const THREADS_MAX: usize = 4;
@@ -213,7 +213,7 @@ impl Fetchers {
                 .expect("threads can be started")
         });
         let worker = Worker::new(leader, Arc::clone(&self.shared), Arc::clone(&inbox));
-        runtime.spawn(worker.run());
+        task::spawn_on(runtime.handle(), worker.run());
         state.workers.insert((leader, shard), Arc::clone(&inbox));
         inbox
     }

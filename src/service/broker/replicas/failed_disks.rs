@@ -17,6 +17,7 @@ use crate::metadata::Directories;
 use crate::metadata::image::{ClusterImage, ReplicaEntry, TopicImage};
 use crate::replication::Partition;
 use crate::replication::offline::{self, Decision, OfflineReason, Stage};
+use crate::types::task;
 
 /// Interval of the checks while replicas fail: other replicas may be able to take over by then, and logs may work again.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -92,7 +93,7 @@ fn check_replicas(cx: &BrokerContext) -> bool {
 fn try_again(partition: &Arc<Partition>) {
     let is_replaceable = matches!(partition.offline_state(), Some((_, Stage::Replaceable)));
     let (works, partition) = (partition.log().try_again(is_replaceable), Arc::clone(partition));
-    tokio::spawn(async move {
+    task::spawn(async move {
         // The partition's role may have waited for the log.
         if works.await
             && let Err(cause) = partition.ready().await

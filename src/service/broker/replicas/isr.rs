@@ -18,7 +18,7 @@ use crate::metadata::image::{ClusterImage, ReplicaEntry};
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::{Partition, PartitionSet};
 use crate::telemetry::events;
-use crate::types::LeaderEpoch;
+use crate::types::{LeaderEpoch, task};
 
 /// Bounds of the interval at which partitions are checked for followers that lag.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -91,7 +91,7 @@ impl Checks {
         let Self { replicas, again, batches } = self;
         let offline_changes = offline::take_changes(&replicas.cx, &partitions);
         if !offline_changes.is_empty() {
-            batches.spawn(offline::send(Arc::clone(replicas), offline_changes));
+            task::spawn_tracked(batches, offline::send(Arc::clone(replicas), offline_changes));
         }
         offline::repair(replicas, &partitions, batches);
         let taken = take_changes(&replicas.cx, &partitions);
@@ -102,7 +102,7 @@ impl Checks {
                 replicas.isr_checks.troubled.add(partition);
             }
         }
-        (!taken.is_empty()).then(|| batches.spawn(send(Arc::clone(&replicas.cx), taken)))
+        (!taken.is_empty()).then(|| task::spawn_tracked(batches, send(Arc::clone(&replicas.cx), taken)))
     }
 }
 

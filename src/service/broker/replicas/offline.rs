@@ -18,7 +18,7 @@ use crate::coordinator::runtime::AnyCoordinator as _;
 use crate::metadata::PartitionOutcome;
 use crate::metadata::txn::partitions::PartitionChange;
 use crate::replication::{OfflineReason, Partition, Stage};
-use crate::types::Offset;
+use crate::types::{Offset, task};
 
 /// Pause before a partition is checked again whose change was rejected or has an unknown outcome.
 pub(in crate::broker) const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -56,7 +56,7 @@ pub(in crate::broker) fn repair(
     for partition in partitions.iter().filter(|partition| partition.offline_state().is_some()) {
         let Some(stage) = partition.take_repair() else { continue };
         let (replicas, partition) = (Arc::clone(replicas), Arc::clone(partition));
-        tasks.spawn(async move {
+        task::spawn_tracked(tasks, async move {
             // Followers of a replicated partition compare the epochs of the remaining records. A single replica skips offsets, so that none
             // is used twice.
             let record =

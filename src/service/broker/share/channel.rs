@@ -17,7 +17,7 @@ use crate::client::Request as _;
 use crate::coordinator::group::command::Name;
 use crate::coordinator::share::ShareKey;
 use crate::protocol::messages::share_state::{PartitionRequest, by_topic};
-use crate::types::{BrokerId, TopicId};
+use crate::types::{BrokerId, TopicId, task};
 
 /// Most requests that are under way in one channel.
 const REQUESTS_MAX: usize = 4;
@@ -74,7 +74,7 @@ impl ShareGroups {
         let (id, (sender, response)) = ((channel, Q::Request::KEY, key.group.clone()), oneshot::channel());
         let share_groups = self.me.upgrade()?;
         let start = |id: &QueueId| -> Box<dyn Any + Send> {
-            self.runtime.spawn(share_groups.send_queue::<Q>(id.clone()));
+            task::spawn_on(&self.runtime, share_groups.send_queue::<Q>(id.clone()));
             Box::new(Queue::<Q>::new())
         };
         let queues = &self.channels.queues;

@@ -26,7 +26,7 @@ use crate::protocol::error::ErrorCode;
 use crate::protocol::records::batch::split;
 use crate::replication::{Acks, PartitionError, election};
 use crate::telemetry::events;
-use crate::types::Offset;
+use crate::types::{Offset, task};
 
 /// Most dead letters in one batch.
 const LETTERS_MAX: usize = 2_000;
@@ -100,7 +100,7 @@ impl ShareGroups {
         loop {
             // The records may be compressed, or not in memory.
             let all = Arc::clone(&all);
-            let built = tokio::task::spawn_blocking(move || all.first_batch(bytes_max)).await;
+            let built = task::spawn_blocking(move || all.first_batch(bytes_max)).await;
             let (batch, count) = built.map_err(ApiError::invalid)?.map_err(ApiError::invalid)?;
             let size = batch.len();
             match self.produce(&target, source.slot.key.index, batch).await {

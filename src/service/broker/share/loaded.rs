@@ -27,7 +27,7 @@ use crate::protocol::messages::share_state::WriteState;
 use crate::replication::Partition;
 use crate::replication::fetch_waiter::Readable;
 use crate::telemetry::events;
-use crate::types::{LeaderEpoch, Millis};
+use crate::types::{LeaderEpoch, Millis, task};
 
 /// The error for a share partition whose state is not loaded or not stored. Clients try again after it; Kafka's Java client throws an
 /// exception at COORDINATOR_NOT_AVAILABLE.
@@ -219,7 +219,7 @@ impl ShareGroups {
         for task in [Task::Store, Task::WriteDeadLetters, Task::Expire] {
             if !running.contains(&task) && self.has_work(&source.loaded, task) {
                 running.push(task);
-                self.runtime.spawn(Arc::clone(&share_groups).run_task(source.clone(), task));
+                task::spawn_on(&self.runtime, Arc::clone(&share_groups).run_task(source.clone(), task));
             }
         }
     }

@@ -24,7 +24,7 @@ use crate::protocol::error::ErrorCode;
 use crate::protocol::messages::share_state::{NO_START, ReadState, StateSummary, SummarizeState};
 use crate::replication::fetch_waiter::FetchWaiters;
 use crate::replication::{Acks, Partition};
-use crate::types::LeaderEpoch;
+use crate::types::{LeaderEpoch, task};
 
 /// How often a share partition in use is compared with its stored state. The leader is not told when a group is deleted.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -113,7 +113,7 @@ impl ShareGroups {
             && let Some(share_groups) = self.me.upgrade()
             && !slot.is_loading.swap(true, Ordering::SeqCst)
         {
-            self.runtime.spawn(share_groups.try_to_load(Arc::clone(slot), Arc::clone(partition)));
+            task::spawn_on(&self.runtime, share_groups.try_to_load(Arc::clone(slot), Arc::clone(partition)));
         }
     }
 

@@ -12,8 +12,8 @@ use crate::metadata::image::{ClusterImage, TopicImage};
 use crate::replication::Partition;
 use crate::tier::backup::Version;
 use crate::tier::{Bucket as _, Marker, Owner, RemoteStorage, Tier, TierResult, prefix_of_generation};
-use crate::types::TopicId;
 use crate::types::memory::MemoryPool;
+use crate::types::{TopicId, task};
 
 pub struct Tiering {
     cx: Arc<BrokerContext>,
@@ -33,7 +33,7 @@ impl Tiering {
                 keys.store.cache_bytes.unwrap_or(MemoryPool::RemoteCache.of(keys.memory_limit_bytes));
             let storage = RemoteStorage::start(keys.store.clone(), cache_bytes, cx.clock.clone());
             let (cx, shared) = (Arc::clone(cx), Arc::clone(&storage));
-            storage.runtime.spawn(async move {
+            task::spawn_on(&storage.runtime, async move {
                 let failure = Default::default();
                 let both = async {
                     tokio::join!(bucket::run(&cx, &shared.store, &failure), health::run(&cx, &failure))

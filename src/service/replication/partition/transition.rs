@@ -6,13 +6,14 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::producer_queue::{AppendPermit, producer_of};
 use super::{Acks, Appended, Partition, PartitionError};
 use crate::log::{AppendError, AppendInfo, AppendOptions, Unusable};
 use crate::protocol::records::batch::ProducedBatch;
-use crate::types::{MaybeFuture, ProducerId};
+use crate::types::{MaybeFuture, ProducerId, task};
 
 type TransitionResult = Result<(), Unusable>;
 
@@ -83,7 +84,7 @@ impl Partition {
         let mut permit = self.waiting_appends.join(producer_of(&batch));
         let (this, arrived) = (Arc::clone(self), self.clock.elapsed());
         // A separate task, because later appends wait for this one even if the caller does not poll the result yet.
-        let appended = tokio::spawn(async move {
+        let appended = task::run_on(&Handle::current(), async move {
             permit.acquire().await;
             let appended = tokio::select! {
                 biased;

@@ -24,6 +24,7 @@ use tokio_util::task::TaskTracker;
 use crate::security::Secret;
 use crate::security::stream::{self, Stream};
 use crate::security::tls::Tls;
+use crate::types::task;
 
 /// The most open connections.
 const CONNECTIONS_MAX: usize = 256;
@@ -157,7 +158,9 @@ pub(in crate::server) async fn serve(
             newest.pop_front();
         }
         let connection = serve_one(socket, client, tls.clone(), router.clone(), stop.clone());
-        connections.spawn(async move { end.run_until_cancelled(connection).await });
+        task::spawn_tracked(&connections, async move {
+            end.run_until_cancelled(connection).await;
+        });
     }
     connections.close();
     connections.wait().await;

@@ -24,6 +24,7 @@ use super::listener::{self, ServerError};
 use crate::protocol::apis;
 use crate::telemetry::exposition::Format;
 use crate::telemetry::metrics;
+use crate::types::task;
 use crate::types::text::printable;
 
 /// The probes of Kubernetes and similar systems.
@@ -123,7 +124,7 @@ impl AdminServer {
         let listener = TcpListener::from_std(listener).map_err(|error| refused((address, error)))?;
         let stop = CancellationToken::new();
         let tls = access.tls.clone();
-        let task = tokio::spawn(access::serve(listener, tls, router(source, web_ui, access), stop.clone()));
+        let task = task::spawn(access::serve(listener, tls, router(source, web_ui, access), stop.clone()));
         Ok(Self { address, stop, task })
     }
 

@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 
 use tokio::runtime::{Builder, Runtime};
 
-use crate::types::MaybeFuture;
+use crate::types::{MaybeFuture, task};
 
 /// Kinds of work. They do not wait for each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,7 +121,7 @@ impl Storage {
         // A pool that ends drops its queue, with appends that were accepted: each job keeps the pools alive.
         let alive = self.clone();
         if let Some(pool) = self.0.by_work.get(&work) {
-            pool.spawn_blocking(move || {
+            task::spawn_blocking_on(pool.handle(), move || {
                 job();
                 drop(alive);
             });

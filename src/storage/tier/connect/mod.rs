@@ -18,13 +18,11 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
-// This dependency only chooses the TLS of `object_store`.
-use reqwest as _;
 
 use self::credentials::Entries;
 use crate::config::StoreConfig;
 use crate::config::url::{Url, is_name};
-use crate::security::Secret;
+use crate::security::{Secret, http};
 use crate::sys::files::read;
 use crate::types::text::{printable, shortened};
 
@@ -64,8 +62,7 @@ pub fn connect(config: &StoreConfig) -> Result<Connection, String> {
         "file" => return folder(&format!("/{}", url.path)),
         _ => return Err("remote.storage.url must begin with s3://, gs://, az:// or file://".to_owned()),
     };
-    // This fails only if the provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    http::install_crypto_provider();
     let cloud = Cloud { config, bucket: url.host, entries: entries(config, variables)? };
     let secrets = cloud.secrets();
     let bucket = build(&cloud).map_err(|error| shown(cause(&*error), &secrets))?;

@@ -9,7 +9,7 @@ use crate::protocol::records::batch;
 use crate::tier::cache::Need;
 use crate::tier::error::{TierError, TierResult};
 use crate::tier::manifest::Piece;
-use crate::types::{Millis, Offset};
+use crate::types::{Millis, Offset, task};
 
 impl TierLeader {
     /// The first record with at least `timestamp` in the pieces that begin before `local_start`.
@@ -69,7 +69,7 @@ impl TierLeader {
         let Loaded { key, batches, .. } = self.wait(|| self.load(from)).await?;
         let config = self.log.config();
         // The records may be compressed.
-        let search = self.storage.runtime.spawn_blocking(move || {
+        let search = task::spawn_blocking_on(&self.storage.runtime, move || {
             let mut best: Option<FoundOffset> = None;
             for (header, bytes) in batch::split(&batches).map_while(Result::ok) {
                 let wanted =

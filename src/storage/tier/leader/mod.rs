@@ -24,7 +24,7 @@ use super::plan::{self, Comparison};
 use super::storage::RemoteStorage;
 use super::store::Bucket as _;
 use crate::log::{Log, Unusable};
-use crate::types::{Millis, Offset};
+use crate::types::{Millis, Offset, task};
 
 /// The most pieces that a manifest lists itself, in about 10 KB: see [`Manifest::base`].
 const RECENT_PIECES_MAX: usize = 100;
@@ -123,7 +123,7 @@ impl TierLeader {
             prefix,
             log,
         });
-        leader.storage.runtime.spawn(round::run(Arc::clone(&leader)));
+        task::spawn_on(&leader.storage.runtime, round::run(Arc::clone(&leader)));
         leader
     }
 
