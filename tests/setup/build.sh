@@ -4,15 +4,15 @@
 [ "$(uname -s)" = Linux ] || die "ketcd needs Linux: on another system, build and run it in a container"
 has cargo || die "cargo not found: install a Rust toolchain first (rustup, version 1.95 or newer)"
 
-missing=
-has protoc || missing=protobuf-compiler
+missing=()
+has protoc || missing+=(protobuf-compiler)
 # etcd's API imports google/protobuf/descriptor.proto: Debian has it in a separate package.
 [ -f /usr/include/google/protobuf/descriptor.proto ] ||
     [ -f "$(dirname "$(command -v protoc || echo /usr/bin/protoc)")/../include/google/protobuf/descriptor.proto" ] ||
-    missing="$missing libprotobuf-dev"
-[ -n "$missing" ] || exit 0
+    missing+=(libprotobuf-dev)
+[ ${#missing[@]} != 0 ] || exit 0
 
-apt_install $missing && exit 0
+apt_install "${missing[@]}" && exit 0
 cat >&2 <<END
 setup: the build needs protoc and Google's .proto files. Please run, as root:
 

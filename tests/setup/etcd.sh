@@ -54,12 +54,13 @@ build_current() {
   # A separate module, because `go install` rejects the server's module for its `replace` lines.
   if (
     cd "$work"
-    export GO111MODULE=on GOFLAGS=-mod=mod CGO_ENABLED=0
+    export GO111MODULE=on GOFLAGS=-mod=mod
+    renice 19 $BASHPID >/dev/null
     go mod init ketcd.invalid/peers
     go get -tool "go.etcd.io/etcd/server/v3@v$version" "go.etcd.io/etcd/etcdctl/v3@v$version" "go.etcd.io/etcd/etcdutl/v3@v$version"
-    nice -n 19 go build -trimpath -ldflags='-s -w' -o out/etcd go.etcd.io/etcd/server/v3
-    nice -n 19 go build -trimpath -ldflags='-s -w' -o out/etcdctl go.etcd.io/etcd/etcdctl/v3
-    nice -n 19 go build -trimpath -ldflags='-s -w' -o out/etcdutl go.etcd.io/etcd/etcdutl/v3
+    go_build -o out/etcd go.etcd.io/etcd/server/v3
+    go_build -o out/etcdctl go.etcd.io/etcd/etcdctl/v3
+    go_build -o out/etcdutl go.etcd.io/etcd/etcdutl/v3
   ) >&2; then
     # One rename at the end: an interrupted build leaves no half-installed server.
     rm -rf "$current"

@@ -9,5 +9,5 @@ is_installed go "$hash" && { say "go: ready"; exit 0; }
 
 say "go: building the program of franz-go and sarama"
 mkdir -p "$peers/go"
-(cd "$from" && CGO_ENABLED=0 go build -mod=readonly -trimpath -ldflags='-s -w' -o "$peers/go/agent" .)
+(cd "$from" && go_build -mod=readonly -o "$peers/go/agent" .)
 mark_installed go "$hash"

@@ -38,16 +38,50 @@ as_root() {
     if [ "$(id -u)" = 0 ]; then "$@"; else has sudo && sudo -n "$@"; fi
 }
 
+# Runs apt-get as root, and waits up to KETCD_APT_WAIT seconds for its locks. apt's own DPkg::Lock::Timeout covers neither the lock of the
+# lists nor that of the downloads. Only errors and the notice of a wait are printed, the latter to standard output.
+apt_get() {
+    local errors lock told='' end=$((SECONDS + ${KETCD_APT_WAIT:-900}))
+    until errors=$(as_root env LC_ALL=C DEBIAN_FRONTEND=noninteractive apt-get -y -qq "$@" 2>&1 >/dev/null); do
+        if ! lock=$(grep -m 1 '^E: Could not get lock' <<<"$errors") || [ $SECONDS -ge $end ]; then
+            printf '%s\n' "$errors" >&2
+            return 1
+        fi
+        [ -n "$told" ] || say "waiting for apt: ${lock#E: }"
+        told=1
+        sleep 1
+    done
+}
+
 # Installs Debian packages.
 apt_install() {
     has apt-get && as_root true 2>/dev/null || return 1
     say "installing $* from Debian's packages"
     (
-        # The tools of the tests are installed while the build runs, and apt fails if it runs twice at once.
+        # The tools of the tests are installed while the build runs. An update must not replace the lists while another script reads them.
         take_turns apt
-        install=(as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$@")
-        "${install[@]}" >/dev/null 2>&1 || { as_root apt-get update -qq && "${install[@]}"; } >/dev/null
+        apt_get install "$@" 2>/dev/null || { apt_get update && apt_get install "$@"; }
     )
+}
+
+# need_package PROGRAM PACKAGE: installs the Debian package if the program is missing, or exits.
+need_package() { has "$1" || apt_install --no-install-recommends "$2" || die "$1 not found: install the package $2"; }
+
+# conda_install PEER PACKAGE...: installs packages of conda-forge into the folder of the peer, unless they are there.
+conda_install() {
+    local peer=$1
+    shift
+    is_installed "$peer" "$*" && return
+    has micromamba || return 1
+    say "$peer: installing $* from conda-forge"
+    rm -rf "${peers:?}/$peer"
+    micromamba create --quiet --yes --prefix "$peers/$peer" --override-channels --channel conda-forge "$@" && mark_installed "$peer" "$*"
+}
+
+# Builds a static Go program. Without debug information and inlining that takes about half the time; the standard library, which does most
+# of the work at run time, keeps its inlining. git is not asked for a version, because it refuses a checkout of another user.
+go_build() {
+    CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags='-s -w' -gcflags='all=-dwarf=false -l' -gcflags='std=-dwarf=false' "$@"
 }
 
 # npm_install PEER FOLDER: installs what the package-lock.json in that folder of the repository names.
@@ -74,7 +108,7 @@ apt_program() {
     (
         take_turns apt
         cd "$work"
-        apt-get download -qq "$1" >/dev/null 2>&1 || { as_root apt-get update -qq && apt-get download -qq "$1"; } >/dev/null 2>&1
+        apt-get download -qq "$1" >/dev/null 2>&1 || { apt_get update && apt-get download -qq "$1" >/dev/null; } 2>/dev/null
         dpkg-deb -x "$1"_*.deb . && mv "usr/bin/$2" "$3/"
     ) || status=1
     rm -rf "$work"

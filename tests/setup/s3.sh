@@ -9,9 +9,7 @@ is_installed s3 "$package" && { say "s3: ready"; exit 0; }
 
 rm -rf "${peers:?}/s3"
 if has micromamba; then
-    say "s3: installing $package (30 MB)"
-    micromamba create --quiet --yes --prefix "$peers/s3" --override-channels --channel conda-forge "$package"
-    mark_installed s3 "$package"
+    conda_install s3 "$package"
 else
     need_or_leave s3 minio "micromamba (which installs MinIO) or the program minio"
     mkdir -p "$peers/s3/bin"
