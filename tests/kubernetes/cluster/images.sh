@@ -2,7 +2,7 @@
 # images.sh KETCD FOLDER: the images that the tests' pods run, as archives in FOLDER. KETCD is the program that deploy/Dockerfile
 # puts into the broker's image; it is there under its version, as `next` to update to, and with the tag of the released charts.
 . "$(dirname "$0")/lib.sh"
-program=$(realpath "$1") folder=$2 etcd=$(echo "$parts"/../etcd-3.*/etcd)
+program=$(realpath "$1") folder=$2
 repository=$(cd "$here/../../.." && pwd)
 mkdir -p "$folder"
 work=$(mktemp -d)
@@ -10,7 +10,7 @@ trap 'rm -rf "$work"' EXIT
 buildah() { command buildah --root "$parts/buildah" --runroot "$work/run" "$@"; }
 
 base=$(buildah from scratch)
-buildah copy -q "$base" "$parts/debian" / >/dev/null
+buildah copy -q "$base" "$parts/../debian" / >/dev/null
 # With these the build needs no package mirror.
 buildah copy -q "$base" /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ >/dev/null
 buildah commit -q --rm "$base" localhost/debian >/dev/null
@@ -34,7 +34,7 @@ static() {
         shift
     done
     shift
-    buildah config --env PATH=/usr/bin --cmd "$(printf '["%s"]' "$(sed 's/ /", "/g' <<<"$*")")" "$image"
+    buildah config --env PATH=/usr/bin --cmd "[$(printf '"%s",' "$@" | sed 's/,$//')]" "$image"
     buildah commit -q --rm "$image" static >/dev/null
     program=$(basename "${name%:*}")
     rm -f "$folder/$program.tar"

@@ -23,7 +23,7 @@ trap 'exit 1' TERM
 part() { # part NAME ARGUMENT...
     local name=$1
     shift
-    { "$k8s" "$name" "$@" >>"$run/log/$name.log" 2>&1 || :; echo "$name ended: $(tail -n 1 "$run/log/$name.log")"; kill -TERM 1; } &
+    { PATH=${etcd%/*}:$tools:$PATH "$name" "$@" >>"$run/log/$name.log" 2>&1 || :; echo "$name ended: $(tail -n 1 "$run/log/$name.log")"; kill -TERM 1; } &
 }
 part etcd --name local --data-dir "$run/etcd" --unsafe-no-fsync \
     --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 \
@@ -37,7 +37,7 @@ part kube-apiserver --etcd-servers=http://127.0.0.1:2379 --advertise-address=10.
     --kubelet-client-certificate="$run/cert.pem" --kubelet-client-key="$run/key.pem" --kubelet-certificate-authority="$run/cert.pem" \
     --kubelet-preferred-address-types=InternalIP
 for n in $(seq $nodes); do "$here/node.sh" start "$n"; done
-until "$k8s" kubectl get --raw /readyz >/dev/null 2>&1; do sleep 0.1; done
+until "$tools/kubectl" get --raw /readyz >/dev/null 2>&1; do sleep 0.1; done
 part kube-controller-manager --kubeconfig="$KUBECONFIG" --bind-address=127.0.0.1 --leader-elect=false \
     --service-account-private-key-file="$run/key.pem" --root-ca-file="$run/cert.pem" \
     --cluster-signing-cert-file="$run/cert.pem" --cluster-signing-key-file="$run/key.pem"

@@ -1,9 +1,10 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2034
 # Where the cluster lies and how it is entered. Sourced by the other scripts of this folder.
 set -eu
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 parts=${KETCD_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/ketcd-peers}/kubernetes
-k8s=$parts/k8s
+tools=$parts/tools/bin
+etcd=$(echo "$parts"/../etcd-3.*/etcd)
 run=${KETCD_TEST_KUBERNETES:-${TMPDIR:-/tmp}/ketcd-kubernetes}
 nodes=3
 export KUBECONFIG=$run/kubeconfig KUBECACHEDIR=$run/cache
@@ -24,4 +25,4 @@ in_cluster() {
     pid=$(first_process) || die "no cluster is up: $here/up.sh"
     nsenter --target "$pid" --mount --uts --ipc --net --pid --wdns="$PWD" -- "$@"
 }
-kubectl() { in_cluster "$k8s" kubectl "$@"; }
+kubectl() { in_cluster "$tools/kubectl" "$@"; }

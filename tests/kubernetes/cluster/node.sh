@@ -50,10 +50,10 @@ KEYS
         { "$@" >>"$log" 2>&1 || :; echo "$1 ended: $(tail -n 1 "$log")"; kill -TERM 1; } &
     }
     part containerd containerd --config "$dir/containerd.toml"
-    until [ -S "$dir/containerd.sock" ] && "$k8s" kubectl get --raw /readyz >/dev/null 2>&1; do sleep 0.1; done
-    part kubelet "$k8s" kubelet --config="$dir/kubelet.yaml" --kubeconfig="$KUBECONFIG" --root-dir="$dir/kubelet" \
+    until [ -S "$dir/containerd.sock" ] && "$tools/kubectl" get --raw /readyz >/dev/null 2>&1; do sleep 0.1; done
+    part kubelet "$tools/kubelet" --config="$dir/kubelet.yaml" --kubeconfig="$KUBECONFIG" --root-dir="$dir/kubelet" \
         --hostname-override="$name" --node-ip="$address" --node-labels="topology.kubernetes.io/zone=zone-${name#node-}"
-    part kube-proxy "$k8s" kube-proxy --config="$run/config/proxy.yaml" --hostname-override="$name"
+    part kube-proxy "$tools/kube-proxy" --config="$run/config/proxy.yaml" --hostname-override="$name"
     wait
 }
 

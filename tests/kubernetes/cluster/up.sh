@@ -7,7 +7,8 @@
 # There is no registry: pods run the images that are given here. Each node has 80 volumes of 100 GiB on this machine's disk, for one use each.
 . "$(dirname "$0")/lib.sh"
 [ "$(id -u)" = 0 ] || die "needs root"
-[ -x "$k8s" ] || die "no $k8s: tests/setup/kubernetes.sh"
+[ -x "$tools/kubelet" ] || die "no $tools/kubelet: tests/setup/kubernetes.sh"
+[ -x "$etcd" ] || die "no $etcd: tests/setup/etcd.sh"
 "$here/down.sh"
 mkdir -p "$run/log" "$run/config"
 
