@@ -1,12 +1,11 @@
-# syntax=docker/dockerfile:1
 # docker build -f deploy/Dockerfile -t ketcd .
 #   The broker alone: no shell, uid 65532, works with a read-only root. Data is in /data.
 # docker build -f deploy/Dockerfile -t ketcd:kafka --target kafka .
 #   In the place of apache/kafka and Confluent's images, for Compose files and Testcontainers: their variables and start scripts, a shell.
 # Where no registry is reached, RUST and DEBIAN name images of yours; with --build-context program=FOLDER nothing is compiled:
 # FOLDER has ketcd.
-ARG RUST=rust:1.95-bookworm
-ARG DEBIAN=debian:12-slim
+ARG RUST=docker.io/library/rust:1.95-bookworm
+ARG DEBIAN=docker.io/library/debian:12-slim
 
 FROM ${RUST} AS build
 # hadolint ignore=DL3008
@@ -14,15 +13,15 @@ RUN apt-get update \
  && apt-get install -y --no-install-recommends protobuf-compiler libprotobuf-dev \
  && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
-COPY Cargo.toml Cargo.lock ./
-COPY src src
-COPY benches benches
-COPY tests/harness tests/harness
-COPY config config
-RUN cargo build --locked --profile dist --bin ketcd
+# .dockerignore chooses the files.
+COPY . .
+# The build directory would add gigabytes to the cache of layers with each build.
+RUN cargo build --locked --profile dist --bin ketcd \
+ && mv target/dist/ketcd /ketcd \
+ && rm -rf target
 
 FROM scratch AS program
-COPY --from=build /src/target/dist/ketcd /ketcd
+COPY --from=build /ketcd /ketcd
 
 # The public CAs, for the stores of tiered storage.
 FROM ${DEBIAN} AS authorities

@@ -7,9 +7,8 @@ name: ketcd
 
 x-broker: &broker
   image: ketcd
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
+  # broker-1 builds the image for all three, and no registry has it.
+  pull_policy: never
   command: ["broker"]
   depends_on: [etcd]
   # A broker that waits for etcd gives up after a minute; one that was killed by hand stays away.
@@ -46,6 +45,9 @@ services:
 
   broker-1:
     <<: *broker
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
     environment:
       <<: *settings
       KETCD_NODE_ID: "1"
