@@ -5,7 +5,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help run build dist release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos operators bank torture steps hostile instructions kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
+.PHONY: help run build dist image image-sources deny apt-locks release release-program release-images release-chart release-checksums test test-all lint unit properties fuzz fuzz-smoke metadata broker process tiered browser clients groups-long sim sim-transactions sim-tiering sim-bugs cluster chaos operators bank torture steps hostile instructions kubernetes arm upgrades record-release seeded peers bench bench-failover bench-peers bench-topics bench-tiered bench-instructions clean build-needs etcd
 
 CARGO ?= cargo
 SETUP := tests/setup
@@ -14,17 +14,26 @@ RUN_ARGS ?=
 TEST := $(SETUP)/test.sh
 NEW_SEED := export KETCD_SEED=$${KETCD_SEED:-$$RANDOM$$RANDOM}; echo "KETCD_SEED=$$KETCD_SEED"
 
-help: ## Print this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
-
 run: build ## Build the release binary and start a broker on 127.0.0.1:9092 (RUN_ARGS="--port 9093" adds arguments)
 	@exec target/release/ketcd dev $(RUN_ARGS)
+
+test: build-needs ## Run the tests that need nothing but the build and strace
+	@$(SETUP)/strace.sh
+	@$(TEST) short
+
+lint: build-needs ## Run rustfmt, clippy and rustdoc, and find unused dependencies; warnings are errors
+	@$(SETUP)/lint.sh
+
+## Builds and releases
 
 build: build-needs ## Build target/release/ketcd
 	$(CARGO) build --release --locked
 
 dist: build-needs ## Build target/dist/ketcd with link-time optimisation, for images and measurements
 	$(CARGO) build --profile dist --locked
+
+image: ## Build both images from source, with Docker or buildah, and run the README's first commands against each
+	@tests/image/run.sh
 
 release: release-program release-images release-chart release-checksums ## Write program, images, chart and checksums to target/artifacts
 
@@ -34,18 +43,54 @@ release-program release-images: release-%: dist
 release-chart release-checksums: release-%:
 	deploy/release.sh $*
 
-test: build-needs ## Run the tests that need nothing but the build and strace
-	@$(SETUP)/strace.sh
-	@$(TEST) short
+clean: ## Remove build results, but not installed dependencies
+	$(CARGO) clean
+
+## All tests, and their parts
 
 test-all: test etcd peers ## Run all tests: also with real clients and etcd servers, clusters, and more seeds of the simulation
 	@$(TEST) long
 
-lint: build-needs ## Run rustfmt, clippy and rustdoc, and find unused dependencies; warnings are errors
-	@$(SETUP)/lint.sh
-
 unit: build-needs ## Run the unit tests
 	@$(TEST) unit
+
+broker: build-needs ## Send raw frames to a broker in the test process
+	@$(TEST) broker
+
+metadata: build-needs etcd ## Test the metadata on the embedded store and on real etcd servers
+	@$(TEST) metadata metadata_broker
+
+process: build-needs etcd ## Test broker processes: outage of etcd, kill -9, full disk, system calls, exit codes
+	@$(SETUP)/strace.sh
+	@$(TEST) process
+
+clients: build-needs etcd peers ## Test real clients and Apache Kafka's tools against the binary
+	@$(TEST) clients
+
+cluster: build-needs etcd ## Test three brokers and an etcd that are killed, paused, disconnected and stopped under load
+	@$(SETUP)/python.sh
+	@$(SETUP)/java.sh
+	@$(SETUP)/go.sh
+	@$(SETUP)/s3.sh
+	@$(TEST) cluster
+
+tiered: build-needs etcd ## Test tiered storage with an S3 server that is slow, away or wrong
+	@for peer in s3 python java kafka; do $(SETUP)/$$peer.sh || exit 1; done
+	@$(TEST) tiered
+
+## Other checks of .ci/run
+
+deny: ## Check the dependencies for banned crates, licences and sources
+	@$(SETUP)/deny.sh --workspace check --hide-inclusion-graph bans licenses sources
+
+image-sources: ## Test that the image's build gets each file that the last `make test` has read for the program, and no local data
+	@tests/image/sources.sh "$${CARGO_TARGET_DIR:-target}/debug"
+	@tests/image/omissions.sh
+
+apt-locks: ## Test that the set-up waits for each of apt's locks
+	@$(SETUP)/test-apt-locks.sh
+
+## Longer tests
 
 properties: build-needs ## Run the unit tests with a new seed (or KETCD_SEED=n), and 256 times TIMES=n (100) random cases per property
 	@$(NEW_SEED); \
@@ -57,41 +102,57 @@ fuzz-smoke: build-needs ## Run each fuzz target for a minute with libFuzzer, on 
 fuzz: build-needs ## Run one fuzz target (TARGET=batch; default: all) for FOR=n seconds (3600)
 	@tests/fuzz/run.sh $(or $(FOR),3600) $(TARGET)
 
-metadata: build-needs etcd ## Test the metadata on the embedded store and on real etcd servers
-	@$(TEST) metadata metadata_broker
-
-broker: build-needs ## Send raw frames to a broker in the test process
-	@$(TEST) broker
-
-process: build-needs etcd ## Test broker processes: outage of etcd, kill -9, full disk, system calls, exit codes
-	@$(SETUP)/strace.sh
-	@$(TEST) process
-
-tiered: build-needs etcd ## Test tiered storage with an S3 server that is slow, away or wrong
-	@for peer in s3 python java kafka; do $(SETUP)/$$peer.sh || exit 1; done
-	@$(TEST) tiered
-
-browser: build-needs ## Test the page in Chromium with 10,000 topics, and measure its cost; KETCD_BLESS=1 writes the README's picture
-	@$(SETUP)/browser.sh
-	KETCD_TEST_LONG=1 $(CARGO) test --locked --release --test system -- --nocapture browser::
-
 steps: build-needs ## Kill a broker and the commands after every step that changes something: nothing acknowledged is lost, and a repetition completes
 	@$(SETUP)/strace.sh
 	@KETCD_STEPS=1 $(TEST) crash_points
 	$(CARGO) test --locked --lib -- log::tests
 
+torture: build-needs ## Test damaged data directories: a new seed, TIMES=n (40) times as many random cases, and every pair of files
+	@$(NEW_SEED); \
+	KETCD_TORTURE=$${TIMES:-40} $(CARGO) test --locked --release --test integration torture::
+
 hostile: build-needs ## Test malicious clients against a broker with 512 MiB, and their effect on a normal client
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --release --test integration -- --nocapture --skip broker:: hostile::
 
-clients: build-needs etcd peers ## Test real clients and Apache Kafka's tools against the binary
-	@$(TEST) clients
+browser: build-needs ## Test the page in Chromium with 10,000 topics, and measure its cost; KETCD_BLESS=1 writes the README's picture
+	@$(SETUP)/browser.sh
+	KETCD_TEST_LONG=1 $(CARGO) test --locked --release --test system -- --nocapture browser::
 
 groups-long: build-needs peers ## Test groups of real clients with ten times as many kills and rebalances
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --test system -- groups::many groups::broker_crashes
 
-torture: build-needs ## Test damaged data directories: a new seed, TIMES=n (40) times as many random cases, and every pair of files
+chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILLS,PARTITIONS,PAUSES,OUTAGES,STORE,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES} set the amount, KETCD_SEED repeats a run
+	@$(SETUP)/python.sh
+	@$(SETUP)/java.sh
+	@$(SETUP)/go.sh
+	@$(SETUP)/s3.sh
 	@$(NEW_SEED); \
-	KETCD_TORTURE=$${TIMES:-40} $(CARGO) test --locked --release --test integration torture::
+	KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-100} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-40} \
+	KETCD_CHAOS_PAUSES=$${KETCD_CHAOS_PAUSES:-30} KETCD_CHAOS_OUTAGES=$${KETCD_CHAOS_OUTAGES:-10} \
+	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-30} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-10} \
+	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-5} KETCD_CHAOS_STORE=$${KETCD_CHAOS_STORE:-20} \
+	KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-1000000} KETCD_CHAOS_BANK=$${KETCD_CHAOS_BANK:-1000000} \
+	$(CARGO) test --release --test system -- --nocapture chaos
+
+bank: ## Test 1,000,000 records in transactions with fewer random faults than `make chaos`, and no tiering; the same variables set the amounts
+	@KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-15} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-10} \
+	KETCD_CHAOS_PAUSES=$${KETCD_CHAOS_PAUSES:-8} KETCD_CHAOS_OUTAGES=$${KETCD_CHAOS_OUTAGES:-4} \
+	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-4} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-2} KETCD_CHAOS_STORE=$${KETCD_CHAOS_STORE:-0} \
+	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-1} KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-100000} $(MAKE) chaos
+
+operators: build-needs etcd ## Test HISTORIES=n (200) histories of a random operator who restores backups; KETCD_SEED repeats a run
+	@$(SETUP)/s3.sh
+	@$(NEW_SEED); \
+	KETCD_HISTORIES=$${HISTORIES:-200} $(CARGO) test --locked --test system -- operators::
+
+seeded: build-needs etcd ## Test that the cluster tests detect brokers with one guard disabled
+	$(CARGO) test --locked --features seeded-bugs --test system -- seeded
+
+instructions: build-needs ## Test with callgrind that a creation costs as much beside 20,000 topics as beside 2,000 (needs an idle machine)
+	@$(SETUP)/valgrind.sh
+	$(CARGO) test --locked --test manual -- --nocapture instructions::
+
+## Simulations
 
 sim: build-needs ## Simulate a cluster: SEEDS=n seeds on all cores (from FROM=m), or one with its trace (SEED=x); BUG=.. disables a guard
 	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \
@@ -108,40 +169,7 @@ sim-tiering: build-needs ## Simulate the leaders of a tiered partition and their
 sim-bugs: build-needs ## Measure how soon the simulation detects each seeded bug (BUG=.. for one)
 	@KETCD_SIM_FROM=0 KETCD_SIM_BUG=$$BUG $(CARGO) test --release --lib -- --nocapture --test-threads=1 every_seeded_bug_is_found
 
-cluster: build-needs etcd ## Test three brokers and an etcd that are killed, paused, disconnected and stopped under load
-	@$(SETUP)/python.sh
-	@$(SETUP)/java.sh
-	@$(SETUP)/go.sh
-	@$(SETUP)/s3.sh
-	@$(TEST) cluster
-
-chaos: build-needs etcd ## Test random faults in that cluster; KETCD_CHAOS_{KILLS,PARTITIONS,PAUSES,OUTAGES,STORE,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES} set the amount, KETCD_SEED repeats a run
-	@$(SETUP)/python.sh
-	@$(SETUP)/java.sh
-	@$(SETUP)/go.sh
-	@$(SETUP)/s3.sh
-	@$(NEW_SEED); \
-	KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-100} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-40} \
-	KETCD_CHAOS_PAUSES=$${KETCD_CHAOS_PAUSES:-30} KETCD_CHAOS_OUTAGES=$${KETCD_CHAOS_OUTAGES:-10} \
-	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-30} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-10} \
-	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-5} KETCD_CHAOS_STORE=$${KETCD_CHAOS_STORE:-20} \
-	KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-1000000} KETCD_CHAOS_BANK=$${KETCD_CHAOS_BANK:-1000000} \
-	$(CARGO) test --release --test system -- --nocapture chaos
-
-operators: build-needs etcd ## Test HISTORIES=n (200) histories of a random operator who restores backups; KETCD_SEED repeats a run
-	@$(SETUP)/s3.sh
-	@$(NEW_SEED); \
-	KETCD_HISTORIES=$${HISTORIES:-200} $(CARGO) test --locked --test system -- operators::
-
-bank: ## Test 1,000,000 records in transactions with fewer random faults than `make chaos`, and no tiering; the same variables set the amounts
-	@KETCD_CHAOS_KILLS=$${KETCD_CHAOS_KILLS:-15} KETCD_CHAOS_PARTITIONS=$${KETCD_CHAOS_PARTITIONS:-10} \
-	KETCD_CHAOS_PAUSES=$${KETCD_CHAOS_PAUSES:-8} KETCD_CHAOS_OUTAGES=$${KETCD_CHAOS_OUTAGES:-4} \
-	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-4} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-2} KETCD_CHAOS_STORE=$${KETCD_CHAOS_STORE:-0} \
-	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-1} KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-100000} $(MAKE) chaos
-
-instructions: build-needs ## Test with callgrind that a creation costs as much beside 20,000 topics as beside 2,000 (needs an idle machine)
-	@$(SETUP)/valgrind.sh
-	$(CARGO) test --locked --test manual -- --nocapture instructions::
+## Other platforms and versions
 
 kubernetes: build etcd ## Test the manifests on a Kubernetes with three nodes on this machine: pods and nodes fail under load (needs root)
 	@for peer in python java go kafka kcat deploy kubernetes; do $(SETUP)/$$peer.sh || exit 1; done
@@ -165,14 +193,7 @@ record-release: build-needs ## Add a released version (COMMIT=commit) to tests/r
 	KETCD_RECORD_RELEASE=$(COMMIT) KETCD_EARLIER=$$($(SETUP)/earlier.sh $(COMMIT) --where) \
 	$(CARGO) test --locked --test integration -- released::record::
 
-seeded: build-needs etcd ## Test that the cluster tests detect brokers with one guard disabled
-	$(CARGO) test --locked --features seeded-bugs --test system -- seeded
-
-peers: ## Install the clients and servers that the tests use
-	@for peer in kcat strace python node browser java kafka apicurio go deploy s3; do $(SETUP)/$$peer.sh || exit 1; done
-
-etcd:
-	@[ ! -x $(SETUP)/etcd.sh ] || $(SETUP)/etcd.sh || echo "setup: tests that need a missing etcd version will be skipped"
+## Measurements
 
 bench: build-needs ## Run the criterion benchmarks
 	$(CARGO) bench --locked
@@ -196,8 +217,16 @@ bench-instructions: build-needs ## Count the broker's instructions for a request
 	@$(SETUP)/valgrind.sh
 	benches/instructions.sh
 
-clean: ## Remove build results, but not installed dependencies
-	$(CARGO) clean
+## Set-up and help
+
+peers: ## Install the clients and servers that the tests use
+	@for peer in kcat strace python node browser java kafka apicurio go deploy s3; do $(SETUP)/$$peer.sh || exit 1; done
+
+etcd:
+	@[ ! -x $(SETUP)/etcd.sh ] || $(SETUP)/etcd.sh || echo "setup: tests that need a missing etcd version will be skipped"
 
 build-needs:
 	@$(SETUP)/build.sh
+
+help: ## Print this list
+	@awk -F ':.*## ' '/^## / { printf "\n%s\n", substr($$0, 4) } /^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' Makefile

@@ -3,6 +3,7 @@ name: test
 on:
   push:
     branches: ["**"]
+  pull_request:
 permissions:
   contents: read
 concurrency:
@@ -15,7 +16,8 @@ jobs:
     # The set-up installs Debian's packages. Network namespaces, loop devices and control groups need the privileges.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init
+      # In a namespace of its own, a new control group could not limit memory.
+      options: --privileged --init --cgroupns=host
     env:
       KETCD_PEERS: /var/cache/ketcd-peers
     steps:
@@ -27,11 +29,20 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 20
-      - name: Install the other toolchains
+      # The set-up takes MinIO and cargo-deny from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - name: Install the other toolchains, and the commands that tests and documents use
+        shell: bash
         run: |
           rustup component add clippy rustfmt
-          apt-get update
-          apt-get install -y default-jdk-headless maven python3-venv iproute2 e2fsprogs jq
+          . tests/setup/lib.sh
+          apt_install default-jdk-headless maven python3-venv iproute2 e2fsprogs jq openssl procps
+      # A container sees only the loop devices that existed when it started.
+      - name: Create loop devices
+        run: for n in $(seq 0 63); do [ -e "/dev/loop$n" ] || mknod "/dev/loop$n" b 7 "$n"; done
       - uses: actions/cache@v4
         with:
           path: /var/cache/ketcd-peers
